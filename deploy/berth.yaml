@@ -404,8 +404,8 @@ spec:
                   description: New ENIs get these tags. Berth leaves ENIs without them alone.
                   type: object
                 maxIdle:
-                  default: 10
-                  description: Warm addresses that each node keeps at most.
+                  description: 'Warm addresses that each node keeps at most. Default: 10, or 1 on
+                    Exclusive nodes; at least minIdle.'
                   minimum: 0
                   type: integer
                 minIdle:
@@ -465,7 +465,7 @@ spec:
               - securityGroupIDs
               x-kubernetes-validations:
               - message: minIdle exceeds maxIdle; raise maxIdle
-                rule: self.minIdle <= self.maxIdle
+                rule: '!has(self.maxIdle) || self.minIdle <= self.maxIdle'
               - message: keep a draining vSwitch in vSwitchOptions
                 rule: '!has(self.draining) || self.draining.all(name, name in self.vSwitchOptions)'
             status:

@@ -21,7 +21,7 @@ network:
   name: pods
   # Sorts before every other plugin's file in /etc/cni/net.d.
   file: 10-berth.conflist
-  # The plugin that makes pods' interfaces, with its own options; Berth's are added.
+  # The plugin that makes pods' interfaces, with its own options; Berth's are added. berth-cni itself can do it: ../data-path.md
   plugin:
     type: bridge
     bridge: berth0
@@ -51,6 +51,8 @@ server:
     limits: {memory: 2Gi}
 
 agent:
+  # A copy of Terway's ConfigMap eni-config in this namespace.
+  eniConfig: ""
   resources:
     requests: {cpu: 20m, memory: 32Mi}
     limits: {memory: 256Mi}

@@ -35,6 +35,9 @@ fn generate(into: &Path) {
     json::attributes(&descriptors, tonic_prost_build::configure())
         .out_dir(into)
         .bytes(".")
+        // Servers never see these, and their requests stay small.
+        .boxed(".berth.v1.AllocateRequest.link")
+        .boxed(".berth.v1.AllocateResponse.link")
         .compile_fds(descriptors)
         .expect("the Rust is generated");
     let encoded = prost::Message::encode_to_vec(&client_api);

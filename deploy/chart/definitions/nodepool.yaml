@@ -8,7 +8,7 @@ columns:
 spec:
   required: [vSwitchOptions, securityGroupIDs]
   x-kubernetes-validations:
-    - {rule: self.minIdle <= self.maxIdle, message: minIdle exceeds maxIdle; raise maxIdle}
+    - {rule: "!has(self.maxIdle) || self.minIdle <= self.maxIdle", message: minIdle exceeds maxIdle; raise maxIdle}
     - {rule: "!has(self.draining) || self.draining.all(name, name in self.vSwitchOptions)", message: keep a draining vSwitch in vSwitchOptions}
   properties:
     mode: {type: string, enum: [Shared, Trunk, Exclusive], default: Trunk, description: It cannot change while the pool has nodes.}
@@ -17,7 +17,7 @@ spec:
     draining: {type: array, maxItems: 64, items: {type: string, maxLength: 63}, description: vSwitches that give no new addresses.}
     securityGroupIDs: {type: array, minItems: 1, maxItems: 10, items: {type: string}}
     minIdle: {type: integer, minimum: 0, default: 0, description: Warm addresses that each node keeps at least.}
-    maxIdle: {type: integer, minimum: 0, default: 10, description: Warm addresses that each node keeps at most.}
+    maxIdle: {type: integer, minimum: 0, description: "Warm addresses that each node keeps at most. Default: 10, or 1 on Exclusive nodes; at least minIdle."}
     warmUp: {type: integer, minimum: 0, description: Addresses that a new node gets once.}
     reclaimAfter: {type: string, description: "An address above minIdle goes back after this idle time, such as 10m."}
     reclaimBatch: {type: integer, minimum: 0, description: "How many go back at once; all by default."}

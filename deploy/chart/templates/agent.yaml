@@ -104,6 +104,26 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_LOG_FORMAT
               value: json
+            {{- if eq .Values.network.plugin.type "berth-cni" }}
+            {{- $cidrs := list }}
+            {{- range .Values.subnets }}
+            {{- if ne (lower (.network | default "")) "vpc" }}
+            {{- $cidrs = concat $cidrs (compact (list .cidr .ipv6Cidr)) }}
+            {{- end }}
+            {{- end }}
+            {{- with $cidrs }}
+            - name: BERTH_AGENT_POD_CIDRS
+              value: {{ join "," . | quote }}
+            {{- end }}
+            {{- with .Values.network.plugin.uplink }}
+            - name: BERTH_AGENT_UPLINK
+              value: {{ quote . }}
+            {{- end }}
+            {{- end }}
+            {{- if .Values.agent.eniConfig }}
+            - name: BERTH_AGENT_ENI_CONFIG
+              value: /etc/berth/eni-config
+            {{- end }}
             {{- if .Values.metrics.enabled }}
             - name: BERTH_AGENT_LISTEN
               value: 0.0.0.0:7404
@@ -124,6 +144,9 @@ spec:
             - {name: machine-id, mountPath: /etc/machine-id, readOnly: true}
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
+            {{- if .Values.agent.eniConfig }}
+            - {name: eni-config, mountPath: /etc/berth/eni-config, readOnly: true}
+            {{- end }}
         - name: node
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, node]
@@ -148,6 +171,9 @@ spec:
         - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}
         - {name: conf, hostPath: {path: {{ .Values.network.confDir }}, type: DirectoryOrCreate}}
         - {name: network, configMap: {name: berth-network}}
+        {{- with .Values.agent.eniConfig }}
+        - {name: eni-config, configMap: {name: {{ quote . }}}}
+        {{- end }}
         # The operator makes it.
         - {name: ca, configMap: {name: berth-ca}}
         - name: token

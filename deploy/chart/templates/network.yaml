@@ -23,6 +23,9 @@ data:
   {{ .Values.network.file }}: |
     {{- $annotations := dict "io.kubernetes.cri.pod-annotations" true }}
     {{- $plugin := deepCopy .Values.network.plugin }}
+    {{- if eq $plugin.type "berth-cni" }}
+    {{- $plugin = omit $plugin "bridge" "isGateway" "forceAddress" }}
+    {{- end }}
     {{- $_ := set $plugin "capabilities" (merge (dict) ($plugin.capabilities | default dict) $annotations) }}
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}
     {{- if ne .Values.operator.cluster "default" }}

@@ -240,6 +240,10 @@ pub enum RefusalCode {
     Recovering = 27,
     /// The session or the boot in which the caller speaks for its node is over: open the session again.
     SessionOver = 28,
+    /// The node's kernel does not show the ENI of the pod's address.
+    EniMissing = 29,
+    /// The node's agent could not make the pod's interface, or finds a part of it missing.
+    LinkBroken = 30,
 }
 impl RefusalCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -277,6 +281,8 @@ impl RefusalCode {
             Self::NotBroken => "REFUSAL_CODE_NOT_BROKEN",
             Self::Recovering => "REFUSAL_CODE_RECOVERING",
             Self::SessionOver => "REFUSAL_CODE_SESSION_OVER",
+            Self::EniMissing => "REFUSAL_CODE_ENI_MISSING",
+            Self::LinkBroken => "REFUSAL_CODE_LINK_BROKEN",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -311,6 +317,8 @@ impl RefusalCode {
             "REFUSAL_CODE_NOT_BROKEN" => Some(Self::NotBroken),
             "REFUSAL_CODE_RECOVERING" => Some(Self::Recovering),
             "REFUSAL_CODE_SESSION_OVER" => Some(Self::SessionOver),
+            "REFUSAL_CODE_ENI_MISSING" => Some(Self::EniMissing),
+            "REFUSAL_CODE_LINK_BROKEN" => Some(Self::LinkBroken),
             _ => None,
         }
     }
@@ -351,6 +359,78 @@ pub struct AllocateRequest {
     /// What the plugin above makes of the address; absent = the caller does not know it. Any vSwitch of the node's zone may follow a full one then.
     #[prost(message, optional, tag = "140")]
     pub main_plugin: ::core::option::Option<MainPlugin>,
+    /// Asks the node's agent to make the interface too. Servers ignore it.
+    #[prost(message, optional, boxed, tag = "170")]
+    pub link: ::core::option::Option<::prost::alloc::boxed::Box<LinkOptions>>,
+}
+/// What a conflist says where berth-cni is the main plugin.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkOptions {
+    /// "routed", or a mode of Carrier; the agent refuses a node that has another one. Empty = whichever the node has.
+    #[prost(string, tag = "1")]
+    pub mode: ::prost::alloc::string::String,
+    /// 0 = that of the ENI or the uplink.
+    #[prost(uint32, tag = "2")]
+    pub mtu: u32,
+    /// The node's link to the other nodes; empty = that of its default route.
+    #[prost(string, tag = "3")]
+    pub uplink: ::prost::alloc::string::String,
+    /// Destinations that the node handles, such as Services and node-local DNS.
+    #[prost(string, repeated, tag = "4")]
+    pub node_cidrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Empty = default routes on eth0, the subnet on other interfaces.
+    #[prost(message, repeated, tag = "5")]
+    pub routes: ::prost::alloc::vec::Vec<PodRoute>,
+    /// "ipv4", "ipv6" or "dual"; empty = all that the vSwitch has.
+    #[prost(string, tag = "6")]
+    pub ip_stack: ::prost::alloc::string::String,
+    /// Packets that leave the pods' subnets get the node's address. Only for routed pods.
+    #[prost(bool, tag = "7")]
+    pub masquerade: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PodRoute {
+    /// "0.0.0.0/0"
+    #[prost(string, tag = "1")]
+    pub destination: ::prost::alloc::string::String,
+    /// 0 = the interface's default.
+    #[prost(uint32, tag = "2")]
+    pub metric: u32,
+}
+/// The interface that the agent has made.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PodLink {
+    #[prost(string, tag = "1")]
+    pub mac: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub mtu: u32,
+    /// The node's end of the pod's veth; empty = there is none.
+    #[prost(string, tag = "3")]
+    pub node_link: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub node_mac: ::prost::alloc::string::String,
+    /// As they are on the interface, each with its next hop as gateway.
+    #[prost(message, repeated, tag = "5")]
+    pub addresses: ::prost::alloc::vec::Vec<AssignedAddress>,
+    #[prost(message, repeated, tag = "6")]
+    pub routes: ::prost::alloc::vec::Vec<PodRoute>,
+}
+/// How the packets of an address pass its ENI.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Carrier {
+    /// "shared", "ipvlan", "exclusive" or "trunk".
+    #[prost(string, tag = "1")]
+    pub mode: ::prost::alloc::string::String,
+    /// Of the ENI that has the address.
+    #[prost(string, tag = "2")]
+    pub mac: ::prost::alloc::string::String,
+    /// Of the node's trunk, if that ENI is a member of it.
+    #[prost(string, tag = "3")]
+    pub trunk_mac: ::prost::alloc::string::String,
 }
 /// The CNI plugin that sets the pod's interface up.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -406,6 +486,9 @@ pub struct AssignedAddress {
     /// The ENI it sits on; empty on a routed network.
     #[prost(string, tag = "5")]
     pub eni: ::prost::alloc::string::String,
+    /// Absent on a routed network, and in the answer to a CHECK.
+    #[prost(message, optional, tag = "170")]
+    pub carrier: ::core::option::Option<Carrier>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -431,6 +514,9 @@ pub struct AllocateResponse {
     /// Of a pod with an ENI for itself on its node's trunk: the VLAN id with which its packets go over the trunk. 0 = it has none.
     #[prost(uint32, tag = "40")]
     pub vlan_id: u32,
+    /// Only from an agent that was asked for it.
+    #[prost(message, optional, boxed, tag = "170")]
+    pub link: ::core::option::Option<::prost::alloc::boxed::Box<PodLink>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseRequest {
@@ -1379,6 +1465,19 @@ pub struct RenewSessionRequest {
     /// The binds whose sandboxes the agent sees, by generation; at most 1,000. An administrator who calls one of them gone is asked whether he is sure.
     #[prost(uint64, repeated, tag = "130")]
     pub living: ::prost::alloc::vec::Vec<u64>,
+    /// ENIs that pods need and the node's kernel does not show. Complete each time, and at most 20. No new pod gets their addresses.
+    #[prost(message, repeated, tag = "170")]
+    pub missing_enis: ::prost::alloc::vec::Vec<MissingEni>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MissingEni {
+    /// "eni-..."
+    #[prost(string, tag = "1")]
+    pub eni: ::prost::alloc::string::String,
+    /// One pod that needs it: "shop/web-0".
+    #[prost(string, tag = "2")]
+    pub pod: ::prost::alloc::string::String,
 }
 /// A sandbox in which other addresses stand than it was given.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3048,6 +3147,9 @@ pub struct Eni {
     #[prost(uint32, tag = "40")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub vlan_id: u32,
+    /// Set if its node does not see it. Only on the leader.
+    #[prost(string, optional, tag = "170")]
+    pub trouble: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListJobsRequest {

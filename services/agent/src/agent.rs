@@ -17,6 +17,7 @@ use crate::differences::Differences;
 use crate::doubted::Doubted;
 use crate::fence::Fences;
 use crate::lent::{Lent, List, Offer};
+use crate::links::Links;
 use crate::living::Living;
 use crate::metrics::Metrics;
 use crate::releases::{Given, Releases};
@@ -57,6 +58,8 @@ pub struct Agent {
     pub releases: Releases,
     /// What it may give to pods while no leader answers.
     pub lent: Lent,
+    /// The pods' links that this agent has made.
+    pub links: Links,
     /// None where the kernel or nft cannot: "fence=none".
     pub fences: Option<Fences>,
     /// How long the link is asked about an address before its first use.

@@ -178,6 +178,11 @@ impl Allocations {
         self.named(|key, one| is_stale(key) && one.invoked_at_ms <= collect.invoked_at_ms)
     }
 
+    /// All of them.
+    pub fn iter(&self) -> impl Iterator<Item = (&Key, &Allocation)> {
+        self.all.iter()
+    }
+
     /// What has these generations.
     pub fn bound_as(&self, generations: &[u64]) -> Ended {
         self.named(|_, one| generations.contains(&one.generation))

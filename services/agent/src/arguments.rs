@@ -53,6 +53,19 @@ pub struct Arguments {
         value_parser = clap::value_parser!(u64).range(..=5_000)
     )]
     pub probe_ms: u64,
+    /// A subnet of routed pods, if berth-cni is the main plugin: the node reaches it also while it has no pod in it. Repeat it, or
+    /// separate by commas
+    #[arg(long = "pod-cidr", env = "BERTH_AGENT_POD_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = berth_address::parse::network)]
+    pub pod_cidrs: Vec<ipnet::IpNet>,
+    /// The node's link to the other nodes, if berth-cni is the main plugin [default: the link of the default route]
+    #[arg(long, env = "BERTH_AGENT_UPLINK", value_name = "NAME")]
+    pub uplink: Option<String>,
+    /// Terway's ConfigMap eni-config: its mounted folder, its JSON, or eni_conf alone. The log says what each key became
+    #[arg(long, env = "BERTH_AGENT_ENI_CONFIG", value_name = "PATH")]
+    pub eni_config: Option<PathBuf>,
+    /// Prints what each key of --eni-config becomes, and ends
+    #[arg(long, requires = "eni_config")]
+    pub explain: bool,
     /// PEM file of the authority that signed the servers' certificates; needed for https
     #[arg(long, env = "BERTH_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,

@@ -84,6 +84,13 @@ async fn look(agent: &Arc<Agent>) -> Vec<Difference> {
         let mut held = agent.allocations().placed();
         // Its plugin waits for the answer still.
         held.retain(|(key, _)| !agent.underway.has(key));
+        // A link may have only one family of them.
+        let mut links = agent.links.addresses();
+        for (key, one) in &mut held {
+            if let Some(addresses) = links.remove(&crate::links::owner(key)) {
+                one.addresses = addresses;
+            }
+        }
         let sandboxes = held.iter().filter_map(|(_, one)| one.sandbox.clone());
         let sandboxes: Vec<Sandbox> = sandboxes.collect();
         compare(&held, &standing_in(&sandboxes))

@@ -246,6 +246,7 @@ async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> 
         differences,
         sent_at_ms,
         living,
+        missing_enis: agent.links.missing_enis(),
     };
     // Later than the arming: the kernel's time began first.
     let sent_ms = boot_time_ms();

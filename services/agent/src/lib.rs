@@ -45,6 +45,10 @@ mod living;
 
 mod report;
 
+mod links;
+
+mod eni_config;
+
 mod fence;
 
 mod sandbox;

@@ -81,6 +81,11 @@ pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
         }
         thread::sleep(LOOK_EVERY);
     }
+    announce_now(interface, addresses).map(|()| true)
+}
+
+/// Tells everybody on the interface's link to send it the packets for these addresses.
+pub fn announce_now(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     let link = Link::open(interface, eth::ARP)?; // nobody listens
     for count in 0..ANNOUNCEMENTS {
         if count > 0 {
@@ -90,7 +95,7 @@ pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
             link.send(&packet::announcement(link.own, *address))?;
         }
     }
-    Ok(true)
+    Ok(())
 }
 
 fn is_configured(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {

@@ -26,6 +26,21 @@ pub fn of_error(error: Error) -> Box<Refusal> {
     }
 }
 
+/// What the data path said. The field tells the plugin whether its environment or its configuration is at fault.
+pub fn of_link(error: berth_datapath::Error) -> Box<Refusal> {
+    use berth_datapath::Error as E;
+    let (code, field) = match error {
+        E::Sandbox(_) => (RefusalCode::Invalid, "attachment.interface"),
+        E::Config(_) => (RefusalCode::Invalid, "link"),
+        E::EniMissing(_) => (RefusalCode::EniMissing, ""),
+        E::Broken(_) | E::System { .. } => (RefusalCode::LinkBroken, ""),
+    };
+    Box::new(Refusal {
+        field: field.to_owned(),
+        ..*refusal(code, error.to_string())
+    })
+}
+
 /// As it goes over the wire: the details say all, the code only whether to ask again.
 pub fn status(refusal: &Refusal) -> Status {
     let code = match refusal.code() {

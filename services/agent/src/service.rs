@@ -1,6 +1,7 @@
 //! `berth.v1.Allocator`, as shims see it: the same service that the servers have, for this node alone.
 
 mod allocate;
+mod attach;
 mod check;
 mod collect;
 mod local;
@@ -36,6 +37,7 @@ pub struct Service {
 }
 
 /// What every call brings beside its message.
+#[derive(Clone)]
 struct Call {
     agent: Arc<Agent>,
     /// The way to the servers, in the caller's trace and time.
@@ -97,7 +99,7 @@ impl Allocator for Service {
         let (span, started) = (info_span!("allocate"), Instant::now());
         let (call, request) = self.call(request, &span, |request| request.deadline_ms);
         let key = key(request.attachment.as_ref())?;
-        let work = allocate::run(call, key.clone(), request).instrument(span);
+        let work = attach::run(call, key.clone(), request).instrument(span);
         let outcome = self.agent.underway.run(key, work).await;
         let outcome = outcome.unwrap_or_else(|| {
             Err(refusal::refusal(

@@ -95,6 +95,10 @@ fn join(agent: &Arc<Agent>, release: &ReleaseRequest) -> Result<(), Error> {
         // The session says that nothing of another boot lives. A container that was started again since has the same name.
         return Ok(());
     }
+    agent
+        .links
+        .detach_here(&key, release.invoked_at_ms)
+        .map_err(io::Error::other)?;
     let meant = agent.allocations().meant(&key);
     for key in meant {
         let known = agent.allocations().get(&key).cloned();

@@ -21,8 +21,10 @@ use crate::arguments::{Arguments, LogFormat};
 use crate::boots::Boots;
 use crate::differences::Differences;
 use crate::doubted::Doubted;
+use crate::eni_config::EniConfig;
 use crate::fence::{self, Fences};
 use crate::lent::{Lent, List};
+use crate::links::{self, Links};
 use crate::living::Living;
 use crate::metrics::{self, Metrics};
 use crate::releases::{Given, Releases};
@@ -64,6 +66,9 @@ pub enum Error {
     /// The way to the servers is not well described.
     #[error(transparent)]
     Client(#[from] berth_client::Error),
+    /// Terway's configuration.
+    #[error("--eni-config {0}")]
+    EniConfig(String),
     /// Logs or traces.
     #[error(transparent)]
     Telemetry(#[from] berth_telemetry::Error),
@@ -77,6 +82,10 @@ pub enum Error {
 
 /// Runs until SIGTERM or SIGINT.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
+    if arguments.explain {
+        berth_client::output::print(&eni_config(arguments)?.report.join("\n"))?;
+        return Ok(());
+    }
     let _guard = telemetry(arguments)?;
     // One thread serves; what blocks runs beside it.
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -122,6 +131,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         lent.listed(List::default(), |_| false);
     }
     let agent = Arc::new(Agent {
+        links: open_links(arguments, &identity.boot_id)?,
         identity,
         client: client(arguments)?,
         session: watch::Sender::new(Session::new()),
@@ -160,6 +170,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
     tokio::spawn(keeper::run(Arc::clone(&agent), asked));
     tokio::spawn(delivery::run(Arc::clone(&agent)));
+    tokio::spawn(links::run(Arc::clone(&agent)));
     tokio::spawn(vacant::run(Arc::clone(&agent)));
     tokio::spawn(differences::run(Arc::clone(&agent)));
     let (stop, mut stopped) = watch::channel(false);
@@ -261,6 +272,34 @@ fn client(arguments: &Arguments) -> Result<Client, Error> {
         server_name: None,
     });
     Ok(Client::new(options)?)
+}
+
+fn eni_config(arguments: &Arguments) -> Result<EniConfig, Error> {
+    let read = arguments
+        .eni_config
+        .as_deref()
+        .map(EniConfig::read)
+        .transpose();
+    Ok(read.map_err(Error::EniConfig)?.unwrap_or_default())
+}
+
+fn open_links(arguments: &Arguments, boot_id: &str) -> Result<Links, Error> {
+    let config = eni_config(arguments)?;
+    config
+        .report
+        .iter()
+        .for_each(|line| info!("eni-config: {line}"));
+    let settings = berth_datapath::Settings {
+        pod_cidrs: arguments
+            .pod_cidrs
+            .iter()
+            .map(ipnet::IpNet::trunc)
+            .collect(),
+        uplink: arguments.uplink.clone().filter(|name| !name.is_empty()),
+    };
+    let folder = arguments.state_dir.join("links");
+    let node = berth_datapath::Node::open(&folder, boot_id, settings).map_err(at(&folder))?;
+    Ok(Links::new(node, config.defaults))
 }
 
 fn fences() -> Option<Fences> {

@@ -24,6 +24,7 @@ pub mod http;
 mod idempotence;
 mod identity;
 pub mod ledger;
+pub mod links;
 mod quota;
 mod random;
 pub mod refusal;

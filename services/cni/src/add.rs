@@ -14,6 +14,15 @@ pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
         return Err(error);
     }
     let response = client.allocate(request.allocate()?).await?;
+    if request.config.link.is_some() {
+        let old = || {
+            Error::new(
+                Code::TryAgainLater,
+                "the node's agent is of a release that makes no interfaces; upgrade it",
+            )
+        };
+        return result::with_link(request, &*response.link.ok_or_else(old)?);
+    }
     check_way(response.vlan_id)?;
     result::success(
         request.config.version,
@@ -29,7 +38,7 @@ fn check_way(vlan_id: u32) -> Result<(), Error> {
         vlan_id => Err(Error::new(
             Code::BadConfig,
             format!(
-                "the pod has an ENI for itself, VLAN {vlan_id} of its node's trunk, and an IPAM plugin cannot set that up: take ENI type trunk, and security groups that are not its pool's, out of its PodNetworking (berthctl policy match)"
+                "the pod has an ENI for itself, VLAN {vlan_id} of its node's trunk, and an IPAM plugin cannot set that up: make berth-cni the main plugin, with \"type\": \"berth-cni\" in the conflist"
             ),
         )),
     }

@@ -26,6 +26,13 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     if let Some(error) = request.beyond_limits() {
         return Err(error);
     }
+    let netns = &request.environment.sandbox;
+    if request.config.link.is_some() && !std::path::Path::new(netns).exists() {
+        return Err(Error::new(
+            Code::LinkBroken,
+            format!("the pod's network namespace {netns} is gone; delete the pod"),
+        ));
+    }
     let expected = addresses_of(previous, &request.environment.interface)?;
     let check = CheckRequest {
         attachment: Some(request.attachment()),

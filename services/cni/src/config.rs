@@ -5,6 +5,7 @@
 
 mod above;
 mod ipam;
+mod link;
 mod patient;
 mod routes;
 mod section;
@@ -19,7 +20,7 @@ pub use version::{NEWEST, SUPPORTED, SpecVersion};
 use std::io::{self, Read};
 
 use berth_client::input::text;
-use berth_proto::v1::PodAnnotations;
+use berth_proto::v1::{LinkOptions, PodAnnotations};
 use serde_json::Value;
 
 use crate::environment::is_plain_name;
@@ -36,6 +37,9 @@ const WHOLE_LIST: &str = "plugins is there, so this is a whole conflist: a runti
 /// This program's name in a configuration.
 const PLUGIN_TYPE: &str = "berth-cni";
 
+/// Where the node's agent is if nobody says otherwise.
+const AGENT_SOCKET: &str = "/run/berth/agent.sock";
+
 /// One call's configuration.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -45,6 +49,8 @@ pub struct Config {
     pub network: String,
     /// Our own object.
     pub ipam: Ipam,
+    /// Only of the main plugin.
+    pub link: Option<LinkOptions>,
     /// Who asks for the address; none = it is not known here.
     pub above: Option<Above>,
     /// `runtimeConfig.ips`, else `args.cni.ips`; none if neither is there.
@@ -117,23 +123,27 @@ impl Config {
         let version = SpecVersion::read(input)?;
         let top = Section::new("", input)?;
         let network = network_name(&top)?;
-        if top.text("type")?.as_deref() == Some(PLUGIN_TYPE) {
-            return Err(main_plugin());
-        }
-        let Some(ipam) = top.section("ipam")? else {
+        let is_main = top.text("type")?.as_deref() == Some(PLUGIN_TYPE);
+        let nothing = serde_json::json!({});
+        let Some(ipam) = top
+            .section("ipam")?
+            .or(is_main.then_some(Section::new("ipam", &nothing)?))
+        else {
             if top.value("plugins").is_some() {
                 return Err(Error::config(WHOLE_LIST));
             }
             let message = format!("ipam is missing; it should be like {}", ipam::EXAMPLE);
             return Err(Error::config(message));
         };
+        let ipam = Ipam::read(&ipam, is_main)?;
         let bytes = network.len();
         let beyond_limits = (bytes > NETWORK_BYTES_MAX)
             .then(|| format!("name has {bytes} bytes (at most {NETWORK_BYTES_MAX})"));
         Ok(Self {
             version,
             network,
-            ipam: Ipam::read(&ipam)?,
+            link: is_main.then(|| link::read(&top, &ipam)).transpose()?,
+            ipam,
             above: Above::read(&top),
             requested: requested(&top)?,
             annotations: annotations(&top)?,
@@ -143,7 +153,7 @@ impl Config {
         })
     }
 
-    /// Whether this program is called as the main plugin, which has not made anything, ever.
+    /// Whether this program is called as the main plugin.
     pub fn is_main_plugin(input: &Value) -> bool {
         input.get("type").and_then(Value::as_str) == Some(PLUGIN_TYPE)
     }
@@ -157,13 +167,6 @@ fn network_name(top: &Section<'_>) -> Result<String, Error> {
             "name is {name:?}; it must start with a letter or digit and go on with these and _ . -"
         ))),
     }
-}
-
-fn main_plugin() -> Error {
-    Error::config(format!(
-        "type is {PLUGIN_TYPE:?}, but Berth does not make interfaces yet: \
-         take bridge, ptp or macvlan as type, and {PLUGIN_TYPE:?} as ipam.type"
-    ))
 }
 
 /// `runtimeConfig` is what a runtime delivers for a declared capability; `args` are hints.

@@ -49,6 +49,8 @@ pub enum Code {
     NotHeld = 112,
     /// The caller may not do this.
     Denied = 113,
+    /// The pod's interface could not be made; for CHECK, a part of it is missing.
+    LinkBroken = 114,
     /// A fault of the shim or of the server; please report it.
     Internal = 999,
 }
@@ -128,7 +130,9 @@ fn code_of(refusal: &Refusal) -> Code {
         RefusalCode::NotLeader => Code::NoLeader,
         RefusalCode::DeadlineTooShort => Code::DeadlineTooShort,
         RefusalCode::Denied => Code::Denied,
+        RefusalCode::LinkBroken => Code::LinkBroken,
         RefusalCode::Taken
+        | RefusalCode::EniMissing
         | RefusalCode::FactsMissing
         | RefusalCode::Recovering
         | RefusalCode::SessionOver

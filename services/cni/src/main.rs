@@ -79,7 +79,9 @@ fn release(
     match Config::read_patiently(input) {
         Ok(config) => answer(environment, config, started),
         Err(_) if Config::is_main_plugin(input) => {
-            note("berth-cni: nothing to release: Berth does not make interfaces yet");
+            note(
+                "berth-cni: nothing to release: no agent runs on this node, and only an agent makes interfaces",
+            );
             Ok(None)
         }
         Err(error) => Err(decoded.err().unwrap_or(error)),

@@ -103,6 +103,7 @@ impl Request {
             requested_addresses: self.addresses.iter().map(IpAddr::to_string).collect(),
             annotations: self.config.annotations.clone(),
             main_plugin: self.config.above.as_ref().map(Above::to_wire),
+            link: self.config.link.clone().map(Box::new),
             // How long it may take, the client says; the session is the agent's.
             ..AllocateRequest::default()
         })

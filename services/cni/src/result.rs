@@ -1,13 +1,14 @@
-//! The success result of an ADD in the shape of each version (CNI spec 1.1 §5, the abbreviated one of an address plugin).
+//! The success result of an ADD in the shape of each version (CNI spec 1.1 §5).
 
 use std::net::IpAddr;
 
 use berth_address::parse;
-use berth_proto::v1::AssignedAddress;
+use berth_proto::v1::{AssignedAddress, PodLink};
 use serde_json::{Value, json};
 
 use crate::config::{Route, SpecVersion};
 use crate::error::{Code, Error};
+use crate::request::Request;
 
 /// No `interfaces`, and no `interface` inside `ips`: those are the main plugin's. IPv4 stands first.
 pub fn success(
@@ -27,6 +28,43 @@ pub fn success(
         object["routes"] = routes.iter().map(Route::to_json).collect();
     }
     Ok(object)
+}
+
+/// The main plugin's: it adds to what the plugins before it have made.
+pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
+    let (version, environment) = (request.config.version, &request.environment);
+    let mut result = request
+        .config
+        .previous_result
+        .clone()
+        .filter(Value::is_object)
+        .unwrap_or_else(|| json!({}));
+    let [mut interfaces, mut ips, mut routes] = ["interfaces", "ips", "routes"]
+        .map(|key| result[key].as_array().cloned().unwrap_or_default());
+    if !link.node_link.is_empty() {
+        interfaces.push(json!({ "name": link.node_link, "mac": link.node_mac }));
+    }
+    for address in &link.addresses {
+        let mut one = ip(version, address)?;
+        one["interface"] = interfaces.len().into();
+        ips.push(one);
+    }
+    let mut own =
+        json!({ "name": environment.interface, "mac": link.mac, "sandbox": environment.sandbox });
+    if version >= SpecVersion::V1_1_0 {
+        own["mtu"] = link.mtu.into();
+    }
+    interfaces.push(own);
+    routes.extend(
+        link.routes
+            .iter()
+            .map(|route| json!({ "dst": route.destination })),
+    );
+    result["cniVersion"] = version.as_str().into();
+    for (key, list) in [("interfaces", interfaces), ("ips", ips), ("routes", routes)] {
+        result[key] = list.into();
+    }
+    Ok(result)
 }
 
 fn ip(version: SpecVersion, assigned: &AssignedAddress) -> Result<Value, Error> {

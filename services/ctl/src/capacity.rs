@@ -19,6 +19,7 @@ PODS is what the type decides. --max-pods changes only what is left for pods on 
 STATIC are the pods that can keep their address: on shared ENIs all but one address of each.
 OWN ENI are the pods with a vSwitch and security groups of their own; those of a trunk come on top of PODS.
 
+It needs no server. One that runs with --cloud also knows types that are newer than this release.
 Exit status 1 if a node of that type may join in none of the modes shown.";
 
 /// How many pods a node of an instance type has room for, and whether it may join
@@ -43,6 +44,24 @@ pub struct Capacity {
     /// The kubelet's maxPods; without it, as the cloud sets it
     #[arg(long, value_name = "COUNT")]
     pub max_pods: Option<u32>,
+}
+
+/// The server's answer, or where there is no server, the same by the built-in catalogue.
+pub fn or_here<T, E: ToString>(
+    served: Result<T, berth_client::Error>,
+    here: impl FnOnce() -> Result<T, E>,
+) -> Result<T, berth_client::Error> {
+    let refused = |why: E| v1::Refusal {
+        code: v1::RefusalCode::Invalid.into(),
+        message: why.to_string(),
+        ..v1::Refusal::default()
+    };
+    match served {
+        Err(berth_client::Error::Unreachable { .. }) => {
+            here().map_err(|why| berth_client::Error::Refused(Box::new(refused(why))))
+        }
+        served => served,
+    }
 }
 
 /// How the pods of a node get at network interfaces.
@@ -77,7 +96,7 @@ impl Mode {
 // === impl Capacity ===
 
 impl Capacity {
-    /// Asks any server.
+    /// Asks any server, or answers by itself.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::CapacityRequest {
             instance_type: self.instance_type,
@@ -87,7 +106,10 @@ impl Capacity {
             rdma_enis: self.rdma_enis,
             max_pods: self.max_pods,
         };
-        let response = session.client().capacity(request).await?;
+        let served = session.client().capacity(request.clone()).await;
+        let response = or_here(served, || {
+            berth_planning::capacity(&request, &berth_planning::in_catalogue)
+        })?;
         Ok(Box::new(response))
     }
 }

@@ -7,7 +7,7 @@ mod instance_types;
 pub use instance_types::InstanceTypes;
 
 use berth_domain::Ledger;
-use berth_domain::capacity::{InstanceLimits, NodeMode, NodeSetup, Obstacle, Stack, catalogue};
+use berth_domain::capacity::{InstanceLimits, NodeMode, NodeSetup, Obstacle, Stack};
 use berth_domain::id::{InstanceType, VSwitchId};
 use berth_domain::outcome::Refusal;
 
@@ -81,12 +81,7 @@ impl InstanceTypes {
 
     /// Of a type that has to be said, and known.
     pub fn limits(&self, instance_type: &InstanceType) -> Result<InstanceLimits, Refusal> {
-        let name = instance_type.as_str();
-        if name.is_empty() {
-            return Err(refused("is missing: name one such as ecs.g7.large".into()));
-        }
-        let known = self.find(instance_type);
-        known.ok_or_else(|| refused(catalogue::unknown(name)))
+        berth_planning::limits(instance_type, &|one| self.find(one))
     }
 }
 

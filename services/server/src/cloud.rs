@@ -13,7 +13,7 @@ pub mod strangers;
 
 pub use actor::CloudActor;
 pub use carrier::{Answering, Carrier, of_runtime};
-pub use message::{Changed, CheckMachine, End, KnowType, LastAudit, Observe};
+pub use message::{Changed, CheckMachine, DescribeInstance, End, KnowType, LastAudit, Observe};
 
 use berth_cloud::Cloud;
 use berth_cloud::budget::Limits;

@@ -1,9 +1,23 @@
 //! Why a request was not served: the server's closed set. Only the door knows how it looks on the wire.
 
-use berth_domain::id::{AttachmentKey, ClaimName, ClusterName, NodeName, VSwitchName};
+use berth_domain::id::{
+    AttachmentKey, ClaimName, ClusterName, NodeName, NodePoolName, VSwitchName,
+};
 use berth_domain::outcome::Refusal;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// A cloud's vSwitch cannot grow.
+fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
+    match pool {
+        Some(pool) => format!(
+            "or give the pool another one (berthctl pool set {pool} --vswitch, once for each vSwitch that it is to have)"
+        ),
+        None => format!(
+            "make it larger (berthctl vswitch set {vswitch} --cidr), or give the network another one (ipam.vswitch in its CNI configuration)"
+        ),
+    }
+}
 
 /// Why not. `Display` is one sentence for people that says what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,13 +27,15 @@ pub enum Failure {
     Refused(Refusal),
     /// No address is left, and none comes back by itself before the deadline.
     #[error(
-        "vSwitch {vswitch} has no address left ({counts}): release some, make it larger (berthctl vswitch set {vswitch} --cidr), or give the network another one (ipam.vswitch in its CNI configuration)"
+        "vSwitch {vswitch} has no address left ({counts}): release some, {}", more_room(.vswitch, .pool.as_ref())
     )]
     Exhausted {
         /// Which.
         vswitch: VSwitchName,
         /// Every state, counted, per family.
         counts: String,
+        /// Of the node that asks.
+        pool: Option<NodePoolName>,
     },
     /// All fit addresses are cooling.
     #[error(

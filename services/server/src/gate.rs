@@ -7,6 +7,7 @@ mod admission;
 mod differences;
 mod disk;
 mod doubt;
+mod instance;
 mod interfaces;
 mod joining;
 mod lending;

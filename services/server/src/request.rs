@@ -1,6 +1,9 @@
 //! What callers ask of a node, and what they are answered: ADD, DEL and GC.
 
+mod carrier;
 mod named;
+
+pub use carrier::Carrier;
 
 pub use named::Named;
 
@@ -123,8 +126,8 @@ pub struct Allocated {
     pub created: bool,
     /// The revision at which it became true.
     pub revision: Revision,
-    /// Of its ENI, if the pod has one for itself on its node's trunk.
-    pub vlan: Option<u16>,
+    /// None on a routed network.
+    pub carrier: Option<Carrier>,
 }
 
 /// The DEL of one sandbox's interface.

@@ -8,6 +8,7 @@ mod bridges;
 mod difference;
 mod doubted;
 mod missing;
+mod missing_enis;
 mod rivals;
 mod state;
 #[cfg(test)]
@@ -16,6 +17,7 @@ mod wanted;
 
 pub use difference::Difference;
 pub use missing::{AGREED_AFTER_MS, Gone, Missed};
+pub use missing_enis::MissingEnis;
 pub use rivals::{Claimant, Former, Rival};
 pub use state::{Contested, Doubt, Left, Times};
 pub use wanted::Lent;
@@ -27,7 +29,7 @@ use berth_domain::id::{
 };
 use bridges::Bridges;
 use state::SessionsState;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -42,6 +44,7 @@ pub struct Sessions {
     state: Arc<Mutex<SessionsState>>,
     /// Whoever leads: a network keeps its plugin.
     bridges: Arc<Mutex<Bridges>>,
+    missing_enis: Arc<Mutex<BTreeMap<NodeName, MissingEnis>>>,
 }
 
 // === impl Sessions ===
@@ -55,6 +58,7 @@ impl Sessions {
             times,
             state,
             bridges: Arc::default(),
+            missing_enis: Arc::default(),
         }
     }
 
@@ -71,6 +75,7 @@ impl Sessions {
     /// The leadership is lost: nothing that comes now keeps a session alive.
     pub fn resign(&self) {
         *self.state() = SessionsState::default();
+        self.all_missing_enis().clear();
     }
 
     /// The agent of this session was heard of. Said before the leadership is confirmed and the agent answered: so no session

@@ -17,7 +17,7 @@ use crate::journal::{Journal, LedgerClock};
 use crate::sessions::Sessions;
 use berth_actors::{Address, Recipient};
 use berth_domain::id::{ClaimName, NodeId, VSwitchId};
-use message::{Ask, ClaimAwaited, GiveBack, Reload, Scheduled, Urgent, Yield};
+use message::{Ask, ClaimAwaited, GiveBack, Reload, Scheduled, SpareEnis, Urgent, Yield};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -28,8 +28,8 @@ pub trait VSwitchRecipient: Recipient<Ask> + Recipient<GiveBack> + Recipient<Rel
 impl<A: Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload>> VSwitchRecipient for A {}
 
 /// A node's actor, as other actors reach it.
-pub trait NodeRecipient: Recipient<Yield> + Recipient<Scheduled> {}
-impl<A: Recipient<Yield> + Recipient<Scheduled>> NodeRecipient for A {}
+pub trait NodeRecipient: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled> {}
+impl<A: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled>> NodeRecipient for A {}
 
 /// See the module. Of one thread, like the actors.
 #[derive(Debug)]

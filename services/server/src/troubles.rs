@@ -39,9 +39,9 @@ pub async fn list(
 ) -> Result<Vec<Trouble>, Failure> {
     let ledger = gate.read(|ledger| ledger.clone()).await?;
     let unmet = unmet::of(gate, None).await?;
-    let facts = gate.facts().clone();
+    let (gate, facts) = (gate.clone(), gate.facts().clone());
     let found = tokio::task::spawn_blocking(move || {
-        let mut found = nodes(&ledger, &facts);
+        let mut found = nodes(&ledger, &gate);
         for waiting in facts.waiting() {
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }
@@ -58,7 +58,8 @@ pub async fn list(
     Ok(found)
 }
 
-fn nodes(ledger: &Ledger, facts: &Facts) -> Vec<Trouble> {
+fn nodes(ledger: &Ledger, gate: &AdmissionGate) -> Vec<Trouble> {
+    let facts = gate.facts();
     let of_node = |name: &str, reason, message| Trouble {
         cluster: None,
         kind: "Node".into(),
@@ -73,7 +74,12 @@ fn nodes(ledger: &Ledger, facts: &Facts) -> Vec<Trouble> {
         let moved = Joined::of(ledger, node.id)?.moved(facts)?;
         Some(of_node(node.name.as_str(), RELABELLED, moved))
     });
-    refused.chain(moved).collect()
+    let missing = ledger.nodes().flat_map(|node| {
+        let missing = gate.missing_enis(node.name.as_str()).into_iter();
+        let counted_on = missing.filter(|(eni, _)| ledger.eni_named(node.id, eni).is_some());
+        counted_on.map(|(_, message)| of_node(node.name.as_str(), "EniMissing", message))
+    });
+    refused.chain(moved).chain(missing).collect()
 }
 
 /// None if the pod is gone, or has its address by now.

@@ -64,6 +64,11 @@ impl Agent {
         format!("unix://{}", self.socket().display())
     }
 
+    /// Its `--state-dir`.
+    pub fn state(&self) -> PathBuf {
+        self.folder.path().join("state")
+    }
+
     /// Where it listens.
     pub fn socket(&self) -> PathBuf {
         self.folder.path().join("agent.sock")

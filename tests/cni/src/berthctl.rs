@@ -21,6 +21,17 @@ fn berthctl(endpoints: &[String], words: &[&str]) -> Command {
     command
 }
 
+/// The JSON answer of a command that must succeed.
+pub fn run(endpoints: &[String], line: &str) -> Value {
+    let words: Vec<&str> = line
+        .split_whitespace()
+        .chain(["--timeout", "100s"])
+        .collect();
+    let output = berthctl(endpoints, &words).output().expect("it runs");
+    assert!(output.status.success(), "berthctl {line}: {output:?}");
+    serde_json::from_slice(&output.stdout).expect("JSON")
+}
+
 /// What `berthctl check` finds, a sentence each.
 pub fn findings(endpoints: &[String]) -> Vec<String> {
     let output = berthctl(endpoints, &["check"]).output().expect("it runs");

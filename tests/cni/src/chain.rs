@@ -49,6 +49,8 @@ pub struct Network<'a> {
     /// `CNI_PATH`
     plugins: &'a Path,
     config: Value,
+    /// `CNI_IFNAME`
+    pub interface: &'a str,
 }
 
 /// Runs a test on a fresh node, in a thread that is inside its namespace.
@@ -192,7 +194,11 @@ impl Pod {
 impl<'a> Network<'a> {
     /// Of any node, with these plugins.
     pub fn new(plugins: &'a Path, config: Value) -> Self {
-        Self { plugins, config }
+        Self {
+            plugins,
+            config,
+            interface: "eth0",
+        }
     }
 
     /// The configuration, to change it.
@@ -264,7 +270,7 @@ impl<'a> Network<'a> {
 
     fn main_plugin(&self) -> PathBuf {
         let kind = self.config["type"].as_str().expect("a type");
-        Path::new(DEBIAN_PLUGINS).join(kind)
+        self.plugins.join(kind)
     }
 
     fn cni_path(&self) -> String {
@@ -280,7 +286,7 @@ impl<'a> Network<'a> {
             own("CNI_COMMAND", verb),
             own("CNI_CONTAINERID", id),
             own("CNI_NETNS", netns),
-            own("CNI_IFNAME", "eth0"),
+            own("CNI_IFNAME", self.interface),
             own("CNI_PATH", &self.cni_path()),
             own("CNI_ARGS", &pod),
             own("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),

@@ -50,3 +50,9 @@ pub mod outage;
 
 #[cfg(feature = "root-tests")]
 pub mod runtime;
+
+#[cfg(feature = "root-tests")]
+pub mod paths;
+
+#[cfg(feature = "root-tests")]
+pub mod virtual_machine;

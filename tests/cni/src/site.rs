@@ -1,6 +1,6 @@
 //! A site on one link: servers, nodes with an agent each, and a host outside. That the nodes share a kernel changes nothing between pods.
 
-mod cloud;
+pub(crate) mod cloud;
 
 use std::net::IpAddr;
 

@@ -227,6 +227,8 @@ impl Plan {
             partial: strength(80),
         };
         let faults = FaultPlan {
+            answer_delay_ms: 0,
+            link_delay_ms: 0,
             chances: [("*".to_owned(), chances)].into(),
             stale: strength(200),
             foreign_grab: strength(20),

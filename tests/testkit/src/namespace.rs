@@ -18,6 +18,7 @@ static COUNTER: AtomicU32 = AtomicU32::new(0);
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
+    is_own: bool,
 }
 
 /// Runs a test in a thread of its own, which may enter a namespace without taking other tests along.
@@ -34,9 +35,17 @@ impl Namespace {
         let count = COUNTER.fetch_add(1, Ordering::Relaxed);
         let name = format!("berth-{}-{count}-{label}", std::process::id());
         run("ip", &["netns", "add", &name]);
-        let namespace = Self { name };
+        let namespace = Self { name, is_own: true };
         namespace.ip(&["link", "set", "lo", "up"]);
         namespace
+    }
+
+    /// One that somebody else has made, and deletes.
+    pub fn existing(name: String) -> Self {
+        Self {
+            name,
+            is_own: false,
+        }
     }
 
     /// "berth-4711-0-node"
@@ -94,6 +103,9 @@ impl Namespace {
 
 impl Drop for Namespace {
     fn drop(&mut self) {
+        if !self.is_own {
+            return;
+        }
         let output = try_run("ip", &["netns", "del", &self.name]);
         if !output.status.success() {
             eprintln!("{}: {}", self.name, String::from_utf8_lossy(&output.stderr));

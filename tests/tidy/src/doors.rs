@@ -22,6 +22,12 @@ const DOORS: &[Door] = &[
         tests: &[],
     },
     Door {
+        packages: &["netlink-packet*"],
+        folder: "services/datapath",
+        file: None,
+        tests: &[],
+    },
+    Door {
         packages: &["sled"],
         folder: "storage/sled",
         file: None,

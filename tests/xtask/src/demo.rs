@@ -30,6 +30,9 @@ pub struct Arguments {
     /// Leave the cluster running afterwards, and say what to try
     #[arg(long)]
     keep: bool,
+    /// Another story: pods on each kind of ENI talk through a simulated VPC, and a static pod moves. Needs root
+    #[arg(long, conflicts_with = "keep")]
+    cloud: bool,
     /// Build with optimisation: takes minutes longer the first time, and shows the real latencies
     #[arg(long)]
     release: bool,
@@ -58,6 +61,9 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     if let Some(Verb::Stop) = arguments.verb {
         return standing::stop(&interrupt);
     }
+    if arguments.cloud {
+        return in_cloud(arguments.release, &interrupt);
+    }
     standing::refuse_if_running()?;
     println!("{PLAN}");
     let begun = Instant::now();
@@ -76,6 +82,15 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         story.keep(scratch)?;
     }
     Ok(holds)
+}
+
+fn in_cloud(release: bool, interrupt: &Interrupt) -> Result<bool> {
+    crate::test::packages::provide()?;
+    let programs = build::programs(release, interrupt)?;
+    let status = crate::drill::command(&programs.berthd, &["cloud-demo"])?.status();
+    Ok(status
+        .map_err(|error| crate::error::Error::system("cannot run cargo", &error))?
+        .success())
 }
 
 /// How long anything that should take a second may take on a busy machine.

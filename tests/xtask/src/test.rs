@@ -4,7 +4,7 @@
 //! side by side, and the simulation, which needs the processor and no clock, runs beside all this at the lowest priority.
 
 mod built;
-mod packages;
+pub mod packages;
 mod side_by_side;
 mod stage;
 mod tally;

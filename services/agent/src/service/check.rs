@@ -8,13 +8,16 @@ use berth_proto::v1::{AssignedAddress, CheckRequest, CheckResponse, Refusal, Ref
 
 use super::Call;
 use crate::allocations::Key;
-use crate::refusal::{of_error, refusal};
+use crate::refusal::{of_error, of_link, refusal};
 
 pub(super) async fn run(
     call: Call,
     key: &Key,
     request: CheckRequest,
 ) -> Result<CheckResponse, Box<Refusal>> {
+    if let Some(link) = call.agent.links.find(key).await {
+        return of_main_plugin(call, key, link, &request).await;
+    }
     let known = {
         let allocations = call.agent.allocations();
         let known = allocations.get(key).map(|known| known.addresses.clone());
@@ -25,6 +28,26 @@ pub(super) async fn run(
         // Just started: only the servers know.
         None => call.client.check(request).await.map_err(of_error),
     }
+}
+
+/// A link may have only one family of the attachment's addresses.
+async fn of_main_plugin(
+    call: Call,
+    key: &Key,
+    link: berth_datapath::Request,
+    request: &CheckRequest,
+) -> Result<CheckResponse, Box<Refusal>> {
+    let is_over = {
+        let allocations = call.agent.allocations();
+        allocations.is_complete() && allocations.get(key).is_none()
+    };
+    let response = compare((!is_over).then(|| link.ips().collect()), request)?;
+    call.agent
+        .links
+        .with(move |node| node.check(&link.owner))
+        .await
+        .map_err(of_link)?;
+    Ok(response)
 }
 
 fn compare(

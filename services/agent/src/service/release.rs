@@ -10,7 +10,7 @@ use super::Call;
 use crate::agent::Agent;
 use crate::allocations::{Allocation, Key};
 use crate::delivery::{self, Told};
-use crate::refusal::refusal;
+use crate::refusal::{of_link, refusal};
 use crate::releases::{Error, Waiting};
 use crate::sandbox::Sandbox;
 
@@ -22,6 +22,12 @@ pub(super) async fn run(
     let agent = &call.agent;
     // What this DEL overtakes must not be finished after it.
     agent.underway.end(&key);
+    // The link goes before its address is anybody else's.
+    agent
+        .links
+        .detach(&key, request.invoked_at_ms)
+        .await
+        .map_err(of_link)?;
     request.node.clone_from(&agent.identity.node);
     request.boot_id.clone_from(&agent.identity.boot_id);
     let mut all = ReleaseResponse::default();
@@ -42,7 +48,7 @@ pub(super) async fn run(
     Ok(all)
 }
 
-async fn end(
+pub(super) async fn end(
     agent: &Arc<Agent>,
     sandbox: &str,
     key: Key,

@@ -1,6 +1,7 @@
 //! A simulated cloud on a socket.
 
 use berth_cloud::simulator::http::Server;
+use berth_cloud::simulator::links::{self, Links, OUTSIDE, OUTSIDE_IPV4};
 use berth_cloud::simulator::{Setup, Simulator};
 use clap::Parser;
 use std::io::{self, Write};
@@ -8,6 +9,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Alibaba Cloud's ECS and VPC calls for ENIs and addresses, simulated: the same wire, codes, quotas and delays, without an account.
 ///
@@ -27,6 +29,9 @@ struct Options {
     /// How long an ENI is attaching, in ms.
     #[arg(long)]
     attach_ms: Option<u64>,
+    /// Makes a network namespace PREFIX-INSTANCE for each machine, with a link for each attached ENI and a VPC between them. Needs root.
+    #[arg(long, value_name = "PREFIX", num_args = 0..=1, default_missing_value = "sim")]
+    links: Option<String>,
     /// Prints the world as JSON, and ends.
     #[arg(long)]
     print_setup: bool,
@@ -56,6 +61,13 @@ async fn run(options: Options) -> Result<(), String> {
         print(&text);
         return Ok(());
     }
+    let server = Server::new(Simulator::new(setup.clone(), options.seed));
+    let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
+    let links = options
+        .links
+        .map(|prefix| plug(&server, &prefix))
+        .transpose()
+        .map_err(|error| format!("--links needs root and unused names: {error}"))?;
     let listener = TcpListener::bind(options.listen).await;
     let listener =
         listener.map_err(|error| format!("cannot listen at {}: {error}", options.listen))?;
@@ -71,11 +83,34 @@ async fn run(options: Options) -> Result<(), String> {
             key.id, key.secret
         ));
     }
-    let server = Server::new(Simulator::new(setup, options.seed));
+    print(&format!(
+        "GET and PUT http://{address}/faults show and change what goes wrong"
+    ));
+    links.iter().for_each(|links| print_hosts(links, &setup));
     tokio::select! {
         ended = server.serve(listener) => ended.map_err(|error| error.to_string()),
+        _ = terminate.recv() => Ok(()),
         ended = tokio::signal::ctrl_c() => ended.map_err(|error| error.to_string()),
     }
+}
+
+/// This program then listens on the outside host, which the machines reach.
+fn plug(server: &Server, prefix: &str) -> io::Result<Links> {
+    let links = Links::plug(server, prefix)?;
+    links::enter(&links.namespace(OUTSIDE))?;
+    Ok(links)
+}
+
+fn print_hosts(links: &Links, setup: &Setup) {
+    let enter = |host: &str| format!("nsenter --net=/run/netns/{}", links.namespace(host));
+    print(&format!(
+        "run berthd and berthctl on the outside host, {OUTSIDE_IPV4}:\n  {}\nrun an agent on each machine:",
+        enter(OUTSIDE)
+    ));
+    setup
+        .instances
+        .iter()
+        .for_each(|machine| print(&format!("  {}", enter(&machine.id))));
 }
 
 /// Whoever read may have gone away (`| head`); the server goes on.

@@ -26,7 +26,7 @@ pub enum Fault {
 
 /// Chances in a thousand for each call of one action. They are looked at in this order; the first that happens is it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct Chances {
     /// See [`Fault::ErrorBefore`].
     pub error_before: u32,
@@ -57,7 +57,7 @@ pub struct Scripted {
 
 /// All that goes wrong. The default: nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub struct FaultPlan {
     /// By action; `*` = those not named.
     pub chances: BTreeMap<String, Chances>,
@@ -69,6 +69,10 @@ pub struct FaultPlan {
     pub foreign_hold_ms: u64,
     /// In a thousand: a look shows the state before the last change, if that is not older than `stale_ms`.
     pub stale: u32,
+    /// Every answer on the socket comes so much later, in ms.
+    pub answer_delay_ms: u64,
+    /// With links: an attached ENI appears in its machine so much later, in ms.
+    pub link_delay_ms: u64,
 }
 
 // === impl FaultPlan ===

@@ -13,13 +13,13 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
 use metadata::Asked;
 use signed::Nonces;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpListener;
 
 /// No call of these APIs is longer, bytes.
@@ -86,16 +86,18 @@ impl Server {
         let (head, body) = request.into_parts();
         let body = Limited::new(body, BODY_MAX).collect().await;
         let body = body.map_err(io::Error::other)?.to_bytes();
+        if head.uri.path() == "/faults" {
+            return plain(self.faults(&head.method, &body));
+        }
         let arrived = Arrived::new(&head, &body);
         if metadata::is_meant(&arrived) {
-            let (status, text) = self.metadata(&arrived, now_ms());
-            let response = Response::builder().status(status);
-            let response = response.header("content-type", "text/plain");
-            return response
-                .body(Full::new(text.into()))
-                .map_err(io::Error::other);
+            return plain(self.metadata(&arrived, now_ms()));
         }
         let answer = self.handled(&arrived, now_ms());
+        let delay_ms = self.with(|simulator| simulator.setup().faults.answer_delay_ms);
+        if delay_ms > 0 {
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        }
         if answer.lost {
             return Err(io::Error::other(
                 "the answer is lost, as the fault plan wants it",
@@ -108,6 +110,26 @@ impl Server {
         response
             .body(Full::new(text.into()))
             .map_err(io::Error::other)
+    }
+
+    /// GET shows the fault plan, PUT replaces it.
+    fn faults(&self, method: &Method, body: &[u8]) -> (u16, String) {
+        if method == Method::PUT {
+            match serde_json::from_str(String::from_utf8_lossy(body).trim_start_matches('\u{feff}'))
+            {
+                Ok(plan) => self.with(|simulator| simulator.setup().faults = plan),
+                Err(error) => return (400, format!("{error}; GET /faults shows the form\n")),
+            }
+        } else if method != Method::GET {
+            return (405, "use GET or PUT\n".into());
+        }
+        (
+            200,
+            format!(
+                "{:#}\n",
+                self.with(|simulator| serde_json::json!(simulator.setup().faults))
+            ),
+        )
     }
 
     /// What the metadata service answers: status and text.
@@ -147,6 +169,15 @@ impl Server {
     }
 }
 
+fn plain((status, text): (u16, String)) -> io::Result<Response<Full<Bytes>>> {
+    let response = Response::builder()
+        .status(status)
+        .header("content-type", "text/plain");
+    response
+        .body(Full::new(text.into()))
+        .map_err(io::Error::other)
+}
+
 fn refused(refusal: &Refusal, arrived: &Arrived) -> Answer {
     let version = arrived.header("x-acs-version").unwrap_or_default();
     Answer::refused(
@@ -156,7 +187,7 @@ fn refused(refusal: &Refusal, arrived: &Arrived) -> Answer {
     )
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)

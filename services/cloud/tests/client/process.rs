@@ -3,7 +3,8 @@
 use crate::{called, client};
 use berth_cloud::error::Cause;
 use berth_cloud::reply::Body;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 /// What it prints for whoever wants to be its client; the secret comes last.
@@ -65,4 +66,33 @@ async fn it_answers_with_its_own_variables() {
     *secret = "another".to_owned();
     let error = called(&client(&variables)).await.unwrap_err();
     assert_eq!(error.cause, Cause::Credentials);
+}
+
+/// Promise: throttling, outages and slow answers can be turned on and off while it runs, and a misspelt fault is refused.
+#[tokio::test]
+async fn faults_change_while_it_runs() {
+    let (_process, variables) = Process::start();
+    let put = |plan: &str| {
+        let mut stream =
+            TcpStream::connect(variables[0].1.trim_start_matches("http://")).expect("it listens");
+        write!(
+            stream,
+            "PUT /faults HTTP/1.0\r\nContent-Length: {}\r\n\r\n{plan}",
+            plan.len()
+        )
+        .expect("sent");
+        std::io::read_to_string(stream).expect("answered")
+    };
+    for (fault, cause) in [
+        ("throttled", Cause::Throttled),
+        ("error_before", Cause::Internal),
+    ] {
+        put(&format!(r#"{{"chances": {{"*": {{"{fault}": 1000}}}}}}"#));
+        assert_eq!(called(&client(&variables)).await.unwrap_err().cause, cause);
+    }
+    put(r#"{"answer_delay_ms": 300}"#);
+    assert!(put(r#"{"delay": 1}"#).contains("unknown field `delay`"));
+    let begun = std::time::Instant::now();
+    called(&client(&variables)).await.unwrap();
+    assert!(begun.elapsed().as_millis() >= 300);
 }

@@ -36,7 +36,7 @@ impl Above {
         };
         match text("type")?.as_str() {
             // Each pod has a route of its own.
-            "ptp" => Some(Self {
+            "ptp" | super::PLUGIN_TYPE => Some(Self {
                 routes_subnets: true,
                 is_gateway: false,
                 link: None,

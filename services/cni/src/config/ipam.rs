@@ -88,10 +88,10 @@ pub struct Tls {
 
 impl Ipam {
     /// Refuses with the key at fault.
-    pub fn read(section: &Section<'_>) -> Result<Self, Error> {
+    pub fn read(section: &Section<'_>, is_main: bool) -> Result<Self, Error> {
         spelling::check(section, &KEYS)?;
         Ok(Self {
-            server: Server::read(section)?,
+            server: Server::read(section, is_main)?,
             node: node(section)?,
             vswitch: name(section, "vswitch", "", NAME_BYTES_MAX)?,
             deadline: deadline(section)?,
@@ -105,13 +105,14 @@ impl Ipam {
 // === impl Server ===
 
 impl Server {
-    fn read(section: &Section<'_>) -> Result<Self, Error> {
+    fn read(section: &Section<'_>, is_main: bool) -> Result<Self, Error> {
         let endpoints = section.texts("endpoints")?;
         let socket = section.text("socket")?;
         match (endpoints, socket) {
             (Some(_), Some(_)) => Err(Error::config(
                 "ipam.endpoints and ipam.socket are both set; leave one out",
             )),
+            (None, None) if is_main => Ok(Self::Socket(super::AGENT_SOCKET.to_owned())),
             (None, None) => Err(Error::config(format!(
                 "ipam.endpoints is missing; it should be like {EXAMPLE}"
             ))),

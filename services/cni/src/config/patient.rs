@@ -11,11 +11,8 @@ use super::ipam::{self, DEADLINE_DEFAULT_MS, DEADLINE_MS, NAME_BYTES_MAX};
 use super::section::Section;
 use super::spelling::looks_like;
 use super::version::SpecVersion;
-use super::{Config, Ipam, NETWORK_BYTES_MAX, Server, Tls, network_name};
+use super::{AGENT_SOCKET, Config, Ipam, NETWORK_BYTES_MAX, Server, Tls, network_name};
 use crate::error::Error;
-
-/// Where the node's agent is if nobody says otherwise.
-const AGENT_SOCKET: &str = "/run/berth/agent.sock";
 
 // === impl Config ===
 
@@ -60,6 +57,7 @@ impl Config {
                 routes: Vec::new(),
                 status_fails_when_full: false,
             },
+            link: None,
             above: None,
             requested: None,
             annotations: None,

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use berth_address::parse;
+use berth_proto::v1::PodRoute;
 use ipnet::IpNet;
 use serde_json::{Map, Value};
 
 use super::section::Section;
 use super::spelling;
-use crate::error::Error;
+use crate::error::{Code, Error};
 
 /// More is a mistake: a pod wants its default route and a few others.
 const ROUTES_MAX: usize = 64;
@@ -85,6 +86,25 @@ impl Route {
             destination,
             gateway,
             numbers,
+        })
+    }
+
+    /// For the node's agent, which knows the next hop itself.
+    pub fn to_wire(&self) -> Result<PodRoute, Error> {
+        let metric = match (self.gateway, self.numbers.as_slice()) {
+            (None, []) => 0,
+            (None, [("priority", metric)]) => *metric as u32, // see NUMBERS
+            _ => {
+                let message = format!(
+                    "ipam.routes has {}; as the main plugin berth-cni takes only dst and priority",
+                    self.to_json()
+                );
+                return Err(Error::new(Code::UnsupportedField, message));
+            }
+        };
+        Ok(PodRoute {
+            destination: self.destination.to_string(),
+            metric,
         })
     }
 

@@ -129,13 +129,15 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// Nodes of which Kubernetes says something else than when they joined. What only waits is no broken rule.
+/// Nodes of which Kubernetes says something else than when they joined, or that lack an ENI. What only waits is no broken rule.
 async fn look_at_nodes(session: &Session, seen: &mut Observations) {
     // A leader that went away meanwhile is found out otherwise, and a server that does not know the question knows no such nodes.
     let answer = session.client().list_troubles(Default::default()).await;
     let troubles = answer.map_or_else(|_| Vec::new(), |answer| answer.troubles);
-    let relabelled = troubles.iter().filter(|one| one.reason == "Relabelled");
-    relabelled.for_each(|one| seen.warned(&one.message));
+    let wrong = troubles
+        .iter()
+        .filter(|one| ["Relabelled", "EniMissing"].contains(&one.reason.as_str()));
+    wrong.for_each(|one| seen.warned(&one.message));
 }
 
 /// At the newest revision that all have, all histories have one hash.

@@ -6,6 +6,7 @@ use berth_client::input::{text_file, unseen};
 use clap::Args;
 
 use super::file::Plan;
+use crate::capacity::or_here;
 use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
@@ -34,7 +35,7 @@ The file, all of which may be left out but the vSwitches (deploy/plan.example.to
   mode = "shared"        # or "trunk", "exclusive"
   instance_types = ["ecs.g7.4xlarge"]
 
-Exit status 1 if something is refused; warnings alone are status 0."#;
+It needs no server. Exit status 1 if something is refused; warnings alone are status 0."#;
 
 /// Check the addresses, families, zones and node pools of a cluster before it is made
 #[derive(Debug, Args)]
@@ -61,7 +62,11 @@ impl Check {
                 return Err(Error::NoPlan { path, reason });
             }
         };
-        let response = session.client().validate_plan(plan.to_wire()).await?;
+        let request = plan.to_wire();
+        let served = session.client().validate_plan(request.clone()).await;
+        let response = or_here(served, || {
+            berth_planning::validate(&request, &berth_planning::in_catalogue)
+        })?;
         Ok(Box::new(Findings::from(response)))
     }
 }

@@ -25,6 +25,8 @@ A blocked ENI gets nothing new, and goes when the pods on it are gone.";
 
 /// Of a new pool that does not say it.
 const MAX_IDLE: u32 = 10;
+/// The same where each warm address takes a whole ENI of the account's quota.
+const MAX_IDLE_EXCLUSIVE: u32 = 1;
 
 /// Make a pool of nodes whose pods take addresses of network interfaces, or change one
 #[derive(Debug, Args)]
@@ -50,7 +52,7 @@ pub struct Set {
     /// Warm addresses that each node keeps at least, per family [default: 0]
     #[arg(long, value_name = "COUNT")]
     pub min_idle: Option<u32>,
-    /// Warm addresses that each node keeps at most, per family [default: 10]
+    /// Warm addresses that each node keeps at most, per family [default: 10, or 1 on exclusive nodes; at least --min-idle]
     #[arg(long, value_name = "COUNT")]
     pub max_idle: Option<u32>,
     /// Warm addresses that a new node gets once, those of pods included; --max-idle does not bound them [default: 0]
@@ -69,7 +71,7 @@ pub struct Set {
     /// repeated
     #[arg(long = "eni-tag", value_name = "KEY=VALUE", value_parser = tag)]
     pub eni_tags: Vec<Option<(String, String)>>,
-    /// The nodes' data path is accelerated (DataPath V2, IPVLAN); not of exclusive nodes
+    /// Pods on shared ENIs get ipvlan links in place of veths; not on exclusive nodes [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub acceleration: Option<bool>,
     /// NetworkPolicies are to hold on the nodes; on exclusive ones they do not, and you are warned
@@ -122,6 +124,11 @@ impl Set {
             ("acceleration", self.acceleration.is_some()),
             ("network_policy", self.network_policy.is_some()),
         ]);
+        let max_idle = if self.mode == Some(Mode::Exclusive) {
+            MAX_IDLE_EXCLUSIVE
+        } else {
+            MAX_IDLE
+        };
         let request = v1::SetNodePoolRequest {
             change: Some(self.change.to_wire()),
             name: self.name,
@@ -131,7 +138,9 @@ impl Set {
             choice: self.choice.unwrap_or_default(),
             security_groups: mask::listed(self.security_groups),
             min_idle: self.min_idle.unwrap_or(0),
-            max_idle: self.max_idle.unwrap_or(MAX_IDLE),
+            max_idle: self
+                .max_idle
+                .unwrap_or(max_idle.max(self.min_idle.unwrap_or(0))),
             blocked_enis: mask::listed(self.blocked_enis),
             eni_tags: self.eni_tags.into_iter().flatten().collect(),
             warm_up: self.warm_up.unwrap_or(0),

@@ -25,7 +25,7 @@ impl Item for v1::Eni {
             self.node.clone(),
             self.vswitch.clone(),
             self.kind.clone(),
-            self.state.clone(),
+            state(self),
             self.primary.clone(),
             self.addresses.len().to_string(),
             self.bound.to_string(),
@@ -40,11 +40,23 @@ impl Item for v1::Eni {
             ("node", self.node.clone()),
             ("vSwitch", self.vswitch.clone()),
             ("kind", self.kind.clone()),
-            ("state", self.state.clone()),
+            ("state", state(self)),
             ("security groups", self.security_groups.join(", ")),
             ("primary", self.primary.clone()),
             ("addresses", self.addresses.join(", ")),
             ("bound", self.bound.to_string()),
         ])
+    }
+}
+
+/// With the first sentence of what is wrong; `berthctl check` has the rest.
+fn state(eni: &v1::Eni) -> String {
+    match eni
+        .trouble
+        .as_ref()
+        .and_then(|trouble| trouble.split(". ").next())
+    {
+        Some(trouble) => format!("{}, but {trouble}", eni.state),
+        None => eni.state.clone(),
     }
 }

@@ -60,3 +60,17 @@ fn local_time_is_local() {
     let everywhere = whohas_at("Mars/Olympus", "2026-01-31T14:02Z", &[]);
     assert!(everywhere.status.success(), "{}", text(&everywhere.stderr));
 }
+
+/// Promise: what is asked before a cluster exists needs no server.
+#[test]
+fn planning_needs_no_server() {
+    let run = |arguments: &[&str]| {
+        berthctl(&["unix:///nowhere/berth.sock"], arguments)
+            .output()
+            .expect("berthctl runs")
+    };
+    assert!(text(&run(&["capacity", "ecs.g7.4xlarge"]).stdout).contains("210"));
+    assert!(text(&run(&["capacity", "ecs.g7.4xlarg"]).stderr).contains("ecs.g7.4xlarge"));
+    let checked = run(&["plan", "check", "../../deploy/plan.example.toml"]);
+    assert!(checked.status.success(), "{checked:?}");
+}

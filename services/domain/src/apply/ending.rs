@@ -15,6 +15,8 @@ pub(super) struct Ending<'a> {
     pub(super) settle_ms: u64,
     /// A `Delete` claim ends with it.
     pub(super) pod_gone: bool,
+    /// Its runtime says so, and has taken the interface out of the pod or is about to.
+    pub(super) by_del: bool,
     /// These are bound anew in the same command, so they are left alone.
     pub(super) kept: &'a [IpAddr],
     /// No ENI carries a cooling address on: the node is gone.
@@ -51,7 +53,14 @@ pub(super) fn end(
         }
         claim => {
             let eni = allocation.eni.as_ref().filter(|_| !ending.node_gone);
-            let rest = cooling(context, allocation.vswitch, allocation.node, eni);
+            let mut rest = cooling(context, allocation.vswitch, allocation.node, eni);
+            if let AddressState::Cooling { until_ms, .. } = &mut rest
+                && ending.by_del
+                && eni.is_some()
+                && is_full_and_exclusive(context, allocation.node)
+            {
+                *until_ms = (*until_ms).min(context.now_ms.saturating_add(SETTLE_MS));
+            }
             let after = |address| match answered {
                 Some((taken, by)) if taken == address => foreign(context, by),
                 _ => rest.clone(),
@@ -60,6 +69,16 @@ pub(super) fn end(
             changes.extend(claim.map(removed));
         }
     }
+}
+
+/// There the next pod can get no other address, and the ENI's move out of the old pod leaves nothing of that pod on the node.
+fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
+    let ledger = &context.ledger;
+    let Some(node) = ledger.node(node).filter(|_| ledger.version() >= MACHINES) else {
+        return false;
+    };
+    let pool = node.pool.and_then(|id| ledger.node_pool(id));
+    pool.is_some_and(|pool| !pool.mode.shares()) && ledger.eni_slots_used(node.id) >= node.eni_slots
 }
 
 /// Where a static address stays: on an ENI of ours it does until a job takes it off.

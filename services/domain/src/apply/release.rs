@@ -71,6 +71,7 @@ fn end(context: &Context, command: &Release) -> Decided {
     }
     let ending = Ending {
         settle_ms: settle_ms(command),
+        by_del: matches!(command.proof, Proof::Del | Proof::LinkGone { .. }),
         pod_gone: command.pod_gone || planted::has(Planted::StaticReleasedOnDelete),
         answered: match command.proof {
             Proof::Answered { address, by, .. } => Some((address, by)),

@@ -31,6 +31,8 @@ stored! {
         pub late_detach: Option<LateDetach> = 40 => (hash_moves),
         /// Of a member its VLAN id on the trunk that it is on. The cloud chooses it anew on each trunk.
         pub vlan: Option<u16> = 41 => unhashed,
+        /// When it was planned, ledger time; none = before cluster version 5.
+        pub planned_at_ms: Option<u64> = 42 => late,
     }
 }
 

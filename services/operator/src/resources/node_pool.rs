@@ -20,7 +20,7 @@ pub struct NodePool {
     #[serde(rename = "securityGroupIDs")]
     security_groups: Vec<String>,
     min_idle: u32,
-    max_idle: u32,
+    max_idle: Option<u32>,
     warm_up: u32,
     reclaim_after: Option<String>,
     reclaim_batch: u32,
@@ -57,6 +57,8 @@ impl Spec for NodePool {
     }
 
     async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
+        // As `berthctl pool set`: on an exclusive node each warm address takes a whole ENI.
+        let max_idle = if self.mode == "Exclusive" { 1 } else { 10 };
         let request = SetNodePoolRequest {
             change: at.change(),
             name: self.name(at),
@@ -69,7 +71,7 @@ impl Spec for NodePool {
             choice: choice(&self.v_switch_selection_policy),
             security_groups: self.security_groups.clone(),
             min_idle: self.min_idle,
-            max_idle: self.max_idle,
+            max_idle: self.max_idle.unwrap_or(self.min_idle.max(max_idle)),
             blocked_enis: self.blocked_enis.clone(),
             eni_tags: self.eni_tags.clone(),
             warm_up: self.warm_up,

@@ -1,7 +1,7 @@
 //! The CloudActor: a thin shell around [`CloudState`]. Performs what the state wants done.
 
 use super::compare::{self, Judged};
-use super::message::{Changed, CheckMachine, End, KnowType, LastAudit, Observe};
+use super::message::{Changed, CheckMachine, DescribeInstance, End, KnowType, LastAudit, Observe};
 use super::state::{CloudState, Observation, Out, Provided};
 use super::{Provision, strangers};
 use crate::failure::Failure;
@@ -288,6 +288,15 @@ impl Handler<KnowType> for CloudActor {
             Ok(false) => ask.1.answer(Ok(())),
             Err(why) => ask.1.answer(Err(why)),
         }
+    }
+}
+
+impl Handler<DescribeInstance> for CloudActor {
+    fn handle(&mut self, ask: DescribeInstance, context: &mut Context<Self>) {
+        self.work(context, |state, now_ms, troubles, out| {
+            state.describe(ask);
+            state.on_wake(now_ms, troubles, out);
+        });
     }
 }
 

@@ -6,7 +6,8 @@ use crate::failure::Failure;
 use crate::feed::Dated;
 use crate::term::Holder;
 use berth_actors::Reply;
-use berth_cloud::id::InstanceTypeName;
+use berth_cloud::id::{InstanceId, InstanceTypeName};
+use berth_cloud::vswitch::Instance;
 
 /// Applied changes of jobs, ENIs, nodes and vSwitches, in order.
 #[derive(Debug)]
@@ -23,6 +24,10 @@ pub struct LastAudit(pub Reply<Result<Option<(Audit, u64)>, Failure>>);
 /// The cloud shall say what this instance type gives, if it has not. Told why it has not.
 #[derive(Debug)]
 pub struct KnowType(pub InstanceTypeName, pub Reply<Result<(), String>>);
+
+/// What the cloud says of a machine; none = nothing.
+#[derive(Debug)]
+pub struct DescribeInstance(pub InstanceId, pub Reply<Option<Instance>>);
 
 /// Somebody waits for the static address that this bind holds: [`CloudTroubles::is_off`] says from then on whether its machine is off.
 #[derive(Clone, Copy, Debug)]

@@ -150,7 +150,8 @@ struct Conducting {
     /// The step and attempt whose report is in the journal.
     reporting: Option<(Step, u32)>,
     /// The last report was a refusal.
-    refused: Option<(Cause, String)>,
+    /// True = because of the account's ENI quota.
+    refused: Option<(Cause, String, bool)>,
 }
 
 // === impl Out ===

@@ -1,10 +1,11 @@
 //! What a node's agent sees in its pods' network namespaces, held against the ledger and remembered for whoever asks.
 
 use super::AdmissionGate;
-use crate::sessions::Difference;
+use crate::sessions::{Difference, MissingEnis};
 use berth_domain::Ledger;
-use berth_domain::id::{AttachmentKey, Generation, NodeName, SessionEpoch};
+use berth_domain::id::{AttachmentKey, EniId, Generation, NodeName, SessionEpoch};
 use berth_domain::row::VSwitch;
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -35,6 +36,18 @@ impl AdmissionGate {
             }
         };
         self.parts.sessions.differ(session, differences);
+    }
+
+    /// All ENIs that a node's agent misses now.
+    pub fn agent_misses(&self, node: &NodeName, missing: MissingEnis) {
+        self.parts.sessions.miss_enis(node, missing);
+    }
+
+    /// What it said last, in sentences; empty on a follower.
+    pub fn missing_enis(&self, node: &str) -> BTreeMap<EniId, String> {
+        NodeName::new(node)
+            .map(|node| self.parts.sessions.missing_enis(&node))
+            .unwrap_or_default()
     }
 
     /// What the agent of this session saw last; empty on a replica that does not lead.

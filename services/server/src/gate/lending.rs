@@ -3,13 +3,14 @@
 use super::AdmissionGate;
 use super::report::registered;
 use crate::failure::Failure;
-use crate::request::Allocate;
+use crate::request::{Allocate, Carrier};
 use berth_domain::Ledger;
 use berth_domain::command::{Bind, BindClaim, BindLent, Command, Lend, Proposal};
 use berth_domain::id::*;
 use berth_domain::lending::{self, LentSet, Reserved};
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Allocation};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -19,6 +20,8 @@ use std::time::{Duration, UNIX_EPOCH};
 pub struct Lent {
     /// What it may give to pods.
     pub sets: Vec<LentSet>,
+    /// Of the ENIs that these are on.
+    pub carriers: BTreeMap<EniId, Carrier>,
     /// Whose pods wait all the same.
     pub reserved: Reserved,
     /// Where pods' annotations may make addresses static.
@@ -55,7 +58,16 @@ impl Lent {
             true => Reserved::default(),
             false => lending::reserved(ledger, &vswitches),
         };
+        let pool = ledger
+            .node(node)
+            .and_then(|row| ledger.node_pool(row.pool?));
+        let carrier =
+            |eni: &EniId| Some((eni.clone(), Carrier::of(eni, ledger.enis_of(node), pool?)?));
         Self {
+            carriers: sets
+                .iter()
+                .filter_map(|set| carrier(set.eni.as_ref()?))
+                .collect(),
             sets,
             reserved,
             annotated: Vec::new(),

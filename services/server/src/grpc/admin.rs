@@ -1,7 +1,6 @@
 //! What administrators and their tools call. One file per noun.
 
 mod allocation;
-mod capacity;
 mod chosen;
 mod claim;
 mod claim_template;
@@ -14,7 +13,7 @@ mod job;
 mod mask;
 mod member;
 mod node;
-mod plan;
+mod planning;
 mod pod_networking;
 mod pool;
 mod session;
@@ -324,13 +323,13 @@ impl Admin for AdminService {
     }
 
     async fn capacity(&self, request: Request<CapacityRequest>) -> Answered<CapacityResponse> {
-        answered!(self, request, capacity::of)
+        answered!(self, request, planning::capacity)
     }
     async fn validate_plan(
         &self,
         request: Request<ValidatePlanRequest>,
     ) -> Answered<ValidatePlanResponse> {
-        answered!(self, request, plan::validate)
+        answered!(self, request, planning::validate)
     }
 }
 

@@ -4,7 +4,6 @@ use super::limits;
 use super::principal::Caller;
 use crate::request::{Named, Stranger};
 use berth_domain::address::{AddressRange, NetworkKind, Subnet, parse};
-use berth_domain::capacity::NodeMode;
 use berth_domain::command::{Command, Proposal};
 use berth_domain::id::{self, *};
 use berth_domain::outcome::Refusal;
@@ -241,15 +240,6 @@ pub fn lease(text: &str) -> Decoded<bool> {
             format_args!("{other:?} is neither \"manual\" nor \"lease\""),
         )),
     }
-}
-
-/// "shared", "shared+trunk" or "exclusive".
-pub fn node_mode(field: &'static str, text: &str) -> Decoded<NodeMode> {
-    let known = NodeMode::ALL.into_iter().find(|mode| mode.as_str() == text);
-    known.ok_or_else(|| {
-        let modes = NodeMode::ALL.map(NodeMode::as_str).join(", ");
-        invalid(field, format_args!("{text:?} is none of {modes}"))
-    })
 }
 
 /// "never", "delete", "ttl=10m".

@@ -8,7 +8,8 @@ use super::principal::Caller;
 use super::taken;
 use crate::failure::Failure;
 use crate::gate::{AdmissionGate, GivenBind, Lent, Opened, Opening, Renewal, Seen};
-use crate::sessions::Former;
+use crate::request::Carrier;
+use crate::sessions::{Former, MissingEnis};
 use berth_domain::address::parse;
 use berth_domain::id::*;
 use berth_domain::lending::{LENT_SETS_MAX, LentSet, Pods};
@@ -23,6 +24,8 @@ const RETURNED_MAX: usize = 2 * LENT_SETS_MAX as usize;
 
 /// Binds that an agent keeps open, or sees: more pods than a node can have.
 const OPEN_MAX: usize = 1_000;
+/// A namespace, a slash and a name.
+const POD_BYTES_MAX: usize = 63 + 1 + 253;
 
 /// The service.
 #[derive(Clone)]
@@ -66,10 +69,18 @@ impl Sessions for SessionsService {
     ) -> Result<Response<RenewSessionResponse>, Status> {
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
+        let missing = missing(&request.missing_enis);
         let renewal = renewal(request).map_err(Failure::from)?;
         own_node(&caller, &renewal.node)?;
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
-        let renewed = self.gate.renew_session(renewal).await?;
+        let mut renewed = self.gate.renew_session(renewal).await?;
+        for set in &mut renewed.lent.sets {
+            set.is_wanted_back |= set
+                .eni
+                .as_ref()
+                .is_some_and(|eni| missing.contains_key(eni));
+        }
+        self.gate.agent_misses(&node, missing);
         self.gate.agent_sees(node, epoch, seen).await;
         Ok(Response::new(RenewSessionResponse {
             revision: renewed.revision.0,
@@ -167,6 +178,21 @@ fn seen(differences: Vec<AddressDifference>) -> Vec<Seen> {
     differences.filter_map(one).collect()
 }
 
+fn missing(enis: &[MissingEni]) -> MissingEnis {
+    let one = |said: &MissingEni| {
+        let pod = said
+            .pod
+            .chars()
+            .filter(char::is_ascii_graphic)
+            .take(POD_BYTES_MAX);
+        Some((EniId::new(&said.eni).ok()?, pod.collect()))
+    };
+    enis.iter()
+        .take(limits::DIFFERENCES_MAX)
+        .filter_map(one)
+        .collect()
+}
+
 fn differing(texts: &[String]) -> Vec<IpAddr> {
     let parsed = texts.iter().filter_map(|text| parse::address(text).ok());
     parsed.take(limits::DIFFERING_ADDRESSES_MAX).collect()
@@ -188,7 +214,7 @@ fn given(caller: &Caller, request: ReportBindRequest) -> Decoded<GivenBind> {
 }
 
 fn lending(lent: &Lent) -> Lending {
-    let set = |set: &LentSet| v1_set(set);
+    let set = |set: &LentSet| v1_set(set, set.eni.as_ref().and_then(|eni| lent.carriers.get(eni)));
     let reserved = lent.reserved.namespaces.iter();
     Lending {
         sets: lent.sets.iter().map(set).collect(),
@@ -213,9 +239,9 @@ fn lending(lent: &Lent) -> Lending {
 }
 
 /// No claim has it, so it is never fenced.
-fn v1_set(set: &LentSet) -> berth_proto::v1::LentSet {
+fn v1_set(set: &LentSet, carrier: Option<&Carrier>) -> berth_proto::v1::LentSet {
     berth_proto::v1::LentSet {
-        addresses: assigned(&set.addresses, set.eni.as_ref(), &set.vswitch),
+        addresses: assigned(&set.addresses, set.eni.as_ref(), carrier, &set.vswitch),
         fencing: allocator::fencing_of(None, &set.vswitch).into(),
         wanted_back: set.is_wanted_back,
     }

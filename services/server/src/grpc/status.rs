@@ -52,7 +52,9 @@ pub fn code(refusal: RefusalCode) -> Code {
         | R::ClusterVersion
         | R::NotBroken
         | R::Recovering
-        | R::SessionOver => Code::FailedPrecondition,
+        | R::SessionOver
+        | R::EniMissing
+        | R::LinkBroken => Code::FailedPrecondition,
         R::Taken => Code::Aborted,
         R::OutOfRange => Code::OutOfRange,
         R::NotLeader | R::Unavailable | R::DiskLow | R::OutcomeUnknown => Code::Unavailable,

@@ -7,7 +7,7 @@ use crate::feed::{self, Dated};
 use crate::journal::{Committed, Propose};
 use crate::request::Request;
 use crate::term::Term;
-use crate::term::message::{Ask, GiveBack, Grant, Purpose, Reload, Scheduled, Yield};
+use crate::term::message::{Ask, GiveBack, Grant, Purpose, Reload, Scheduled, SpareEnis, Yield};
 use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
 use berth_domain::choose::Families;
 use berth_domain::id::{ClaimId, NodeId, Revision, VSwitchId};
@@ -213,6 +213,11 @@ impl NodeActor {
             Out::WakeAt(at_ms) => self.wake.at(at_ms, context, Self::on_alarm),
             Out::Watch(claim) => self.term.watch(claim, self.node),
             Out::FlushSoon => context.address().deliver(Flush),
+            Out::SpareEnis { count, from } => {
+                if let Some((_, next)) = self.term.pooled.borrow().range(from..).next() {
+                    next.deliver(SpareEnis(count));
+                }
+            }
             Out::Gather => self.gather(context),
             Out::Refresh(vswitch) => {
                 if let Some(address) = self.term.vswitches.borrow().get(&vswitch) {
@@ -392,6 +397,18 @@ impl Handler<Yield> for NodeActor {
             some = state.on_yield(asked.vswitch, (asked.sets, asked.pods), world, out);
         });
         asked.reply.answer(some);
+    }
+}
+
+impl Handler<SpareEnis> for NodeActor {
+    fn handle(&mut self, SpareEnis(mut count): SpareEnis, context: &mut Context<Self>) {
+        self.work(context, |state, world, out| {
+            count -= state.spare_enis(count, world, out)
+        });
+        if count > 0 {
+            let from = NodeId(self.node.0 + 1);
+            self.perform(Out::SpareEnis { count, from }, context);
+        }
     }
 }
 

@@ -8,6 +8,7 @@ mod callers;
 mod dels;
 mod lending;
 mod members;
+mod quota;
 mod scenery;
 mod statics;
 mod supplies;
@@ -95,6 +96,13 @@ impl World<'_> {
 /// What is to be done.
 #[derive(Debug)]
 pub enum Out {
+    /// Ask the nodes in pools to delete unused ENIs.
+    SpareEnis {
+        /// How many.
+        count: u32,
+        /// The first node that is asked.
+        from: NodeId,
+    },
     /// Give this to the journal and bring back what came of it.
     Propose {
         /// The command.

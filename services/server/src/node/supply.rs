@@ -15,6 +15,7 @@ mod tests;
 pub(super) use host::{Host, host};
 pub(super) use idle::{Counts, Idle};
 pub(super) use scene::{EniScene, Group, Scene};
+pub(super) use take_off::unused;
 
 use super::choice::Plan;
 use crate::failure::Failure;
@@ -30,9 +31,9 @@ use std::sync::Arc;
 pub(super) const CREATES_MAX: usize = 4;
 /// Sets of addresses that one job brings: what one call of the cloud takes.
 pub(super) const SETS_PER_JOB: u32 = 10;
-/// An ENI is not deleted before this leader has known it for so long: what has just come is soon wanted again. Pods that wait for its slot or its
+/// An ENI is not deleted before it is so old: what has just come is soon wanted again. Pods that wait for its slot or its
 /// addresses do not wait for that.
-pub(super) const ENI_YOUNG_MS: u64 = 600_000;
+const ENI_YOUNG_MS: u64 = 600_000;
 /// A vSwitch that had nothing is not asked again before.
 const DRY_MS: u64 = 5_000;
 /// After a begin that the ledger refused.
@@ -153,8 +154,12 @@ pub(super) struct Supply {
     hurried: BTreeSet<(JobId, bool)>,
     /// Nothing is begun before.
     rest_until_ms: u64,
-    /// Since when this leader knows each ENI.
-    known_since_ms: BTreeMap<EniNumber, u64>,
+    /// When each ENI is old enough to go.
+    old_at_ms: BTreeMap<EniNumber, u64>,
+    /// The last refusal at the account's quota for which other nodes were asked to make room.
+    pub room_asked_ms: Option<u64>,
+    /// Until then it fetches no warm addresses, because it has made such room.
+    pub spared_until_ms: u64,
     /// What is warm, and for how long it has been.
     pub idle: Idle,
 }
@@ -306,11 +311,8 @@ impl Supply {
     /// When something that rests may be tried again, or an ENI is old enough to go.
     pub fn next_try_ms(&self, now_ms: u64) -> Option<u64> {
         let dry = self.dry.values().map(|dry| dry.until_ms);
-        let rest = std::iter::once(self.rest_until_ms);
-        let old = self
-            .known_since_ms
-            .values()
-            .map(|since_ms| since_ms + ENI_YOUNG_MS);
+        let rest = [self.rest_until_ms, self.spared_until_ms];
+        let old = self.old_at_ms.values().copied();
         dry.chain(rest)
             .chain(old)
             .chain(self.idle.due_ms())
@@ -318,16 +320,23 @@ impl Supply {
             .min()
     }
 
-    /// How long this leader has known an ENI; forgets those that are gone.
-    pub fn know(&mut self, now_ms: u64) {
-        let before = std::mem::take(&mut self.known_since_ms);
-        let since = |number: &EniNumber| before.get(number).copied().unwrap_or(now_ms);
-        let enis = self.enis.keys();
-        self.known_since_ms = enis.map(|number| (*number, since(number))).collect();
+    /// Notes when each ENI is old enough. One whose row does not say its age counts from now.
+    pub fn know(&mut self, now_ms: u64, ledger_ms: u64) {
+        self.old_at_ms
+            .retain(|number, _| self.enis.contains_key(number));
+        for row in self.enis.values() {
+            let age_ms = row
+                .planned_at_ms
+                .map_or(0, |at_ms| ledger_ms.saturating_sub(at_ms));
+            self.old_at_ms
+                .entry(row.number)
+                .or_insert(now_ms + ENI_YOUNG_MS.saturating_sub(age_ms));
+        }
     }
 
-    pub fn age_ms(&self, eni: EniNumber, now_ms: u64) -> u64 {
-        let since_ms = self.known_since_ms.get(&eni).copied();
-        now_ms.saturating_sub(since_ms.unwrap_or(now_ms))
+    pub fn is_old(&self, eni: EniNumber, now_ms: u64) -> bool {
+        self.old_at_ms
+            .get(&eni)
+            .is_some_and(|at_ms| now_ms >= *at_ms)
     }
 }

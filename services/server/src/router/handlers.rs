@@ -145,6 +145,18 @@ impl Handler<KnowType> for Router {
     }
 }
 
+impl Handler<cloud::DescribeInstance> for Router {
+    fn handle(&mut self, ask: cloud::DescribeInstance, _: &mut Context<Self>) {
+        let leading = self
+            .leading()
+            .filter(|leading| leading.term.makes_enis.get());
+        match leading.and_then(|leading| leading.cloud.as_ref()) {
+            Some(cloud) => cloud.deliver(ask),
+            None => ask.1.answer(None),
+        }
+    }
+}
+
 impl Handler<Observe> for Router {
     fn handle(&mut self, observe: Observe, _: &mut Context<Self>) {
         let nodes = self.leading().map(|leading| leading.nodes.clone());

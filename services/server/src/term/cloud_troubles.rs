@@ -32,6 +32,8 @@ pub struct CloudTroubles {
     rests: BTreeMap<Scope, Rest>,
     /// What a node's jobs wait for, in the cloud's words.
     slow: BTreeMap<(NodeId, JobId), String>,
+    /// Nodes whose last ENI the account's quota has refused, and when.
+    at_quota: BTreeMap<NodeId, u64>,
     /// ENIs that have lost their tags, and are not Berth's to change.
     left_alone: BTreeSet<EniNumber>,
     /// ENIs that the cloud has no more.
@@ -142,15 +144,33 @@ impl CloudTroubles {
         self.rests.remove(&Scope::Eni(job.node, job.eni));
         if brings_an_eni(job) {
             self.rests.remove(&Scope::Enis(job.node));
+            self.at_quota.remove(&job.node);
         }
         // What did not fit on other ENIs has come here. They rest on.
         let others = self.rests.range_mut(Scope::each_eni(job.node));
         others.for_each(|(_, rest)| rest.why.clear());
     }
 
-    /// What this job was to take off its ENI is off: there is room.
-    pub fn took_off(&mut self, job: &Job) {
+    /// What this job was to take off its ENI is off: there is room. Returns the nodes that may ask for an ENI again at once.
+    pub fn took_off(&mut self, job: &Job) -> BTreeSet<NodeId> {
         self.rests.remove(&Scope::Eni(job.node, job.eni));
+        let freed = self.at_quota.keys().filter(|_| job.work == Work::DeleteEni);
+        for node in freed.clone() {
+            self.rests
+                .entry(Scope::Enis(*node))
+                .and_modify(|rest| rest.until_ms = 0);
+        }
+        freed.copied().collect()
+    }
+
+    /// The account's quota has refused an ENI for this node.
+    pub fn reach_quota(&mut self, node: NodeId, now_ms: u64) {
+        self.at_quota.insert(node, now_ms);
+    }
+
+    /// When that was; none = the node has got an ENI since.
+    pub fn quota_reached_ms(&self, node: NodeId) -> Option<u64> {
+        self.at_quota.get(&node).copied()
     }
 
     /// Why a job does not get on; none = it does.
@@ -170,6 +190,7 @@ impl CloudTroubles {
     /// The node is no more.
     pub fn forget(&mut self, node: NodeId) {
         self.rests.retain(|scope, _| scope.node() != Some(node));
+        self.at_quota.remove(&node);
     }
 
     pub(crate) fn leave_alone(&mut self, enis: BTreeSet<EniNumber>) {

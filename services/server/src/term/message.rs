@@ -67,6 +67,10 @@ pub struct Yield {
     pub reply: Reply<bool>,
 }
 
+/// Pods wait at the account's ENI quota: so many unused ENIs are to go. Each node deletes what it can, and passes the rest on.
+#[derive(Clone, Copy, Debug)]
+pub struct SpareEnis(pub u32);
+
 /// A pod was scheduled to the node: it will want an address soon.
 #[derive(Clone, Copy, Debug)]
 pub struct Scheduled;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use berth_cni_tests::moves::{Moved, Way, moved};
 use berth_cni_tests::outage::drill;
+use berth_cni_tests::paths::{World, demo, speed};
+use berth_cni_tests::virtual_machine;
 use clap::{Parser, Subcommand, ValueEnum};
 use serde::Serialize;
 use serde_json::json;
@@ -23,6 +25,10 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Drill {
+    /// berth-cni as the main plugin against ptp and bridge: ADD, throughput, round trip
+    Paths,
+    /// A pod on each kind of ENI, and a static pod that moves
+    CloudDemo,
     /// A static pod goes to another node, in every way there is: how long a user waits
     Moves {
         /// So often in each way
@@ -44,6 +50,13 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let json = arguments.json.as_deref();
     let holds = match arguments.drill {
+        Drill::Paths => {
+            let speed = speed::measure();
+            eprintln!("  {speed:.2?}");
+            write(json, &speed);
+            true
+        }
+        Drill::CloudDemo => cloud_demo(),
         Drill::Moves { times, way } => moves(&way, times, json),
         Drill::Outage { seconds } => outage(Duration::from_secs(seconds), json),
     };
@@ -52,6 +65,20 @@ fn main() -> ExitCode {
     } else {
         ExitCode::FAILURE
     }
+}
+
+fn cloud_demo() -> bool {
+    if virtual_machine::is_inside() {
+        virtual_machine::load_vlan_and_ipvlan();
+    } else if !virtual_machine::has_vlan_and_ipvlan() {
+        println!(
+            "This kernel lacks VLAN or ipvlan, so the demo runs in an emulated machine with Debian's. That takes a minute or two."
+        );
+        return virtual_machine::run_again("cloud-demo").is_some();
+    }
+    println!("Starting a simulated VPC with three nodes, and a server outside.");
+    demo::show(&World::in_vpc(&demo::POOLS));
+    true
 }
 
 fn moves(ways: &[Way], times: u32, json: Option<&Path>) -> bool {

@@ -120,6 +120,7 @@ impl Allocator for Services {
             }
         });
         Ok(Response::new(AllocateResponse {
+            link: None,
             addresses: assigned.collect(),
             generation: held.generation,
             revision,

@@ -22,12 +22,12 @@ pub const CLOUD_DETACHES_MS: u64 = 1_000;
 /// The same to put one onto a machine.
 pub const CLOUD_ATTACHES_MS: u64 = 1_000;
 /// Eight ENIs of thirty addresses: enough for every mode.
-const INSTANCE_TYPE: &str = "ecs.g7.4xlarge";
-const ZONE: &str = "cn-hangzhou-i";
+pub(crate) const INSTANCE_TYPE: &str = "ecs.g7.4xlarge";
+pub(crate) const ZONE: &str = "cn-hangzhou-i";
 const POOL: &str = "web";
 
 /// On a socket of the calling thread's namespace, until its value goes.
-pub(super) struct Cloud {
+pub(crate) struct Cloud {
     endpoint: String,
     ending: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -37,8 +37,11 @@ pub(super) struct Cloud {
 
 impl Cloud {
     /// With so many machines: "i-1" is the first.
-    pub(super) fn start(machines: usize) -> Self {
-        let cloud = Server::new(Simulator::new(region(machines), 7));
+    pub(crate) fn start(machines: usize) -> Self {
+        Self::serve(Server::new(Simulator::new(region(machines), 7)))
+    }
+
+    pub(crate) fn serve(cloud: Server) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -63,7 +66,7 @@ impl Cloud {
     }
 
     /// Servers that use it.
-    pub(super) fn told(&self, setup: Setup) -> Setup {
+    pub(crate) fn told(&self, setup: Setup) -> Setup {
         setup
             .flag("--cloud", "alibaba")
             .flag("--region", "cn-hangzhou")
@@ -83,7 +86,7 @@ impl Drop for Cloud {
     }
 }
 
-fn region(machines: usize) -> Region {
+pub(crate) fn region(machines: usize) -> Region {
     let mut region = Region::built_in();
     region.instances = (1..=machines)
         .map(|number| Instance {
@@ -115,7 +118,7 @@ fn region(machines: usize) -> Region {
 }
 
 /// The vSwitch and its pool; the host outside gets an address there which the cloud gives to nobody.
-pub(super) fn furnish(admin: &Admin, (mode, warm): (&str, u32), outside: &Namespace) {
+pub(crate) fn furnish(admin: &Admin, (mode, warm): (&str, u32), outside: &Namespace) {
     let vswitch = CreateVSwitchRequest {
         name: VPC.into(),
         zone: ZONE.into(),
@@ -140,7 +143,7 @@ pub(super) fn furnish(admin: &Admin, (mode, warm): (&str, u32), outside: &Namesp
 }
 
 /// A node of the pool; its identity.
-pub(super) fn register(admin: &Admin, name: &str, number: usize) -> String {
+pub(crate) fn register(admin: &Admin, name: &str, number: usize) -> String {
     let identity = format!("i-{number}");
     let request = RegisterNodeRequest {
         name: name.into(),

@@ -11,6 +11,7 @@ mod outages;
 mod pods;
 mod policies;
 mod pools;
+mod remedies;
 mod restores;
 mod routed;
 mod statics;

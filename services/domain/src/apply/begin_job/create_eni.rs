@@ -7,6 +7,7 @@ use crate::id::{EniNumber, SecurityGroup, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, Node, VSwitch, Work};
+use crate::version::MACHINES;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> D
         state: EniState::Planned,
         late_detach: None,
         vlan: None,
+        planned_at_ms: (context.ledger.version() >= MACHINES).then_some(context.now_ms),
     };
     let job = job(context, &eni, Work::CreateEni, asked.addresses.to_vec());
     let mut changes = reserve(context, vswitch, node, &job)?;

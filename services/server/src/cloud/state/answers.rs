@@ -62,6 +62,10 @@ impl CloudState {
                 _ => self.surveys.failed(),
             },
             Errand::Machines(checking) => self.checked_machines(&checking, answer, troubles),
+            Errand::Instance(ask) => ask.1.answer(match answer.map(|reply| reply.body) {
+                Ok(Body::Instances(shown)) => shown.into_iter().find(|one| one.id == ask.0),
+                _ => None,
+            }),
             // The next audit shows what came of it.
             Errand::Remove(_) => {}
             Errand::Types(asked) => self.told_types(asked, answer, now_ms, out),

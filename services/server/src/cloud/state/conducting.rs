@@ -4,6 +4,7 @@ use super::{CloudState, Conducting, Errand, Out};
 use crate::term::CloudTroubles;
 use berth_cloud::budget::Lane;
 use berth_cloud::conductor::Next;
+use berth_cloud::error::Cause as CloudCause;
 use berth_cloud::error::{Cause, Error};
 use berth_domain::command::{AdvanceJob, Command, Report};
 use berth_domain::id::JobId;
@@ -81,7 +82,20 @@ impl Conducting {
 
     /// Why it does not get on.
     fn words(&self) -> Option<String> {
-        self.conductor.trouble().map(ToString::to_string)
+        let error = self.conductor.trouble()?;
+        let remedy = match error.cause {
+            CloudCause::NoSuchInstance => {
+                "; if the machine was released, run `berthctl node remove --confirmed-dead` for its node"
+            }
+            CloudCause::VSwitchFull => {
+                "; give the node's pool another vSwitch with `berthctl pool set --vswitch`"
+            }
+            CloudCause::EniQuota => {
+                "; Berth deletes its unused ENIs to make room, and if there are none, raise the account's quota"
+            }
+            _ => "",
+        };
+        Some(format!("{error}{remedy}"))
     }
 
     fn report(&mut self, report: Report) -> Out {
@@ -91,7 +105,11 @@ impl Conducting {
         self.refused = match &report {
             Report::Refused { cause, .. } => {
                 let words = self.words().unwrap_or_else(|| cause.to_string());
-                Some((*cause, words))
+                let at_quota = self
+                    .conductor
+                    .trouble()
+                    .is_some_and(|error| error.cause == CloudCause::EniQuota);
+                Some((*cause, words, at_quota))
             }
             _ => None,
         };

@@ -4,6 +4,7 @@ use super::audit::Auditing;
 use super::machines::Checking;
 use super::survey::Surveying;
 use crate::cloud::looks::Looking;
+use crate::cloud::message::DescribeInstance;
 use berth_cloud::Call;
 use berth_cloud::id::InstanceTypeName;
 use berth_domain::id::JobId;
@@ -24,6 +25,7 @@ pub(super) enum Errand {
     Types(BTreeSet<InstanceTypeName>),
     Survey(Surveying),
     Machines(Checking),
+    Instance(DescribeInstance),
     /// An orphan goes.
     Remove(Box<Call>),
 }
@@ -48,6 +50,9 @@ impl Errand {
             }
             Self::Machines(checking) => Box::new(Call::DescribeInstances {
                 instances: checking.instances.iter().cloned().collect(),
+            }),
+            Self::Instance(ask) => Box::new(Call::DescribeInstances {
+                instances: vec![ask.0.clone()],
             }),
             Self::Remove(call) => call.clone(),
         }

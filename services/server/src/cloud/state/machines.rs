@@ -3,7 +3,7 @@
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::term::{CloudTroubles, Holder};
-use berth_cloud::budget::Lane;
+use berth_cloud::budget::{Lane, Level};
 use berth_cloud::conductor::SETTLE_MS;
 use berth_cloud::eni::Eni;
 use berth_cloud::error::Error;
@@ -66,6 +66,14 @@ impl Machines {
 // === impl CloudState ===
 
 impl CloudState {
+    /// While calls fail, those that still go out are for pods.
+    pub fn describe(&mut self, ask: crate::cloud::message::DescribeInstance) {
+        match self.budget.level() {
+            Level::Normal => self.ask(Errand::Instance(ask), Lane::Look, NOBODY),
+            _ => ask.1.answer(None),
+        }
+    }
+
     /// Somebody waits for what this bind holds.
     pub fn on_awaited(
         &mut self,

@@ -169,7 +169,7 @@ impl CloudState {
         for (id, job) in jobs {
             match job {
                 Some(job) => self.moved(&job, now_ms, troubles),
-                None => self.ended(id, now_ms, troubles),
+                None => self.ended(id, now_ms, troubles, out),
             }
             self.drive(id, now_ms, troubles, out);
         }
@@ -212,7 +212,7 @@ impl CloudState {
         }
     }
 
-    fn ended(&mut self, id: JobId, now_ms: u64, troubles: &mut CloudTroubles) {
+    fn ended(&mut self, id: JobId, now_ms: u64, troubles: &mut CloudTroubles, out: &mut Vec<Out>) {
         self.withdraw(id);
         if let Some(mut conducting) = self.conducting.remove(&id) {
             let job = Arc::clone(conducting.conductor.job());
@@ -222,7 +222,10 @@ impl CloudState {
                 true if is_on_the_way(job.step) => troubles.brought(&job),
                 // It was refused earlier, and has taken back what had come.
                 true => {}
-                false => troubles.took_off(&job),
+                false => {
+                    let freed = troubles.took_off(&job);
+                    out.extend((!freed.is_empty()).then_some(Out::Look(freed)));
+                }
             }
             troubles.slow(&job, None);
         }
@@ -243,9 +246,12 @@ impl Conducting {
     /// The ledger has taken the last report. Whether it was a refusal.
     fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudTroubles) -> bool {
         match self.refused.take() {
-            Some((cause, why)) if job.work.brings() => {
+            Some((cause, why, at_quota)) if job.work.brings() => {
                 tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud refused");
                 troubles.refused(cause, job, why, now_ms);
+                if at_quota {
+                    troubles.reach_quota(job.node, now_ms);
+                }
                 true
             }
             Some(_) => true,

@@ -4,7 +4,7 @@ use super::{AdminService, node, view};
 use crate::failure::Failure;
 use crate::grpc::decode::{self, optional_name};
 use crate::grpc::principal::Caller;
-use berth_domain::id::NodeName;
+use berth_domain::id::{EniId, NodeName};
 use berth_proto::v1;
 
 pub(super) async fn list(
@@ -19,7 +19,12 @@ pub(super) async fn list(
         let node = node::of(ledger, of)?;
         Ok::<_, Failure>(view::enis(ledger, node, after, size))
     });
-    let (enis, next_page_token, revision) = page.await??;
+    let (mut enis, next_page_token, revision) = page.await??;
+    for eni in &mut enis {
+        eni.trouble = EniId::new(&eni.id)
+            .ok()
+            .and_then(|id| service.gate.missing_enis(&eni.node).remove(&id));
+    }
     Ok(v1::ListEnisResponse {
         enis,
         next_page_token,

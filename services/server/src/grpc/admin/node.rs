@@ -54,6 +54,9 @@ pub(super) async fn register(
         }
     };
     let command = command(&request, wanted, room)?;
+    if command.pool.is_some() {
+        service.gate.check_instance(&command).await?;
+    }
     let name = command.name.clone();
     let command = Command::RegisterNode(command);
     service.propose(caller, change, command).await?;
@@ -113,7 +116,8 @@ pub(super) async fn get(
     let mut node = find(service, name, request.stale).await?;
     if !node.pool.is_empty() {
         let trouble = service.gate.node_trouble(NodeId(node.id)).await;
-        node.trouble = trouble.unwrap_or_default();
+        let missing = service.gate.missing_enis(&node.name).into_values();
+        node.trouble = missing.chain(trouble).collect::<Vec<_>>().join("; ");
     }
     Ok(node)
 }

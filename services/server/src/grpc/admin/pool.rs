@@ -179,7 +179,7 @@ fn command(request: &v1::SetNodePoolRequest) -> Decoded<SetNodePool> {
     let blocked = request.blocked_enis.iter();
     Ok(SetNodePool {
         name: name("name", &request.name, NodePoolName::new)?,
-        mode: decode::node_mode("mode", &request.mode)?,
+        mode: berth_planning::node_mode("mode", &request.mode)?,
         vswitches: Vec::new(),
         draining: Vec::new(),
         choice: choice(&request.choice)?,

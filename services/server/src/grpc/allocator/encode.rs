@@ -1,24 +1,33 @@
 //! What an attachment holds, on the wire: address, prefix length, gateway.
 
 use crate::grpc::encode::told;
-use crate::request::Allocated;
+use crate::request::{Allocated, Carrier};
 use berth_domain::address::{NetworkKind, Subnet};
-use berth_domain::id::{ClaimId, EniId};
+use berth_domain::id::{ClaimId, EniId, MacAddress};
 use berth_domain::row::{Allocation, Fencing, VSwitch};
-use berth_proto::v1::{AllocateResponse, AssignedAddress};
+use berth_proto::v1::{self, AllocateResponse, AssignedAddress};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
 pub(super) fn allocated(allocated: &Allocated) -> AllocateResponse {
     let claim = allocated.claim.as_ref();
+    let (row, carrier) = (&allocated.allocation, allocated.carrier.as_ref());
     AllocateResponse {
-        addresses: held(&allocated.allocation, &allocated.vswitch),
+        addresses: assigned(
+            &row.addresses,
+            row.eni.as_ref(),
+            carrier,
+            &allocated.vswitch,
+        ),
         generation: allocated.allocation.generation.0,
         revision: allocated.revision.0,
         claim: claim.map(ToString::to_string).unwrap_or_default(),
         created: allocated.created,
         fencing: fencing(&allocated.allocation, &allocated.vswitch).into(),
-        vlan_id: allocated.vlan.map_or(0, u32::from),
+        vlan_id: carrier
+            .and_then(|carrier| carrier.eni.vlan)
+            .map_or(0, u32::from),
+        link: None,
     }
 }
 
@@ -37,13 +46,19 @@ pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> 
 
 /// All addresses of an allocation, IPv4 first.
 pub(super) fn held(allocation: &Allocation, vswitch: &VSwitch) -> Vec<AssignedAddress> {
-    assigned(&allocation.addresses, allocation.eni.as_ref(), vswitch)
+    assigned(
+        &allocation.addresses,
+        allocation.eni.as_ref(),
+        None,
+        vswitch,
+    )
 }
 
 /// Addresses of one vSwitch, on one ENI.
 pub(in crate::grpc) fn assigned(
     addresses: &[IpAddr],
     eni: Option<&EniId>,
+    carrier: Option<&Carrier>,
     vswitch: &VSwitch,
 ) -> Vec<AssignedAddress> {
     let eni = eni.map(ToString::to_string);
@@ -61,9 +76,19 @@ pub(in crate::grpc) fn assigned(
                 .unwrap_or_default(),
             vswitch: vswitch.name.to_string(),
             eni: eni.clone().unwrap_or_default(),
+            carrier: carrier.map(on_the_wire),
         }
     };
     told(addresses).map(one).collect()
+}
+
+fn on_the_wire(carrier: &Carrier) -> v1::Carrier {
+    let text = |mac: &Option<MacAddress>| mac.as_ref().map(ToString::to_string).unwrap_or_default();
+    v1::Carrier {
+        mode: carrier.mode.into(),
+        mac: text(&carrier.eni.mac),
+        trunk_mac: text(&carrier.trunk),
+    }
 }
 
 /// The configured gateway; on a VPC without one, the third address from the end.

@@ -122,8 +122,13 @@ impl NodeState {
                 if choice.addresses != allocation.addresses {
                     self.put_back(choice, out);
                 }
-                let vlan = self.vlan_of(allocation.eni.as_ref());
-                add.answer(allocated((allocation, vlan), created, revision, world.view));
+                let carrier = self.carrier(allocation.eni.as_ref(), world);
+                add.answer(allocated(
+                    (allocation, carrier),
+                    created,
+                    revision,
+                    world.view,
+                ));
             }
             Ok(Answer { result: Ok(_), .. }) => add.answer(Err(Failure::Unavailable {
                 reason: "the ledger answered a bind with something else".into(),
@@ -324,7 +329,7 @@ impl NodeState {
 }
 
 fn allocated(
-    (allocation, vlan): (Arc<Allocation>, Option<u16>),
+    (allocation, carrier): (Arc<Allocation>, Option<crate::request::Carrier>),
     created: bool,
     revision: Revision,
     view: &LedgerView,
@@ -337,7 +342,7 @@ fn allocated(
         })?,
         claim: claim.map(|claim| claim.name.clone()),
         allocation,
-        vlan,
+        carrier,
         created,
         revision,
     })

@@ -3,7 +3,8 @@
 use super::{CloudWorld, NodeState, Out, World};
 use crate::failure::Failure;
 use crate::node::supply::members::{Member, Members, Need, Trunk, Usage, steps};
-use crate::node::supply::{Beginning, ENI_YOUNG_MS, Intent};
+use crate::node::supply::{Beginning, Intent};
+use crate::request::Carrier;
 use crate::term::Scope;
 use berth_domain::id::{EniId, EniNumber, SecurityGroup};
 use berth_domain::outcome::Refusal;
@@ -12,11 +13,13 @@ use berth_domain::row::{Eni, EniKind, EniState};
 // === impl NodeState ===
 
 impl NodeState {
-    /// The VLAN id of an ENI of this node; none = it has none.
-    pub(super) fn vlan_of(&self, eni: Option<&EniId>) -> Option<u16> {
-        let mut enis = self.supply.enis.values();
-        let eni = eni?;
-        enis.find(|row| row.id.as_ref() == Some(eni))?.vlan
+    /// How packets pass an ENI of this node.
+    pub(super) fn carrier(&self, eni: Option<&EniId>, world: World<'_>) -> Option<Carrier> {
+        Carrier::of(
+            eni?,
+            self.supply.enis.values(),
+            world.view.pool_of(&self.node)?,
+        )
     }
 
     /// ENIs that are not for a pod that wants one for itself with these security groups; or for one that does not.
@@ -75,7 +78,7 @@ impl NodeState {
         let members = enis.filter(|row| row.kind == EniKind::Member);
         let members = members.map(|row| Member {
             usage: self.usage(row, &held),
-            is_old: self.supply.age_ms(row.number, now_ms) >= ENI_YOUNG_MS,
+            is_old: self.supply.is_old(row.number, now_ms),
             row: row.clone(),
         });
         let begun = self.supply.beginning.values();

@@ -2,7 +2,7 @@
 
 use super::{CloudWorld, NodeState, World};
 use crate::node::pod_networking;
-use crate::node::supply::{Counts, ENI_YOUNG_MS, EniScene, Group, Scene};
+use crate::node::supply::{Counts, EniScene, Group, Scene};
 use crate::node::work::Work;
 use crate::term::{CloudTroubles, Scope};
 use berth_cloud::budget::Level;
@@ -34,12 +34,25 @@ impl NodeState {
             eni.into_iter()
                 .for_each(|eni| eni.held.push(claim.addresses.clone()));
         }
+        let missing = world.sessions.missing_enis(&self.node.name);
+        for eni in &mut enis {
+            eni.is_closed |= eni
+                .row
+                .id
+                .as_ref()
+                .is_some_and(|id| missing.contains_key(id));
+        }
         let mut counts = counts(&enis, expected);
         // The agent's are warm too, but not for those who wait here.
         let lent = self.warm.stock().lent_sets();
         counts.idle += lent;
         counts.others = counts.others.saturating_sub(lent);
         let wanted = self.supply.idle.wanted(&pool.idle, counts);
+        let wanted = if now_ms < self.supply.spared_until_ms {
+            expected
+        } else {
+            wanted
+        };
         let wanted = wanted.saturating_sub(lent);
         let usable = |vswitch: &VSwitchId| {
             let row = world.view.vswitch_by_id(*vswitch);
@@ -230,7 +243,7 @@ impl NodeState {
             is_left_alone: false,
             has_vanished: false,
             warm: warm.iter().copied().filter(IpAddr::is_ipv4).collect(),
-            is_old: self.supply.age_ms(row.number, now_ms) >= ENI_YOUNG_MS,
+            is_old: self.supply.is_old(row.number, now_ms),
             removable: warm.into_iter().filter(|at| *at != row.primary).collect(),
             row: Arc::clone(row),
         }

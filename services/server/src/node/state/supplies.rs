@@ -90,7 +90,7 @@ impl NodeState {
         }
     }
 
-    /// ENIs that nothing new comes onto: those that the pool blocks, that have lost their tags, or that the cloud has no more.
+    /// ENIs that nothing new comes onto: those that the pool blocks, that have lost their tags, or that the cloud or the node has no more.
     pub(super) fn barred(&self, world: World<'_>) -> Vec<EniId> {
         let pool = world.view.pool_of(&self.node);
         let blocked = pool
@@ -106,6 +106,7 @@ impl NodeState {
         let alone = self.supply.enis.values().filter(is_alone);
         blocked
             .chain(alone.filter_map(|eni| eni.id.clone()))
+            .chain(world.sessions.missing_enis(&self.node.name).into_keys())
             .collect()
     }
 
@@ -129,11 +130,41 @@ impl NodeState {
             };
         }
         if let Some(dry) = self.supply.why_dry(&ids, world.now_ms) {
-            return dry.clone();
+            let mut dry = dry.clone();
+            if let Failure::Exhausted { pool, .. } = &mut dry {
+                *pool = world.view.pool_of(&self.node).map(|row| row.name.clone());
+            }
+            return dry;
+        }
+        if plan.own.is_none() && self.has_no_room() {
+            return Failure::Unavailable {
+                reason: format!(
+                    "the ENIs of node {name} are full, and the addresses that no pod has still cool: the pod gets the first that has cooled"
+                ),
+            };
         }
         Failure::Unavailable {
             reason: format!("node {name} waits for addresses that are on their way onto its ENIs"),
         }
+    }
+
+    /// Whether every place on its ENIs has an address, none of them is warm, and no job changes that.
+    fn has_no_room(&self) -> bool {
+        let stock = self.warm.stock();
+        let shared = self
+            .supply
+            .enis
+            .values()
+            .filter(|row| row.kind != EniKind::Member);
+        let is_full = |id: &&EniId| {
+            stock.load_of(id)[0] >= self.node.addresses_per_eni && stock.warm_on(id).is_empty()
+        };
+        self.supply.jobs.is_empty()
+            && shared
+                .filter_map(|row| row.id.as_ref())
+                .filter(is_full)
+                .count()
+                >= self.node.eni_slots as usize
     }
 
     /// Gives what has come to those who wait, and begins jobs for what is needed.
@@ -147,7 +178,7 @@ impl NodeState {
         }
         let Some(cloud) = world.cloud else { return };
         let now_ms = world.now_ms;
-        self.supply.know(now_ms);
+        self.supply.know(now_ms, world.ledger_ms());
         if !self.supply.rests(now_ms) {
             let scene = self.scene(&pool, cloud, world);
             for step in supply::plan(&scene) {
@@ -157,6 +188,7 @@ impl NodeState {
                 self.take_step(step, world, out);
             }
             self.supply_members(cloud, world, out);
+            self.ask_for_room(cloud, world, out);
             self.hurry(out);
         }
         self.look_again(cloud, now_ms, out);

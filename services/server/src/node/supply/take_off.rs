@@ -101,6 +101,17 @@ pub(super) fn slot(
     warm.or_else(of_claim)
 }
 
+/// ENIs with nothing but warm addresses.
+pub(in crate::node) fn unused(scene: &Scene) -> Vec<EniNumber> {
+    let is_unused =
+        |eni: &&EniScene| eni.is_unused && eni.load == eni.idle && eni.row.kind != EniKind::Trunk;
+    at_rest(scene)
+        .into_iter()
+        .filter(is_unused)
+        .map(|eni| eni.row.number)
+        .collect()
+}
+
 /// Nothing is on it, or on its way there or off it, but a warm primary address. On an exclusive node that is every ENI that no pod uses.
 fn has_primary_alone(eni: &EniScene) -> bool {
     eni.is_unused && (eni.load, eni.idle) == (1, 1) && eni.row.kind != EniKind::Trunk

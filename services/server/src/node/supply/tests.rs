@@ -56,6 +56,7 @@ fn eni(number: u64, load: u32, idle: u32) -> EniScene {
             primary: address(0),
             state: EniState::InUse,
             late_detach: None,
+            planned_at_ms: None,
             vlan: None,
         }),
         load,
@@ -411,4 +412,20 @@ fn a_dry_vswitch_rests() {
     assert_eq!(supply.is_dry(H, 6_001), (true, true));
     supply.flows(H);
     assert_eq!(supply.is_dry(H, 6_001), (false, false));
+}
+
+/// Promise: a new leader counts an ENI's ten minutes from its row, and wakes a quiet node when they are over.
+#[test]
+fn an_eni_keeps_its_age() {
+    let row = |number, planned_at_ms| {
+        Arc::new(Eni {
+            planned_at_ms,
+            ..(*eni(number, 1, 1).row).clone()
+        })
+    };
+    let mut supply = Supply::new(vec![row(1, Some(0)), row(2, None)], Vec::new());
+    supply.know(5, ENI_YOUNG_MS - 1_000);
+    assert_eq!(supply.next_try_ms(5), Some(1_005));
+    assert!(!supply.is_old(EniNumber(1), 1_004) && supply.is_old(EniNumber(1), 1_005));
+    assert_eq!(supply.next_try_ms(1_005), Some(5 + ENI_YOUNG_MS));
 }

@@ -255,7 +255,11 @@ impl VSwitchState {
                     .saturating_sub(now_ms)
                     .max(1),
             },
-            None => Failure::Exhausted { vswitch, counts },
+            None => Failure::Exhausted {
+                vswitch,
+                counts,
+                pool: None,
+            },
         }
     }
 }

@@ -18,6 +18,7 @@ fn eni(number: u64) -> Eni {
         primary: [10, 0, 0, number as u8].into(),
         state: EniState::InUse,
         late_detach: None,
+        planned_at_ms: None,
         vlan: None,
     }
 }

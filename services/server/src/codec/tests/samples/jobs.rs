@@ -52,6 +52,7 @@ pub fn eni_row() -> impl Strategy<Value = Eni> {
             state,
             late_detach,
             vlan,
+            planned_at_ms: numbers[0].checked_sub(numbers[1]),
         },
     )
 }

@@ -157,6 +157,7 @@ fn eni(ledger: &Ledger, row: &Eni) -> v1::Eni {
         bound: bound.count() as u32,
         addresses: texts(&addresses),
         vlan_id: row.vlan.map_or(0, u32::from),
+        trouble: None,
     }
 }
 

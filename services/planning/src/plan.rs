@@ -1,11 +1,8 @@
-//! What in an address plan does not go together. Looks at no ledger; the leader asks the cloud about types that it does not know.
+//! What in an address plan does not go together.
 
-use super::AdminService;
-use super::capacity::stack;
-use crate::failure::Failure;
-use crate::grpc::decode::{self, Decoded, invalid, name};
-use crate::grpc::limits;
-use crate::grpc::principal::Caller;
+use crate::capacity::stack;
+use crate::{Decoded, Known, invalid, name, node_mode};
+use berth_domain::address::parse;
 use berth_domain::capacity::{NodeMode, Thresholds};
 use berth_domain::id::{InstanceType, NodePoolName, VSwitchName, Zone};
 use berth_domain::plan::{Finding, KubernetesVersion, NodePool, Plan, PlannedVSwitch, Severity};
@@ -13,25 +10,32 @@ use berth_proto::v1;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) async fn validate(
-    service: &AdminService,
-    _caller: &Caller,
-    request: v1::ValidatePlanRequest,
-) -> Result<v1::ValidatePlanResponse, Failure> {
-    let mut plan = plan(&request)?;
+/// vSwitches of the nodes, and of the pods, in a plan: each is compared with each.
+const PLAN_VSWITCHES_MAX: usize = 64;
+/// Node pools in a plan.
+const PLAN_POOLS_MAX: usize = 32;
+/// Instance types of one pool: a name that is not known is compared with the whole catalogue.
+const POOL_TYPES_MAX: usize = 16;
+
+/// Those that its pools name.
+pub fn instance_types(request: &v1::ValidatePlanRequest) -> Decoded<BTreeSet<InstanceType>> {
+    Ok(plan(request)?
+        .pools
+        .into_iter()
+        .flat_map(|pool| pool.instance_types)
+        .collect())
+}
+
+/// An unknown instance type is a finding, and no refusal.
+pub fn validate(
+    request: &v1::ValidatePlanRequest,
+    known: Known<'_>,
+) -> Decoded<v1::ValidatePlanResponse> {
+    let mut plan = plan(request)?;
     let named = plan.pools.iter().flat_map(|pool| &pool.instance_types);
-    let named: BTreeSet<InstanceType> = named.cloned().collect();
-    for instance_type in named {
-        // Of what the cloud does not say the plan's finding is that it is not known.
-        if let Err(failure @ Failure::NotLeader { .. }) =
-            service.gate.know_type(&instance_type, false).await
-        {
-            return Err(failure);
-        }
-        if let Some(limits) = service.gate.instance_types().find(&instance_type) {
-            plan.limits.insert(instance_type, limits);
-        }
-    }
+    plan.limits = named
+        .filter_map(|one| Some((one.clone(), known(one)?)))
+        .collect();
     let findings = plan.findings();
     Ok(v1::ValidatePlanResponse {
         findings: findings.iter().map(encode).collect(),
@@ -51,10 +55,10 @@ fn encode(finding: &Finding) -> v1::PlanFinding {
 }
 
 fn plan(request: &v1::ValidatePlanRequest) -> Decoded<Plan> {
-    let vswitches = limits::PLAN_VSWITCHES_MAX;
+    let vswitches = PLAN_VSWITCHES_MAX;
     at_most("node_vswitches", &request.node_vswitches, vswitches)?;
     at_most("pod_vswitches", &request.pod_vswitches, vswitches)?;
-    at_most("pools", &request.pools, limits::PLAN_POOLS_MAX)?;
+    at_most("pools", &request.pools, PLAN_POOLS_MAX)?;
     Ok(Plan {
         stack: stack(request.dual_stack),
         kubernetes: version(&request.kubernetes_version)?,
@@ -110,13 +114,15 @@ fn vswitch(field: &'static str, said: &v1::PlannedVSwitch) -> Decoded<PlannedVSw
 fn cidr(field: &'static str, text: &str) -> Decoded<Option<IpNet>> {
     match text {
         "" => Ok(None),
-        text => decode::network(field, text).map(Some),
+        text => parse::network(text)
+            .map(Some)
+            .map_err(|error| invalid(field, error)),
     }
 }
 
 fn pool(said: &v1::PlannedNodePool) -> Decoded<NodePool> {
     let types = "pools.instance_types";
-    at_most(types, &said.instance_types, limits::POOL_TYPES_MAX)?;
+    at_most(types, &said.instance_types, POOL_TYPES_MAX)?;
     let one_type = |text: &String| match text.as_str() {
         "" => Err(invalid(types, "has an empty name")),
         text => name(types, text, InstanceType::new),
@@ -125,7 +131,7 @@ fn pool(said: &v1::PlannedNodePool) -> Decoded<NodePool> {
         name: name("pools.name", &said.name, NodePoolName::new)?,
         mode: match said.mode.as_str() {
             "" => NodeMode::default(),
-            text => decode::node_mode("pools.mode", text)?,
+            text => node_mode("pools.mode", text)?,
         },
         rdma: said.rdma,
         acceleration: said.acceleration,

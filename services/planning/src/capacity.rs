@@ -1,34 +1,21 @@
-//! What a node of an instance type has room for. Looks at no ledger; the leader asks the cloud about a type that it does not know.
+//! What a node of an instance type has room for.
 
-use super::AdminService;
-use crate::capacity::InstanceTypes;
-use crate::failure::Failure;
-use crate::grpc::decode::{self, Decoded, name};
-use crate::grpc::principal::Caller;
+use crate::{Decoded, Known, name, node_mode};
 use berth_domain::capacity::{Capacity, InstanceLimits, NodeMode, NodeSetup, Obstacle, Stack};
 use berth_domain::id::InstanceType;
 use berth_proto::v1;
 
-pub(super) async fn of(
-    service: &AdminService,
-    _caller: &Caller,
-    request: v1::CapacityRequest,
-) -> Result<v1::CapacityResponse, Failure> {
+/// A row for each mode that is asked about.
+pub fn capacity(request: &v1::CapacityRequest, known: Known<'_>) -> Decoded<v1::CapacityResponse> {
     let instance_type = name("instance_type", &request.instance_type, InstanceType::new)?;
-    service.gate.know_type(&instance_type, false).await?;
-    Ok(answer(&request, service.gate.instance_types())?)
-}
-
-fn answer(request: &v1::CapacityRequest, types: &InstanceTypes) -> Decoded<v1::CapacityResponse> {
-    let instance_type = name("instance_type", &request.instance_type, InstanceType::new)?;
-    let known = types.limits(&instance_type)?;
+    let known = crate::limits(&instance_type, known)?;
     let limits = InstanceLimits {
         rdma_enis: request.rdma_enis.or(known.rdma_enis),
         ..known
     };
     let modes = match request.mode.as_str() {
         "" => NodeMode::ALL.to_vec(),
-        said => vec![decode::node_mode("mode", said)?],
+        said => vec![node_mode("mode", said)?],
     };
     let row = |mode| {
         let capacity = limits.capacity(&setup(request, mode));
@@ -91,7 +78,7 @@ mod tests {
     use super::*;
 
     fn answer(request: &v1::CapacityRequest) -> Decoded<v1::CapacityResponse> {
-        super::answer(request, &InstanceTypes::default())
+        capacity(request, &crate::in_catalogue)
     }
 
     fn asked(instance_type: &str, mode: &str) -> v1::CapacityRequest {

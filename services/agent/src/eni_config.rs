@@ -1,0 +1,171 @@
+//! Terway's ConfigMap `eni-config`: what each key becomes in Berth.
+//!
+//! The agent applies what concerns the node's links. The rest belongs to the cluster, which no node may change: for those keys the
+//! report names the command.
+
+mod keys;
+
+use std::path::Path;
+
+use berth_client::input::text_file;
+use berth_proto::v1::LinkOptions;
+use serde_json::{Map, Value};
+
+const DAEMON: &str = "eni_conf";
+/// The ConfigMap's keys whose values are JSON.
+const DOCUMENTS: [&str; 3] = [DAEMON, "10-terway.conf", "10-terway.conflist"];
+
+/// What was read.
+#[derive(Debug, Default)]
+pub struct EniConfig {
+    /// For what a conflist leaves out.
+    pub defaults: LinkOptions,
+    /// A line for each key. It never has a secret.
+    pub report: Vec<String>,
+}
+
+impl EniConfig {
+    /// Reads the mounted ConfigMap's folder, the ConfigMap as JSON, or `eni_conf` alone.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let data = if path.is_dir() {
+            folder(path)
+        } else {
+            file(path)
+        };
+        data.and_then(Self::of)
+            .map_err(|reason| format!("{}: {reason}", path.display()))
+    }
+
+    fn of(data: Map<String, Value>) -> Result<Self, String> {
+        if !data.contains_key(DAEMON) {
+            return Err(format!(
+                "it has no {DAEMON}; name Terway's ConfigMap eni-config"
+            ));
+        }
+        let mut config = Self::default();
+        for (name, value) in data {
+            match value
+                .as_str()
+                .filter(|_| DOCUMENTS.contains(&name.as_str()))
+            {
+                Some(text) => object(text)
+                    .and_then(|keys| config.take_all(&keys))
+                    .map_err(|reason| format!("{name}: {reason}"))?,
+                None => config.take(&name, &value)?,
+            }
+        }
+        Ok(config)
+    }
+
+    fn take_all(&mut self, keys: &Map<String, Value>) -> Result<(), String> {
+        keys.iter()
+            .try_for_each(|(key, value)| self.take(key, value))
+    }
+
+    fn take(&mut self, key: &str, value: &Value) -> Result<(), String> {
+        if let ("plugins", Value::Array(plugins)) = (key, value) {
+            let terway = plugins.iter().filter(|plugin| plugin["type"] == "terway");
+            terway
+                .filter_map(Value::as_object)
+                .try_for_each(|keys| self.take_all(keys))?;
+        }
+        // Go's JSON reader, and so Terway, ignores the case of keys.
+        let became = keys::translate(&key.trim().to_lowercase(), value, &mut self.defaults);
+        self.report.push(format!(
+            "{key}: {}",
+            became.map_err(|reason| format!("{key}: {reason}"))?
+        ));
+        Ok(())
+    }
+}
+
+fn object(text: &str) -> Result<Map<String, Value>, String> {
+    serde_json::from_str(text).map_err(|error| format!("is no JSON object ({error}); use `kubectl -n kube-system get configmap eni-config -o json`"))
+}
+
+fn file(path: &Path) -> Result<Map<String, Value>, String> {
+    let text = text_file(path).map_err(|error| error.to_string())?;
+    match object(&text)?.remove("data") {
+        Some(Value::Object(data)) => Ok(data),
+        _ => Ok(Map::from_iter([(DAEMON.to_owned(), Value::String(text))])),
+    }
+}
+
+fn folder(path: &Path) -> Result<Map<String, Value>, String> {
+    let read = || -> std::io::Result<_> {
+        let mut data = Map::new();
+        for entry in path.read_dir()? {
+            let entry = entry?;
+            if entry.path().is_file() {
+                data.insert(
+                    entry.file_name().to_string_lossy().into_owned(),
+                    text_file(&entry.path())?.into(),
+                );
+            }
+        }
+        Ok(data)
+    };
+    read().map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(text: &str) -> Result<EniConfig, String> {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, text).expect("written");
+        EniConfig::read(file.path())
+    }
+
+    /// Promise: every key gets a line that says what it became or why it is ignored, and no line has a secret.
+    #[test]
+    fn every_key_is_reported() {
+        let daemon = json!({
+            "access_secret": "s3cret", "Service_CIDR": "172.16.0.0/16, fd00:16::/112", "ip_stack": "Dual", "max_pool_size": 5,
+            "vswitches": {"zone-i": ["vsw-i"]}, "security_groups": ["sg-a", "sg-b"], "eni_tags": {"team": "a b"}, "enable_erdma": true, "acess_key": "s3cret",
+        });
+        let plugin = json!({"host_stack_cidrs": ["169.254.20.10/32"], "eniip_virtual_type": "IPVlan", "mtu": 1400});
+        let map = json!({"data": {"eni_conf": daemon.to_string(), "10-terway.conf": plugin.to_string(), "disable_network_policy": "false"}});
+        let config = read(&format!("\u{feff}{map}\r\n")).expect("it is read");
+        assert_eq!(
+            config.defaults.node_cidrs,
+            ["169.254.20.10/32", "172.16.0.0/16", "fd00:16::/112"]
+        );
+        assert_eq!(
+            (config.defaults.mtu, config.defaults.ip_stack.as_str()),
+            (1400, "dual")
+        );
+        assert_eq!(config.report.len(), 13);
+        let report = config.report.join("\n");
+        for part in [
+            "--max-idle 5",
+            "--zone zone-i",
+            "--cloud-id vsw-i",
+            "--security-group sg-a --security-group sg-b",
+            "--eni-tag 'team=a b'",
+            "--acceleration=true",
+            "enable_erdma: ignored",
+            "acess_key: ignored",
+        ] {
+            assert!(report.contains(part), "{part}: {report}");
+        }
+        assert!(!report.contains("s3cret"), "{report}");
+    }
+
+    /// Promise: a value that the agent would apply and cannot read is refused by its key.
+    #[test]
+    fn bad_values_are_named() {
+        for (text, part) in [
+            (r#"{"service_cidr": "172.16"}"#, "service_cidr"),
+            (r#"{"ip_stack": "both"}"#, "ip_stack"),
+            (r#"{"mtu": "big"}"#, "mtu"),
+            ("kind: ConfigMap", "-o json"),
+        ] {
+            let said = read(text).expect_err(text);
+            assert!(said.contains(part), "{said}");
+        }
+    }
+}

@@ -1,0 +1,222 @@
+//! Terway's keys, one by one.
+
+use berth_address::parse;
+use berth_proto::v1::{LinkOptions, PodRoute};
+use serde_json::Value;
+
+/// (key, the flag of `berthctl pool set` that takes its values)
+const POOL_FLAGS: &[(&str, &str)] = &[
+    ("max_pool_size", "--max-idle"),
+    ("min_pool_size", "--min-idle"),
+    ("ip_warm_up_size", "--warm-up"),
+    ("idle_ip_reclaim_after", "--reclaim-after"),
+    ("idle_ip_reclaim_interval", "--reclaim-every"),
+    ("idle_ip_reclaim_batch_size", "--reclaim-batch"),
+    ("security_group", "--security-group"),
+    ("security_groups", "--security-group"),
+    ("eni_tags", "--eni-tag"),
+    ("eni_tag_filter", "--eni-tag"),
+];
+
+/// (keys, why Berth has nothing for them)
+const IGNORED: &[(&str, &str)] = &[
+    (
+        "access_key access_secret credential_path",
+        "only the servers call the cloud; give them ALIBABA_CLOUD_* variables",
+    ),
+    ("version prefix", "Terway does not use it either"),
+    (
+        "cniversion name type capabilities plugins",
+        "Berth has its own conflist; chain the plugins that you need there",
+    ),
+    (
+        "min_eni max_eni eni_cap_ratio eni_cap_shift",
+        "the instance type and the pool's idle limits decide the number of ENIs",
+    ),
+    (
+        "eni_selection_policy",
+        "Berth always fills the fullest ENI first",
+    ),
+    (
+        "idle_ip_reclaim_jitter_factor backoff_override rate_limit",
+        "the leader makes all cloud calls from one budget, which adapts to throttling",
+    ),
+    (
+        "ip_pool_sync_period",
+        "the leader compares with the cloud once a minute",
+    ),
+    ("ipam_type", "the servers always assign the addresses"),
+    (
+        "custom_stateful_workload_kinds",
+        "a pod of any workload can have a static address",
+    ),
+    (
+        "eni_tag_block_list",
+        "Berth never changes an ENI that it did not create",
+    ),
+    (
+        "kube_client_qps kube_client_burst enable_patch_pod_ips",
+        "the agent does not call Kubernetes",
+    ),
+    (
+        "disable_device_plugin",
+        "Berth has no device plugin; set the kubelet's maxPods by `berthctl capacity`",
+    ),
+    (
+        "resource_group_id",
+        "ENIs are created in the default resource group",
+    ),
+    ("enable_erdma", "Berth does not give pods eRDMA interfaces"),
+    (
+        "enable_ip_prefix ipv4_prefix_count ipv6_prefix_count",
+        "Berth assigns single addresses, not prefixes",
+    ),
+    (
+        "disable_network_policy network_policy_provider cilium_args",
+        "Berth does not enforce NetworkPolicies; run a policy engine beside it",
+    ),
+    ("in_cluster_loadbalance", "kube-proxy handles Services"),
+    (
+        "bandwidth_mode enable_network_priority",
+        "chain the standard plugin bandwidth",
+    ),
+    (
+        "veth_prefix disable_host_peer vlan_strip_type",
+        "Berth's links have one form for each mode",
+    ),
+    (
+        "auto_mtu symmetric_routing symmetric_routing_config",
+        "Berth always does that",
+    ),
+    ("debug", "use --log-filter debug"),
+];
+
+/// What the key became.
+pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {
+    if let Some((_, why)) = IGNORED
+        .iter()
+        .find(|(keys, _)| keys.split(' ').any(|one| one == key))
+    {
+        return Ok(format!("ignored: {why}"));
+    }
+    if words(value).is_empty() {
+        return Ok("ignored: it is empty".into());
+    }
+    if let Some(applied) = apply(key, value, defaults)? {
+        return Ok(format!("applied as {applied}"));
+    }
+    Ok(command(key, value).map_or_else(
+        || "ignored: Berth does not know this key; check its spelling".into(),
+        |command| format!("run: {command}"),
+    ))
+}
+
+fn apply(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<Option<String>, String> {
+    let text = words(value).join(" ").to_lowercase();
+    Ok(Some(match key {
+        "service_cidr" | "host_stack_cidrs" => {
+            let cidrs = cidrs(&text)?;
+            defaults.node_cidrs.extend_from_slice(&cidrs);
+            format!("node_cidrs {}", cidrs.join(", "))
+        }
+        "extra_routes" => {
+            let cidrs = cidrs(&text.replace("dst=", ""))?;
+            defaults.routes.extend(cidrs.iter().map(|cidr| PodRoute {
+                destination: cidr.clone(),
+                metric: 0,
+            }));
+            format!("pod routes to {}", cidrs.join(", "))
+        }
+        "ip_stack" if ["ipv4", "ipv6", "dual"].contains(&text.as_str()) => {
+            defaults.ip_stack.clone_from(&text);
+            format!("ip_stack {text}")
+        }
+        "ip_stack" => return Err(format!("is {value}; write ipv4, ipv6 or dual")),
+        "mtu" => {
+            defaults.mtu = text
+                .parse()
+                .map_err(|_| format!("is {value}; write a whole number"))?;
+            format!("mtu {text}")
+        }
+        _ => return Ok(None),
+    }))
+}
+
+fn command(key: &str, value: &Value) -> Option<String> {
+    let each = |flag: &str| {
+        words(value)
+            .iter()
+            .map(|word| format!("{flag} {}", quoted(word)))
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let is = |word: &str| words(value).concat().eq_ignore_ascii_case(word);
+    let flags = match key {
+        "region_id" => return Some(format!("berthd --cloud alibaba {}", each("--region"))),
+        "vswitches" => return Some(vswitches(value)),
+        // Terway's nodes take the vSwitch with most free addresses when they are told "ordered".
+        "vswitch_selection_policy" => format!(
+            "--choice {}",
+            if is("ordered") { "most-free" } else { "random" }
+        ),
+        "enable_eni_trunking" => format!("--mode {}", if is("true") { "trunk" } else { "shared" }),
+        "eniip_virtual_type" => format!("--acceleration={}", is("ipvlan")),
+        _ => each(POOL_FLAGS.iter().find(|(known, _)| *known == key)?.1),
+    };
+    Some(format!("berthctl pool set POOL {flags}"))
+}
+
+fn vswitches(value: &Value) -> String {
+    let (mut commands, mut pool) = (String::new(), "berthctl pool set POOL".to_owned());
+    for (zone, ids) in value.as_object().into_iter().flatten() {
+        for id in words(ids).iter().map(|id| quoted(id)) {
+            commands += &format!(
+                "berthctl vswitch create {id} --zone {} --network vpc --cloud-id {id} --cidr CIDR; ",
+                quoted(zone)
+            );
+            pool += &format!(" --vswitch {id}");
+        }
+    }
+    commands + &pool
+}
+
+fn cidrs(text: &str) -> Result<Vec<String>, String> {
+    let parts = text
+        .split(|c: char| c.is_whitespace() || ",;".contains(c))
+        .filter(|part| !part.is_empty());
+    parts
+        .map(|part| {
+            parse::network(part)
+                .map(|cidr| cidr.to_string())
+                .map_err(|error| error.to_string())
+        })
+        .collect()
+}
+
+/// A list's items, an object's `key=value` pairs, or the value alone.
+fn words(value: &Value) -> Vec<String> {
+    match value {
+        Value::Null => Vec::new(),
+        Value::String(text) => Some(text.trim().to_owned())
+            .into_iter()
+            .filter(|text| !text.is_empty())
+            .collect(),
+        Value::Array(items) => items.iter().flat_map(words).collect(),
+        Value::Object(pairs) => pairs
+            .iter()
+            .map(|(key, value)| format!("{key}={}", words(value).join(",")))
+            .collect(),
+        other => vec![other.to_string()],
+    }
+}
+
+/// People paste the commands into a shell.
+fn quoted(word: &str) -> String {
+    match word
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_.=/:".contains(c))
+    {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}

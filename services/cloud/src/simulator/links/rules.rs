@@ -1,0 +1,113 @@
+//! What the VPC forwards, in the languages of `ip` and `nft`. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// The router's end of one ENI.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Port {
+    pub name: String,
+    /// The machine at its other end.
+    pub host: String,
+    pub mac: String,
+    /// The machine has configured it, as `eth0`.
+    pub is_primary: bool,
+    /// Of a member: the trunk's port, and the VLAN id.
+    pub trunk: Option<(String, u16)>,
+    pub addresses: Vec<IpAddr>,
+    pub gateways: Vec<IpAddr>,
+    pub security_groups: Vec<String>,
+}
+
+/// A packet passes if its source belongs to the ENI that sent it, and if both ENIs share a security group.
+pub fn filter(ports: &[Port]) -> String {
+    let mut script = "flush ruleset\nadd table inet vpc\nadd chain inet vpc groups\nadd chain inet vpc sources { type filter hook forward priority 0; policy drop; }\n".to_owned();
+    for port in ports {
+        for (ip, is_ipv6) in [("ip", false), ("ip6", true)] {
+            let own: Vec<String> = port
+                .addresses
+                .iter()
+                .filter(|one| one.is_ipv6() == is_ipv6)
+                .map(IpAddr::to_string)
+                .collect();
+            if !own.is_empty() {
+                script += &format!(
+                    "add rule inet vpc sources iifname {} ether saddr {} {ip} saddr {{ {} }} jump groups\n",
+                    port.name,
+                    port.mac,
+                    own.join(", ")
+                );
+            }
+        }
+    }
+    let groups: BTreeSet<&String> = ports
+        .iter()
+        .flat_map(|port| &port.security_groups)
+        .collect();
+    for group in groups {
+        let members: Vec<&str> = ports
+            .iter()
+            .filter(|port| port.security_groups.contains(group))
+            .map(|port| port.name.as_str())
+            .collect();
+        script += &format!(
+            "add rule inet vpc groups iifname {{ {0} }} oifname {{ {0} }} accept\n",
+            members.join(", ")
+        );
+    }
+    script
+}
+
+impl Port {
+    /// Makes it, with its other end in this namespace under this name.
+    pub fn plug(&self, namespace: &str, inner: &str) -> String {
+        let name = &self.name;
+        let mut script = match &self.trunk {
+            Some((trunk, vlan)) => {
+                format!("link add link {trunk} name {name} type vlan id {vlan}\n")
+            }
+            None => format!(
+                "link add {name} type veth peer name {inner} address {} netns {namespace}\n",
+                self.mac
+            ),
+        };
+        script += &format!("link set {name} up\n");
+        script.extend(self.gateways.iter().map(|gateway| address(*gateway, name)));
+        script
+    }
+
+    /// A VPC knows which ENI has an address; it never asks.
+    pub fn routes(&self, before: &[IpAddr]) -> String {
+        let (name, mac) = (&self.name, &self.mac);
+        let gone = before
+            .iter()
+            .filter(|one| !self.addresses.contains(one))
+            .map(|one| format!("route del {one} dev {name}\n"));
+        let new = self.addresses.iter().filter(|one| !before.contains(one));
+        gone.chain(new.map(|one| {
+            format!("route append {one} dev {name}\nneigh replace {one} lladdr {mac} dev {name}\n")
+        }))
+        .collect()
+    }
+
+    /// What the machine's own DHCP client would do.
+    pub fn configure(&self) -> String {
+        let mut script = "link set lo up\nlink set eth0 up\n".to_owned();
+        script.extend(self.addresses.iter().map(|own| address(*own, "eth0")));
+        script.extend(self.gateways.iter().map(|gateway| {
+            format!("route add {gateway} dev eth0\nroute add default via {gateway} dev eth0\n")
+        }));
+        script
+    }
+}
+
+fn address(address: IpAddr, link: &str) -> String {
+    format!(
+        "addr add {address} dev {link} {}\n",
+        if address.is_ipv6() {
+            "nodad noprefixroute"
+        } else {
+            ""
+        }
+    )
+}

@@ -1,0 +1,273 @@
+//! One interface of one sandbox: what was asked for, and what the node had at that moment. Stored as JSON: add fields with a default.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+/// The node's end of a veth that carries all of a pod's packets begins with this.
+pub(crate) const MAIN_PREFIX: &str = "berth";
+/// The same of a side link, which carries only node and Service traffic.
+pub(crate) const SIDE_PREFIX: &str = "bside";
+/// The pod's end of the side link.
+const SIDE_LINK: &str = "node0";
+/// Runtimes give this name to the interface of the cluster's network.
+const FIRST_INTERFACE: &str = "eth0";
+/// First bytes of the MACs of a veth: unicast, locally administered.
+const NODE_END: u8 = 0xbe;
+const POD_END: u8 = 0xba;
+
+/// An Ethernet address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Mac(pub [u8; 6]);
+
+/// How a pod's packets leave the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mode {
+    /// By a veth and the node's uplink.
+    Routed,
+    /// By a veth and this ENI.
+    Shared(Mac),
+    /// By an ipvlan link on this ENI.
+    Ipvlan(Mac),
+    /// By this ENI, which is inside the pod.
+    Exclusive(Mac),
+    /// By a VLAN link.
+    Trunk {
+        /// The ENI that the node has.
+        trunk: Mac,
+        /// The pod's own ENI.
+        member: Mac,
+        /// The member's id on the trunk.
+        vlan: u16,
+    },
+}
+
+/// Whose link it is.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Owner {
+    /// `CNI_CONTAINERID`
+    pub container_id: String,
+    /// `CNI_IFNAME`
+    pub interface: String,
+}
+
+/// One address of the pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Address {
+    /// With its subnet's prefix length.
+    #[serde(with = "text")]
+    pub address: IpNet,
+    /// The subnet's gateway.
+    pub gateway: Option<IpAddr>,
+}
+
+/// One route in the pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Route {
+    /// The destination.
+    #[serde(with = "text")]
+    pub to: IpNet,
+    /// 0 = the interface's default.
+    pub metric: u32,
+    /// The node handles these packets, as with Services.
+    pub via_node: bool,
+}
+
+/// What an ADD asks for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// Whose.
+    pub owner: Owner,
+    /// The CNI network, for GC.
+    pub network: String,
+    /// "shop/web-0", for messages.
+    pub pod: String,
+    /// The ENI's id, for messages.
+    pub eni: String,
+    /// `CNI_NETNS`
+    pub netns: String,
+    /// When the runtime asked, boot-time clock. An older DEL does not end it.
+    pub invoked_at_ms: u64,
+    /// Which data path.
+    pub mode: Mode,
+    /// At most one of each family.
+    pub addresses: Vec<Address>,
+    /// They may move to another node while this sandbox still exists.
+    pub is_static: bool,
+    /// Only of the families that the pod has.
+    pub routes: Vec<Route>,
+    /// None = that of the ENI or the uplink.
+    pub mtu: Option<u32>,
+    /// None = the link of the node's default route.
+    pub uplink: Option<String>,
+    /// Packets that leave the pods' subnets get the node's address.
+    pub masquerade: bool,
+}
+
+/// A request that the node has accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attachment {
+    /// As it came.
+    pub request: Request,
+    /// The node's link to the other nodes.
+    pub uplink: String,
+    /// Of the pod's links.
+    pub mtu: u32,
+    /// Runtimes use paths again.
+    pub(crate) netns_inode: u64,
+    /// The uplink's first address of each family.
+    pub(crate) node_addresses: Vec<IpAddr>,
+    /// How an exclusive ENI was before it went into the pod.
+    pub(crate) before: Option<LinkState>,
+    /// Since when only that ENI's return is awaited, boot-time clock.
+    pub(crate) ended_at_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LinkState {
+    pub name: String,
+    pub is_up: bool,
+    pub mtu: u32,
+}
+
+/// Both ends follow from the owner, so a repeated ADD and a DEL find them.
+#[derive(Clone, Debug)]
+pub(crate) struct Veth {
+    pub node_name: String,
+    pub node_mac: Mac,
+    pub pod_name: String,
+    pub pod_mac: Mac,
+}
+
+impl Mac {
+    /// "00:16:3e:0a:0b:0c", in either case.
+    pub fn parse(text: &str) -> Option<Self> {
+        let bytes = text
+            .split([':', '-'])
+            .map(|part| u8::from_str_radix(part, 16).ok());
+        bytes
+            .collect::<Option<Vec<u8>>>()?
+            .try_into()
+            .ok()
+            .map(Self)
+    }
+
+    /// A link's name: the prefix and the last five bytes.
+    pub(crate) fn name(self, prefix: &str) -> String {
+        let digits = self.0[1..].iter().map(|byte| format!("{byte:02x}"));
+        prefix.to_owned() + &digits.collect::<String>()
+    }
+
+    /// Whether a link with this MAC and name is Berth's. Nobody else derives the one from the other in this way.
+    pub(crate) fn marks(self, name: &str) -> bool {
+        self.0[0] == NODE_END
+            && [MAIN_PREFIX, SIDE_PREFIX]
+                .iter()
+                .any(|prefix| self.name(prefix) == name)
+    }
+}
+
+impl fmt::Display for Mac {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
+    }
+}
+
+impl Mode {
+    /// The ENI that the node's kernel must show before the ADD.
+    pub fn eni(self) -> Option<Mac> {
+        match self {
+            Self::Routed => None,
+            Self::Shared(eni)
+            | Self::Ipvlan(eni)
+            | Self::Exclusive(eni)
+            | Self::Trunk { trunk: eni, .. } => Some(eni),
+        }
+    }
+
+    /// The same, if it stays on the node.
+    pub(crate) fn eni_on_node(self) -> Option<Mac> {
+        self.eni().filter(|_| !matches!(self, Self::Exclusive(_)))
+    }
+
+    /// The MAC of a pod's interface that bypasses the node's routing.
+    pub(crate) fn direct(self) -> Option<Mac> {
+        match self {
+            Self::Routed | Self::Shared(_) => None,
+            Self::Ipvlan(mac) | Self::Exclusive(mac) | Self::Trunk { member: mac, .. } => Some(mac),
+        }
+    }
+}
+
+impl Owner {
+    /// Whether it has the pod's default route, and a side link where one is needed.
+    pub fn is_first(&self) -> bool {
+        self.interface == FIRST_INTERFACE
+    }
+
+    pub(crate) fn node_mac(&self) -> Mac {
+        let hash = blake3::hash(format!("{}:{}", self.container_id, self.interface).as_bytes());
+        let [a, b, c, d, e, ..] = *hash.as_bytes();
+        Mac([NODE_END, a, b, c, d, e])
+    }
+
+    fn pod_mac(&self) -> Mac {
+        let mut mac = self.node_mac();
+        mac.0[0] = POD_END;
+        mac
+    }
+}
+
+impl Request {
+    /// Without their prefix lengths.
+    pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses.iter().map(|one| one.address.addr())
+    }
+
+    /// The MAC of the pod's interface.
+    pub fn mac(&self) -> Mac {
+        self.mode.direct().unwrap_or_else(|| self.owner.pod_mac())
+    }
+
+    /// The node's end of the pod's veth, if there is one.
+    pub fn node_link(&self) -> Option<(String, Mac)> {
+        self.veth().map(|veth| (veth.node_name, veth.node_mac))
+    }
+
+    /// Where the pod sends packets from this address.
+    pub fn next_hop(&self, address: &Address) -> IpAddr {
+        let direct = self.mode.direct().and(address.gateway);
+        direct.unwrap_or_else(|| crate::plan::node_hop(address.address.addr()))
+    }
+
+    pub(crate) fn veth(&self) -> Option<Veth> {
+        let (prefix, pod_name) = match self.mode.direct() {
+            None => (MAIN_PREFIX, self.owner.interface.as_str()),
+            Some(_) if self.owner.is_first() => (SIDE_PREFIX, SIDE_LINK),
+            Some(_) => return None,
+        };
+        let node_mac = self.owner.node_mac();
+        Some(Veth {
+            node_name: node_mac.name(prefix),
+            node_mac,
+            pod_name: pod_name.to_owned(),
+            pod_mac: self.owner.pod_mac(),
+        })
+    }
+}
+
+/// ipnet's own feature would bring serde into the ledger's build.
+mod text {
+    use ipnet::IpNet;
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub fn serialize<S: Serializer>(value: &IpNet, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(value)
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<IpNet, D::Error> {
+        String::deserialize(from)?.parse().map_err(Error::custom)
+    }
+}

@@ -1,0 +1,386 @@
+//! All attachments of a node: ADD, CHECK and DEL. Every method blocks.
+
+mod upkeep;
+
+pub use upkeep::Held;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use ipnet::IpNet;
+use rustix::time::{ClockId, clock_gettime};
+use tracing::warn;
+
+use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Owner, Request, SIDE_PREFIX};
+use crate::kernel::{Item, Kernel, Link, Namespace, setting};
+use crate::plan::{self, Items, NodeLinks};
+use crate::records::Records;
+use crate::{Error, links, netfilter, survey};
+
+/// An exclusive ENI that is not back by then was detached in the cloud.
+const RETURNS_WITHIN_MS: u64 = 3_600_000;
+
+/// What holds for the node, whether or not it has pods.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// Subnets of routed pods.
+    pub pod_cidrs: Vec<IpNet>,
+    /// None = the link of the default route.
+    pub uplink: Option<String>,
+}
+
+/// The data path of the calling thread's network namespace.
+#[derive(Debug)]
+pub struct Node {
+    settings: Settings,
+    records: Records,
+    attachments: BTreeMap<Owner, Attachment>,
+    /// What each needed on the node when it was last looked at. After its ENI has gone, that cannot be planned again.
+    planned: BTreeMap<Owner, Items>,
+    /// Routes to `pod_cidrs`.
+    subnets: Items,
+    /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
+    enis: BTreeMap<Mac, u32>,
+    /// What the nftables table holds.
+    chains: String,
+}
+
+impl Node {
+    /// With the attachments that an earlier run made in this boot. It changes nothing in the kernel.
+    pub fn open(folder: &Path, boot_id: &str, settings: Settings) -> io::Result<Self> {
+        let (records, found) = Records::open(folder, boot_id)?;
+        let mut node = Self {
+            settings,
+            records,
+            attachments: found
+                .into_iter()
+                .map(|one| (one.request.owner.clone(), one))
+                .collect(),
+            planned: BTreeMap::new(),
+            subnets: Items::new(),
+            enis: BTreeMap::new(),
+            chains: String::new(),
+        };
+        node.chains = node.wanted_chains();
+        if node.is_used() {
+            Kernel::open()
+                .and_then(|mut kernel| node.plan_all(&mut kernel))
+                .map_err(io::Error::other)?;
+        }
+        Ok(node)
+    }
+
+    /// False where Berth only assigns addresses. Then nothing on the node is this agent's.
+    pub fn is_used(&self) -> bool {
+        self.records.exist() || !self.settings.pod_cidrs.is_empty()
+    }
+
+    /// Those that have not ended.
+    pub fn requests(&self) -> impl Iterator<Item = &Request> + Clone {
+        self.attachments
+            .values()
+            .filter(|one| one.ended_at_ms.is_none())
+            .map(|one| &one.request)
+    }
+
+    fn living(&self, owner: &Owner) -> Option<Attachment> {
+        self.attachments
+            .get(owner)
+            .filter(|one| one.ended_at_ms.is_none())
+            .cloned()
+    }
+
+    /// What can be refused before the pod has an address.
+    pub fn admit(&self, owner: &Owner, netns: &str) -> Result<(), Error> {
+        match self.living(owner) {
+            Some(_) => survey::sandbox(netns, &[]).map(drop),
+            None => survey::sandbox(netns, &[&owner.interface]).map(drop),
+        }
+    }
+
+    /// ADD. After an error nothing is left of a new attachment.
+    pub fn attach(&mut self, mut request: Request) -> Result<Attachment, Error> {
+        let kernel = &mut Kernel::open()?;
+        request.uplink = request.uplink.or_else(|| self.settings.uplink.clone());
+        if let Some(known) = self.repeat(kernel, &request)? {
+            return Ok(known);
+        }
+        self.make_way(kernel, &request)?;
+        let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
+        let eni = request.mode.eni().map(find).transpose()?;
+        let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
+        let pod = survey::sandbox(&request.netns, &[&request.owner.interface, &side])?;
+        let attachment = survey::accept(kernel, request, eni.as_ref(), &pod)?;
+        // First, so that a DEL after a crash finds what was begun.
+        self.remember(attachment.clone())?;
+        let made = links::make(kernel, &attachment, eni.as_ref(), &pod)
+            .and_then(|()| self.configure(kernel, &attachment, &pod));
+        if made.is_err()
+            && let Err(reason) = self.end(kernel, &attachment.request.owner)
+        {
+            warn!(%reason, pod = attachment.request.pod, "a failed ADD is not undone yet; its DEL tries again");
+        }
+        made.map(|()| attachment)
+    }
+
+    /// The same ADD again completes what is there, and interrupts no packet.
+    fn repeat(
+        &mut self,
+        kernel: &mut Kernel,
+        request: &Request,
+    ) -> Result<Option<Attachment>, Error> {
+        let is_same = |known: &Attachment| {
+            let known = &known.request;
+            (&known.netns, known.mode, &known.addresses)
+                == (&request.netns, request.mode, &request.addresses)
+        };
+        let known = self.living(&request.owner).filter(is_same);
+        let Some((pod, mut known)) = known.and_then(|known| Some((known.namespace()?, known)))
+        else {
+            return Ok(None);
+        };
+        match self.configure(kernel, &known, &pod) {
+            Err(Error::Broken(_)) => return Ok(None),
+            done => done?,
+        }
+        known.request.invoked_at_ms = known.request.invoked_at_ms.max(request.invoked_at_ms);
+        self.remember(known.clone())?;
+        Ok(Some(known))
+    }
+
+    /// The ledger has given the address to this sandbox, so an earlier holder is over even if its DEL never comes.
+    fn make_way(&mut self, kernel: &mut Kernel, request: &Request) -> Result<(), Error> {
+        let is_earlier = |known: &&Request| {
+            known.owner == request.owner
+                || known
+                    .ips()
+                    .any(|one| request.ips().any(|other| one == other))
+        };
+        let earlier = self
+            .attachments
+            .values()
+            .map(|known| &known.request)
+            .filter(is_earlier);
+        let earlier: Vec<Owner> = earlier.map(|known| known.owner.clone()).collect();
+        earlier.iter().try_for_each(|owner| self.end(kernel, owner))
+    }
+
+    fn configure(
+        &mut self,
+        kernel: &mut Kernel,
+        attachment: &Attachment,
+        pod: &Namespace,
+    ) -> Result<(), Error> {
+        let request = &attachment.request;
+        let path = format!("ipv6/conf/{}/accept_ra", attachment.uplink);
+        if request.ips().any(|address| address.is_ipv6())
+            && setting(&path).as_deref() == Some("1")
+            && setting("ipv6/conf/all/forwarding").as_deref() == Some("0")
+        {
+            // Else the node loses its own default route when it begins to forward.
+            kernel.add(&Item::Setting { path, value: "2" })?;
+        }
+        let items = plan::on_node(attachment, &self.links(kernel, attachment)?);
+        let added = items.iter().try_for_each(|item| kernel.add(item));
+        self.planned.insert(request.owner.clone(), items);
+        added?;
+        pod.inside(|pod| links::configure(pod, attachment))?;
+        self.write_chains()
+    }
+
+    /// CHECK: names everything that is missing.
+    pub fn check(&mut self, owner: &Owner) -> Result<(), Error> {
+        let broken = |what: &str| Error::Broken(vec![what.to_owned()]);
+        let attachment = self
+            .living(owner)
+            .ok_or_else(|| broken("the node's agent has made no link for this sandbox"))?;
+        let pod = attachment
+            .namespace()
+            .ok_or_else(|| broken("the pod's network namespace is gone"))?;
+        let kernel = &mut Kernel::open()?;
+        let mut found = pod.inside(|pod| {
+            let wanted = links::wanted(pod, &attachment)?;
+            lacking(pod, "pod", &wanted)
+        })?;
+        let links = self.links(kernel, &attachment)?;
+        found.extend(lacking(
+            kernel,
+            "node",
+            &plan::on_node(&attachment, &links),
+        )?);
+        if !self.chains.is_empty() && !netfilter::is_installed() {
+            found.push(format!(
+                "the node lacks the nftables table {}",
+                netfilter::TABLE
+            ));
+        }
+        if found.is_empty() {
+            Ok(())
+        } else {
+            Err(Error::Broken(found))
+        }
+    }
+
+    /// DEL and GC. Needs neither the pod's namespace nor its ENI.
+    pub fn detach(&mut self, is_meant: impl Fn(&Request) -> bool) -> Result<(), Error> {
+        let meant: Vec<Owner> = self
+            .requests()
+            .filter(|one| is_meant(one))
+            .map(|one| one.owner.clone())
+            .collect();
+        meant
+            .iter()
+            .try_for_each(|owner| self.end(&mut Kernel::open()?, owner))
+    }
+
+    /// DEL of a sandbox whose record was lost: its veth is known by its name. The next upkeep finds the rest.
+    pub fn detach_unrecorded(&self, owner: &Owner) -> Result<(), Error> {
+        if self.attachments.contains_key(owner) || !self.is_used() {
+            return Ok(());
+        }
+        let (kernel, mac) = (&mut Kernel::open()?, owner.node_mac());
+        for prefix in [MAIN_PREFIX, SIDE_PREFIX] {
+            if let Some(link) = kernel
+                .link(&mac.name(prefix))?
+                .filter(|link| link.mac == mac)
+            {
+                kernel.delete_link(&link)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, kernel: &mut Kernel, owner: &Owner) -> Result<(), Error> {
+        let Some(mut attachment) = self.attachments.get(owner).cloned() else {
+            return Ok(());
+        };
+        if attachment.ended_at_ms.is_none() {
+            let own = self.planned.remove(owner).unwrap_or_default();
+            let is_shared = |item: &&Item| {
+                self.planned
+                    .values()
+                    .chain([&self.subnets])
+                    .any(|items| items.contains(item))
+            };
+            own.iter()
+                .rev()
+                .filter(|item| !is_shared(item))
+                .try_for_each(|item| kernel.remove(item))?;
+            links::unmake(kernel, &attachment)?;
+        }
+        let now_ms = boot_time_ms();
+        let ended_at_ms = *attachment.ended_at_ms.get_or_insert(now_ms);
+        if self.is_eni_back(kernel, &attachment)? || now_ms > ended_at_ms + RETURNS_WITHIN_MS {
+            self.records.remove(owner)?;
+            self.attachments.remove(owner);
+        } else {
+            self.remember(attachment)?;
+        }
+        // A runtime repeats a DEL until it succeeds, and rules that match nothing do no harm.
+        if let Err(reason) = self.write_chains() {
+            warn!(%reason, "the node's nftables table stays as it is for now");
+        }
+        Ok(())
+    }
+
+    /// The kernel returns the links of a deleted namespace a moment later, under names of its own.
+    fn is_eni_back(&mut self, kernel: &mut Kernel, attachment: &Attachment) -> Result<bool, Error> {
+        let Some(before) = &attachment.before else {
+            return Ok(true);
+        };
+        let eni = self.eni(kernel, attachment.request.mac())?;
+        eni.map_or(Ok(false), |eni| {
+            links::restore(kernel, &eni, before).map(|()| true)
+        })
+    }
+
+    fn remember(&mut self, attachment: Attachment) -> Result<(), Error> {
+        let owner = attachment.request.owner.clone();
+        if self.attachments.get(&owner) != Some(&attachment) {
+            self.records.write(&attachment)?;
+            self.attachments.insert(owner, attachment);
+        }
+        Ok(())
+    }
+
+    fn links(&mut self, kernel: &mut Kernel, attachment: &Attachment) -> Result<NodeLinks, Error> {
+        let request = &attachment.request;
+        let eni = request
+            .mode
+            .eni_on_node()
+            .map(|mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac)))
+            .transpose()?;
+        let mut find = |name: &str| {
+            kernel
+                .link(name)?
+                .ok_or_else(|| Error::Broken(vec![format!("the node lacks link {name}")]))
+        };
+        Ok(NodeLinks {
+            veth: request
+                .veth()
+                .map(|veth| find(&veth.node_name))
+                .transpose()?,
+            uplink: Some(find(&attachment.uplink)?),
+            eni,
+        })
+    }
+
+    /// Whether the kernel shows this ENI, on the node or in the pod that has it.
+    pub fn has_eni(&mut self, mac: Mac) -> Result<bool, Error> {
+        let lent = self
+            .attachments
+            .values()
+            .filter(|one| one.before.is_some() && one.request.mac() == mac);
+        for pod in lent.filter_map(Attachment::namespace) {
+            if pod
+                .inside(Kernel::links)?
+                .iter()
+                .any(|link| link.is_eni(mac))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(self.eni(&mut Kernel::open()?, mac)?.is_some())
+    }
+
+    fn eni(&mut self, kernel: &mut Kernel, mac: Mac) -> Result<Option<Link>, Error> {
+        let known = self
+            .enis
+            .remove(&mac)
+            .map(|index| kernel.link_at(index))
+            .transpose()?;
+        let found = match known.flatten().filter(|link| link.is_eni(mac)) {
+            None => kernel.links()?.into_iter().find(|link| link.is_eni(mac)),
+            known => known,
+        };
+        self.enis.extend(found.iter().map(|link| (mac, link.index)));
+        Ok(found)
+    }
+
+    fn wanted_chains(&self) -> String {
+        netfilter::chains(self.requests(), &self.settings.pod_cidrs)
+    }
+
+    fn write_chains(&mut self) -> Result<(), Error> {
+        let wanted = self.wanted_chains();
+        if wanted != self.chains {
+            netfilter::install(&wanted)?;
+            self.chains = wanted;
+        }
+        Ok(())
+    }
+}
+
+fn lacking(kernel: &mut Kernel, who: &str, wanted: &Items) -> Result<Vec<String>, Error> {
+    let present = kernel.items()?;
+    Ok(wanted
+        .iter()
+        .filter(|item| !item.is_among(&present))
+        .map(|item| format!("the {who} lacks {item}"))
+        .collect())
+}
+
+fn boot_time_ms() -> u64 {
+    clock_gettime(ClockId::Boottime).tv_sec.unsigned_abs() * 1_000
+}

@@ -1,0 +1,271 @@
+//! What an attachment needs on the node and in the pod. Pure: ADD adds these sets, CHECK compares them, DEL removes them.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+
+use crate::attachment::{Address, Attachment, Mode};
+use crate::kernel::{Item, Link, MAIN, Selector};
+
+/// Priorities of rules; the first and the last are Terway's.
+const TO_POD: u32 = 512;
+const MARKED: u32 = 1024;
+const FROM_POD: u32 = 2048;
+/// A link's table is this plus its index.
+const TABLES: u32 = 98_000;
+/// IPv6's default. IPv4 routes have it too, so that a pod's own routes can go before or behind them.
+const METRIC: u32 = 1024;
+/// Behind any route that the node has for the pods' subnet.
+const SUBNET_METRIC: u32 = 9_800;
+
+pub type Items = BTreeSet<Item>;
+
+/// The links of an attachment on the node; none = it has none, or the link is gone.
+#[derive(Clone, Debug, Default)]
+pub struct NodeLinks {
+    pub veth: Option<Link>,
+    pub eni: Option<Link>,
+    pub uplink: Option<Link>,
+}
+
+/// The pod's name for the node. Nobody has this address: a permanent neighbour leads to the veth's other end.
+pub fn node_hop(like: IpAddr) -> IpAddr {
+    match like {
+        IpAddr::V4(_) => Ipv4Addr::new(169, 254, 1, 1).into(),
+        IpAddr::V6(_) => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1).into(),
+    }
+}
+
+pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
+    let mut items = Items::new();
+    for address in &attachment.request.addresses {
+        let ip = address.address.addr();
+        if let Some(veth) = &links.veth {
+            to_pod(&mut items, attachment, ip, veth);
+        }
+        if let Some(eni) = &links.eni {
+            items.insert(Item::Up { link: eni.index });
+            if ip.is_ipv6() {
+                enable_ipv6(&mut items, eni);
+            }
+        }
+        match (attachment.request.mode, &links.uplink) {
+            (Mode::Shared(_), _) => shared(&mut items, address, links),
+            (Mode::Routed, Some(uplink)) => routed(&mut items, address, uplink),
+            _ => {}
+        }
+    }
+    items
+}
+
+fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Link) {
+    let link = veth.index;
+    items.extend([
+        Item::Up { link },
+        on_link(address.into(), link, MAIN, METRIC),
+    ]);
+    items.extend(attachment.request.veth().map(|veth| Item::Neighbour {
+        link,
+        address,
+        mac: veth.pod_mac,
+    }));
+    if address.is_ipv6() {
+        enable_ipv6(items, veth);
+        items.insert(set("ipv6/conf", "all", "forwarding", "1"));
+    } else {
+        items.extend([
+            set("ipv4/conf", "all", "forwarding", "1"),
+            set("ipv4/conf", &veth.name, "rp_filter", "1"),
+        ]);
+    }
+    if attachment.request.mode.direct().is_some() {
+        // The node's packets to the pod get this source, and the pod routes it back by the side link.
+        items.extend(
+            node_address(attachment, address).map(|address| Item::Address { link, address }),
+        );
+    }
+}
+
+fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
+    let ip = address.address.addr();
+    items.insert(rule(TO_POD, Selector::To(ip), MAIN));
+    items.insert(rule(
+        MARKED,
+        Selector::Marked {
+            is_ipv6: ip.is_ipv6(),
+        },
+        MAIN,
+    ));
+    if let (Some(eni), Some(gateway)) = (&links.eni, address.gateway) {
+        by_source(items, ip, gateway, eni.index);
+    }
+    if ip.is_ipv4() {
+        // A packet for a host port comes in by the uplink, while the way back from the pod seems to be its ENI.
+        let both = links.eni.iter().chain(&links.uplink);
+        items.extend(both.map(|link| set("ipv4/conf", &link.name, "rp_filter", "2")));
+    }
+}
+
+fn routed(items: &mut Items, address: &Address, uplink: &Link) {
+    let ip = address.address.addr();
+    items.extend([
+        subnet(address.address, uplink),
+        Item::Proxy {
+            link: uplink.index,
+            address: ip,
+        },
+    ]);
+    // By default the kernel delays a proxy's answer by up to 0.8 s.
+    if ip.is_ipv6() {
+        items.extend([
+            set("ipv6/neigh", &uplink.name, "proxy_delay", "0"),
+            set("ipv6/conf", &uplink.name, "proxy_ndp", "1"),
+        ]);
+        // Neighbours confirm an entry by unicast, which the kernel would forward without this.
+        items.insert(set("ipv6/conf", "all", "proxy_ndp", "1"));
+    } else {
+        items.insert(set("ipv4/neigh", &uplink.name, "proxy_delay", "0"));
+    }
+}
+
+/// Other nodes' pods are on the uplink.
+pub fn subnet(subnet: IpNet, uplink: &Link) -> Item {
+    on_link(subnet.trunc(), uplink.index, MAIN, SUBNET_METRIC)
+}
+
+/// `veth`: the pod's end, which is `own` unless that bypasses the node.
+pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items {
+    let request = &attachment.request;
+    let is_first = request.owner.is_first();
+    let usual = if is_first { METRIC } else { METRIC + own.index };
+    let mut items = Items::new();
+    for address in &request.addresses {
+        let (ip, hop) = (address.address.addr(), request.next_hop(address));
+        items.extend([
+            Item::Up { link: own.index },
+            Item::Address {
+                link: own.index,
+                address: ip,
+            },
+        ]);
+        if ip.is_ipv6() {
+            enable_ipv6(&mut items, own);
+        }
+        for route in request
+            .routes
+            .iter()
+            .filter(|route| !route.via_node && is_like(route.to.addr(), ip))
+        {
+            let metric = if route.metric == 0 {
+                usual
+            } else {
+                route.metric
+            };
+            via(&mut items, route.to, hop, own.index, (MAIN, metric));
+        }
+        if !is_first {
+            by_source(&mut items, ip, hop, own.index);
+        }
+        if let Some(veth) = veth {
+            to_node(&mut items, attachment, ip, veth);
+        }
+    }
+    items
+}
+
+fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Link) {
+    let (request, link, hop) = (&attachment.request, veth.index, node_hop(address));
+    items.extend([
+        Item::Up { link },
+        Item::Neighbour {
+            link,
+            address: hop,
+            mac: request.owner.node_mac(),
+        },
+    ]);
+    if !request.owner.is_first() {
+        return;
+    }
+    if address.is_ipv6() {
+        enable_ipv6(items, veth);
+    }
+    // On a side link too: else the kernel may take the source from another interface of the pod.
+    items.insert(Item::Address { link, address });
+    let routes = request
+        .routes
+        .iter()
+        .filter(|route| route.via_node && is_like(route.to.addr(), address));
+    for to in routes
+        .map(|route| route.to)
+        .chain(node_address(attachment, address).map(IpNet::from))
+    {
+        via(items, to, hop, link, (MAIN, METRIC));
+    }
+}
+
+/// Everything from this address leaves by this link.
+fn by_source(items: &mut Items, address: IpAddr, gateway: IpAddr, link: u32) {
+    let everywhere = IpNet::new_assert(address, 0).trunc();
+    items.insert(rule(FROM_POD, Selector::From(address), TABLES + link));
+    via(items, everywhere, gateway, link, (TABLES + link, METRIC));
+}
+
+fn via(items: &mut Items, to: IpNet, gateway: IpAddr, link: u32, (table, metric): (u32, u32)) {
+    // IPv6 refuses `onlink` if another link has a route to the gateway.
+    if matches!(gateway, IpAddr::V6(gateway) if !gateway.is_unicast_link_local()) {
+        items.insert(on_link(gateway.into(), link, table, metric));
+    }
+    items.insert(Item::Route {
+        via: Some(gateway),
+        to,
+        link,
+        table,
+        metric,
+    });
+}
+
+fn on_link(to: IpNet, link: u32, table: u32, metric: u32) -> Item {
+    Item::Route {
+        via: None,
+        to,
+        link,
+        table,
+        metric,
+    }
+}
+
+fn rule(priority: u32, selector: Selector, table: u32) -> Item {
+    Item::Rule {
+        priority,
+        selector,
+        table,
+    }
+}
+
+/// Usable at once, and configured by nobody else.
+fn enable_ipv6(items: &mut Items, link: &Link) {
+    items.extend(
+        ["accept_dad", "accept_ra", "disable_ipv6"]
+            .map(|key| set("ipv6/conf", &link.name, key, "0")),
+    );
+}
+
+fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
+    Item::Setting {
+        path: format!("{folder}/{link}/{key}"),
+        value,
+    }
+}
+
+fn node_address(attachment: &Attachment, like: IpAddr) -> Option<IpAddr> {
+    attachment
+        .node_addresses
+        .iter()
+        .copied()
+        .find(|own| is_like(*own, like))
+}
+
+fn is_like(one: IpAddr, other: IpAddr) -> bool {
+    one.is_ipv6() == other.is_ipv6()
+}

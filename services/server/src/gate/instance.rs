@@ -1,0 +1,40 @@
+//! Compares what an administrator says of a machine with what the cloud says.
+
+use super::AdmissionGate;
+use crate::cloud::DescribeInstance;
+use berth_cloud::id::InstanceId;
+use berth_domain::command::RegisterNode;
+use berth_domain::outcome::Refusal;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(2);
+
+impl AdmissionGate {
+    /// Refuses only what the cloud contradicts. It may be down, or hide the machine from Berth's key, and nodes must still join.
+    pub async fn check_instance(&self, node: &RegisterNode) -> Result<(), Refusal> {
+        let Some(id) = InstanceId::new(node.identity.as_str()) else {
+            return Ok(());
+        };
+        let asked = self.parts.router.ask(|reply| DescribeInstance(id, reply));
+        let Ok(Ok(Some(instance))) = tokio::time::timeout(PATIENCE, asked).await else {
+            return Ok(());
+        };
+        for (field, said, real) in [
+            ("zone", node.zone.as_str(), instance.zone.as_str()),
+            (
+                "instance_type",
+                node.instance_type.as_str(),
+                instance.instance_type.as_str(),
+            ),
+        ] {
+            if said != real {
+                let reason = format!(
+                    "is {said:?}, but the cloud says {real} of {}: register the node with that, or check its identity",
+                    instance.id
+                );
+                return Err(Refusal::Invalid { field, reason });
+            }
+        }
+        Ok(())
+    }
+}

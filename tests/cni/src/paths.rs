@@ -1,0 +1,201 @@
+//! Clusters in which `berth-cni` is the main plugin. Each node is a network namespace, in the simulated VPC or on one link.
+
+pub mod demo;
+pub mod node;
+pub mod packets;
+pub mod speed;
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use berth_cloud::simulator::http::Server;
+use berth_cloud::simulator::links::{Links, OUTSIDE, OUTSIDE_IPV4};
+use berth_cloud::simulator::request::Request;
+use berth_cloud::simulator::setup::SecurityGroup;
+use berth_cloud::simulator::{ECS, Simulator};
+use berth_testkit::namespace::Namespace;
+use berth_testkit::process::{Cluster, Setup};
+use serde_json::Value;
+
+use crate::berthctl;
+use crate::lan::{self, Lan};
+use crate::site::cloud::{self, Cloud, INSTANCE_TYPE, ZONE};
+use node::Node;
+
+/// Of routed pods.
+pub const POD_CIDRS: [&str; 2] = ["10.88.0.0/22", "fd00:88::/64"];
+
+/// Nodes, and one server on a host outside. The vSwitch is "pods", and has both families.
+pub struct World {
+    /// "node-1" first.
+    pub nodes: Vec<Node>,
+    /// The server.
+    pub cluster: Cluster,
+    /// Its host.
+    pub outside: Namespace,
+    /// Last, so that nothing runs on it any more when it goes.
+    ground: Ground,
+}
+
+enum Ground {
+    Vpc {
+        cloud: Server,
+        _api: Cloud,
+        _links: Links,
+    },
+    Lan {
+        _lan: Lan,
+    },
+}
+
+/// The addresses of a host or a pod, IPv4 first.
+pub fn addresses(host: &Namespace) -> Vec<IpAddr> {
+    let shown = host.ip(&["-brief", "addr", "show", "eth0", "scope", "global"]);
+    shown
+        .split_whitespace()
+        .filter_map(|word| word.split('/').next()?.parse().ok())
+        .collect()
+}
+
+/// `ip` with these words.
+pub fn ip(host: &Namespace, line: &str) -> String {
+    host.ip(&line.split_whitespace().collect::<Vec<_>>())
+}
+
+impl World {
+    /// A node for each of these flags of `berthctl pool set`. The security group "sg-db" admits only its own members.
+    pub fn in_vpc(pools: &[&str]) -> Self {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let mut region = cloud::region(pools.len());
+        (
+            region.times.attach_ms,
+            region.times.detach_ms,
+            region.times.delete_ms,
+        ) = (200, 200, 0);
+        region.security_groups.push(SecurityGroup {
+            id: "sg-db".into(),
+            vpc: "vpc-built-in".into(),
+        });
+        let cloud = Server::new(Simulator::new(region, 7));
+        let prefix = format!(
+            "berth-{}-vpc{}",
+            std::process::id(),
+            COUNT.fetch_add(1, Ordering::Relaxed)
+        );
+        let links = Links::plug(&cloud, &prefix).expect("root may make links");
+        let host = |name: &str| Namespace::existing(links.namespace(name));
+        let (outside, machines): (_, Vec<_>) = (
+            host(OUTSIDE),
+            (1..=pools.len())
+                .map(|number| host(&format!("i-{number}")))
+                .collect(),
+        );
+        let api = outside.inside(|| Cloud::serve(cloud.clone()));
+        let setup = api.told(Setup::default().listening_at(OUTSIDE_IPV4));
+        let mut world = Self::start(
+            outside,
+            &setup,
+            Ground::Vpc {
+                cloud,
+                _api: api,
+                _links: links,
+            },
+        );
+        world.berthctl(&format!("vswitch create pods --zone {ZONE} --cidr 10.1.0.0/20 --ipv6-cidr 2408:4005:300:1::/64 --network vpc --cloud-id vsw-i"));
+        for (at, (flags, machine)) in pools.iter().zip(machines).enumerate() {
+            world.berthctl(&format!(
+                "pool set pool-{at} --vswitch pods --security-group sg-built-in {flags}"
+            ));
+            world.join(
+                machine,
+                &format!("--instance-type {INSTANCE_TYPE} --pool pool-{at}"),
+                &[],
+            );
+        }
+        world
+    }
+
+    /// Nodes on one link, on which the outside host has a route to the pods.
+    pub fn routed(nodes: u8) -> Self {
+        let lan = Lan::new();
+        let (outside, machines): (_, Vec<_>) = (
+            lan.host("outside", 9),
+            (1..=nodes).map(|number| lan.host("node", number)).collect(),
+        );
+        let setup = Setup::default().listening_at(lan::address(9).parse().expect("an address"));
+        let mut world = Self::start(outside, &setup, Ground::Lan { _lan: lan });
+        world.berthctl(&format!(
+            "vswitch create pods --zone {ZONE} --cidr {} --ipv6-cidr {}",
+            POD_CIDRS[0], POD_CIDRS[1]
+        ));
+        for cidr in POD_CIDRS {
+            ip(&world.outside, &format!("route add {cidr} dev eth0"));
+        }
+        for machine in machines {
+            ip(&machine, "route add default via 10.78.0.9");
+            ip(&machine, "route add default via fd00:51::ff9");
+            world.join(machine, "", &["--pod-cidr", &POD_CIDRS.join(",")]);
+        }
+        world
+    }
+
+    fn start(outside: Namespace, setup: &Setup, ground: Ground) -> Self {
+        let cluster = outside
+            .inside(|| Cluster::start_with(1, setup))
+            .unwrap_or_else(|error| panic!("{error}"));
+        Self {
+            nodes: Vec::new(),
+            cluster,
+            outside,
+            ground,
+        }
+    }
+
+    fn join(&mut self, machine: Namespace, flags: &str, options: &[&str]) {
+        let number = self.nodes.len() + 1;
+        self.berthctl(&format!(
+            "node register node-{number} --zone {ZONE} --identity i-{number} {flags}"
+        ));
+        self.nodes.push(Node::start(
+            number,
+            machine,
+            &self.cluster.endpoints()[0],
+            options,
+        ));
+    }
+
+    /// The answer of a command that must succeed.
+    pub fn berthctl(&self, line: &str) -> Value {
+        let endpoints = self.cluster.endpoints();
+        self.outside.inside(|| berthctl::run(&endpoints, line))
+    }
+
+    /// Looks at the simulated cloud, or changes it.
+    pub fn cloud<T>(&self, work: impl FnOnce(&mut Simulator) -> T) -> T {
+        let Ground::Vpc { cloud, .. } = &self.ground else {
+            panic!("this world has no cloud")
+        };
+        cloud.with(work)
+    }
+
+    /// A cloud call that Berth does not know of; whether it succeeded.
+    pub fn by_hand(&self, action: &str, parameters: &[(&str, &str)]) -> bool {
+        let parameters = parameters
+            .iter()
+            .chain(&[("RegionId", "cn-hangzhou")])
+            .map(|(key, value)| (key.to_string(), value.to_string()));
+        let request = Request {
+            version: ECS.into(),
+            action: action.into(),
+            parameters: parameters.collect(),
+            signer: "sim-key".into(),
+        };
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970");
+        self.cloud(|cloud| cloud.handle(now.as_millis() as u64, &request))
+            .status
+            == 200
+    }
+}

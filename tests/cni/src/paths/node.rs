@@ -1,0 +1,188 @@
+//! One node, and what a container runtime and kube-proxy do on it.
+
+use std::net::{IpAddr, SocketAddr};
+
+use berth_testkit::namespace::Namespace;
+use berth_testkit::shell::run;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::ip;
+use super::packets::PORT;
+use crate::agent::Agent;
+use crate::chain::{Network, Pod, addresses_in, plugins};
+use crate::plugin::Answer;
+
+/// Node-local DNS listens here.
+pub const LOCAL_DNS: &str = "169.254.20.10";
+
+/// See the module.
+pub struct Node {
+    /// Its agent.
+    pub agent: Agent,
+    /// Its network.
+    pub namespace: Namespace,
+    plugins: TempDir,
+}
+
+/// A pod whose ADD succeeded.
+pub struct Running {
+    /// Its sandbox.
+    pub pod: Pod,
+    /// What the plugin printed.
+    pub result: Value,
+    /// IPv4 first.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// What a plugin printed that must succeed.
+#[track_caller]
+pub fn succeeded(answer: Answer) -> Value {
+    assert_eq!(answer.exit, 0, "{:?} {}", answer.json, answer.log);
+    answer.json.unwrap_or_default()
+}
+
+/// The addresses in a result.
+pub fn given(result: &Value) -> Vec<IpAddr> {
+    addresses_in(result)
+        .iter()
+        .filter_map(|text| text.split('/').next()?.parse().ok())
+        .collect()
+}
+
+/// Nearly everything that is done with a pod is done in its namespace.
+impl std::ops::Deref for Running {
+    type Target = Namespace;
+
+    fn deref(&self) -> &Namespace {
+        &self.pod.namespace
+    }
+}
+
+impl Node {
+    pub(super) fn start(
+        number: usize,
+        namespace: Namespace,
+        endpoint: &str,
+        options: &[&str],
+    ) -> Self {
+        let agent = namespace.inside(|| {
+            // The strictest that distributions ship.
+            for links in ["all", "default", "eth0"] {
+                std::fs::write(format!("/proc/sys/net/ipv4/conf/{links}/rp_filter"), "1")
+                    .expect("root may set it");
+            }
+            Agent::identified(
+                &format!("node-{number}"),
+                &format!("i-{number}"),
+                endpoint,
+                options,
+            )
+        });
+        Self {
+            agent,
+            namespace,
+            plugins: plugins(),
+        }
+    }
+
+    /// Calls a plugin on this node. `more` replaces keys of the usual configuration, and adds to those of `ipam`.
+    pub fn cni<T: Send>(&self, more: &Value, call: impl FnOnce(&mut Network<'_>) -> T + Send) -> T {
+        let mut config = json!({
+            "cniVersion": "1.0.0", "name": "pods", "type": "berth-cni",
+            "node_cidrs": ["172.16.0.0/16", "fd00:16::/112", LOCAL_DNS],
+            "ipam": {"socket": self.agent.socket(), "deadline_ms": 100_000},
+        });
+        for (key, value) in more.as_object().into_iter().flatten() {
+            match (config[key].as_object_mut(), value) {
+                (Some(known), Value::Object(added)) => known.extend(added.clone()),
+                _ => config[key] = value.clone(),
+            }
+        }
+        self.namespace
+            .inside(|| call(&mut Network::new(self.plugins.path(), config)))
+    }
+
+    /// A new pod in the usual network.
+    pub fn run(&self, name: &str) -> Running {
+        self.run_with(Pod::new(name), &Value::Null)
+    }
+
+    /// See [`Self::cni`].
+    pub fn run_with(&self, pod: Pod, more: &Value) -> Running {
+        let result = succeeded(self.cni(more, |network| network.add(&pod)));
+        Running {
+            addresses: given(&result),
+            result,
+            pod,
+        }
+    }
+
+    /// CHECK
+    pub fn check(&self, running: &Running) -> Answer {
+        self.cni(&Value::Null, |network| {
+            network.check(&running.pod, &running.result)
+        })
+    }
+
+    /// DEL, which must succeed.
+    pub fn stop(&self, running: &Running) {
+        succeeded(self.cni(&Value::Null, |network| {
+            network.del(&running.pod, &running.path(), None)
+        }));
+    }
+
+    /// Starts the agent again after it was killed.
+    pub fn restart_agent(&mut self) {
+        self.namespace.inside(|| self.agent.restart());
+    }
+
+    /// Runs `nft`.
+    pub fn nft(&self, script: &str) -> String {
+        self.namespace.inside(|| run("nft", &[script]))
+    }
+
+    /// Replaces the node's Services with one, by the rules that kube-proxy writes. It masquerades a NodePort.
+    pub fn serve(&self, service: SocketAddr, backend: IpAddr, masquerade: bool) {
+        let family = if backend.is_ipv6() { "ip6" } else { "ip" };
+        let mark = if masquerade {
+            "meta mark set meta mark | 0x4000"
+        } else {
+            ""
+        };
+        let rule = format!(
+            "{family} daddr {} tcp dport {} {mark} dnat {family} to {}",
+            service.ip(),
+            service.port(),
+            SocketAddr::new(backend, PORT)
+        );
+        self.nft(&format!(
+            "add table inet services; delete table inet services; table inet services {{ \
+             chain passing {{ type nat hook prerouting priority -100; {rule}; }}; \
+             chain own {{ type nat hook output priority -100; {rule}; }}; \
+             chain source {{ type nat hook postrouting priority 100; meta mark & 0x4000 != 0 masquerade; }}; }}"
+        ));
+    }
+
+    /// Its veths, rules, routes, permanent neighbours and nftables. Without what the kernel gives every link that is up, as ENIs stay.
+    pub fn state(&self) -> Vec<String> {
+        let lists = [
+            "rule",
+            "-6 rule",
+            "route show table all",
+            "neigh show proxy",
+            "neigh show nud permanent",
+        ];
+        let all = lists.map(|list| ip(&self.namespace, list)).concat() + &self.nft("list ruleset");
+        let links = ip(&self.namespace, "-brief link");
+        let links = links.lines().filter(|line| !line.starts_with("eth"));
+        let mut lines: Vec<String> = all
+            .lines()
+            .filter(|line| !line.contains("proto kernel"))
+            .chain(links)
+            .map(str::to_owned)
+            .collect();
+        lines.sort();
+        lines
+    }
+}

@@ -1,0 +1,128 @@
+//! Who reaches whom, by real packets.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use berth_testkit::namespace::Namespace;
+
+use crate::admin::PATIENCE;
+
+/// Where everybody listens.
+pub const PORT: u16 = 8080;
+/// Long enough for a second SYN.
+const SILENT_FOR: Duration = Duration::from_millis(1_500);
+
+fn try_connect(
+    from: &Namespace,
+    to: &Namespace,
+    at: SocketAddr,
+    patience: Duration,
+) -> Option<(TcpStream, TcpStream)> {
+    let listener = to.inside(listen);
+    let client = from
+        .inside(|| TcpStream::connect_timeout(&at, patience))
+        .ok()?;
+    rustix::net::sockopt::set_socket_timeout(
+        &listener,
+        rustix::net::sockopt::Timeout::Recv,
+        Some(PATIENCE),
+    )
+    .expect("a timeout");
+    Some((client, listener.accept().ok()?.0))
+}
+
+/// A process that another thread is just starting may still hold the last listener.
+fn listen() -> TcpListener {
+    let mut listener = None;
+    crate::admin::until("the port is free", || {
+        listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, PORT)).ok();
+        listener.is_some()
+    });
+    listener.expect("it was waited for")
+}
+
+/// Both ends of a TCP connection that dials `at` and must arrive in `to`.
+pub fn connect(
+    from: &Namespace,
+    to: &Namespace,
+    at: impl Into<SocketAddr>,
+) -> (TcpStream, TcpStream) {
+    let (at, mut ends) = (at.into(), None);
+    // The VPC learns of a new address a moment after the cloud has answered.
+    crate::admin::until(
+        &format!("{} reaches {} at {at}", from.name(), to.name()),
+        || {
+            ends = try_connect(from, to, at, PATIENCE);
+            ends.is_some()
+        },
+    );
+    ends.expect("it was waited for")
+}
+
+/// Sends more than an MTU each way, and returns the source address that `to` sees.
+pub fn talk(from: &Namespace, to: &Namespace, at: impl Into<SocketAddr>) -> IpAddr {
+    let (client, server) = connect(from, to, at);
+    for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
+        receiver
+            .set_read_timeout(Some(PATIENCE))
+            .expect("a timeout");
+        sender.write_all(&[7; 4_000]).expect("sent");
+        receiver
+            .read_exact(&mut [0; 4_000])
+            .expect("full packets arrive");
+    }
+    server.peer_addr().expect("a peer").ip().to_canonical()
+}
+
+/// Whether no connection comes about.
+pub fn is_cut_off(from: &Namespace, to: &Namespace, address: IpAddr) -> bool {
+    try_connect(from, to, (address, PORT).into(), SILENT_FOR).is_none()
+}
+
+/// Whether a datagram arrives; it needs no way back.
+pub fn arrives(from: &Namespace, source: IpAddr, to: &Namespace, address: IpAddr) -> bool {
+    let (sender, receiver) = (datagrams(from, source), datagrams(to, address));
+    passes(&sender, &receiver)
+}
+
+fn datagrams(host: &Namespace, address: IpAddr) -> UdpSocket {
+    let socket = host
+        .inside(|| UdpSocket::bind((address, 0)))
+        .expect("it has the address");
+    socket
+        .set_read_timeout(Some(SILENT_FOR))
+        .expect("a timeout");
+    socket
+}
+
+fn passes(sender: &UdpSocket, receiver: &UdpSocket) -> bool {
+    sender
+        .send_to(&[1], receiver.local_addr().expect("bound"))
+        .is_ok()
+        && receiver.recv(&mut [0]).is_ok()
+}
+
+/// How many datagrams are lost between two hosts during `work`. One goes each way every two milliseconds.
+pub fn lost_during(one: &Namespace, other: &Namespace, work: impl FnOnce() + Send) -> u32 {
+    let [one, other] = [one, other].map(|host| datagrams(host, super::addresses(host)[0]));
+    let has_begun = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let working = scope.spawn(|| {
+            crate::admin::until("packets flow", || has_begun.load(Ordering::Relaxed));
+            work();
+        });
+        let mut lost = 0;
+        loop {
+            let is_last = working.is_finished();
+            lost += u32::from(!passes(&one, &other)) + u32::from(!passes(&other, &one));
+            has_begun.store(true, Ordering::Relaxed);
+            if is_last {
+                return lost;
+            }
+            thread::sleep(Duration::from_millis(2));
+        }
+    })
+}

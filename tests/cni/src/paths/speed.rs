@@ -1,0 +1,142 @@
+//! A pod on a shared ENI against Debian's plugins, in alternating rounds. Both kinds of node have a Service, as under kube-proxy.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use berth_cloud::simulator::links::OUTSIDE_IPV4;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::World;
+use super::node::{Node, Running, given, succeeded};
+use super::packets::{PORT, connect};
+use crate::admin::until;
+use crate::chain::Pod;
+
+/// One ENI's worth. They stay while packets are measured.
+const PODS: usize = 30;
+const ROUNDS: usize = 101;
+const ROUND: Duration = Duration::from_millis(30);
+
+/// Medians.
+#[derive(Debug, Serialize)]
+pub struct Speed {
+    /// The whole process: berth-cni, ptp, bridge.
+    pub add_ms: [f64; 3],
+    /// One TCP connection to a host outside: berth-cni, ptp.
+    pub gigabits_per_s: [f64; 2],
+    /// One byte there and back: berth-cni, ptp.
+    pub round_trip_us: [f64; 2],
+}
+
+/// IPv4 only: with IPv6 the other plugins wait a second for duplicate address detection.
+pub fn measure() -> Speed {
+    let world = World::in_vpc(&[
+        &format!("--mode shared --min-idle {PODS}"),
+        "--mode shared",
+        "--mode shared",
+    ]);
+    until("addresses are warm", || {
+        world.nodes[0].agent.lent("pods") > 0
+    });
+    let folder = tempfile::tempdir().expect("a folder");
+    let peer = |kind: &str, subnet: &str| {
+        json!({
+            "name": kind, "type": kind, "isGateway": true,
+            "ipam": {"type": "host-local", "subnet": subnet, "dataDir": folder.path(), "routes": [{"dst": "0.0.0.0/0"}]},
+        })
+    };
+    let configs = [
+        json!({"ip_stack": "ipv4"}),
+        peer("ptp", "10.3.0.0/24"),
+        peer("bridge", "10.4.0.0/24"),
+    ];
+    let mut pods: [Vec<Running>; 3] = Default::default();
+    let routable = routable(&world, &configs[1]);
+    let mut away = configs.clone();
+    away[1]["ipam"]["rangeStart"] = json!("10.3.0.100");
+    let add_ms = medians(PODS, |at| {
+        timed_add(&world.nodes[at], &away[at], &mut pods[at])
+    });
+    world
+        .nodes
+        .iter()
+        .for_each(|node| node.serve(([172, 16, 0, 1], 80).into(), OUTSIDE_IPV4.into(), false));
+    // The last pod's rule is the last that the kernel tries.
+    let mut ends = [&pods[0][PODS - 1], &routable]
+        .map(|pod| connect(pod, &world.outside, (OUTSIDE_IPV4, PORT)));
+    Speed {
+        add_ms,
+        round_trip_us: medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1)),
+        gigabits_per_s: medians(ROUNDS, |at| {
+            exchanges_per_s(&mut ends[at], 60_000) * 2.0 * 60_000.0 * 8.0 / 1e9
+        }),
+    }
+}
+
+/// A pod of ptp's whose address is on its node's primary ENI, so that its packets take the same way through the VPC.
+fn routable(world: &World, config: &Value) -> Running {
+    let eni = world
+        .cloud(|cloud| {
+            cloud
+                .enis()
+                .find(|eni| eni.instance.as_deref() == Some("i-2"))
+                .map(|eni| eni.id.clone())
+        })
+        .expect("its primary ENI");
+    let assign = |address: &String| {
+        world.by_hand(
+            "AssignPrivateIpAddresses",
+            &[
+                ("NetworkInterfaceId", &eni),
+                ("PrivateIpAddress.1", address),
+            ],
+        )
+    };
+    let mut config = config.clone();
+    config["ipam"]["rangeStart"] = json!((2..12).map(|last| format!("10.3.0.{last}")).find(assign));
+    world.nodes[1].run_with(Pod::new("routable"), &config)
+}
+
+fn timed_add(node: &Node, config: &Value, pods: &mut Vec<Running>) -> f64 {
+    let pod = Pod::new(&format!("pod-{}", pods.len()));
+    let (answer, took) = node.cni(config, |network| {
+        let begun = Instant::now();
+        (network.add(&pod), begun.elapsed())
+    });
+    let result = succeeded(answer);
+    pods.push(Running {
+        addresses: given(&result),
+        result,
+        pod,
+    });
+    took.as_secs_f64() * 1e3
+}
+
+/// So many bytes there and back. One thread has both ends, so the time is the kernel's path and not the scheduler's.
+fn exchanges_per_s((client, server): &mut (TcpStream, TcpStream), bytes: usize) -> f64 {
+    let (mut buffer, begun, mut count) = (vec![0; bytes], Instant::now(), 0.0);
+    [&client, &server]
+        .iter()
+        .for_each(|end| end.set_nodelay(true).expect("TCP"));
+    while begun.elapsed() < ROUND {
+        for (mut sender, mut receiver) in [(&*client, &*server), (&*server, &*client)] {
+            sender.write_all(&buffer).expect("sent");
+            receiver.read_exact(&mut buffer).expect("received");
+        }
+        count += 1.0;
+    }
+    count / begun.elapsed().as_secs_f64()
+}
+
+fn medians<const N: usize>(rounds: usize, mut measure: impl FnMut(usize) -> f64) -> [f64; N] {
+    let all: Vec<[f64; N]> = (0..rounds)
+        .map(|_| std::array::from_fn(&mut measure))
+        .collect();
+    std::array::from_fn(|at| {
+        let mut own: Vec<f64> = all.iter().map(|round| round[at]).collect();
+        own.sort_by(f64::total_cmp);
+        own[rounds / 2]
+    })
+}

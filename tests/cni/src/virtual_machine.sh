@@ -1,0 +1,42 @@
+# Usage: ARGUMENTS PROGRAM OTHER_PROGRAM...
+# Boots Debian's cloud kernel with these programs in memory, and runs the first. It installs nothing on the host.
+set -euo pipefail
+arguments=$1 program=$2
+shift
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+cd "$scratch"
+
+kernel=$(dirname "$program")/debian-kernel
+if [ ! -d "$kernel" ]; then
+  download() { apt-get -qq -o APT::Sandbox::User=root download "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ {print $2}')"; }
+  download || { apt-get -qq update && download; }
+  dpkg -x ./*.deb "$kernel.$$"
+  mv -T "$kernel.$$" "$kernel"
+fi
+
+mkdir -p root/{bin,dev,proc,sys,run,tmp,var,usr/lib/cni}
+ln -s /run root/var/run
+cp "$@" $(command -v busybox ip nft ping) root/bin/
+{ ldd root/bin/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
+(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,crypto/crc32c*,net/{802*,llc,netfilter/nf*,ipv[46]/netfilter/nf*},drivers/net/{veth*,ipvlan}} "$scratch/root")
+busybox depmod -b root "$(ls root/lib/modules)"
+
+cat > root/init <<END
+#!/bin/busybox sh
+export PATH=/bin BERTH_BIN_DIR=/bin BERTH_IN_VIRTUAL_MACHINE=1
+busybox mount -t proc proc /proc
+busybox mount -t sysfs sys /sys
+busybox mount -t devtmpfs dev /dev
+busybox mount -t tmpfs run /run
+busybox ln -s /proc/self/fd/0 /dev/stdin
+busybox modprobe -a crc32c_generic veth nf_tables nft_ct nft_chain_nat nft_nat nft_masq
+/bin/$(basename "$program") $arguments
+echo "exit status \$?"
+busybox poweroff -f
+END
+chmod +x root/init
+(cd root && find . | cpio --create --format=newc --quiet) > initramfs
+
+timeout --foreground 1200 qemu-system-x86_64 -accel tcg -m 2048 -nodefaults -display none -serial stdio -no-reboot \
+  -kernel "$kernel"/boot/vmlinuz-* -initrd initramfs -append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off cryptomgr.notests no_timer_check'

@@ -1,0 +1,124 @@
+//! What cannot work is named, has its CNI code, and leaves nothing half made.
+
+use berth_cni_tests::admin::until;
+use berth_cni_tests::chain::Pod;
+use berth_cni_tests::paths::node::Node;
+use berth_cni_tests::paths::packets::{PORT, talk};
+use berth_cni_tests::paths::{World, ip};
+use berth_cni_tests::plugin::Answer;
+use serde_json::{Value, json};
+
+#[track_caller]
+pub fn assert_refused(answer: Answer, code: u64, parts: &[&str]) {
+    let said = answer.json.unwrap_or_default();
+    assert_eq!((answer.exit, &said["code"]), (1, &json!(code)), "{said}");
+    assert!(
+        parts.iter().all(|part| said["msg"]
+            .as_str()
+            .is_some_and(|message| message.contains(part))),
+        "{said}"
+    );
+}
+
+/// Node, pod and ledger are as before, without a DEL.
+pub fn assert_nothing_made(
+    world: &World,
+    node: &Node,
+    pod: &Pod,
+    (config, code, part): (Value, u64, &str),
+) {
+    let look = || (node.state(), ip(&pod.namespace, "-brief link"));
+    let before = look();
+    assert_refused(node.cni(&config, |network| network.add(pod)), code, &[part]);
+    assert_eq!(look(), before);
+    until("its address is back", || {
+        !world
+            .berthctl("allocation list")
+            .to_string()
+            .contains(&pod.uid)
+    });
+}
+
+/// Promise: each mistake in a conflist or a sandbox is refused by its name.
+#[test]
+fn mistakes_are_named() {
+    let world = World::in_vpc(&["--mode shared --warm-up 10"]);
+    let (node, pod) = (&world.nodes[0], Pod::new("pod"));
+    for case in [
+        (
+            json!({"mode": "Exclusive"}),
+            7,
+            "the node's pool gives \"shared\"",
+        ),
+        (json!({"mode": "bridge"}), 7, "one of routed, shared"),
+        (json!({"mtu": 9000}), 7, "carries only 1500"),
+        (json!({"mtu": 1000}), 7, "IPv6 needs 1280"),
+        (json!({"uplink": "eth9"}), 7, "no such link"),
+        (json!({"ipMasq": true}), 7, "only for routed pods"),
+        (
+            json!({"node_cidrs": ["10.0.0.0/8"]}),
+            7,
+            "10.1.0.0/20 overlaps 10.0.0.0/8",
+        ),
+        (json!({"nodeCIDRs": []}), 7, "did you mean node_cidrs"),
+        (json!({"vswitch": "pods"}), 7, "move it into ipam"),
+        (json!({"ipam": {"type": "host-local"}}), 7, "ipam.type"),
+        (
+            json!({"ipam": {"routes": [{"dst": "0.0.0.0/0", "gw": "10.1.0.1"}]}}),
+            2,
+            "only dst and priority",
+        ),
+    ] {
+        assert_nothing_made(&world, node, &pod, case);
+    }
+    ip(&pod.namespace, "link add eth0 type veth");
+    assert_nothing_made(
+        &world,
+        node,
+        &pod,
+        (Value::Null, 4, "has an interface eth0 already"),
+    );
+}
+
+/// Promise: a pod subnet that overlaps the node's network is refused, unless the conflist names that link as the pods' uplink.
+#[test]
+fn an_overlap_must_be_meant() {
+    let world = World::routed(1);
+    let node = &world.nodes[0];
+    let _first = node.run("first");
+    world.berthctl("vswitch create lan --zone cn-hangzhou-i --cidr 198.51.100.0/24");
+    let mut config = json!({"name": "lan", "ipam": {"vswitch": "lan"}});
+    assert_nothing_made(
+        &world,
+        node,
+        &Pod::new("pod"),
+        (
+            config.clone(),
+            7,
+            "overlaps the node's network 198.51.100.0/24 on eth0",
+        ),
+    );
+    config["uplink"] = json!("eth0");
+    let pod = node.run_with(Pod::new("meant"), &config);
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
+}
+
+/// Promise: when the last step of an ADD fails, all steps before it are undone, and an exclusive ENI is back on its node.
+#[test]
+fn a_failed_step_is_rolled_back() {
+    let mut world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
+    for node in &mut world.nodes {
+        node.agent.kill();
+        node.agent.run_through(&["env", "PATH=/nowhere"]);
+        node.restart_agent();
+    }
+    for (node, name) in world.nodes.iter().zip(["one", "other"]) {
+        assert_nothing_made(
+            &world,
+            node,
+            &Pod::new(name),
+            (Value::Null, 114, "package nftables"),
+        );
+        ip(&node.namespace, "link show eth1");
+    }
+}

@@ -1,0 +1,275 @@
+//! A link from its ADD to its end, through repeats, flushes, restarts and lost DELs.
+
+use berth_cni_tests::admin::until;
+use berth_cni_tests::berthctl::findings;
+use berth_cni_tests::chain::Pod;
+use berth_cni_tests::paths::node::{Node, Running, succeeded};
+use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::{World, ip};
+use serde_json::{Value, json};
+
+use crate::bad_input::assert_refused;
+
+fn del_without_netns(node: &Node, container_id: &str) {
+    succeeded(node.cni(&Value::Null, |network| {
+        network.del(&Pod::new(container_id), "", None)
+    }));
+}
+
+fn wait_for_upkeep(node: &Node) {
+    ip(&node.namespace, "route add 198.18.0.1 dev eth0 proto 98");
+    until("the agent has removed an orphan", || {
+        !ip(&node.namespace, "route").contains("198.18.0.1")
+    });
+}
+
+/// Promise: a repeated ADD gives the same result, and neither it nor a restart of agent or server loses a packet. A DEL does (control).
+#[test]
+fn restarts_lose_no_packet() {
+    for mut world in [
+        World::in_vpc(&["--mode shared"]),
+        World::in_vpc(&["--mode exclusive"]),
+        World::routed(1),
+    ] {
+        let (node, outside, cluster) = (&mut world.nodes[0], &world.outside, &mut world.cluster);
+        let pod = node.run("pod");
+        talk(outside, &pod, (pod.addresses[0], PORT));
+        let lost = lost_during(outside, &pod, || {
+            cluster.members()[0].kill().expect("it ends");
+            node.agent.kill();
+            node.restart_agent();
+            outside
+                .inside(|| cluster.members()[0].restart())
+                .expect("it starts");
+            assert_eq!(
+                succeeded(node.cni(&Value::Null, |network| network.add(&pod.pod))),
+                pod.result
+            );
+            wait_for_upkeep(node);
+        });
+        assert_eq!(lost, 0);
+        assert!(lost_during(outside, &pod, || node.stop(&pod)) > 0);
+    }
+}
+
+/// Promise: the agent restores rules, routes, neighbours and its nftables table; CHECK names what it does not restore.
+#[test]
+fn what_was_flushed_comes_back() {
+    let mut world = World::in_vpc(&["--mode shared"]);
+    let node = &mut world.nodes[0];
+    let pod = node.run("pod");
+    let whole = node.state();
+    node.agent.kill();
+    for line in [
+        "rule del priority 2048",
+        "-6 rule del priority 512",
+        "route flush table all proto 98",
+        "neigh flush nud permanent",
+        "link set eth1 down",
+    ] {
+        ip(&node.namespace, line);
+    }
+    ip(&pod, "neigh flush nud permanent");
+    node.nft("flush ruleset");
+    assert!(is_cut_off(&world.outside, &pod, pod.addresses[0]));
+    node.restart_agent();
+    until("all is back", || node.state() == whole);
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
+    succeeded(node.check(&pod));
+    ip(&pod, "route del default");
+    assert_refused(
+        node.check(&pod),
+        114,
+        &["the pod lacks route 0.0.0.0/0 via 169.254.1.1"],
+    );
+    ip(&pod, "link del eth0");
+    assert_refused(node.check(&pod), 114, &["the pod lacks link eth0"]);
+}
+
+/// Promise: an exclusive ENI comes back with its name, state and MTU: after a DEL, after a DEL without a namespace, and without a DEL.
+#[test]
+fn an_exclusive_eni_comes_back() {
+    let world = World::in_vpc(&["--mode exclusive"]);
+    let node = &world.nodes[0];
+    // A claim keeps one ENI for all sandboxes.
+    world.berthctl("claim create shop/db-0 --vswitch pods");
+    let run = |sandbox| node.run_with(Pod::of("db-0", sandbox), &json!({"mtu": 1300}));
+    let shown = || ip(&node.namespace, "-oneline link");
+    node.stop(&run("first"));
+    assert!(
+        shown().lines().any(|line| line.contains(" eth1@")
+            && line.contains("mtu 1500")
+            && line.contains("state DOWN")),
+        "{}",
+        shown()
+    );
+    ip(&node.namespace, "link set eth1 name spare7 mtu 1450 up");
+    let is_back = || {
+        shown().lines().any(|line| {
+            line.contains(" spare7@") && line.contains(",UP") && line.contains("mtu 1450")
+        })
+    };
+    let second = run("second");
+    assert!(!is_back());
+    node.stop(&second);
+    assert!(is_back());
+    drop(run("third"));
+    del_without_netns(node, "third");
+    until("it is back after its namespace", is_back);
+    drop(run("fourth"));
+    until("it is back without a DEL", is_back);
+}
+
+/// Promise: what a lost DEL, a DEL without an agent, a GC or a reboot leaves is removed. What others have made stays, however alike.
+#[test]
+fn orphans_go_and_nothing_else() {
+    let mut world = World::in_vpc(&["--mode shared"]);
+    let node = &mut world.nodes[0];
+    for line in [
+        "link add berth0123456789 type veth",
+        "rule add priority 2048 from 10.1.9.9 lookup 98003",
+        "route add 10.1.9.9 dev eth0 table 98003",
+        "neigh add proxy 10.1.9.9 dev eth0",
+    ] {
+        ip(&node.namespace, line);
+    }
+    let empty = node.state();
+    let stays = node.run("stays");
+    let with_one = node.state();
+    let [lost, spooled] = ["lost", "spooled"].map(|name| node.run(name));
+    node.agent.kill();
+    drop(lost);
+    node.stop(&spooled);
+    node.restart_agent();
+    until("both are removed", || node.state() == with_one);
+    let _stale = node.run("stale");
+    succeeded(node.cni(&Value::Null, |network| network.collect(&[&stays.pod])));
+    assert_eq!(node.state(), with_one);
+    // A real reboot would take the links too; here they stay as orphans.
+    node.namespace.inside(|| node.agent.reboot());
+    node.nft("flush ruleset");
+    del_without_netns(node, "stays");
+    until("nothing is left", || node.state() == empty);
+}
+
+/// Promise: an agent that has lost its records leaves the links of running pods alone, and their DEL still removes them.
+#[test]
+fn lost_records_cut_nobody_off() {
+    let mut world = World::routed(1);
+    let node = &mut world.nodes[0];
+    let pod = node.run("pod");
+    node.agent.kill();
+    std::fs::remove_dir_all(node.agent.state().join("links")).expect("it is there");
+    ip(
+        &node.namespace,
+        "link add berth0000000001 address be:00:00:00:00:01 type veth",
+    );
+    node.restart_agent();
+    until("the real orphan is gone", || {
+        !ip(&node.namespace, "link").contains("berth0000000001")
+    });
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
+    node.stop(&pod);
+    assert!(!ip(&pod, "link").contains("eth0"));
+    until("its address is not announced", || {
+        ip(&node.namespace, "neigh show proxy").is_empty()
+    });
+}
+
+/// Promise: 200 pods created and removed on one node leave no link, rule, route, neighbour or nftables object.
+#[test]
+fn two_hundred_pods_leave_nothing() {
+    let world = World::in_vpc(&["--mode shared --warm-up 200"]);
+    let node = &world.nodes[0];
+    let before = node.state();
+    let pods: Vec<Running> = (0..200)
+        .map(|number| node.run(&format!("pod-{number}")))
+        .collect();
+    for pod in &pods {
+        talk(&world.outside, pod, (pod.addresses[0], PORT));
+    }
+    assert!(node.state().len() > before.len() + 1_000);
+    pods.iter().for_each(|pod| node.stop(pod));
+    assert_eq!(node.state(), before);
+}
+
+/// Promise: an ADD waits for an ENI that the cloud has attached and the kernel does not show yet.
+#[test]
+fn a_late_eni_is_waited_for() {
+    let world = World::in_vpc(&["--mode shared"]);
+    world.cloud(|cloud| cloud.setup().faults.link_delay_ms = u64::MAX);
+    let node = &world.nodes[0];
+    let pod = std::thread::scope(|scope| {
+        let adding = scope.spawn(|| node.run("late"));
+        until("the servers have answered", || {
+            world
+                .berthctl("allocation list")
+                .to_string()
+                .contains("uid-late")
+        });
+        assert!(!adding.is_finished());
+        world.cloud(|cloud| cloud.setup().faults.link_delay_ms = 0);
+        adding.join().expect("it starts")
+    });
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
+}
+
+/// Promise: no pod starts on an ENI that somebody deleted. Berth names ENI, node and pod everywhere, and the next pod gets another ENI.
+#[test]
+fn a_deleted_eni_is_named() {
+    let world = World::in_vpc(&["--mode shared --warm-up 5"]);
+    let node = &world.nodes[0];
+    let empty = node.state();
+    // Its address cools, and so keeps the ENI in the ledger.
+    world.berthctl("vswitch set pods --cooling 10m");
+    node.stop(&node.run("first"));
+    let eni = delete_eni(&world);
+    let answer = node.cni(&json!({"ipam": {"deadline_ms": 6_000}}), |network| {
+        network.add(&Pod::new("web"))
+    });
+    let names = [eni.as_str(), "node-1", "shop/web"];
+    assert_refused(answer, 11, &names);
+    assert_eq!(node.state(), empty);
+    until("the leader knows", || {
+        world
+            .berthctl("node show node-1")
+            .to_string()
+            .contains("shop/web")
+    });
+    let check = world
+        .outside
+        .inside(|| findings(&world.cluster.endpoints()))
+        .concat();
+    for said in [
+        check,
+        world.berthctl("eni list").to_string(),
+        world.berthctl("node show node-1").to_string(),
+        node.agent.log(),
+    ] {
+        assert!(names.iter().all(|name| said.contains(name)), "{said}");
+    }
+    let next = node.run("next");
+    talk(&world.outside, &next, (next.addresses[0], PORT));
+    delete_eni(&world);
+    assert_refused(node.check(&next), 11, &["no link with the ENI's MAC"]);
+    node.stop(&next);
+    until("nothing is left", || node.state() == empty);
+}
+
+fn delete_eni(world: &World) -> String {
+    let eni = world
+        .cloud(|cloud| cloud.enis().find(|eni| eni.vswitch == "vsw-i").cloned())
+        .expect("one of Berth's");
+    let named = [
+        ("NetworkInterfaceId", eni.id.as_str()),
+        ("InstanceId", "i-1"),
+    ];
+    assert!(world.by_hand("DetachNetworkInterface", &named));
+    until("it is deleted", || {
+        world.by_hand("DeleteNetworkInterface", &named[..1])
+    });
+    until("it has left the node", || {
+        !ip(&world.nodes[0].namespace, "link").contains(&eni.mac)
+    });
+    eni.id
+}

@@ -1,0 +1,7 @@
+//! `berth-cni` as the main plugin: every data path, tested with packets.
+#![cfg(feature = "root-tests")]
+
+mod bad_input;
+mod life;
+mod reach;
+mod stacked;
