@@ -107,9 +107,7 @@ spec:
             {{- if eq .Values.network.plugin.type "berth-cni" }}
             {{- $cidrs := list }}
             {{- range .Values.subnets }}
-            {{- if ne (lower (.network | default "")) "vpc" }}
             {{- $cidrs = concat $cidrs (compact (list .cidr .ipv6Cidr)) }}
-            {{- end }}
             {{- end }}
             {{- with $cidrs }}
             - name: BERTH_AGENT_POD_CIDRS
