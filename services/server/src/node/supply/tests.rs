@@ -424,8 +424,8 @@ fn an_eni_keeps_its_age() {
         })
     };
     let mut supply = Supply::new(vec![row(1, Some(0)), row(2, None)], Vec::new());
-    supply.know(5, ENI_YOUNG_MS - 1_000);
+    supply.know(5, super::ENI_YOUNG_MS - 1_000);
     assert_eq!(supply.next_try_ms(5), Some(1_005));
     assert!(!supply.is_old(EniNumber(1), 1_004) && supply.is_old(EniNumber(1), 1_005));
-    assert_eq!(supply.next_try_ms(1_005), Some(5 + ENI_YOUNG_MS));
+    assert_eq!(supply.next_try_ms(1_005), Some(5 + super::ENI_YOUNG_MS));
 }

@@ -51,6 +51,7 @@ fn a_bridge_keeps_its_subnet() {
 fn only_routed_networks_grow_into_the_next() {
     let full = || Failure::Exhausted {
         vswitch: VSwitchName::new("a").expect("a name"),
+        pool: None,
         counts: "none".into(),
     };
     let mut play = Play::new();

@@ -90,6 +90,7 @@ fn one_without_an_address_ends_all() {
     play.grant(asks[0].0, &["10.0.0.1", "10.0.0.2"]);
     let full = Failure::Exhausted {
         vswitch: VSwitchName::new("b").expect("a name"),
+        pool: None,
         counts: "0 free".into(),
     };
     play.refuse(asks[1].0, full);

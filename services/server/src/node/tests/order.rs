@@ -133,6 +133,7 @@ fn the_next_vswitch_is_asked() {
     let mut play = Play::new();
     let exhausted = |name: &str| Failure::Exhausted {
         vswitch: VSwitchName::new(name).expect("a name"),
+        pool: None,
         counts: "none".into(),
     };
     let (mut one, mut two) = (play.add(add("c1", "n1")), play.add(add("c2", "n1")));
