@@ -249,6 +249,7 @@ fn copy(
     while next <= last {
         let page = reader.range(&Query {
             first_revision: next,
+            order: berth_store::history::Order::OldestFirst,
             limit: GROUPS_PER_COMMIT,
             ..Query::default()
         })?;

@@ -120,6 +120,7 @@ fn the_best_directory_loses_nothing() {
         .expect("it is there");
     assert_eq!(ordered["principal"], "offline/anna", "{ordered}");
     assert_eq!(ordered["reason"], "two disks died", "{ordered}");
+    assert_eq!(groups.len(), 500, "the history before the recovery is kept");
 }
 
 /// Promise: out of a directory that is behind, what the lost members alone knew is learnt from the nodes: nothing that
