@@ -8,6 +8,7 @@ pub use claim::{ClaimIdentity, ClaimName, ClaimTemplateName, PodInterface};
 use crate::event::Writer;
 use crate::stored::{self, Output, Raw, Value, stored};
 use std::fmt;
+use std::sync::LazyLock;
 use text::Text;
 
 /// A name beyond its limit or with a character it may not have.
@@ -144,6 +145,18 @@ macro_rules! name {
             pub const LIMIT: usize = $limit;
             /// Checks length and characters.
             pub fn new(text: &str) -> Result<Self, Error> {
+                Self::usual(text.as_bytes()).map_or_else(|| Self::checked(text), Ok)
+            }
+
+            /// A short, valid name in ASCII. It uses a table, because branches on an id's random digits are slow.
+            fn usual(bytes: &[u8]) -> Option<Self> {
+                static ALLOWED: LazyLock<[bool; 256]> = LazyLock::new(|| $allowed.ascii());
+                let allowed = &*ALLOWED;
+                let fits = (1..=$limit).contains(&bytes.len()) && bytes.iter().all(|byte| allowed[usize::from(*byte)]);
+                fits.then_some(bytes).and_then(Text::short).map(Self)
+            }
+
+            fn checked(text: &str) -> Result<Self, Error> {
                 let refuse = |reason: String| Error { what: $what, reason, limit: $limit };
                 if text.is_empty() && !$empty {
                     return Err(refuse("is empty".into()));
@@ -176,7 +189,7 @@ macro_rules! name {
                 to.bytes(self.as_bytes());
             }
             fn read_value(raw: Raw<'_>) -> Result<Self, stored::Error> {
-                Ok(Self::new(raw.text()?)?)
+                Self::usual(raw.bytes()?).map_or_else(|| Ok(Self::checked(raw.text()?)?), Ok)
             }
             fn hash_value(&self, to: &mut Writer<'_>) {
                 to.text(self.as_bytes());
@@ -196,6 +209,13 @@ struct Characters {
     contain: fn(char) -> bool,
     /// For whoever used another.
     words: &'static str,
+}
+
+impl Characters {
+    /// Whether each byte is an allowed character by itself.
+    fn ascii(&self) -> [bool; 256] {
+        std::array::from_fn(|byte| byte < 128 && (self.contain)(char::from(byte as u8)))
+    }
 }
 
 const PLAIN: Characters = Characters {
@@ -375,7 +395,7 @@ impl NodeName {
 
 stored! {
     /// One interface of one sandbox: the key of an allocation.
-    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub struct AttachmentKey {
         /// Which Kubernetes cluster.
         pub cluster: ClusterName = 1,
@@ -385,6 +405,13 @@ stored! {
         pub container: ContainerId = 3,
         /// Which interface of it.
         pub interface: InterfaceName = 4,
+    }
+}
+
+/// Nearly all keys differ in their container, and every ADD hashes its key several times.
+impl std::hash::Hash for AttachmentKey {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        state.write(self.container.as_bytes());
     }
 }
 

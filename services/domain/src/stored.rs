@@ -110,7 +110,8 @@ pub(crate) trait Field: Sized {
 
 /// A whole message.
 pub(crate) fn to_bytes(message: &impl Message) -> Vec<u8> {
-    let mut to = Output::default();
+    // Room for the event of a bind, so that the most frequent messages never grow.
+    let mut to = Output::after(Vec::with_capacity(768));
     message.write_fields(&mut to);
     to.into_bytes()
 }

@@ -89,7 +89,7 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
         allocation.bound_wall_ms = wall_ms.min(context.wall_ms);
     }
     let allocation = Arc::new(allocation);
-    let mut changes = Vec::with_capacity(4);
+    let mut changes = Vec::with_capacity(1 + command.addresses.len());
     let replaced = ended.iter().find(|before| before.key == allocation.key);
     changes.push(Change::Allocation {
         key: allocation.key.clone(),

@@ -16,14 +16,17 @@ pub(super) enum Text<const N: usize> {
 
 impl<const N: usize> Text<N> {
     pub(super) fn new(text: &str) -> Self {
-        match u8::try_from(text.len()) {
-            Ok(length) if text.len() <= N => {
-                let mut bytes = [0; N];
-                bytes[..text.len()].copy_from_slice(text.as_bytes());
-                Self::Short { length, bytes }
-            }
-            _ => Self::Long(text.into()),
-        }
+        Self::short(text.as_bytes()).unwrap_or_else(|| Self::Long(text.into()))
+    }
+
+    /// Of bytes that are known to be a text; none if they do not fit in place.
+    pub(super) fn short(text: &[u8]) -> Option<Self> {
+        let mut bytes = [0; N];
+        bytes.get_mut(..text.len())?.copy_from_slice(text);
+        Some(Self::Short {
+            length: text.len().try_into().ok()?,
+            bytes,
+        })
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {

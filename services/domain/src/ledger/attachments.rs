@@ -184,11 +184,11 @@ impl Attachments {
         let Allocation { key, pod, .. } = allocation;
         self.live += 1;
         // Sandboxes without a name would all be neighbours.
-        if !pod.name.as_str().is_empty() {
+        if !pod.name.as_bytes().is_empty() {
             let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
             self.by_pod.insert(hash, slot);
         }
-        if !pod.uid.as_str().is_empty() {
+        if !pod.uid.as_bytes().is_empty() {
             self.by_uid.insert(uid_hash(&key.cluster, &pod.uid), slot);
         }
     }
@@ -197,11 +197,11 @@ impl Attachments {
         let Allocation { key, pod, .. } = allocation;
         self.live -= 1;
         // Sandboxes without a name would all be neighbours.
-        if !pod.name.as_str().is_empty() {
+        if !pod.name.as_bytes().is_empty() {
             let hash = pod_hash(&key.cluster, &pod.namespace, &pod.name);
             self.by_pod.remove(hash, slot);
         }
-        if !pod.uid.as_str().is_empty() {
+        if !pod.uid.as_bytes().is_empty() {
             self.by_uid.remove(uid_hash(&key.cluster, &pod.uid), slot);
         }
     }

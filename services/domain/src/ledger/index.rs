@@ -30,9 +30,11 @@ pub(crate) fn hash(parts: &[&[u8]]) -> u64 {
         for word in words {
             state = fold(state.wrapping_add(LAST) ^ u64::from_le_bytes(*word), WORD);
         }
-        let mut tail = [0; 8];
-        tail[..rest.len()].copy_from_slice(rest);
-        state = fold(state.wrapping_add(LAST) ^ u64::from_le_bytes(tail), WORD);
+        // Shifts, because reading a word that was just copied in pieces stalls the processor.
+        let tail = rest
+            .iter()
+            .rfold(0, |tail, byte| tail << 8 | u64::from(*byte));
+        state = fold(state.wrapping_add(LAST) ^ tail, WORD);
     }
     fold(state, LAST)
 }

@@ -68,6 +68,8 @@ pub struct Records {
     ledger: Ledger,
     /// Of the kind at hand.
     waiting: std::vec::IntoIter<Record>,
+    /// The slots of the allocations that are still to come.
+    slots: std::vec::IntoIter<u32>,
     part: Part,
 }
 
@@ -84,6 +86,7 @@ enum Part {
     Members,
     Claims { from: ClaimId },
     Allocations,
+    MoreAllocations,
     Addresses { from: u128 },
     Tombstones,
     Requests,
@@ -118,7 +121,7 @@ impl Iterator for Records {
 }
 
 impl Records {
-    fn fill(&self) -> Option<(Vec<Record>, Part)> {
+    fn fill(&mut self) -> Option<(Vec<Record>, Part)> {
         let ledger = &self.ledger;
         Some(match self.part {
             Part::Header => (vec![Record::Header(ledger.header())], Part::Cluster),
@@ -154,7 +157,11 @@ impl Records {
                 let part = next.map_or(Part::Allocations, |from| Part::Claims { from });
                 (rows.into_iter().map(Record::Claim).collect(), part)
             }
-            Part::Allocations => (allocations(ledger), Part::Addresses { from: 0 }),
+            Part::Allocations => {
+                self.slots = slots_by_generation(ledger).into_iter();
+                allocations(ledger, &mut self.slots)
+            }
+            Part::MoreAllocations => allocations(ledger, &mut self.slots),
             Part::Addresses { from } => addresses(ledger, from),
             Part::Tombstones if planted::has(Planted::SnapshotWithoutRequests) => {
                 (tombstones(ledger), Part::Recovery)
@@ -186,14 +193,24 @@ impl Records {
     }
 }
 
-fn allocations(ledger: &Ledger) -> Vec<Record> {
-    let rows = ledger
-        .attachments
-        .iter()
-        .filter_map(|(_, row)| row.allocation());
-    let mut rows: Vec<_> = rows.cloned().collect();
-    rows.sort_by_key(|row| row.generation);
-    rows.into_iter().map(Record::Allocation).collect()
+fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
+    let rows = ledger.attachments.iter();
+    let mut rows: Vec<_> = rows
+        .filter_map(|(slot, row)| Some((row.allocation()?.generation, slot)))
+        .collect();
+    rows.sort_unstable();
+    rows.iter().map(|(_, slot)| *slot).collect()
+}
+
+fn allocations(ledger: &Ledger, slots: &mut std::vec::IntoIter<u32>) -> (Vec<Record>, Part) {
+    let rows = slots
+        .take(STRIDE)
+        .filter_map(|slot| ledger.attachments.at(slot)?.allocation());
+    let rows = rows.cloned().map(Record::Allocation).collect();
+    match slots.len() {
+        0 => (rows, Part::Addresses { from: 0 }),
+        _ => (rows, Part::MoreAllocations),
+    }
 }
 
 fn addresses(ledger: &Ledger, from: u128) -> (Vec<Record>, Part) {
@@ -292,6 +309,7 @@ impl Ledger {
         Records {
             ledger: self.clone(),
             waiting: Vec::new().into_iter(),
+            slots: Vec::new().into_iter(),
             part: Part::Header,
         }
     }

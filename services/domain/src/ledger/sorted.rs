@@ -55,6 +55,11 @@ impl<K: Copy + Ord, V: Clone, const CHUNK: usize> Sorted<K, V, CHUNK> {
     }
 
     fn find(&self, key: &K) -> Option<(usize, Result<usize, usize>)> {
+        // Most keys only grow. A search for such a key would read a dozen cold cache lines.
+        let last = self.chunks.last()?;
+        if last.back().is_some_and(|row| row.0 < *key) {
+            return Some((self.chunks.len() - 1, Err(last.len())));
+        }
         let chunk = self.chunk_of(key);
         let rows = self.chunks.get(chunk)?;
         Some((chunk, rows.binary_search_by(|row| row.0.cmp(key))))

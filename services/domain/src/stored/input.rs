@@ -22,7 +22,19 @@ pub(crate) struct Input<'a> {
     taken: usize,
 }
 
+/// Inlined, because nearly every tag and length is one byte.
+#[inline(always)]
 fn number(from: &mut &[u8]) -> Result<u64, Error> {
+    match from.split_first() {
+        Some((byte @ ..0x80, rest)) => {
+            *from = rest;
+            Ok(u64::from(*byte))
+        }
+        _ => long_number(from),
+    }
+}
+
+fn long_number(from: &mut &[u8]) -> Result<u64, Error> {
     let mut number = 0;
     for place in 0..10 {
         let (byte, rest) = from.split_first().ok_or(Error::Message)?;
@@ -38,6 +50,7 @@ fn number(from: &mut &[u8]) -> Result<u64, Error> {
 }
 
 /// The first field and its number; none = there are no more.
+#[inline(always)]
 fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
     if from.is_empty() {
         return Ok(None);
@@ -63,15 +76,12 @@ fn first<'a>(from: &mut &'a [u8]) -> Result<Option<(u32, Raw<'a>)>, Error> {
 }
 
 /// Fields that were just written, each with its number.
-pub(super) fn split(mut bytes: &[u8]) -> Vec<(u32, &[u8])> {
-    let mut fields = Vec::new();
-    loop {
+pub(super) fn split(mut bytes: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
         let before = bytes;
-        let Ok(Some((number, _))) = first(&mut bytes) else {
-            return fields;
-        };
-        fields.push((number, &before[..before.len() - bytes.len()]));
-    }
+        let (number, _) = first(&mut bytes).ok()??;
+        Some((number, &before[..before.len() - bytes.len()]))
+    })
 }
 
 // === impl Raw ===

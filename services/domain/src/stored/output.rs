@@ -9,6 +9,10 @@ pub(crate) struct Output(Vec<u8>);
 // === impl Output ===
 
 impl Output {
+    pub(crate) fn after(bytes: Vec<u8>) -> Self {
+        Self(bytes)
+    }
+
     pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.0
     }
@@ -37,12 +41,17 @@ impl Output {
 
     /// What `write` writes, with its length before it.
     pub(crate) fn sized(&mut self, write: impl FnOnce(&mut Self)) {
-        let start = self.len();
+        // Most lengths fit one byte, and then nothing has to move.
+        let mut place = self.len();
+        self.0.push(0);
         write(self);
-        let length = self.len() - start;
-        self.number(length as u64);
-        let of_length = self.len() - start - length;
-        self.0[start..].rotate_right(of_length);
+        let mut length = self.len() - place - 1;
+        while length >= 0x80 {
+            self.0[place] = length as u8 | 0x80;
+            (place, length) = (place + 1, length >> 7);
+            self.0.insert(place, 0);
+        }
+        self.0[place] = length as u8;
     }
 
     /// A field as its type says it.
@@ -83,8 +92,8 @@ impl Output {
 
     /// Puts the fields that were written from `start` on into the order of their numbers.
     pub(crate) fn sort(&mut self, start: usize) {
-        let mut fields = super::input::split(&self.0[start..]);
-        if !fields.is_sorted_by_key(|field| field.0) {
+        if !super::input::split(&self.0[start..]).is_sorted_by_key(|field| field.0) {
+            let mut fields: Vec<_> = super::input::split(&self.0[start..]).collect();
             fields.sort_by_key(|field| field.0);
             let sorted: Vec<u8> = fields.iter().flat_map(|field| field.1).copied().collect();
             self.0[start..].copy_from_slice(&sorted);

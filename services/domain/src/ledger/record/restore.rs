@@ -5,6 +5,7 @@ use crate::id::NodeId;
 use crate::ledger::{Error, Ledger, warm};
 use crate::row::{AddressState, Change};
 use crate::version::BASE;
+use std::fmt::Display;
 use std::sync::Arc;
 
 // === impl Ledger ===
@@ -78,21 +79,21 @@ impl Ledger {
     /// A damaged snapshot must not make a ledger that only looks whole.
     fn check_names(&self, record: &Record) -> Result<(), Error> {
         let known_node = |node: NodeId| self.node(node).is_some();
-        let (what, name, whole) = match record {
+        let (what, name, whole): (_, &dyn Display, _) = match record {
             Record::Claim(row) => (
                 "claim",
-                row.name.to_string(),
+                &row.name,
                 self.vswitch(row.vswitch).is_some() && { row.name.template() }
                     .is_none_or(|template| self.claim_template(&template).is_some()),
             ),
             Record::ClaimTemplate(row) => (
                 "claim template",
-                row.name.to_string(),
+                &row.name,
                 self.vswitch(row.vswitch).is_some(),
             ),
             Record::Allocation(row) => (
                 "allocation",
-                row.key.to_string(),
+                &row.key,
                 known_node(row.node) && self.vswitch(row.vswitch).is_some(),
             ),
             Record::Address {
@@ -113,23 +114,19 @@ impl Ledger {
                 let inside = self
                     .vswitch(*vswitch)
                     .is_some_and(|row| row.contains(*address));
-                ("address", address.to_string(), named && inside)
+                ("address", address, named && inside)
             }
-            Record::Recovery(row) => (
-                "recovery",
-                row.number.to_string(),
-                row.cluster == self.cluster,
-            ),
-            Record::Session(row) => ("session", row.epoch.to_string(), known_node(row.node)),
-            Record::Stray(row) => ("stray", row.key.to_string(), known_node(row.node)),
+            Record::Recovery(row) => ("recovery", &row.number, row.cluster == self.cluster),
+            Record::Session(row) => ("session", &row.epoch, known_node(row.node)),
+            Record::Stray(row) => ("stray", &row.key, known_node(row.node)),
             Record::NodePool(row) => (
                 "node pool",
-                row.name.to_string(),
+                &row.name,
                 row.vswitches.iter().all(|id| self.vswitch(*id).is_some()),
             ),
             Record::PodNetworking(row) => (
                 "PodNetworking",
-                row.name.to_string(),
+                &row.name,
                 row.spec
                     .vswitches
                     .iter()
@@ -137,18 +134,17 @@ impl Ledger {
             ),
             Record::Node(row) => (
                 "node",
-                row.name.to_string(),
+                &row.name,
                 row.pool.is_none_or(|pool| self.node_pool(pool).is_some()),
             ),
-            Record::Eni(row) => (
-                "ENI",
-                row.number.to_string(),
-                self.vswitch(row.vswitch).is_some(),
-            ),
-            Record::Job(row) => ("job", row.id.to_string(), self.eni(row.eni).is_some()),
+            Record::Eni(row) => ("ENI", &row.number, self.vswitch(row.vswitch).is_some()),
+            Record::Job(row) => ("job", &row.id, self.eni(row.eni).is_some()),
             _ => return Ok(()),
         };
-        whole.then_some(()).ok_or(Error::Dangling { what, name })
+        whole.then_some(()).ok_or_else(|| Error::Dangling {
+            what,
+            name: name.to_string(),
+        })
     }
 }
 
