@@ -13,9 +13,9 @@ use berth_proto::v1::{Refusal, RefusalCode};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::Channel;
 use crate::client::{Client, SANDBOX_HEADER};
 use crate::error::{Attempt, Error};
 use crate::methods::Carried;

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, StreamExt};
-use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::TlsConnector;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tracing::{info, warn};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -216,6 +217,29 @@ impl Pem {
             Some(name) => tls.domain_name(name.clone()),
             None => tls,
         }
+    }
+
+    /// What secures a connection to `host`, and the name that its certificate must carry.
+    pub(crate) fn connector(
+        &self,
+        host: &str,
+    ) -> Result<(TlsConnector, ServerName<'static>), crate::channel::Failure> {
+        let certificates = |pem| CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(certificates(&self.authority)?);
+        let builder = rustls::ClientConfig::builder_with_provider(
+            rustls::crypto::ring::default_provider().into(),
+        )
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+        let mut config = match &self.identity {
+            Some((own, key)) => builder
+                .with_client_auth_cert(certificates(own)?, PrivateKeyDer::from_pem_slice(key)?)?,
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let name = self.server_name.as_deref().unwrap_or(host).to_owned();
+        Ok((Arc::new(config).into(), name.try_into()?))
     }
 
     /// For how long our certificate is good still; none = we have none.

@@ -19,6 +19,10 @@ mod methods;
 mod call;
 mod route;
 
+mod channel;
+pub use channel::Channel;
+pub mod http2;
+
 mod certificates;
 pub use certificates::{Certificates, Pem, renew};
 

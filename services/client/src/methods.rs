@@ -11,7 +11,8 @@ use berth_proto::v1::policies_client::PoliciesClient;
 use berth_proto::v1::recovery_client::RecoveryClient;
 use berth_proto::v1::sessions_client::SessionsClient;
 use berth_proto::v1::*;
-use tonic::Streaming;
+use futures::TryFutureExt;
+use tonic::{Response, Streaming};
 
 use crate::call::{Method, run};
 use crate::{Client, Error, request_id};
@@ -172,13 +173,32 @@ const STREAM: Method = Method {
     ..REPEATABLE
 };
 
-calls! { AllocatorClient:
+/// The two calls that every pod makes skip the generated client.
+impl Client {
     /// ADD. `deadline_ms` is set from the call's deadline.
-    allocate = allocate(AllocateRequest) -> AllocateResponse, ALLOCATE;
+    pub async fn allocate(&self, request: AllocateRequest) -> Result<AllocateResponse, Error> {
+        run(self, ALLOCATE, request, |channel, request| {
+            channel
+                .unary("/berth.v1.Allocator/Allocate", request)
+                .map_ok(Response::new)
+        })
+        .await
+    }
+
+    /// DEL. `deadline_ms` is set from the call's deadline.
+    pub async fn release(&self, request: ReleaseRequest) -> Result<ReleaseResponse, Error> {
+        run(self, REPEATABLE, request, |channel, request| {
+            channel
+                .unary("/berth.v1.Allocator/Release", request)
+                .map_ok(Response::new)
+        })
+        .await
+    }
+}
+
+calls! { AllocatorClient:
     /// The ADDs of several interfaces of one pod: all of them, or none.
     allocate_all = allocate_all(AllocateAllRequest) -> AllocateAllResponse, ALLOCATE;
-    /// DEL. `deadline_ms` is set from the call's deadline.
-    release = release(ReleaseRequest) -> ReleaseResponse, REPEATABLE;
     /// CHECK.
     check = check(CheckRequest) -> CheckResponse, REPEATABLE;
     /// GC.

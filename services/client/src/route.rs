@@ -1,25 +1,17 @@
 //! One endpoint with its one connection, made when first needed and shared by all calls.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tonic::transport::{Channel, Endpoint};
 
 use crate::trust::{chain, distrust};
-use crate::{Certificates, Error};
-
-/// A host that does not answer a SYN at all; others are tried long before.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A peer that vanished without a word is found out after both of these.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// See [`KEEPALIVE_INTERVAL`].
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::{Certificates, Channel, Error, Pem, channel};
 
 pub(crate) struct Route {
     name: String,
-    /// Without certificates: each connection is made with the newest.
-    endpoint: Endpoint,
+    /// Where it is called.
+    endpoint: String,
     /// For https.
     certificates: Option<Certificates>,
     /// How many were made. Locked while connecting, so that a thousand calls at once make one connection.
@@ -58,11 +50,10 @@ impl Route {
             option: "endpoint",
             reason,
         };
-        let endpoint = endpoint(called, certificates).map_err(refused)?;
-        let is_encrypted = endpoint.uri().scheme_str() == Some("https");
+        let is_encrypted = check_endpoint(called, certificates).map_err(refused)?;
         Ok(Self {
             name: name.to_owned(),
-            endpoint,
+            endpoint: called.to_owned(),
             certificates: certificates.filter(|_| is_encrypted).cloned(),
             connecting: Mutex::new(0),
             connection: std::sync::Mutex::new(None),
@@ -106,9 +97,9 @@ impl Route {
 
     /// The connection, if there is one, made with the newest certificates.
     pub(crate) fn ready(&self) -> Option<Connection> {
-        let ready = self.connection().clone()?;
+        let mut ready = self.connection().clone()?;
         let renewal = self.certificates.as_ref().map(|all| all.current().number);
-        (renewal.unwrap_or(0) == ready.renewal).then_some(ready)
+        (renewal.unwrap_or(0) == ready.renewal && ready.channel.is_open()).then_some(ready)
     }
 
     /// The connection, made now if there is none.
@@ -117,14 +108,18 @@ impl Route {
         if let Some(ready) = self.ready() {
             return Ok(ready);
         }
-        let (endpoint, renewal) = self.secured()?;
-        let channel = endpoint.connect().await.map_err(|error| {
-            let distrust = distrust(&error, self.own_file());
-            Failure {
-                is_distrust: distrust.is_some(),
-                reason: distrust.unwrap_or_else(|| chain(&error)),
-            }
-        })?;
+        let pem = self.pem()?;
+        let renewal = pem.as_ref().map_or(0, |pem| pem.number);
+        let channel = Channel::connect(&self.endpoint, pem.as_deref())
+            .await
+            .map_err(|error| {
+                let distrust = distrust(&*error, self.own_file());
+                Failure {
+                    is_distrust: distrust.is_some(),
+                    reason: distrust
+                        .unwrap_or_else(|| format!("cannot be reached: {}", chain(&*error))),
+                }
+            })?;
         *made += 1;
         let fresh = Connection {
             channel,
@@ -135,10 +130,10 @@ impl Route {
         Ok(fresh)
     }
 
-    /// With the certificates as they are now. One that has expired is not even shown: nobody would take it.
-    fn secured(&self) -> Result<(Endpoint, u64), Failure> {
+    /// The certificates as they are now. One that has expired is not even shown: nobody would take it.
+    fn pem(&self) -> Result<Option<Arc<Pem>>, Failure> {
         let Some(certificates) = &self.certificates else {
-            return Ok((self.endpoint.clone(), 0));
+            return Ok(None);
         };
         let distrust = |reason| Failure {
             reason,
@@ -147,9 +142,7 @@ impl Route {
         let pem = certificates.current();
         pem.check_time()
             .map_err(|reason| distrust(format!("was not asked: {reason}")))?;
-        let secured = self.endpoint.clone().tls_config(pem.client_tls());
-        let secured = secured.map_err(|error| distrust(chain(&error)))?;
-        Ok((secured, pem.number))
+        Ok(Some(pem))
     }
 
     /// The connection broke: the next call makes another, unless somebody has.
@@ -186,7 +179,8 @@ fn check_port(name: &str) -> Result<(), String> {
     }
 }
 
-fn endpoint(name: &str, certificates: Option<&Certificates>) -> Result<Endpoint, String> {
+/// Whether it is an encrypted one.
+fn check_endpoint(name: &str, certificates: Option<&Certificates>) -> Result<bool, String> {
     let encrypted = match name.split_once("://") {
         Some(("http" | "unix", _)) => false,
         Some(("https", _)) => true,
@@ -197,20 +191,15 @@ fn endpoint(name: &str, certificates: Option<&Certificates>) -> Result<Endpoint,
         }
     };
     check_port(name)?;
-    let named = |error: tonic::transport::Error| format!("{name:?}: {}", chain(&error));
-    let endpoint = Endpoint::from_shared(name.to_owned())
-        .and_then(|endpoint| endpoint.user_agent(concat!("berth/", env!("CARGO_PKG_VERSION"))))
-        .map_err(named)?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .keep_alive_while_idle(true);
+    let named = |error: channel::Failure| format!("{name:?}: {}", chain(&*error));
+    let origin = channel::origin(name).map_err(named)?;
     match (encrypted, certificates) {
-        (false, _) => Ok(endpoint),
-        (true, Some(all)) => {
-            let secured = endpoint.clone().tls_config(all.current().client_tls());
-            secured.map(|_| endpoint).map_err(named)
-        }
+        (false, _) => Ok(false),
+        (true, Some(all)) => all
+            .current()
+            .connector(channel::host(&origin))
+            .map(|_| true)
+            .map_err(named),
         (true, None) => Err(format!(
             "{name:?} needs TLS: name the file of the authority that signed its certificate"
         )),

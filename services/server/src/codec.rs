@@ -18,6 +18,9 @@ const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 2;
 /// Field 2, with a length: where a chunk of clusters begins. Records are field 1.
 const CLUSTERS_TAG: u8 = 2 << 3 | 2;
 
+/// Begins a compressed chunk. No field has this tag.
+const COMPRESSED_TAG: u8 = 7;
+
 /// A frozen ledger's chunks, in order.
 pub struct SnapshotChunks {
     records: Records,
@@ -27,7 +30,23 @@ pub struct SnapshotChunks {
 
 /// The records of one chunk, in order.
 pub fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
-    Ok(Chunk::from_bytes(bytes)?.records)
+    let [COMPRESSED_TAG, compressed @ ..] = bytes else {
+        return Ok(Chunk::from_bytes(bytes)?.records);
+    };
+    let plain = lz4_flex::block::decompress(compressed, CHUNK_BYTES_MAX);
+    let plain = plain.map_err(|_| Error::Malformed {
+        what: "a compressed chunk",
+    })?;
+    Ok(Chunk::from_bytes(&plain)?.records)
+}
+
+/// A chunk of records at about a third of its size. Programs before cluster version 5 cannot read it.
+pub fn compress_chunk(chunk: Vec<u8>) -> Vec<u8> {
+    let compressed = [&[COMPRESSED_TAG][..], &lz4_flex::block::compress(&chunk)].concat();
+    match compressed.len() < chunk.len() && chunk.len() <= CHUNK_BYTES_MAX {
+        true => compressed,
+        false => chunk,
+    }
 }
 
 /// The chunk that names the clusters with facts; none if there are none.

@@ -133,14 +133,21 @@ impl AdmissionGate {
         self.parts.sessions.has_bridge(cluster, network)
     }
 
-    async fn allocate_once(&self, request: Allocate) -> Result<Allocated, Failure> {
+    /// Not `async`: that would keep copies of the request in every call's future.
+    fn allocate_once(&self, request: Allocate) -> impl Future<Output = Result<Allocated, Failure>> {
         let deadline_ms = request.deadline_ms;
         let span = Span::current();
-        let asked = self.parts.router.ask(|reply| Request::Add {
-            request,
-            caller: Caller { span, reply },
-        });
-        self.answer(deadline_ms, asked).await
+        let (reply, waiting) = berth_actors::Reply::new();
+        let caller = Caller { span, reply };
+        let sent = self
+            .parts
+            .router
+            .try_send(Request::Add { request, caller })
+            .map_err(AskError::from);
+        self.answer(deadline_ms, async move {
+            sent?;
+            Ok(waiting.await?)
+        })
     }
 
     /// DEL. Of an unknown attachment: success.

@@ -231,17 +231,17 @@ impl Allocate {
     /// because it is kept with the allocation.
     pub fn parameters(&self) -> [u8; 16] {
         let mut digest = blake3::Hasher::new();
-        let vswitch = self.vswitch.as_ref().map_or("", VSwitchName::as_str);
+        let vswitch = self.vswitch.as_ref().map_or(&[][..], VSwitchName::as_bytes);
         let pod = &self.pod;
         for text in [
-            self.node.as_str(),
-            pod.namespace.as_str(),
-            pod.name.as_str(),
-            pod.uid.as_str(),
+            self.node.as_bytes(),
+            pod.namespace.as_bytes(),
+            pod.name.as_bytes(),
+            pod.uid.as_bytes(),
             vswitch,
         ] {
             // No name holds a line end, so two lists of names never give one text.
-            digest.update(text.as_bytes()).update(b"\n");
+            digest.update(text).update(b"\n");
         }
         for address in &self.requested {
             digest.update(address.to_string().as_bytes()).update(b"\n");

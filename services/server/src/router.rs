@@ -310,19 +310,19 @@ impl Router {
             Request::Del { request, .. } => request.node.as_ref(),
         };
         let known = name.and_then(|name| leading.term.view.borrow().node(name).map(|node| node.id));
-        let unknown = name.map(|name| {
-            format!("{name} (register it with `berthctl node register {name} --zone ZONE`)")
-        });
         if let Some(node) = known {
             leading.term.sessions.hear_boot(node, request.boot());
         }
         match (known, &request) {
             (Some(node), _) => self.send(node, request),
             (None, Request::Del { .. }) => self.locate(request, context),
-            (None, _) => request.refuse(Failure::Refused(Refusal::NotFound {
-                what: "node",
-                name: unknown.unwrap_or_default(),
-            })),
+            (None, _) => {
+                let hint = |name| {
+                    format!("{name} (register it with `berthctl node register {name} --zone ZONE`)")
+                };
+                let name = name.map(hint).unwrap_or_default();
+                request.refuse(Failure::Refused(Refusal::NotFound { what: "node", name }));
+            }
         }
     }
 

@@ -5,6 +5,7 @@
 
 mod acceptor;
 mod begin;
+mod connections;
 mod doors;
 mod health;
 mod listener;

@@ -6,7 +6,7 @@
 
 use crate::failure::Failure;
 use berth_domain::id::{NodeName, Principal, VSwitchName};
-use tonic::Status;
+use tonic::Code;
 use tracing::Span;
 use tracing::field::Empty;
 
@@ -21,12 +21,9 @@ pub fn call(method: &'static str, principal: &Principal) -> Span {
     )
 }
 
-/// How the call whose span is entered ended, by gRPC's number.
-pub fn ended(status: &Status) {
-    let span = Span::current();
-    if !span.is_disabled() {
-        span.record("rpc.grpc.status_code", i64::from(i32::from(status.code())));
-    }
+/// How a call ended, by gRPC's number.
+pub fn ended(call: &Span, code: Code) {
+    call.record("rpc.grpc.status_code", i64::from(i32::from(code)));
 }
 
 /// An ADD in its node's hands, waiting included.

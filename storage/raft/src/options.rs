@@ -131,7 +131,7 @@ impl Options {
             snapshot_every_entries: 50_000,
             keep_entries: 10_000,
             snapshot_every_bytes: 128 * 1024 * 1024,
-            keep_bytes: 64 * 1024 * 1024,
+            keep_bytes: 16 * 1024 * 1024,
             promote_lag_entries: 1_000,
             snapshot_patience_ticks: 50,
             #[cfg(feature = "testkit")]

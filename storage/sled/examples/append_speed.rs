@@ -18,7 +18,7 @@ const MEASURE: Duration = Duration::from_secs(3);
 const ENTRY_BYTES: usize = 260;
 /// Entries kept while compacting.
 const KEPT: u64 = 10_000;
-const HISTORY_RECORDS: u64 = 1_000_000;
+const HISTORY_RECORDS: u64 = 10_000_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -120,7 +120,7 @@ fn batch(first: u64, count: u64, compact: bool) -> Batch {
     }
 }
 
-/// How long commits of one size take: what upkeep adds to a few of them is in the last figures.
+/// How long commits of one size take: what a volume's index adds to a few of them is in the last figures.
 fn commits(
     writer: &mut history::HistoryWriter,
     revisions: std::ops::RangeInclusive<u64>,
@@ -185,17 +185,17 @@ fn history_speed(path: &Path, options: DatabaseOptions) -> Outcome<()> {
     query_speed(
         "the newest 10 of an address (50 records)",
         10,
-        |n| format!("ip/{}", n % 20_000),
+        |n| format!("ip/{}", n % 200_000),
         &reader,
     )?;
     query_speed(
         "all of an address (50 records)",
         100,
-        |n| format!("ip/{}", n % 20_000),
+        |n| format!("ip/{}", n % 200_000),
         &reader,
     )?;
     query_speed(
-        "the newest 100 of a node (1000 records)",
+        "the newest 100 of a node (10,000 records)",
         100,
         |n| format!("node/{}", n % 1000),
         &reader,
@@ -253,7 +253,7 @@ fn record(revision: u64) -> Record {
     let pod = noise(revision, 8);
     let pod: String = pod.iter().map(|byte| format!("{byte:02x}")).collect();
     let address = noise(revision, 4);
-    let address = u32::from_le_bytes(address.try_into().unwrap_or_default()) % 20_000;
+    let address = u32::from_le_bytes(address.try_into().unwrap_or_default()) % 200_000;
     let keys = [
         format!("ip/{address}"),
         format!("node/{}", revision % 1000),

@@ -17,7 +17,7 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
-use witness::Witness;
+pub(crate) use witness::Witness;
 
 /// Values stay below this. sled moves a *page* above a quarter of its segment into a file that it never syncs (S6).
 pub(crate) const VALUE_BYTES_MAX: usize = 60 * 1024;
@@ -26,8 +26,8 @@ pub(crate) const VALUE_BYTES_MAX: usize = 60 * 1024;
 /// A quarter of this segment is 2 MiB, so no page ever becomes a file of its own. sled's default (512 KiB) would not do.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// The ledger lives in memory; sled only needs its hot pages.
-const CACHE_BYTES: u64 = 64 << 20;
+/// Ledger and log live in memory; sled only needs its hot pages.
+const CACHE_BYTES: u64 = 8 << 20;
 
 /// The background thread only cleans segments; durability never waits for it.
 const FLUSH_EVERY_MS: u64 = 500;
@@ -53,6 +53,8 @@ const KIND_PADDING: u8 = b'p';
 pub struct DatabaseOptions {
     /// sled's own choice between throughput and space; measured in `OVERVIEW.md`.
     pub(crate) mode: Mode,
+    /// A volume of the history is full with so many blocks.
+    pub(crate) volume_blocks: usize,
     /// Only for the tests that show what is lost without it.
     pub(crate) barrier: bool,
     /// Only for the test that shows what comes of a failed sync that nobody heeds.
@@ -81,6 +83,7 @@ impl Default for DatabaseOptions {
     fn default() -> Self {
         Self {
             mode: Mode::HighThroughput,
+            volume_blocks: 1024,
             barrier: true,
             #[cfg(feature = "planted")]
             heeds_sync_errors: true,
@@ -112,6 +115,22 @@ impl DatabaseOptions {
         Self {
             heeds_sync_errors: false,
             ..Self::default()
+        }
+    }
+
+    /// With history volumes of so many blocks, so that a test fills many.
+    pub fn with_volume_blocks(self, volume_blocks: usize) -> Self {
+        Self {
+            volume_blocks,
+            ..self
+        }
+    }
+
+    /// Makes what was written to a file of the store at `path` durable.
+    pub(crate) fn sync(&self, file: &File, path: &Path) -> Result<(), Error> {
+        match self.barrier.then(|| file.sync_data()) {
+            Some(Err(error)) if self.heeds_sync_errors() => Err(Error::io("sync", path)(error)),
+            _ => Ok(()),
         }
     }
 
@@ -196,19 +215,17 @@ impl Database {
 
     /// Stops if the head, which carries `sequence`, is older than the newest commit that was ever acknowledged.
     pub(crate) fn check_sequence(&self, sequence: u64) -> Result<(), Error> {
-        let witnessed = self.witness.newest();
-        if sequence < witnessed {
-            return Err(self.damaged(format!(
-                "it goes back to write {sequence}, but write {witnessed} was acknowledged"
-            )));
-        }
-        Ok(())
+        self.witness.check(sequence, &self.path)
     }
 
     /// Applies a batch and the head record together: all or nothing after a crash. Not yet durable.
     pub(crate) fn apply(&self, mut batch: Batch, head: &[u8]) -> Result<(), Error> {
         batch.insert(&HEAD_KEY, frame(KIND_HEAD, &HEAD_KEY, head));
-        self.apply_loose(batch)
+        self.guarded(|| {
+            self.db
+                .apply_batch(batch)
+                .map_err(Error::sled("apply a batch to", &self.path))
+        })
     }
 
     /// Replaces the head record alone: one record is all or nothing without a batch, which sled writes apart. Not yet durable.
@@ -222,7 +239,8 @@ impl Database {
         self.insert(&key, frame(kind, &key, payload))
     }
 
-    fn insert(&self, key: &[u8], value: Vec<u8>) -> Result<(), Error> {
+    /// Adds one framed value. Not yet durable.
+    pub(crate) fn insert(&self, key: &[u8], value: Vec<u8>) -> Result<(), Error> {
         self.guarded(|| {
             let inserted = self.db.insert(key, value);
             inserted
@@ -231,27 +249,11 @@ impl Database {
         })
     }
 
-    /// Applies records that nothing points to yet.
-    pub(crate) fn apply_loose(&self, batch: Batch) -> Result<(), Error> {
-        self.guarded(|| {
-            self.db
-                .apply_batch(batch)
-                .map_err(Error::sled("apply a batch to", &self.path))
-        })
-    }
-
     /// Makes everything applied so far durable, then notes `sequence` as acknowledged.
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {
             self.db.flush().map_err(Error::sled("flush", &self.path))?;
-            if self.options.barrier {
-                match self.file.sync_data() {
-                    Err(error) if self.options.heeds_sync_errors() => {
-                        return Err(Error::io("sync", &self.path)(error));
-                    }
-                    _ => {}
-                }
-            }
+            self.options.sync(&self.file, &self.path)?;
             let changed = changed_at(&self.blobs, &self.path)?;
             if changed != self.blobs_changed {
                 return Err(

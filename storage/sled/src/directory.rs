@@ -6,8 +6,9 @@
 //!            note              what helps at the next start; nothing depends on it
 //!            lock              held by the process that uses it
 //!            ballast           room for getting started again on a full disk
-//!            log/ history/     the two databases
-//!            log.witness  history.witness
+//!            log/              a sled database
+//!            events/           the history
+//!            log.witness  events.witness
 //! ```
 
 mod ballast;
@@ -18,7 +19,7 @@ mod note;
 
 use crate::database::{DatabaseOptions, sync_directory};
 use crate::history::{self, HistoryReader, HistoryWriter};
-use crate::upgrade::{DIRECTORY, Forms, InPlace};
+use crate::upgrade::DIRECTORY;
 use crate::{Error, SledLog};
 pub use filesystem::Space;
 pub use identity::{FORMAT, Identity};
@@ -30,11 +31,21 @@ use std::sync::Arc;
 
 const CREATING: &str = "creating";
 const LOG: &str = "log";
-const HISTORY: &str = "history";
+const HISTORY: &str = "events";
+/// Where a directory of the first form has its history in sled.
+const LEGACY: &str = "history";
 const SET_ASIDE: &str = "set-aside";
 
 /// What must be there in a whole store, besides the identity.
-const PARTS: [&str; 6] = [
+const PARTS: &[&str] = &[
+    "log/db",
+    "log/conf",
+    "log.witness",
+    HISTORY,
+    "events.witness",
+];
+/// The same in the first form.
+const LEGACY_PARTS: &[&str] = &[
     "log/db",
     "log/conf",
     "log.witness",
@@ -99,15 +110,16 @@ impl Directory {
         if path.join(CREATING).exists() {
             return Ok(Found::Unfinished);
         }
-        let identity = match Identity::read(path)? {
-            // What an older form consists of is known to its step, which looks when it is taken.
-            Some((form, identity)) if !DIRECTORY.after(form, path)?.is_empty() => {
-                return Ok(Found::Store(identity));
-            }
-            found => found.map(|(_, identity)| identity),
+        let (form, identity) = Identity::read(path)?.unzip();
+        let parts = match DIRECTORY.after(form.unwrap_or(FORMAT), path)? {
+            [] => PARTS,
+            _ => LEGACY_PARTS,
         };
-        let missing = PARTS.iter().find(|part| !path.join(part).exists());
-        let present = PARTS.iter().find(|part| path.join(part).exists());
+        let missing = parts.iter().find(|part| !path.join(part).exists());
+        let present = PARTS
+            .iter()
+            .chain(LEGACY_PARTS)
+            .find(|part| path.join(part).exists());
         match (identity, missing, present) {
             (Some(identity), None, _) => Ok(Found::Store(identity)),
             (Some(_), Some(part), _) => Err(Error::damaged(path, format!("{part} is gone"))),
@@ -169,8 +181,8 @@ impl Directory {
         File::create(&creating).map_err(Error::io("create", &creating))?;
         sync_directory(path)?;
         crate::log::create(&path.join(LOG))?;
-        history::create(&path.join(HISTORY))?;
         let identity = Identity::new(cluster_id, member_id);
+        history::create_for(identity.store, &path.join(HISTORY))?;
         identity.write(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -204,7 +216,6 @@ impl Directory {
             return Err(Error::Absent { path: path.into() });
         };
         let lock = Lock::take(path)?;
-        bring_up(path, &DIRECTORY)?;
         let Found::Store(identity) = Self::inspect(path)? else {
             return Err(Error::Absent { path: path.into() });
         };
@@ -275,9 +286,29 @@ impl Directory {
     /// # Errors
     /// `Damaged`, also if another store's was copied here, or the disk's own.
     pub fn history(&self) -> Result<(HistoryWriter, HistoryReader), Error> {
-        let (writer, reader) = history::open(&self.path.join(HISTORY), self.options.database)?;
-        let writer = writer.belonging_to(self.identity.store)?;
+        let (store, options) = (self.identity.store, self.options.database);
+        let path = self.path.join(HISTORY);
+        let has_legacy = Identity::read(&self.path)?.is_some_and(|(form, _)| form < FORMAT);
+        if has_legacy && !path.exists() {
+            self.add_history()?;
+        }
+        let (mut writer, reader) = history::open_for(store, &path, options)?;
+        match has_legacy {
+            true => writer.adopt(store, &self.path.join(LEGACY), options)?,
+            // A crash may have cut its removal short.
+            false => remove_part(&self.path, LEGACY)?,
+        }
         Ok((writer.keeping(self.lock.clone()), reader))
+    }
+
+    /// Makes an empty history appear at once. The draft's witness has its final name already.
+    fn add_history(&self) -> Result<(), Error> {
+        let path = self.path.join(HISTORY);
+        let draft = path.with_extension("new");
+        history::create_for(self.identity.store, &draft)?;
+        sync_directory(&self.path)?;
+        fs::rename(&draft, path).map_err(Error::io("rename", &draft))?;
+        sync_directory(&self.path)
     }
 
     /// How much room there is, and whether it is too little to take new work.
@@ -320,19 +351,13 @@ impl Directory {
     }
 }
 
-/// Takes every step from the directory's form to the newest. Each is durable before the identity says so; one that a crash cut
-/// short is taken again.
-fn bring_up(path: &Path, forms: &Forms<InPlace>) -> Result<(), Error> {
-    let Some((form, identity)) = Identity::read(path)? else {
-        return Ok(());
-    };
-    for step in forms.after(form, path)? {
-        (step.run)(path)?;
-        sync_directory(path)?;
-        identity.write_as(step.from + 1, path)?;
-        tracing::info!(from = step.from, what = step.what, path = %path.display(), "brought up to date");
+/// Takes a directory from the first form to the second. The identity says so before anything is removed.
+pub(crate) fn leave_legacy(path: &Path) -> Result<(), Error> {
+    if let Some((_, identity)) = Identity::read(path)? {
+        identity.write(path)?;
     }
-    Ok(())
+    tracing::info!(path = %path.display(), "removing the history that was kept for release 0.1.0");
+    remove_part(path, LEGACY)
 }
 
 /// For a directory that cannot be renamed because something is mounted on it.
@@ -365,94 +390,21 @@ fn first_free(name: impl Fn(u32) -> PathBuf) -> PathBuf {
 
 /// Takes away what an unfinished creation left; the `creating` mark stays until the next one is done.
 fn remove_unfinished(path: &Path) -> Result<(), Error> {
-    for part in [LOG, HISTORY] {
-        let directory = path.join(part);
-        if directory.exists() {
-            fs::remove_dir_all(&directory).map_err(Error::io("remove", &directory))?;
-        }
-        let witness = directory.with_extension("witness");
-        if witness.exists() {
-            fs::remove_file(&witness).map_err(Error::io("remove", &witness))?;
-        }
+    for part in [LOG, HISTORY, LEGACY] {
+        remove_part(path, part)?;
     }
     Identity::remove(path)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::upgrade::Step;
-
-    /// The form 0 that never was: the witnesses lay in a folder of their own.
-    const FROM_THE_BEGINNING: Forms<InPlace> = Forms {
-        schema: "data directory",
-        newest: FORMAT,
-        steps: &[Step {
-            from: 0,
-            what: "the witnesses lie beside their databases",
-            run: |path| {
-                for name in ["log.witness", "history.witness"] {
-                    let old = path.join("witnesses").join(name);
-                    if old.exists() {
-                        fs::rename(&old, path.join(name)).map_err(Error::io("move", &old))?;
-                    }
-                }
-                Ok(())
-            },
-        }],
-    };
-
-    fn of_form_0(path: &Path) -> Identity {
-        let options = Options {
-            ballast_bytes: 0,
-            ..Options::default()
-        };
-        let made = Directory::create(path, "c", 7, options).expect("made");
-        let identity = made.identity().clone();
-        drop(made);
-        fs::create_dir(path.join("witnesses")).expect("made");
-        for name in ["log.witness", "history.witness"] {
-            fs::rename(path.join(name), path.join("witnesses").join(name)).expect("moved");
-        }
-        identity.write_as(0, path).expect("written");
-        identity
+/// Removes a folder and its witness, if they are there.
+fn remove_part(path: &Path, part: &str) -> Result<(), Error> {
+    let directory = path.join(part);
+    if directory.exists() {
+        fs::remove_dir_all(&directory).map_err(Error::io("remove", &directory))?;
     }
-
-    /// Promise: a directory of an older form is brought up by its steps, keeps whose it is, and is whole afterwards; a step that
-    /// was cut short is taken again.
-    #[test]
-    fn an_older_form_is_brought_up() {
-        for cut_short in [false, true] {
-            let place = tempfile::tempdir().expect("a folder");
-            let path = place.path().join("data");
-            let identity = of_form_0(&path);
-            if cut_short {
-                let old = path.join("witnesses/log.witness");
-                fs::rename(old, path.join("log.witness")).expect("moved");
-            }
-            bring_up(&path, &FROM_THE_BEGINNING).expect("brought up");
-            assert_eq!(
-                Directory::inspect(&path).expect("whole"),
-                Found::Store(identity)
-            );
-            let opened = Directory::open(&path, Options::default()).expect("opened");
-            opened.log().expect("its log");
-        }
+    let witness = directory.with_extension("witness");
+    if witness.exists() {
+        fs::remove_file(&witness).map_err(Error::io("remove", &witness))?;
     }
-
-    /// Promise (negative control): without the step the same directory is refused, and nothing in it is touched.
-    #[test]
-    fn a_form_without_a_step_is_refused() {
-        let place = tempfile::tempdir().expect("a folder");
-        let path = place.path().join("data");
-        of_form_0(&path);
-        let refused = Directory::open(&path, Options::default()).expect_err("refused");
-        assert!(
-            refused
-                .to_string()
-                .contains("has form 0; this program reads 1"),
-            "{refused}"
-        );
-        assert!(path.join("witnesses/log.witness").exists());
-    }
+    Ok(())
 }

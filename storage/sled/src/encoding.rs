@@ -72,6 +72,11 @@ impl<'a> Input<'a> {
         self.rest.is_empty().then_some(())
     }
 
+    /// Bytes left.
+    pub(crate) fn len(&self) -> usize {
+        self.rest.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }

@@ -1,25 +1,27 @@
-//! The history: records in revision order, compressed into immutable segments, found again by opaque posting keys.
+//! The history: records in revision order, compressed into blocks of append-only files, found again by opaque posting keys.
 //!
 //! Knows nothing of what a record means: its body and its keys are bytes, its chain is 32 bytes to compare.
 //! One thread writes ([`HistoryWriter`]), any thread reads ([`HistoryReader`]). `OVERVIEW.md` says how it is stored, and why.
 
-mod compaction;
+mod block;
+mod files;
 mod head;
 mod import;
 mod index;
-mod merge;
+mod legacy;
 mod open;
-mod plan;
 mod reader;
-mod segment;
+mod retention;
 mod state;
+mod volume;
 mod writer;
 
-use crate::Error;
-use crate::database::{Database, DatabaseOptions};
+use crate::{DatabaseOptions, Error};
 use bytes::Bytes;
 use std::path::Path;
+use uuid::Uuid;
 
+pub(crate) use open::{create_for, open_for};
 pub use reader::HistoryReader;
 pub use writer::HistoryWriter;
 
@@ -135,18 +137,18 @@ impl Default for Query {
 /// Makes an empty history, durable on return. [`crate::Directory`] does it for a replica.
 ///
 /// # Errors
-/// sled's own.
+/// The disk's own.
 pub fn create(path: &Path) -> Result<(), Error> {
-    Database::create(path, &head::Head::default().encode())
+    create_for(Uuid::nil(), path)
 }
 
 /// Opens a history that [`create`] made.
 ///
 /// # Errors
-/// `Damaged`, or sled's own.
+/// `Damaged`, or the disk's own.
 pub fn open(
     path: &Path,
     options: DatabaseOptions,
 ) -> Result<(HistoryWriter, HistoryReader), Error> {
-    open::open(path, options)
+    open_for(Uuid::nil(), path, options)
 }

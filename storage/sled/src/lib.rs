@@ -1,4 +1,4 @@
-//! What a replica keeps on its disk: the raft log, snapshots and the history, on sled.
+//! What a replica keeps on its disk: the raft log and snapshots on sled, the history in files.
 //!
 //! Knows nothing of addresses, raft's rules, events or their meaning: log entries, snapshot chunks, history bodies and
 //! posting keys are bytes here. Knows no clock, no network and no async; every call blocks its thread.

@@ -30,24 +30,28 @@ pub(crate) struct Forms<F: 'static> {
     pub(crate) steps: &'static [Step<F>],
 }
 
-/// Changes files in place; afterwards the identity says the next form.
-pub(crate) type InPlace = fn(&Path) -> Result<(), Error>;
 /// A record's bytes behind the byte that says its form; none = they are damaged.
 pub(crate) type OfRecord = fn(&[u8]) -> Option<Vec<u8>>;
 
 /// The files of a data directory; the form stands in the identity file.
-pub(crate) const DIRECTORY: Forms<InPlace> = Forms {
+/// The directory takes its step only when the cluster version has risen.
+pub(crate) const DIRECTORY: Forms<()> = Forms {
     schema: "data directory",
-    newest: 1,
-    steps: &[],
+    newest: 2,
+    steps: &[Step {
+        from: 1,
+        what: "the history is in files alone, and no longer in sled",
+        run: (),
+    }],
 };
+
 /// The log's head record; the form is its first byte.
 pub(crate) const LOG_HEAD: Forms<OfRecord> = Forms {
     schema: "log",
     newest: 1,
     steps: &[],
 };
-/// The history's head record; the form is its first byte.
+/// The head record of a history in sled; the form is its first byte.
 pub(crate) const HISTORY_HEAD: Forms<OfRecord> = Forms {
     schema: "history",
     newest: 2,

@@ -2,6 +2,7 @@
 
 mod facts;
 mod fake;
+mod keepalive;
 mod tls;
 
 use std::time::{Duration, Instant};

@@ -156,6 +156,7 @@ impl Above {
             registered,
             faults: ground.faults,
             is_first: true,
+            leads: false,
         };
         let above = Self {
             router,

@@ -1,4 +1,4 @@
-//! Hears what raft says, on its thread: hands groups to the history, members to the peers, everything to the router.
+//! Hears what raft says, on its thread: hands groups to the history, members to the peers, and to the router what a leader needs.
 
 use super::{Registered, Stopped as Fault};
 use crate::gate::ClientEndpoints;
@@ -28,6 +28,8 @@ pub(super) struct Ears {
     pub registered: watch::Sender<Registered>,
     pub faults: mpsc::UnboundedSender<Fault>,
     pub is_first: bool,
+    /// As the router was last told.
+    pub leads: bool,
 }
 
 // === impl Ears ===
@@ -58,7 +60,21 @@ impl Ears {
                 Event::Role(_) | Event::Dropped { .. } | Event::MembershipChanged { .. } => {}
             }
         }
-        self.router.deliver(Turn(events));
+        self.tell_router(events);
+    }
+
+    /// A follower's router has no actors, and a term begins with a look at the ledger. The filter goes event by event, because
+    /// what was applied before a leader is deposed still settles its journal; the journal gives up the rest at that event.
+    fn tell_router(&mut self, mut events: Vec<Event<LedgerMachine>>) {
+        events.retain(|event| {
+            if let Event::Role(role) = event {
+                self.leads = role.leads();
+            }
+            self.leads || !matches!(event, Event::Applied { .. })
+        });
+        if !events.is_empty() {
+            self.router.deliver(Turn(events));
+        }
     }
 
     fn take_restored(&mut self) {

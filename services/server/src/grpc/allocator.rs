@@ -37,6 +37,42 @@ impl AllocatorService {
         Self { gate }
     }
 
+    /// ADD.
+    pub(super) async fn add(
+        &self,
+        caller: &Caller,
+        request: AllocateRequest,
+    ) -> Result<AllocateResponse, Status> {
+        let request = allocate(caller, request).map_err(Failure::from)?;
+        own_node(caller, &request.node)?;
+        pod_of_node(caller, &request, self.gate.facts())?;
+        let requested = request.requested.clone();
+        match self.gate.allocate(request).await {
+            Ok(allocated) => Ok(encode::allocated(&allocated)),
+            Err(failure) => Err(Box::pin(self.explained(failure, requested)).await.into()),
+        }
+    }
+
+    /// DEL.
+    pub(super) async fn del(
+        &self,
+        caller: &Caller,
+        request: ReleaseRequest,
+    ) -> Result<ReleaseResponse, Status> {
+        let request = release(caller, request).map_err(Failure::from)?;
+        check::own_attachment(&self.gate, caller, &request).await?;
+        let named = request.named.clone();
+        let released = self.gate.release(request).await?;
+        if !released.released {
+            let (container, interface) = (&named.container, named.interface.as_ref());
+            tracing::info!(%container, interface = interface.map(tracing::field::display), "a DEL found nothing to release");
+        }
+        Ok(ReleaseResponse {
+            revision: released.revision.0,
+            released: released.released,
+        })
+    }
+
     /// Whoever asked for a specific address that could not be had is told who has it.
     async fn explained(&self, failure: Failure, requested: Vec<IpAddr>) -> Failure {
         if requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
@@ -60,14 +96,7 @@ impl Allocator for AllocatorService {
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
         let (caller, request) = super::taken(request)?;
-        let request = allocate(&caller, request).map_err(Failure::from)?;
-        own_node(&caller, &request.node)?;
-        pod_of_node(&caller, &request, self.gate.facts())?;
-        let requested = request.requested.clone();
-        match self.gate.allocate(request).await {
-            Ok(allocated) => Ok(Response::new(encode::allocated(&allocated))),
-            Err(failure) => Err(self.explained(failure, requested).await.into()),
-        }
+        self.add(&caller, request).await.map(Response::new)
     }
 
     async fn allocate_all(
@@ -91,18 +120,7 @@ impl Allocator for AllocatorService {
         request: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
         let (caller, request) = super::taken(request)?;
-        let request = release(&caller, request).map_err(Failure::from)?;
-        check::own_attachment(&self.gate, &caller, &request).await?;
-        let named = request.named.clone();
-        let released = self.gate.release(request).await?;
-        if !released.released {
-            let (container, interface) = (&named.container, named.interface.as_ref());
-            tracing::info!(%container, interface = interface.map(tracing::field::display), "a DEL found nothing to release");
-        }
-        Ok(Response::new(ReleaseResponse {
-            revision: released.revision.0,
-            released: released.released,
-        }))
+        self.del(&caller, request).await.map(Response::new)
     }
 
     async fn check(

@@ -56,20 +56,22 @@ impl Calls {
     }
 
     /// A call ended. `method` is one of the table's; none = there is no such method.
-    pub fn ended(&self, method: Option<&'static str>, ended: &Status, elapsed: Duration) {
+    pub fn ended(&self, method: Option<&'static str>, refusal: Option<&Status>, elapsed: Duration) {
         let hot = method.and_then(|method| self.hot.get(method));
         match hot {
             Some(hot) => hot.latency.observe(elapsed.as_secs_f64()),
             None => self.latency.with(&[UNKNOWN]).observe(elapsed.as_secs_f64()),
         }
-        match (hot, ended.code()) {
+        match (hot, refusal.map_or(Code::Ok, Status::code)) {
             (Some(hot), Code::Ok) => return hot.ok.increase(),
             (_, ended) => {
                 let method = method.map_or(UNKNOWN, label);
                 self.count.with(&[method, code(ended)]).increase();
             }
         }
-        let reason = status::read(ended).map_or(RefusalCode::Unspecified, |refusal| refusal.code());
+        let reason = refusal
+            .and_then(status::read)
+            .map_or(RefusalCode::Unspecified, |refusal| refusal.code());
         let reason = reason.as_str_name().trim_start_matches("REFUSAL_CODE_");
         self.refusals
             .with(&[&reason.to_ascii_lowercase()])
@@ -116,9 +118,13 @@ mod tests {
         let calls = Calls::register(&registry);
         let method = Some("/berth.v1.Allocator/Allocate");
         let time = Duration::from_millis(3);
-        calls.ended(method, &Status::ok(""), time);
-        calls.ended(method, &status::refused(RefusalCode::Busy, "later"), time);
-        calls.ended(None, &Status::unimplemented("/x/y"), time);
+        calls.ended(method, None, time);
+        calls.ended(
+            method,
+            Some(&status::refused(RefusalCode::Busy, "later")),
+            time,
+        );
+        calls.ended(None, Some(&Status::unimplemented("/x/y")), time);
         let text = registry.encode();
         for line in [
             "berth_calls_total{method=\"berth.v1.Allocator/Allocate\",code=\"ok\"} 1\n",

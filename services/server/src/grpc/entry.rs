@@ -1,149 +1,223 @@
 //! Every call comes through here: who calls, may they, which trace, how long at most, how it went.
 //!
-//! One layer around all services of a listener, so that no method can be without it.
+//! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. Every other call goes to tonic.
 
 use super::authorisation::{self, Row};
+use super::limits::MESSAGE_BYTES_MAX;
 use super::principal::Caller;
-use super::{Calls, status, trace};
+use super::{AllocatorService, Calls, status, trace};
 use crate::spans;
+use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message, send_body};
 use berth_proto::v1::RefusalCode;
-use http::{Request, Response};
-use std::future::Future;
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{HeaderMap, HeaderValue, Request, Response, header};
+use prost::Message;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::body::Body;
-use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
+use tonic::service::Routes;
 use tonic::{Code, Status};
-use tower::{Layer, Service};
-use tracing::{Instrument, debug};
+use tower::Service;
+use tracing::{Instrument, Span, debug};
 
-/// Makes the entry of one listener.
-#[derive(Clone)]
+const ALLOCATE: &str = "/berth.v1.Allocator/Allocate";
+const RELEASE: &str = "/berth.v1.Allocator/Release";
+
+/// The entry of one listener.
 pub struct Entry {
-    without_certificate: Caller,
-    calls: Calls,
+    /// Who calls on a clear-text listener; with TLS the certificate says it.
+    pub without_certificate: Caller,
+    /// Where calls are counted.
+    pub calls: Calls,
+    /// The listener's services.
+    pub routes: Routes,
+    /// Only on the clients' listener.
+    pub allocator: Option<AllocatorService>,
 }
 
-/// See [`Entry`].
-#[derive(Clone)]
-pub struct EntryService<S> {
-    inner: S,
-    entry: Entry,
+/// A call that was let in.
+struct Call {
+    entry: Arc<Entry>,
+    row: &'static Row,
+    begun: Instant,
+    /// How long the caller says that it waits.
+    patience: Option<Duration>,
+    span: Span,
+    respond: SendResponse<Bytes>,
 }
-
-// === impl Entry ===
 
 impl Entry {
-    /// `without_certificate` is who calls on a clear-text listener; with TLS the certificate says it.
-    pub fn new(without_certificate: Caller, calls: Calls) -> Self {
-        Self {
-            without_certificate,
-            calls,
-        }
-    }
-
-    /// Who calls, and the method's row, if they may.
-    fn admit(&self, request: &Request<Body>) -> Result<(Caller, &'static Row), Status> {
-        let caller = self.caller(request)?;
-        let method = request.uri().path();
-        let row = authorisation::find(method)
-            .ok_or_else(|| Status::unimplemented(format!("there is no method {method}")))?;
-        if row.allows(caller.role) {
-            return Ok((caller, row));
-        }
-        let principal = &caller.principal;
-        Err(status::refused(
-            RefusalCode::Denied,
-            format!(
-                "{principal} may not call {method}: its certificate has the role {}",
-                caller.role
-            ),
-        ))
-    }
-
-    fn caller(&self, request: &Request<Body>) -> Result<Caller, Status> {
-        let Some(tls) = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>() else {
-            return Ok(self.without_certificate.clone());
-        };
-        let certificates = tls.peer_certs();
-        let first = certificates.as_ref().and_then(|chain| chain.first());
-        let denied = |message: String| status::refused(RefusalCode::Denied, message);
-        match first {
-            None => Err(denied("there is no client certificate".into())),
-            Some(der) => Caller::from_certificate(der).map_err(|error| denied(error.to_string())),
-        }
-    }
-}
-
-impl<S> Layer<S> for Entry {
-    type Service = EntryService<S>;
-    fn layer(&self, inner: S) -> Self::Service {
-        let entry = self.clone();
-        EntryService { inner, entry }
-    }
-}
-
-// === impl EntryService ===
-
-type Answer<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
-
-impl<S> Service<Request<Body>> for EntryService<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
-    S::Future: Send,
-    S::Error: Send,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Answer<S::Error>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let begun = Instant::now();
-        let calls = self.entry.calls.clone();
-        let (mut caller, row) = match self.entry.admit(&request) {
+    /// Answers one call, in a task of its own. `caller` is whose the connection is, or why it is nobody's.
+    pub fn serve(
+        self: &Arc<Self>,
+        caller: &Result<Caller, String>,
+        request: Request<RecvStream>,
+        mut respond: SendResponse<Bytes>,
+    ) {
+        let (begun, method) = (Instant::now(), request.uri().path());
+        let (mut caller, row) = match admit(caller, method) {
             Ok(admitted) => admitted,
             Err(refused) => {
-                debug!(
-                    method = request.uri().path(),
-                    reason = refused.message(),
-                    "call refused"
-                );
-                let method = authorisation::find(request.uri().path()).map(|row| row.method);
-                calls.ended(method, &refused, begun.elapsed());
-                return Box::pin(async move { Ok(refused.into_http()) });
+                debug!(method, reason = refused.message(), "call refused");
+                let method = authorisation::find(method).map(|row| row.method);
+                self.calls.ended(method, Some(&refused), begun.elapsed());
+                return refuse(&mut respond, refused);
             }
         };
         let parent = trace::parent(request.headers());
         caller.trace_id = parent.as_ref().map(|parent| parent.trace_id);
-        let span = trace::span(row.method, &caller, parent.as_ref());
-        request.extensions_mut().insert(caller);
-        // The service that is ready answers; the clone takes its place (tower's rule).
-        let clone = self.inner.clone();
-        let mut ready = std::mem::replace(&mut self.inner, clone);
-        Box::pin(
-            async move {
-                let answer = ready.call(request);
-                let response = match row.deadline {
-                    None => answer.await?,
-                    Some(deadline) => match tokio::time::timeout(deadline, answer).await {
-                        Ok(response) => response?,
-                        Err(_) => cut_off(deadline).into_http(),
-                    },
-                };
-                let ended =
-                    Status::from_header_map(response.headers()).unwrap_or_else(|| Status::ok(""));
-                spans::ended(&ended);
-                calls.ended(Some(row.method), &ended, begun.elapsed());
-                Ok(response)
-            }
-            .instrument(span),
-        )
+        let call = Call {
+            entry: Arc::clone(self),
+            row,
+            begun,
+            patience: patience(request.headers()),
+            span: trace::span(row.method, &caller, parent.as_ref()),
+            respond,
+        };
+        call.start(caller, request);
     }
+}
+
+impl Call {
+    fn start(self, caller: Caller, mut request: Request<RecvStream>) {
+        // tonic tells a caller that compresses what to do instead.
+        let is_plain = !request.headers().contains_key("grpc-encoding");
+        match (self.row.method, self.entry.allocator.clone()) {
+            (ALLOCATE, Some(allocator)) if is_plain => {
+                let add = |message| async move { allocator.add(&caller, message).await };
+                tokio::spawn(self.unary(request.into_body(), add))
+            }
+            (RELEASE, Some(allocator)) if is_plain => {
+                let del = |message| async move { allocator.del(&caller, message).await };
+                tokio::spawn(self.unary(request.into_body(), del))
+            }
+            _ => {
+                request.extensions_mut().insert(caller);
+                tokio::spawn(self.routed(request))
+            }
+        };
+    }
+
+    /// None if there was no answer to send, or nobody to take it.
+    async fn unary<Q: Message + Default, S: Message, F>(
+        mut self,
+        mut body: RecvStream,
+        handle: impl FnOnce(Q) -> F,
+    ) -> Option<()>
+    where
+        F: Future<Output = Result<S, Status>>,
+    {
+        let work = pin!(async {
+            let message = read_message(&mut body, MESSAGE_BYTES_MAX).await?;
+            let message =
+                message.ok_or_else(|| Status::internal("the call has no message; send one"))?;
+            Ok(encode(&handle(message).await?))
+        });
+        let message = self.run(work).await?;
+        let mut response = Response::new(());
+        response
+            .headers_mut()
+            .insert(header::CONTENT_TYPE, CONTENT_TYPE);
+        let mut stream = self.respond.send_response(response, false).ok()?;
+        stream.send_data(message, false).ok()?;
+        let mut trailers = HeaderMap::with_capacity(1);
+        trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+        stream.send_trailers(trailers).ok()
+    }
+
+    async fn routed(mut self, request: Request<RecvStream>) -> Option<()> {
+        let mut routes = self.entry.routes.clone();
+        let work = pin!(async {
+            // A router is always ready.
+            let Ok(response) = routes
+                .call(request.map(|body| Body::new(Incoming(body))))
+                .await;
+            Status::from_header_map(response.headers()).map_or(Ok(response), Err)
+        });
+        let (head, body) = self.run(work).await?.into_parts();
+        let stream = self
+            .respond
+            .send_response(Response::from_parts(head, ()), false)
+            .ok()?;
+        // The span ends where the answer begins.
+        drop(self);
+        send_body(body, stream).await.ok()
+    }
+
+    /// Does the work within both deadlines, counts it, and sends its refusal. Gives it up if the caller goes away.
+    async fn run<T>(
+        &mut self,
+        work: Pin<&mut impl Future<Output = Result<T, Status>>>,
+    ) -> Option<T> {
+        let limit = self
+            .row
+            .deadline
+            .into_iter()
+            .chain(self.patience)
+            .min()
+            .unwrap_or(Duration::MAX);
+        let done = tokio::select! {
+            biased;
+            done = tokio::time::timeout(limit, work.instrument(self.span.clone())) => done,
+            _ = poll_fn(|context| self.respond.poll_reset(context)) => return None,
+        };
+        if done.is_err() && self.row.deadline != Some(limit) {
+            // These are tonic's words, which released clients know.
+            refuse(&mut self.respond, Status::cancelled("Timeout expired"));
+            return None;
+        }
+        let done = done.unwrap_or_else(|_| Err(cut_off(limit)));
+        let refusal = done.as_ref().err();
+        spans::ended(&self.span, refusal.map_or(Code::Ok, Status::code));
+        self.entry
+            .calls
+            .ended(Some(self.row.method), refusal, self.begun.elapsed());
+        done.map_err(|refused| refuse(&mut self.respond, refused))
+            .ok()
+    }
+}
+
+/// Who calls, and the method's row, if they may.
+fn admit(caller: &Result<Caller, String>, method: &str) -> Result<(Caller, &'static Row), Status> {
+    let denied = |message| status::refused(RefusalCode::Denied, message);
+    let caller = caller.clone().map_err(denied)?;
+    let row = authorisation::find(method)
+        .ok_or_else(|| Status::unimplemented(format!("there is no method {method}")))?;
+    if row.allows(caller.role) {
+        return Ok((caller, row));
+    }
+    let Caller {
+        principal, role, ..
+    } = caller;
+    Err(denied(format!(
+        "{principal} may not call {method}: its certificate has the role {role}"
+    )))
+}
+
+fn refuse(respond: &mut SendResponse<Bytes>, status: Status) {
+    if let Err(error) = respond.send_response(status.into_http(), true) {
+        debug!(%error, "a caller went away before its refusal");
+    }
+}
+
+/// gRPC's `grpc-timeout`: a number and a unit. A malformed one is as good as none.
+fn patience(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (count, unit) = text.split_at(text.len().checked_sub(1)?);
+    let unit = match unit {
+        "H" => Duration::from_secs(3_600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
 }
 
 /// Nothing is known of a call that ran out of time but that it may have been done.

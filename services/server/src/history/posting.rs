@@ -5,12 +5,12 @@ use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimName, Namespace, NodeId, NodeName, PodName, VSwitchName};
 use berth_domain::row::{AddressState, Change, Claim};
 use berth_store::history::KEY_BYTES_MAX;
-use std::collections::BTreeSet;
+
 use std::net::IpAddr;
 
 /// All keys of a group: its addresses, pods, nodes, claims and vSwitches.
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
-    let mut keys = BTreeSet::new();
+    let mut keys = Vec::new();
     for change in &group.changes {
         match change {
             Change::Address {
@@ -19,7 +19,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 after,
                 ..
             } => {
-                keys.insert(address(*at));
+                keys.push(address(*at));
                 keys.extend(
                     [before, after]
                         .into_iter()
@@ -30,8 +30,8 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             }
             Change::Allocation { before, after, .. } => {
                 for row in [before, after].into_iter().flatten() {
-                    keys.insert(pod(&row.pod.namespace, &row.pod.name));
-                    keys.insert(node(row.node));
+                    keys.push(pod(&row.pod.namespace, &row.pod.name));
+                    keys.push(node(row.node));
                 }
             }
             Change::Claim { before, after, .. } => {
@@ -43,7 +43,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 );
             }
             Change::Node { id, before, after } => {
-                keys.insert(node(*id));
+                keys.push(node(*id));
                 keys.extend(
                     [before, after]
                         .into_iter()
@@ -52,7 +52,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 );
             }
             Change::VSwitch { before, after, .. } => {
-                keys.insert(vswitches());
+                keys.push(vswitches());
                 keys.extend(
                     [before, after]
                         .into_iter()
@@ -61,7 +61,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 );
             }
             Change::Session { node: id, .. } | Change::OwedReport { node: id, .. } => {
-                keys.insert(node(*id));
+                keys.push(node(*id));
             }
             Change::Eni { before, after, .. } => {
                 let rows = [before, after].into_iter().flatten();
@@ -77,9 +77,9 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 after,
                 ..
             } => {
-                keys.insert(node(*id));
+                keys.push(node(*id));
                 for row in [before, after].into_iter().flatten() {
-                    keys.insert(pod(&row.pod.namespace, &row.pod.name));
+                    keys.push(pod(&row.pod.namespace, &row.pod.name));
                     keys.extend(row.addresses.iter().map(|at| address(*at)));
                 }
             }
@@ -93,7 +93,9 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             | Change::Recovery { .. } => {}
         }
     }
-    keys.into_iter().collect()
+    keys.sort_unstable();
+    keys.dedup();
+    keys
 }
 
 /// The key of a subject that has one of its own.
@@ -111,9 +113,7 @@ pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
 
 /// A node's allocations and warm addresses name it by id.
 pub(super) fn node(id: NodeId) -> Vec<u8> {
-    let mut key = b"n".to_vec();
-    key.extend(id.0.to_be_bytes());
-    key
+    [&b"n"[..], &id.0.to_be_bytes()].concat()
 }
 
 /// A node's own row names it by both: through it a name leads to ids.
@@ -138,12 +138,10 @@ fn standing_on(state: &AddressState) -> Option<NodeId> {
 }
 
 fn address(address: IpAddr) -> Vec<u8> {
-    let mut key = b"a".to_vec();
     match address {
-        IpAddr::V4(four) => key.extend(four.octets()),
-        IpAddr::V6(six) => key.extend(six.octets()),
+        IpAddr::V4(four) => [&b"a"[..], &four.octets()].concat(),
+        IpAddr::V6(six) => [&b"a"[..], &six.octets()].concat(),
     }
-    key
 }
 
 fn pod(namespace: &Namespace, name: &PodName) -> Vec<u8> {
@@ -172,8 +170,11 @@ fn vswitch(name: &VSwitchName) -> Vec<u8> {
 
 /// No name holds a slash. Names at their limits make a key that is too long: then its digest stands for it.
 fn text(kind: u8, parts: &[&str]) -> Vec<u8> {
-    let mut key = vec![kind];
-    key.extend(parts.join("/").into_bytes());
+    let mut key = Vec::with_capacity(parts.iter().map(|part| 1 + part.len()).sum());
+    for part in parts {
+        key.push(if key.is_empty() { kind } else { b'/' });
+        key.extend_from_slice(part.as_bytes());
+    }
     if key.len() > KEY_BYTES_MAX {
         let digest = blake3::hash(&key);
         key.truncate(1);

@@ -2,7 +2,8 @@
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use berth_domain::version::{ClusterVersion, MACHINES};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -29,6 +30,7 @@ pub struct Progress {
     changed: Condvar,
     through: watch::Sender<Revision>,
     waiters: AtomicUsize,
+    is_upgraded: AtomicBool,
     /// Whoever reads all of it has a clone.
     whole: Arc<()>,
 }
@@ -58,8 +60,20 @@ impl Progress {
             changed: Condvar::new(),
             through: watch::Sender::new(through),
             waiters: AtomicUsize::new(0),
+            is_upgraded: AtomicBool::new(false),
             whole: Arc::default(),
         }
+    }
+
+    /// The ledger has this cluster version.
+    pub(crate) fn note_version(&self, version: ClusterVersion) {
+        self.is_upgraded
+            .store(version >= MACHINES, Ordering::Relaxed);
+    }
+
+    /// Whether release 0.1.0 can no longer run this replica, and so needs no history.
+    pub(super) fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Ordering::Relaxed)
     }
 
     /// Nothing old is dropped as long as this is kept.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// What is dropped, a segment of some hundred event groups at a time; the oldest goes first.
+/// What is dropped, a block of about a hundred event groups at a time; the oldest goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// What is older; none = nothing for its age.
@@ -21,7 +21,7 @@ const HASTE: f64 = 10.0;
 // === impl Retention ===
 
 impl Default for Retention {
-    /// A year, and 4 GiB: about thirteen million events.
+    /// A year, and 4 GiB: about twenty million events.
     fn default() -> Self {
         Self {
             age: Some(Duration::from_secs(365 * 86_400)),
@@ -37,12 +37,12 @@ impl Retention {
         tenth.clamp(LOOK_EVERY_LEAST, LOOK_EVERY)
     }
 
-    /// Of so many segments, how many may go for their age after that time.
-    pub(super) fn by_age(&self, segments: usize, elapsed: Duration) -> usize {
+    /// Of so many blocks, how many may go for their age after that time.
+    pub(super) fn by_age(&self, blocks: usize, elapsed: Duration) -> usize {
         let Some(age) = self.age else { return 0 };
         let part = elapsed.as_secs_f64() / age.as_secs_f64().max(1.0);
         // Rounded down; a part of all that there are.
-        1 + (segments as f64 * (part * HASTE).min(1.0)) as usize
+        1 + (blocks as f64 * (part * HASTE).min(1.0)) as usize
     }
 }
 
@@ -55,13 +55,11 @@ mod tests {
     fn a_wrong_clock_takes_little() {
         let year = Retention::default();
         let hour = Duration::from_secs(3_600);
-        let (segments, looks) = (1_000_000, 60);
-        let lost: usize = (0..looks)
-            .map(|_| year.by_age(segments, hour / looks))
-            .sum();
-        let hourly = segments / (365 * 24);
+        let (blocks, looks) = (1_000_000, 60);
+        let lost: usize = (0..looks).map(|_| year.by_age(blocks, hour / looks)).sum();
+        let hourly = blocks / (365 * 24);
         assert!((hourly..hourly * 11).contains(&lost), "{lost}");
         let none = Retention { age: None, ..year };
-        assert_eq!(none.by_age(segments, hour), 0);
+        assert_eq!(none.by_age(blocks, hour), 0);
     }
 }

@@ -17,10 +17,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
 /// With somebody waiting it comes this late: a watcher always waits, and must not cost a disk sync per entry.
 const COMMIT_AWAITED_EVERY: Duration = Duration::from_millis(5);
-/// Records that are committed without waiting for more: a few segments.
+/// Records that are committed without waiting for more: a MiB or two.
 const COMMIT_RECORDS: usize = 8_192;
-/// Pieces of upkeep that follow a look at what may be dropped.
-const UPKEEP_PER_LOOK: usize = 16;
 /// Added to the thread's nice value, which on Linux is each thread's own.
 const NICE: i32 = 5;
 /// After a fetch that failed.
@@ -168,7 +166,9 @@ impl Work {
         let left = COMMIT_EVERY
             .saturating_sub(since.elapsed())
             .min(COMMIT_AWAITED_EVERY);
-        self.inbox.recv_timeout(left).map(Some)
+        // Not a wait on the inbox: then the raft thread would have to wake this one for every entry.
+        std::thread::sleep(left);
+        Ok(None)
     }
 
     fn is_due(&self) -> bool {
@@ -260,7 +260,7 @@ impl Work {
     /// Gives up what is too old or too much.
     fn drop_old(&mut self) -> Result<(), Error> {
         let elapsed = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
-        let by_age = self.retention.by_age(self.store.segments(), elapsed);
+        let by_age = self.retention.by_age(self.store.blocks(), elapsed);
         let age = self.retention.age.unwrap_or(Duration::MAX);
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
         let oldest = since_1970.unwrap_or_default().saturating_sub(age);
@@ -270,12 +270,6 @@ impl Work {
         if floor > self.reader.floor() {
             tracing::info!(floor, "older event groups are not kept any more");
             self.store.drop_before(floor)?;
-        }
-        // A commit gives room back too; a cluster where nothing happens has none.
-        for _ in 0..UPKEEP_PER_LOOK {
-            if !self.store.upkeep()? {
-                break;
-            }
         }
         Ok(())
     }
@@ -296,6 +290,9 @@ impl Work {
         );
         self.since = None;
         durable(through.index);
+        if self.progress.is_upgraded() {
+            self.store.remove_legacy()?;
+        }
         Ok(())
     }
 }

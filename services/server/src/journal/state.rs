@@ -184,7 +184,8 @@ impl JournalState {
         for entry in &waiting {
             spans::packed(&entry.commit, batch, waiting.len());
         }
-        let data = Bytes::from(encode_entry(&Entry {
+        // The log keeps these bytes for long, so they get no spare room.
+        let data = Bytes::copy_from_slice(&encode_entry(&Entry {
             header,
             leader_boot: self.boot,
             batch,

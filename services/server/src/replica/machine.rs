@@ -12,7 +12,7 @@ use berth_domain::id::{ClusterId, ClusterName};
 use berth_domain::ledger;
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
-use berth_domain::version::{ClusterVersion, applies};
+use berth_domain::version::{ClusterVersion, MACHINES, applies};
 use berth_raft::state_machine::{Error, StateMachine};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -185,6 +185,7 @@ impl StateMachine for LedgerMachine {
             }
         }
         self.versions.reach(self.ledger.version());
+        self.history.note_version(self.ledger.version());
         Ok(Effect {
             leader_boot: entry.leader_boot,
             batch: entry.batch,
@@ -209,7 +210,16 @@ impl StateMachine for LedgerMachine {
             if !planted::has(Planted::SnapshotBeforeHistory) {
                 image.history.await_revision(image.ledger.revision());
             }
-            SnapshotChunks::new(image.ledger.records()).chain(encode_clusters(&image.with_facts))
+            let compresses = image.ledger.version() >= MACHINES;
+            // The first chunk stays plain, so that an older program can say which version it lacks.
+            let stored = move |(number, chunk)| match compresses && number > 0 {
+                true => codec::compress_chunk(chunk),
+                false => chunk,
+            };
+            SnapshotChunks::new(image.ledger.records())
+                .enumerate()
+                .map(stored)
+                .chain(encode_clusters(&image.with_facts))
         });
         Box::new(chunks)
     }
@@ -225,6 +235,7 @@ impl StateMachine for LedgerMachine {
             source: Box::new(error),
         })?;
         self.versions.reach(self.ledger.version());
+        self.history.note_version(self.ledger.version());
         let place = Place {
             index,
             revision: self.ledger.revision(),

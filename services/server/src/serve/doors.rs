@@ -1,6 +1,7 @@
 //! The three listeners: clients, replicas, /metrics. Each with its own limits.
 
 use super::acceptor::Acceptor;
+use super::connections::{self, Limits};
 use super::listener::Listener;
 use crate::gate::AdmissionGate;
 use crate::grpc::entry::Entry;
@@ -24,6 +25,7 @@ use berth_proto::v1::sessions_server::SessionsServer;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
@@ -66,7 +68,8 @@ impl Door {
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()?;
-        let allocator = AllocatorServer::new(AllocatorService::new(gate.clone()));
+        let direct = AllocatorService::new(gate.clone());
+        let allocator = AllocatorServer::new(direct.clone());
         let facts = FactsServer::new(FactsService::new(gate.clone()));
         let checks = ChecksServer::new(ChecksService::new(gate.clone()));
         let recovery = RecoveryServer::new(RecoveryService::new(gate.clone()));
@@ -79,15 +82,13 @@ impl Door {
             streams: STREAMS_PER_CONNECTION,
             keepalive_interval: KEEPALIVE_INTERVAL,
             keepalive_timeout: KEEPALIVE_TIMEOUT,
-        };
-        let acceptor = acceptor(self.certificates)?;
-        let mut server = bounded(&limits);
-        if acceptor.is_some() {
             // A revoked or expired certificate stops serving when its connection has aged.
-            server = server.max_connection_age(CONNECTION_AGE_MAX);
-        }
-        let router = server
-            .layer(Entry::new(Caller::local(), self.calls))
+            age: self
+                .certificates
+                .as_ref()
+                .map_or(Duration::MAX, |_| CONNECTION_AGE_MAX),
+        };
+        let routes = Routes::default()
             .add_service(allocator.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(sessions.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(facts.max_decoding_message_size(FACT_BYTES_MAX))
@@ -98,20 +99,14 @@ impl Door {
             .add_service(recovery.max_decoding_message_size(REPORT_BYTES_MAX))
             .add_service(health)
             .add_service(reflection);
-        match acceptor {
-            None => {
-                let connections = self.listener.connections();
-                router
-                    .serve_with_incoming_shutdown(connections, shutdown)
-                    .await?;
-            }
-            Some(acceptor) => {
-                let connections = self.listener.secured(acceptor);
-                router
-                    .serve_with_incoming_shutdown(connections, shutdown)
-                    .await?;
-            }
-        }
+        let entry = Entry {
+            without_certificate: Caller::local(),
+            calls: self.calls,
+            routes: routes.prepare(),
+            allocator: Some(direct),
+        };
+        let listener = (self.listener, acceptor(self.certificates)?);
+        connections::serve(listener, limits, entry, shutdown).await;
         Ok(())
     }
 
@@ -126,25 +121,16 @@ impl Door {
             streams: peer::STREAMS_PER_CONNECTION,
             keepalive_interval: peer::KEEPALIVE_INTERVAL,
             keepalive_timeout: peer::KEEPALIVE_TIMEOUT,
+            age: Duration::MAX,
         };
-        let acceptor = acceptor(self.certificates)?;
-        let router = bounded(&limits)
-            .layer(Entry::new(Caller::unnamed_member(), self.calls))
-            .add_service(PeerService::server(myself, replica));
-        match acceptor {
-            None => {
-                let connections = self.listener.connections();
-                router
-                    .serve_with_incoming_shutdown(connections, shutdown)
-                    .await?;
-            }
-            Some(acceptor) => {
-                let connections = self.listener.secured(acceptor);
-                router
-                    .serve_with_incoming_shutdown(connections, shutdown)
-                    .await?;
-            }
-        }
+        let entry = Entry {
+            without_certificate: Caller::unnamed_member(),
+            calls: self.calls,
+            routes: Routes::new(PeerService::server(myself, replica)).prepare(),
+            allocator: None,
+        };
+        let listener = (self.listener, acceptor(self.certificates)?);
+        connections::serve(listener, limits, entry, shutdown).await;
         Ok(())
     }
 }
@@ -172,23 +158,6 @@ pub async fn scrapes(
         }
     }
     Ok(())
-}
-
-/// What the two ports differ in.
-struct Limits {
-    streams: u32,
-    keepalive_interval: Duration,
-    keepalive_timeout: Duration,
-}
-
-fn bounded(limits: &Limits) -> Server {
-    Server::builder()
-        .max_concurrent_streams(limits.streams)
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .http2_keepalive_interval(Some(limits.keepalive_interval))
-        .http2_keepalive_timeout(Some(limits.keepalive_timeout))
-        .http2_max_pending_accept_reset_streams(Some(RESET_STREAMS_MAX))
-        .http2_max_local_error_reset_streams(Some(RESET_STREAMS_MAX))
 }
 
 fn acceptor(certificates: Option<Certificates>) -> Result<Option<Acceptor>, Error> {

@@ -99,3 +99,41 @@ async fn many_at_once_are_all_answered() {
     }
     assert_eq!(given.len(), 600);
 }
+
+/// The gRPC status of an ADD whose body comes in frames of three bytes.
+async fn status_of(channel: &mut tonic::transport::Channel, body: Vec<u8>) -> Code {
+    use tower::ServiceExt;
+    let pieces: Vec<_> = body
+        .chunks(3)
+        .map(|piece| Ok::<_, tonic::Status>(piece.to_vec()))
+        .collect();
+    let body = tonic::body::Body::new(axum::body::Body::from_stream(futures::stream::iter(pieces)));
+    let request = http::Request::post("/berth.v1.Allocator/Allocate").body(body);
+    let response = channel
+        .oneshot(request.expect("a request"))
+        .await
+        .expect("answered");
+    tonic::Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code())
+}
+
+/// Promise: an ADD may come in any pieces; a body that is not exactly one plain message is refused, and the connection goes on.
+#[tokio::test]
+async fn an_add_is_one_message_in_any_pieces() {
+    let directory = directory();
+    let berthd = Berthd::dev(directory.path(), &[]);
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    let mut channel = berthd.channel().await;
+    let whole = berth_client::http2::encode(&add("one")).to_vec();
+    let compressed = [&[1], &whole[1..]].concat();
+    for bad in [
+        vec![],
+        whole[..3].to_vec(),
+        whole[..20].to_vec(),
+        whole.repeat(2),
+        compressed,
+        vec![0, 0, 0, 0, 1, 0xff],
+    ] {
+        assert_eq!(status_of(&mut channel, bad).await, Code::Internal);
+    }
+    assert_eq!(status_of(&mut channel, whole).await, Code::Ok);
+}

@@ -1,6 +1,6 @@
-//! Remembers, beside sled, the newest write that was acknowledged.
+//! Remembers, beside log and history, the newest write that was acknowledged.
 //!
-//! sled takes a damaged end of its file for a torn write and silently goes back to an older state. The witness is written after
+//! Each takes a damaged end of its file for a torn write and silently goes back to an older state. The witness is written after
 //! the data's sync and is itself never synced: it may lag after a power cut, it never leads. So a store older than its witness
 //! has lost acknowledged data, and says so.
 
@@ -15,7 +15,7 @@ const SLOT_BYTES: usize = 20;
 const MAGIC: [u8; 8] = *b"BERTHWIT";
 
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(crate) struct Witness {
     file: File,
     path: PathBuf,
     newest: u64,
@@ -25,7 +25,7 @@ pub(super) struct Witness {
 
 impl Witness {
     /// Writes both slots with zero and syncs.
-    pub(super) fn create(database: &Path) -> Result<(), Error> {
+    pub(crate) fn create(database: &Path) -> Result<(), Error> {
         let path = path_beside(database);
         let file = File::create(&path).map_err(Error::io("create", &path))?;
         for slot in 0..2 {
@@ -35,7 +35,7 @@ impl Witness {
         file.sync_all().map_err(Error::io("sync", &path))
     }
 
-    pub(super) fn open(database: &Path) -> Result<Self, Error> {
+    pub(crate) fn open(database: &Path) -> Result<Self, Error> {
         let path = path_beside(database);
         let bytes = fs::read(&path).map_err(Error::io("read", &path))?;
         let slots = [0, SLOT_DISTANCE_BYTES as usize];
@@ -56,13 +56,19 @@ impl Witness {
         Ok(Self { file, path, newest })
     }
 
-    /// The newest acknowledged write when this was opened.
-    pub(super) fn newest(&self) -> u64 {
-        self.newest
+    /// Refuses a store whose newest write, `sequence`, is older than one that was acknowledged before this was opened.
+    pub(crate) fn check(&self, sequence: u64, store: &Path) -> Result<(), Error> {
+        let witnessed = self.newest;
+        if sequence < witnessed {
+            let what =
+                format!("it goes back to write {sequence}, but write {witnessed} was acknowledged");
+            return Err(Error::damaged(store, what));
+        }
+        Ok(())
     }
 
     /// Call it only after the write is durable.
-    pub(super) fn note(&self, sequence: u64) -> Result<(), Error> {
+    pub(crate) fn note(&self, sequence: u64) -> Result<(), Error> {
         let slot = sequence % 2;
         self.file
             .write_all_at(&encode(sequence), slot * SLOT_DISTANCE_BYTES)

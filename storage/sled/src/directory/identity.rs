@@ -57,15 +57,10 @@ impl Identity {
 
     /// Durable on return: a temporary file, synced, renamed, the directory synced.
     pub(super) fn write(&self, directory: &Path) -> Result<(), Error> {
-        self.write_as(FORMAT, directory)
-    }
-
-    /// The same, in a directory of this form.
-    pub(super) fn write_as(&self, format: u32, directory: &Path) -> Result<(), Error> {
         let temporary = directory.join(TEMPORARY_FILE);
         let path = directory.join(FILE);
         let mut file = File::create(&temporary).map_err(Error::io("create", &temporary))?;
-        file.write_all(self.text(format).as_bytes())
+        file.write_all(self.text(FORMAT).as_bytes())
             .map_err(Error::io("write", &temporary))?;
         file.sync_all().map_err(Error::io("sync", &temporary))?;
         fs::rename(&temporary, &path).map_err(Error::io("rename", &temporary))?;

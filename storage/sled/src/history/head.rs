@@ -1,38 +1,21 @@
-//! The one record that every commit replaces: how far the history reaches and what its index consists of.
+//! The frame that ends every commit: how far the history reaches, and what it lacks.
 
-use super::index::RunMeta;
 use super::{Gap, Through, Void};
-use crate::encoding::{Input, put_u64s, put_varint};
-use crate::upgrade::HISTORY_HEAD;
+use crate::encoding::{Input, put_sized, put_u64s, put_varint};
 
-/// The newest layout of the record, with the list of voids at its end. A form is one byte as long as there are fewer than
-/// 256 of them.
-const LAYOUT: u8 = HISTORY_HEAD.newest as u8;
-/// Without voids a record is written as the first release wrote it, so that an upgrade can be taken back.
-const LAYOUT_WITHOUT_VOIDS: u8 = 1;
+pub(super) const KIND_HEAD: u8 = b'h';
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Counts writes.
+    /// Counts commits.
     pub(super) sequence: u64,
     pub(super) through: Through,
-    /// The oldest revision kept; what is below is dropped, or will be.
+    /// The oldest revision kept.
     pub(super) floor: u64,
     pub(super) gaps: Vec<Gap>,
-    /// Complete segments that no run covers yet, by first revision.
-    pub(super) pending: Vec<u64>,
-    pub(super) runs: Vec<RunMeta>,
-    /// Runs that others replaced and whose blocks are not all removed.
-    pub(super) doomed: Vec<RunMeta>,
-    /// Blocks of runs from this id on were never finished.
-    pub(super) next_run: u64,
-    /// The run that a merge is writing, a slice at a time; 0 = none.
-    pub(super) merging: u64,
     /// Revisions that never were, oldest first.
     pub(super) voids: Vec<Void>,
 }
-
-// === impl Head ===
 
 impl Default for Head {
     fn default() -> Self {
@@ -41,160 +24,110 @@ impl Default for Head {
             through: Through::default(),
             floor: 1,
             gaps: Vec::new(),
-            pending: Vec::new(),
-            runs: Vec::new(),
-            doomed: Vec::new(),
-            next_run: 1,
-            merging: 0,
             voids: Vec::new(),
         }
     }
 }
 
 impl Head {
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let layout = match self.voids.is_empty() {
-            true => LAYOUT_WITHOUT_VOIDS,
-            false => LAYOUT,
-        };
-        let mut out = vec![layout];
-        put_varint(&mut out, self.sequence);
-        put_varint(&mut out, self.through.revision);
-        put_varint(&mut out, self.through.index);
-        out.extend_from_slice(&self.through.chain);
+    /// Leaves the chain out if it is `known`: that of the commit's last record.
+    pub(super) fn encode(&self, known: Option<[u8; 32]>) -> Vec<u8> {
+        let Through {
+            revision,
+            index,
+            chain,
+        } = self.through;
+        let mut out = Vec::new();
+        for value in [self.sequence, revision, index] {
+            put_varint(&mut out, value);
+        }
+        put_sized(&mut out, if known == Some(chain) { &[] } else { &chain });
         put_varint(&mut out, self.floor);
-        put_varint(&mut out, self.gaps.len() as u64);
-        for gap in &self.gaps {
-            put_varint(&mut out, gap.first);
-            put_varint(&mut out, gap.last);
-            out.extend_from_slice(&gap.chain);
-        }
-        put_u64s(&mut out, &self.pending);
-        for runs in [&self.runs, &self.doomed] {
-            put_varint(&mut out, runs.len() as u64);
-            runs.iter().for_each(|run| run.encode(&mut out));
-        }
-        put_varint(&mut out, self.next_run);
-        put_varint(&mut out, self.merging);
-        if layout == LAYOUT {
-            let bounds = self.voids.iter().flat_map(|void| [void.first, void.last]);
-            put_u64s(&mut out, &bounds.collect::<Vec<_>>());
-        }
+        put_gaps(&mut out, &self.gaps);
+        put_voids(&mut out, &self.voids);
         out
     }
 
-    /// Of a record in the newest layout.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(bytes: &[u8], known: Option<[u8; 32]>) -> Option<Self> {
         let mut input = Input::new(bytes);
-        if input.u8()? != LAYOUT {
-            return None;
-        }
-        let sequence = input.varint()?;
-        let through = Through {
-            revision: input.varint()?,
-            index: input.varint()?,
-            chain: input.digest()?,
-        };
-        let floor = input.varint()?;
-        let count = input.length()?;
-        let gaps = (0..count).map(|_| gap(&mut input)).collect::<Option<_>>()?;
         let head = Self {
-            sequence,
-            through,
-            floor,
-            gaps,
-            pending: input.u64s()?,
-            runs: runs(&mut input)?,
-            doomed: runs(&mut input)?,
-            next_run: input.varint()?,
-            merging: input.varint()?,
-            voids: voids(&input.u64s()?)?,
+            sequence: input.varint()?,
+            through: Through {
+                revision: input.varint()?,
+                index: input.varint()?,
+                chain: input.sized()?.try_into().ok().or(known)?,
+            },
+            floor: input.varint()?,
+            gaps: gaps(&mut input)?,
+            voids: voids(&mut input)?,
         };
         input.end().map(|()| head)
     }
-}
 
-fn gap(input: &mut Input<'_>) -> Option<Gap> {
-    Some(Gap {
-        first: input.varint()?,
-        last: input.varint()?,
-        chain: input.digest()?,
-    })
-}
-
-fn voids(bounds: &[u64]) -> Option<Vec<Void>> {
-    let (pairs, rest) = bounds.as_chunks::<2>();
-    let void = |[first, last]: &[u64; 2]| Void {
-        first: *first,
-        last: *last,
-    };
-    rest.is_empty().then(|| pairs.iter().map(void).collect())
-}
-
-fn runs(input: &mut Input<'_>) -> Option<Vec<RunMeta>> {
-    let count = input.length()?;
-    (0..count).map(|_| RunMeta::decode(input)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::path::Path;
-
-    #[test]
-    fn a_head_comes_back_as_it_was_written() {
-        // Reach, floor, gaps and the list of runs survive together.
-        let run = RunMeta {
-            id: 4,
-            level: 1,
-            first: 10,
-            last: 90,
-            blocks: 3,
-            fence_parts: 1,
-        };
-        let head = Head {
-            sequence: 7,
-            through: Through {
-                revision: 100,
-                index: 300,
-                chain: [8; 32],
-            },
-            floor: 5,
-            gaps: vec![Gap {
-                first: 6,
-                last: 9,
-                chain: [1; 32],
-            }],
-            pending: vec![91, 95],
-            runs: vec![run],
-            doomed: vec![run, run],
-            next_run: 5,
-            merging: 4,
-            voids: Vec::new(),
-        };
-        let voids = vec![
-            Void {
-                first: 40,
-                last: 60,
-            },
-            Void {
-                first: 70,
-                last: 70,
-            },
-        ];
-        let with_voids = Head {
-            voids,
-            ..head.clone()
-        };
-        // Without voids it is what the first release reads.
-        assert_eq!((head.encode()[0], with_voids.encode()[0]), (1, 2));
-        for head in [head, with_voids] {
-            let bytes = HISTORY_HEAD.brought_up(head.encode(), Path::new("history"));
-            let bytes = bytes.expect("a form that is known");
-            assert_eq!(Head::decode(&bytes), Some(head));
-            for length in 0..bytes.len() {
-                assert_eq!(Head::decode(&bytes[..length]), None);
-            }
+    pub(super) fn raise_floor(&mut self, floor: u64) {
+        self.floor = floor;
+        self.gaps.retain(|gap| gap.last >= floor);
+        for gap in &mut self.gaps {
+            gap.first = gap.first.max(floor);
+        }
+        self.voids.retain(|void| void.last >= floor);
+        for void in &mut self.voids {
+            void.first = void.first.max(floor);
         }
     }
+
+    /// Each revision from the floor on must be in exactly one of the stored ranges, gaps and voids.
+    pub(super) fn check_coverage(
+        &self,
+        stored: impl Iterator<Item = (u64, u64)>,
+    ) -> Result<(), String> {
+        let mut ranges: Vec<_> = stored.filter(|(_, last)| *last >= self.floor).collect();
+        ranges.extend(self.gaps.iter().map(|gap| (gap.first, gap.last)));
+        ranges.extend(self.voids.iter().map(|void| (void.first, void.last)));
+        ranges.sort_unstable();
+        let mut reached = self.floor.saturating_sub(1);
+        for (first, last) in ranges {
+            if first.max(self.floor) != reached + 1 {
+                return Err(format!("the history has a hole or a break before {first}"));
+            }
+            reached = last;
+        }
+        match self.through.revision {
+            newest if newest == reached => Ok(()),
+            newest => Err(format!("the history ends at {reached}, not at {newest}")),
+        }
+    }
+}
+
+pub(super) fn put_gaps(out: &mut Vec<u8>, gaps: &[Gap]) {
+    put_varint(out, gaps.len() as u64);
+    for gap in gaps {
+        put_varint(out, gap.first);
+        put_varint(out, gap.last);
+        out.extend_from_slice(&gap.chain);
+    }
+}
+
+pub(super) fn gaps(input: &mut Input<'_>) -> Option<Vec<Gap>> {
+    let count = input.length()?;
+    let gap = |_| {
+        Some(Gap {
+            first: input.varint()?,
+            last: input.varint()?,
+            chain: input.digest()?,
+        })
+    };
+    (0..count).map(gap).collect()
+}
+
+pub(super) fn put_voids(out: &mut Vec<u8>, voids: &[Void]) {
+    let bounds = voids.iter().flat_map(|void| [void.first, void.last]);
+    put_u64s(out, &bounds.collect::<Vec<_>>());
+}
+
+pub(super) fn voids(input: &mut Input<'_>) -> Option<Vec<Void>> {
+    let bounds = input.u64s()?;
+    let (pairs, rest) = bounds.as_chunks::<2>();
+    let voids = pairs.iter().map(|&[first, last]| Void { first, last });
+    rest.is_empty().then(|| voids.collect())
 }

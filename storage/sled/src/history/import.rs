@@ -1,6 +1,5 @@
 //! Filling a history that has a hole: a replica that was restored from a snapshot knows where the chain stands, not how it came there.
 
-use super::plan::plan;
 use super::writer::settle_keys;
 use super::{Gap, HistoryWriter, Record, Through, Void};
 use crate::Error;
@@ -11,20 +10,19 @@ impl HistoryWriter {
     /// # Errors
     /// `Misuse` for a place behind the present one or with uncommitted records; `Damaged` if the chain differs at the same revision.
     pub fn jump(&mut self, to: Through) -> Result<(), Error> {
-        let result = self.jump_to(to);
-        self.finish(result)
+        self.guarded(|writer| writer.jump_to(to))
     }
 
     fn jump_to(&mut self, to: Through) -> Result<(), Error> {
-        let through = self.head.through;
+        let through = self.through();
         if self.buffered() > 0 || to.revision < through.revision || to.index < through.index {
             return Err(Error::misuse(format!(
                 "a jump of the history from revision {} to {}",
                 through.revision, to.revision
             )));
         }
-        let mut head = self.head.clone();
-        head.through = to;
+        let head = &mut self.head;
+        (head.through.revision, head.through.chain) = (to.revision, to.chain);
         if to.revision > through.revision {
             head.gaps.push(Gap {
                 first: (through.revision + 1).max(head.floor),
@@ -32,14 +30,13 @@ impl HistoryWriter {
                 chain: to.chain,
             });
         } else if to.chain != through.chain {
-            return Err(self.shared.database.damaged(format!(
+            return Err(self.shared.files.damaged(format!(
                 "the snapshot's hash at revision {} is not the history's",
                 to.revision
             )));
         }
         self.reach(to.index);
-        let nothing = plan(&self.shared.state(), Vec::new(), through.chain, false);
-        self.store(head, nothing)
+        self.store()
     }
 
     /// The revisions behind the newest, up to the one before `next`, never were. Durable on return.
@@ -47,8 +44,7 @@ impl HistoryWriter {
     /// # Errors
     /// `Misuse` if `next` is not above what follows by itself, or with uncommitted records.
     pub fn skip_to(&mut self, next: u64) -> Result<(), Error> {
-        let result = self.skip(next);
-        self.finish(result)
+        self.guarded(|writer| writer.skip(next))
     }
 
     fn skip(&mut self, next: u64) -> Result<(), Error> {
@@ -58,14 +54,13 @@ impl HistoryWriter {
                 "a skip of the history from revision {newest} to {next}"
             )));
         }
-        let mut head = self.head.clone();
+        let head = &mut self.head;
         head.through.revision = next - 1;
         head.voids.push(Void {
             first: (newest + 1).max(head.floor),
             last: next - 1,
         });
-        let nothing = plan(&self.shared.state(), Vec::new(), head.through.chain, false);
-        self.store(head, nothing)
+        self.store()
     }
 
     /// The beginning of a gap, up to the revision before `next`, never was. Durable on return.
@@ -73,12 +68,11 @@ impl HistoryWriter {
     /// # Errors
     /// `Misuse` if no gap begins at `first`, or it does not reach to `next`.
     pub fn import_void(&mut self, first: u64, next: u64) -> Result<(), Error> {
-        let result = self.void(first, next);
-        self.finish(result)
+        self.guarded(|writer| writer.void(first, next))
     }
 
     fn void(&mut self, first: u64, next: u64) -> Result<(), Error> {
-        let mut head = self.head.clone();
+        let head = &mut self.head;
         let mut gaps = head.gaps.iter_mut();
         let gap = gaps.find(|gap| gap.first == first && first < next && next <= gap.last);
         let Some(gap) = gap else {
@@ -92,8 +86,7 @@ impl HistoryWriter {
             last: next - 1,
         });
         head.voids.sort_by_key(|void| void.first);
-        let nothing = plan(&self.shared.state(), Vec::new(), head.through.chain, false);
-        self.store(head, nothing)
+        self.store()
     }
 
     /// Fills the beginning of a gap: consecutive records from [`Gap::first`] on. Durable on return; the gap shrinks, so that a
@@ -102,8 +95,7 @@ impl HistoryWriter {
     /// # Errors
     /// `Misuse` if they do not begin a gap or reach over its end; `Damaged` if the last one does not join the chain.
     pub fn import(&mut self, records: Vec<Record>) -> Result<(), Error> {
-        let result = self.fill(records);
-        self.finish(result)
+        self.guarded(|writer| writer.fill(records))
     }
 
     fn fill(&mut self, mut records: Vec<Record>) -> Result<(), Error> {
@@ -111,7 +103,7 @@ impl HistoryWriter {
             return Ok(());
         };
         let (first, last, chain) = (first.revision, last.revision, last.chain);
-        let mut head = self.head.clone();
+        let head = &mut self.head;
         let gap = head.gaps.iter_mut().find(|gap| gap.first == first);
         let Some(gap) = gap.filter(|gap| gap.last >= last) else {
             return Err(Error::misuse(format!(
@@ -128,21 +120,12 @@ impl HistoryWriter {
         let closes = gap.last == last;
         if closes && gap.chain != chain {
             let what = format!("the imported history does not join at revision {last}");
-            return Err(self.shared.database.damaged(what));
+            return Err(self.shared.files.damaged(what));
         }
         gap.first = last + 1;
         head.gaps.retain(|gap| gap.first <= gap.last);
         records.iter_mut().try_for_each(settle_keys)?;
-        let plan = {
-            let state = self.shared.state();
-            let before = first
-                .checked_sub(1)
-                .and_then(|revision| state.covering(revision));
-            let chain_before = before.map_or([0; 32], |header| header.chain_last);
-            plan(&state, records, chain_before, closes)
-        };
-        self.store(head, plan)?;
-        self.tidy()?;
-        Ok(())
+        records.iter().for_each(|record| self.volume.push(record));
+        self.store()
     }
 }

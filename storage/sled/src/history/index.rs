@@ -1,217 +1,159 @@
-//! Which complete segments have a key: sorted runs of (key hash, segment), merged like the levels of an LSM tree.
+//! Which blocks of a volume have a key. A hash may belong to several keys: that costs a read and hides nothing.
 //!
-//! A hash may belong to several keys; then a segment is read in vain. It never hides one.
+//! The file has pages of sorted postings, then a summary of pages and blocks, then the summary's offset.
 
-mod draft;
-
+use super::block::Block;
+use super::files::{Files, INDEX, Position};
 use crate::Error;
-use crate::checksum::unframe;
-use crate::database::Database;
-use crate::encoding::{Input, put_varint};
-pub(super) use draft::RunDraft;
-use sled::Batch;
+use crate::encoding::{Input, put_u64s, put_varint};
 
-pub(super) const KIND_BLOCK: u8 = b'x';
-pub(super) const KIND_FENCES: u8 = b'f';
+const KIND_PAGE: u8 = b'p';
+const KIND_SUMMARY: u8 = b's';
+/// About 1 KiB. A lookup reads one page of each volume.
+const PAGE_POSTINGS: usize = 256;
+const TRAILER_BYTES: u64 = 8;
 
-/// One lookup reads about one block per run.
-const BLOCK_BYTES: usize = 16 * 1024;
+/// A key's hash in the upper half, a block's number within its volume in the lower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Posting(u64);
 
-/// Blocks that are applied together.
-const BATCH_BYTES: usize = 64 * BLOCK_BYTES;
-
-/// What the head knows of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RunMeta {
-    pub(super) id: u64,
-    pub(super) level: u8,
-    /// The first revisions of the oldest and the newest segment it covers.
-    pub(super) first: u64,
-    pub(super) last: u64,
-    pub(super) blocks: u32,
-    pub(super) fence_parts: u16,
-}
-
-/// A run with the first hash of each of its blocks.
+/// What stays in memory of a full volume's index.
 #[derive(Debug)]
-pub(super) struct Run {
-    pub(super) meta: RunMeta,
+pub(super) struct Index {
+    pub(super) volume: u64,
+    /// The first revision of each block, by its number.
+    firsts: Vec<u64>,
+    /// The lowest and highest revision of the volume.
+    pub(super) revisions: (u64, u64),
+    /// The first hash of each page.
     fences: Vec<u64>,
+    /// Where each page begins, and the last one ends.
+    offsets: Vec<u64>,
 }
 
-/// One posting: a key's hash and a segment's first revision.
-pub(super) type Posting = (u64, u64);
-
-/// FNV-1a, 64 bits, then mixed. Stored, so it must never change.
+/// Stored, so it must never change.
 pub(super) fn hash(key: &[u8]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    for byte in key {
-        hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    }
-    hash ^= hash >> 32;
-    hash.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    crc32c::crc32c(key).into()
 }
 
-/// Writes a run of sorted postings; nothing points to it yet.
-pub(super) fn write(
-    database: &Database,
-    id: u64,
-    level: u8,
-    postings: &[Posting],
-) -> Result<Run, Error> {
-    let mut draft = RunDraft::new(id, level);
-    for posting in postings {
-        draft.add(*posting);
-        if draft.waiting_bytes() >= BATCH_BYTES {
-            draft.store(database)?;
+impl Posting {
+    pub(super) fn new(key: &[u8], block: usize) -> Self {
+        Self(hash(key) << 32 | block as u64)
+    }
+
+    pub(super) fn hash(self) -> u64 {
+        self.0 >> 32
+    }
+
+    pub(super) fn block(self) -> usize {
+        self.0 as u32 as usize
+    }
+}
+
+impl Index {
+    /// Durable on return.
+    pub(super) fn write(
+        files: &Files,
+        volume: u64,
+        blocks: &[Block],
+        mut postings: Vec<Posting>,
+    ) -> Result<Self, Error> {
+        postings.sort_unstable();
+        postings.dedup();
+        let start = Position::start_of(volume);
+        let (mut out, mut fences, mut offsets) = (Vec::new(), Vec::new(), vec![0]);
+        for page in postings.chunks(PAGE_POSTINGS) {
+            files.put(&mut out, start, KIND_PAGE, &encode_page(page));
+            fences.push(page[0].hash());
+            offsets.push(out.len() as u64);
+        }
+        let mut summary = Vec::new();
+        put_u64s(&mut summary, &fences);
+        put_u64s(&mut summary, &offsets);
+        blocks.iter().for_each(|block| block.encode(&mut summary));
+        let trailer = (out.len() as u64).to_le_bytes();
+        files.put(&mut out, start, KIND_SUMMARY, &summary);
+        out.extend_from_slice(&trailer);
+        files.create(volume, INDEX, &out)?;
+        Ok(Self::new(volume, blocks, fences, offsets))
+    }
+
+    pub(super) fn open(files: &Files, volume: u64) -> Result<(Self, Vec<Block>), Error> {
+        let at = |offset| Position { volume, offset };
+        let length = files.length(volume, INDEX)?;
+        let end = length.saturating_sub(TRAILER_BYTES);
+        let trailer = files.read(INDEX, at(end), length)?;
+        let start = at(Input::new(&trailer).u64().unwrap_or(end).min(end));
+        let bytes = files.read(INDEX, start, end)?;
+        let summary = files
+            .frames(&bytes, start)
+            .find(|frame| frame.kind == KIND_SUMMARY);
+        let decoded = summary.and_then(|frame| Self::decode(volume, frame.payload));
+        decoded.ok_or_else(|| files.unreadable(volume, INDEX))
+    }
+
+    fn decode(volume: u64, summary: &[u8]) -> Option<(Self, Vec<Block>)> {
+        let mut input = Input::new(summary);
+        let (fences, offsets) = (input.u64s()?, input.u64s()?);
+        let mut blocks = Vec::new();
+        while !input.is_empty() {
+            blocks.push(Block::decode(&mut input, volume)?);
+        }
+        (offsets.len() == fences.len() + 1)
+            .then(|| (Self::new(volume, &blocks, fences, offsets), blocks))
+    }
+
+    fn new(volume: u64, blocks: &[Block], fences: Vec<u64>, offsets: Vec<u64>) -> Self {
+        let firsts: Vec<u64> = blocks.iter().map(|block| block.first).collect();
+        let lowest = firsts.iter().copied().min().unwrap_or(0);
+        let highest = blocks.iter().map(|block| block.last).max().unwrap_or(0);
+        Self {
+            volume,
+            firsts,
+            revisions: (lowest, highest),
+            fences,
+            offsets,
         }
     }
-    draft.finish(database)
-}
 
-/// Every posting of a block.
-fn decode_block(bytes: &[u8]) -> Option<Vec<Posting>> {
-    let mut input = Input::new(bytes);
-    let mut postings = Vec::new();
-    while !input.is_empty() {
-        let hash = input.u64()?;
-        let mut segment = input.varint()?;
-        postings.push((hash, segment));
-        for delta in input.u64s()? {
-            segment = segment.checked_add(delta)?;
-            postings.push((hash, segment));
-        }
-    }
-    Some(postings)
-}
-
-fn block_key(run: u64, number: u32) -> [u8; 13] {
-    let mut key = [KIND_BLOCK; 13];
-    key[1..9].copy_from_slice(&run.to_be_bytes());
-    key[9..].copy_from_slice(&number.to_be_bytes());
-    key
-}
-
-fn fences_key(run: u64) -> [u8; 9] {
-    run_key(KIND_FENCES, run)
-}
-
-fn run_key(kind: u8, run: u64) -> [u8; 9] {
-    let mut key = [kind; 9];
-    key[1..].copy_from_slice(&run.to_be_bytes());
-    key
-}
-
-/// Where the keys of run `id` and all later ones begin, of each kind.
-pub(super) fn keys_from(id: u64) -> [([u8; 9], [u8; 1]); 2] {
-    [
-        (run_key(KIND_BLOCK, id), [KIND_BLOCK + 1]),
-        (run_key(KIND_FENCES, id), [KIND_FENCES + 1]),
-    ]
-}
-
-/// Where the keys of run `id` begin and end, of each kind.
-pub(super) fn keys_of(id: u64) -> [([u8; 9], [u8; 9]); 2] {
-    [KIND_BLOCK, KIND_FENCES].map(|kind| (run_key(kind, id), run_key(kind, id + 1)))
-}
-
-// === impl Run ===
-
-impl Run {
-    pub(super) fn open(database: &Database, meta: RunMeta) -> Result<Self, Error> {
-        let bytes = database.parts(KIND_FENCES, &fences_key(meta.id), meta.fence_parts)?;
-        let mut input = Input::new(&bytes);
-        let fences: Option<Vec<u64>> = (0..meta.blocks).map(|_| input.u64()).collect();
-        match fences.filter(|_| input.is_empty()) {
-            Some(fences) => Ok(Self { meta, fences }),
-            None => Err(database.damaged(format!("history index run {} cannot be read", meta.id))),
-        }
-    }
-
-    /// Adds the segments that may have a key of this hash.
-    pub(super) fn find(
-        &self,
-        database: &Database,
-        hash: u64,
-        segments: &mut Vec<u64>,
-    ) -> Result<(), Error> {
-        let after = self.fences.partition_point(|fence| *fence < hash);
-        let from = after.saturating_sub(1);
-        let covering = self.fences[from..]
-            .iter()
-            .take_while(|fence| **fence <= hash);
-        for number in from..from + covering.count() {
-            let postings = self.block(database, number as u32)?;
-            let found = postings.into_iter().filter(|posting| posting.0 == hash);
-            segments.extend(found.map(|posting| posting.1));
+    /// Adds the first revisions of the blocks that may have a key with this hash.
+    pub(super) fn find(&self, files: &Files, hash: u64, found: &mut Vec<u64>) -> Result<(), Error> {
+        let first = self
+            .fences
+            .partition_point(|fence| *fence < hash)
+            .saturating_sub(1);
+        for page in first..self.fences.partition_point(|fence| *fence <= hash) {
+            let start = Position {
+                volume: self.volume,
+                offset: self.offsets[page],
+            };
+            let bytes = files.read(INDEX, start, self.offsets[page + 1])?;
+            let frame = files.frames(&bytes, start).next();
+            let searched = frame.and_then(|frame| self.search(frame.payload, hash, found));
+            searched.ok_or_else(|| files.unreadable(self.volume, INDEX))?;
         }
         Ok(())
     }
 
-    /// One that was given up: nobody looks anything up in it any more, and part of it may be removed.
-    pub(super) fn given_up(meta: RunMeta) -> Self {
-        let fences = Vec::new();
-        Self { meta, fences }
-    }
-
-    /// One block's postings, sorted.
-    pub(super) fn block(&self, database: &Database, number: u32) -> Result<Vec<Posting>, Error> {
-        let key = block_key(self.meta.id, number);
-        let value = database.value(&key)?;
-        let bytes = value
-            .as_deref()
-            .map(|value| unframe(KIND_BLOCK, &key, value));
-        let postings = bytes.and_then(|bytes| decode_block(bytes.ok()?));
-        postings.ok_or_else(|| {
-            let id = self.meta.id;
-            database.damaged(format!(
-                "block {number} of history index run {id} cannot be read"
-            ))
-        })
+    fn search(&self, page: &[u8], wanted: u64, found: &mut Vec<u64>) -> Option<()> {
+        let (mut input, mut hash) = (Input::new(page), 0_u64);
+        while !input.is_empty() && hash <= wanted {
+            hash = hash.checked_add(input.varint()?)?;
+            let block = input.length()?;
+            if hash == wanted {
+                found.push(*self.firsts.get(block)?);
+            }
+        }
+        Some(())
     }
 }
 
-// === impl RunMeta ===
-
-impl RunMeta {
-    /// Adds the removal of its last blocks, at most `count`, and says what is left of it; the fences go with the first block.
-    pub(super) fn shorten(
-        &self,
-        database: &Database,
-        batch: &mut Batch,
-        count: u32,
-    ) -> Option<Self> {
-        let left = self.blocks.saturating_sub(count);
-        for number in left..self.blocks {
-            batch.remove(&block_key(self.id, number));
-        }
-        if left > 0 {
-            return Some(Self {
-                blocks: left,
-                ..*self
-            });
-        }
-        database.remove_parts(batch, &fences_key(self.id), self.fence_parts);
-        None
+fn encode_page(postings: &[Posting]) -> Vec<u8> {
+    let (mut out, mut before) = (Vec::new(), 0);
+    for posting in postings {
+        put_varint(&mut out, posting.hash() - before);
+        put_varint(&mut out, posting.block() as u64);
+        before = posting.hash();
     }
-
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
-        put_varint(out, self.id);
-        out.push(self.level);
-        put_varint(out, self.first);
-        put_varint(out, self.last);
-        put_varint(out, self.blocks.into());
-        put_varint(out, self.fence_parts.into());
-    }
-
-    pub(super) fn decode(input: &mut Input<'_>) -> Option<Self> {
-        Some(Self {
-            id: input.varint()?,
-            level: input.u8()?,
-            first: input.varint()?,
-            last: input.varint()?,
-            blocks: input.varint()?.try_into().ok()?,
-            fence_parts: input.varint()?.try_into().ok()?,
-        })
-    }
+    out
 }

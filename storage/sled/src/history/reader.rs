@@ -1,26 +1,20 @@
 //! Queries, from any thread.
 
-use super::index::{Run, hash};
-use super::segment::{Header, Segment};
-use super::state::{Pending, Shared};
+use super::block::Block;
+use super::index::hash;
+use super::state::Shared;
 use super::{Gap, Order, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Page, Query, Record, Through, Void};
 use crate::Error;
-use std::collections::BTreeMap;
+
 use std::sync::Arc;
 
-/// Headers taken per look at the shared state.
-const HEADERS_PER_LOOK: usize = 64;
+/// Blocks taken per look at the shared state.
+const BLOCKS_PER_LOOK: usize = 64;
 
 /// Reads committed records. Cheap to clone; never waits for the writer's disk work. Blocks its thread while it reads the disk.
 #[derive(Clone, Debug)]
 pub struct HistoryReader {
     shared: Arc<Shared>,
-}
-
-/// A segment as it was found under the lock.
-struct Found {
-    header: Arc<Header>,
-    young: Option<Arc<Segment>>,
 }
 
 // === impl HistoryReader ===
@@ -32,28 +26,28 @@ impl HistoryReader {
 
     /// How far the durable history reaches.
     pub fn through(&self) -> Through {
-        self.shared.state().through
+        self.shared.state().head.through
     }
 
     /// The oldest revision that retention keeps; 1 if nothing was dropped. What is missing above it is in [`HistoryReader::gaps`].
     pub fn floor(&self) -> u64 {
-        self.shared.state().floor
+        self.shared.state().head.floor
     }
 
     /// What this replica has yet to fetch, oldest first. An answer about these revisions is incomplete.
     pub fn gaps(&self) -> Vec<Gap> {
-        self.shared.state().gaps.clone()
+        self.shared.state().head.gaps.clone()
     }
 
     /// Revisions that never were, oldest first. Nothing is missing there.
     pub fn voids(&self) -> Vec<Void> {
-        self.shared.state().voids.clone()
+        self.shared.state().head.voids.clone()
     }
 
     /// Records that carry a posting key.
     ///
     /// # Errors
-    /// `Damaged`, or sled's own.
+    /// `Damaged`, or the disk's own.
     pub fn by_key(&self, key: &[u8], query: &Query) -> Result<Page, Error> {
         let found = self.candidates(key, query)?;
         let has_key = |record: &Record| {
@@ -64,10 +58,8 @@ impl HistoryReader {
         };
         let mut collector = Collector::new(query);
         match query.order {
-            Order::OldestFirst => self.fill(found.values(), query, &mut collector, has_key)?,
-            Order::NewestFirst => {
-                self.fill(found.values().rev(), query, &mut collector, has_key)?
-            }
+            Order::OldestFirst => self.fill(found.iter(), query, &mut collector, has_key)?,
+            Order::NewestFirst => self.fill(found.iter().rev(), query, &mut collector, has_key)?,
         };
         Ok(collector.page)
     }
@@ -75,15 +67,15 @@ impl HistoryReader {
     /// All records within bounds: for watching from a revision, and for sending them to another replica.
     ///
     /// # Errors
-    /// `Damaged`, or sled's own.
+    /// `Damaged`, or the disk's own.
     pub fn range(&self, query: &Query) -> Result<Page, Error> {
         let mut collector = Collector::new(query);
         let mut rest = *query;
         loop {
-            let found = self.next_segments(&rest);
+            let found = self.next_blocks(&rest);
             let full = self.fill(found.iter(), &rest, &mut collector, |_| true)?;
             match found.last() {
-                Some(last) if !full => rest.go_past(&last.header),
+                Some(last) if !full => rest.go_past(last),
                 _ => return Ok(collector.page),
             }
         }
@@ -92,7 +84,7 @@ impl HistoryReader {
     /// One record, if it is kept and not in a gap.
     ///
     /// # Errors
-    /// `Damaged`, or sled's own.
+    /// `Damaged`, or the disk's own.
     pub fn record(&self, revision: u64) -> Result<Option<Record>, Error> {
         let query = Query {
             first_revision: revision,
@@ -106,7 +98,7 @@ impl HistoryReader {
     /// The newest revision whose wall time is at or before `wall_ms`: the state at that moment.
     ///
     /// # Errors
-    /// `Damaged`, or sled's own.
+    /// `Damaged`, or the disk's own.
     pub fn revision_at(&self, wall_ms: u64) -> Result<Option<u64>, Error> {
         let query = Query {
             last_wall_ms: wall_ms,
@@ -120,88 +112,67 @@ impl HistoryReader {
             .map(|record| record.revision))
     }
 
-    /// Segments that may hold the key, by first revision.
-    fn candidates(&self, key: &[u8], query: &Query) -> Result<BTreeMap<u64, Found>, Error> {
-        let look = self.look(query);
-        let mut found: BTreeMap<u64, Found> = look.young;
+    /// Blocks that may hold the key, oldest first.
+    fn candidates(&self, key: &[u8], query: &Query) -> Result<Vec<Block>, Error> {
         let hash = hash(key);
-        let mut segments = Vec::new();
-        for pending in look.pending {
-            if pending.hashes.binary_search(&hash).is_ok() {
-                segments.push(pending.first);
+        // Both under one lock, because a volume may get its index at any moment.
+        let state = self.shared.state();
+        let newest = state
+            .postings
+            .iter()
+            .filter(|posting| posting.hash() == hash);
+        let mut firsts: Vec<u64> = newest
+            .map(|posting| state.firsts[posting.block()])
+            .collect();
+        let indexes = state.indexes.clone();
+        drop(state);
+        for index in indexes {
+            let (lowest, highest) = index.revisions;
+            if lowest <= query.last_revision && highest >= query.first_revision {
+                self.shared
+                    .read_kept(highest, |files| index.find(files, hash, &mut firsts))?;
             }
         }
-        for run in look.runs {
-            let result = run.find(&self.shared.database, hash, &mut segments);
-            result.inspect_err(|error| self.shared.database.poison(error))?;
-        }
+        firsts.sort_unstable();
+        firsts.dedup();
         let state = self.shared.state();
-        for first in segments {
-            let header = state.headers.get(&first);
-            if let Some(header) = header.filter(|header| query.may_touch(header)) {
-                found.insert(first, Found::complete(header.clone()));
-            }
-        }
-        Ok(found)
+        let blocks = firsts.iter().filter_map(|first| state.blocks.get(first));
+        Ok(blocks
+            .filter(|block| query.may_touch(block))
+            .copied()
+            .collect())
     }
 
-    /// Takes what a key query needs, all of one moment: a record is young, pending or in a run, never in two of them.
-    fn look(&self, query: &Query) -> Look {
+    /// The next blocks within bounds, in the query's order.
+    fn next_blocks(&self, query: &Query) -> Vec<Block> {
         let state = self.shared.state();
-        let first = query.first_revision.max(state.floor);
-        let oldest = state.covering(first).map_or(first, |header| header.first);
-        let touched =
-            |run: &&Arc<Run>| run.meta.first <= query.last_revision && run.meta.last >= oldest;
-        let young = state
-            .young
-            .values()
-            .filter(|segment| query.may_touch(&segment.header));
-        Look {
-            young: young
-                .map(|segment| (segment.header.first, Found::young(segment)))
-                .collect(),
-            pending: state.pending.clone(),
-            runs: state.runs.iter().filter(touched).cloned().collect(),
-        }
-    }
-
-    /// The next segments within bounds, in the query's order.
-    fn next_segments(&self, query: &Query) -> Vec<Found> {
-        let state = self.shared.state();
-        let first = query.first_revision.max(state.floor);
+        let first = query.first_revision.max(state.head.floor);
         if first > query.last_revision {
             return Vec::new();
         }
-        let from = state.covering(first).map_or(first, |header| header.first);
+        let from = state.covering(first).map_or(first, |block| block.first);
         let within = state
-            .headers
+            .blocks
             .range(from..=query.last_revision)
-            .map(|(_, header)| header);
-        let touched = within.filter(|header| query.may_touch(header));
-        let found = |header: &Arc<Header>| match state.young.get(&header.first) {
-            Some(segment) => Found::young(segment),
-            None => Found::complete(header.clone()),
-        };
+            .map(|(_, block)| *block);
+        let touched = within.filter(|block| query.may_touch(block));
         match query.order {
-            Order::OldestFirst => touched.take(HEADERS_PER_LOOK).map(found).collect(),
-            Order::NewestFirst => touched.rev().take(HEADERS_PER_LOOK).map(found).collect(),
+            Order::OldestFirst => touched.take(BLOCKS_PER_LOOK).collect(),
+            Order::NewestFirst => touched.rev().take(BLOCKS_PER_LOOK).collect(),
         }
     }
 
-    /// Adds matching records of segments, in order, and says whether the page is full.
+    /// Adds matching records of blocks, in order, and says whether the page is full.
     fn fill<'a>(
         &self,
-        segments: impl Iterator<Item = &'a Found>,
+        blocks: impl Iterator<Item = &'a Block>,
         query: &Query,
         collector: &mut Collector,
         keep: impl Fn(&Record) -> bool,
     ) -> Result<bool, Error> {
         let floor = self.floor();
-        for found in segments {
-            let Some(segment) = self.segment(found)? else {
-                continue;
-            };
-            let records = &segment.records;
+        for block in blocks {
+            let records = self.shared.records(block)?;
             let count = records.len();
             for position in 0..count {
                 let record = match query.order {
@@ -216,20 +187,6 @@ impl HistoryReader {
         }
         Ok(false)
     }
-
-    fn segment(&self, found: &Found) -> Result<Option<Arc<Segment>>, Error> {
-        match &found.young {
-            Some(segment) => Ok(Some(segment.clone())),
-            None => self.shared.segment(&found.header),
-        }
-    }
-}
-
-/// What a key query takes under the lock.
-struct Look {
-    young: BTreeMap<u64, Found>,
-    pending: Vec<Arc<Pending>>,
-    runs: Vec<Arc<Run>>,
 }
 
 /// A page being filled.
@@ -237,24 +194,6 @@ struct Collector {
     page: Page,
     bytes: usize,
     limit: usize,
-}
-
-// === impl Found ===
-
-impl Found {
-    fn young(segment: &Arc<Segment>) -> Self {
-        Self {
-            header: Arc::new(segment.header.clone()),
-            young: Some(segment.clone()),
-        }
-    }
-
-    fn complete(header: Arc<Header>) -> Self {
-        Self {
-            header,
-            young: None,
-        }
-    }
 }
 
 // === impl Collector ===
@@ -288,11 +227,11 @@ impl Collector {
 // === impl Query ===
 
 impl Query {
-    fn may_touch(&self, header: &Header) -> bool {
-        header.first <= self.last_revision
-            && header.last >= self.first_revision
-            && header.wall_min_ms <= self.last_wall_ms
-            && header.wall_max_ms >= self.first_wall_ms
+    fn may_touch(&self, block: &Block) -> bool {
+        block.first <= self.last_revision
+            && block.last >= self.first_revision
+            && block.wall_min_ms <= self.last_wall_ms
+            && block.wall_max_ms >= self.first_wall_ms
     }
 
     fn admits(&self, record: &Record) -> bool {
@@ -300,10 +239,10 @@ impl Query {
             && (self.first_wall_ms..=self.last_wall_ms).contains(&record.wall_ms)
     }
 
-    fn go_past(&mut self, header: &Header) {
+    fn go_past(&mut self, block: &Block) {
         match self.order {
-            Order::OldestFirst => self.first_revision = header.last.saturating_add(1),
-            Order::NewestFirst => self.last_revision = header.first.saturating_sub(1),
+            Order::OldestFirst => self.first_revision = block.last.saturating_add(1),
+            Order::NewestFirst => self.last_revision = block.first.saturating_sub(1),
         }
     }
 }

@@ -1,54 +1,47 @@
 //! What writer and readers share: everything that is known without reading the disk.
 
-use super::index::Run;
-use super::segment::{Header, Segment};
-use super::{Gap, Through, Void};
+use super::Record;
+use super::block::Block;
+use super::files::Files;
+use super::head::Head;
+use super::index::{Index, Posting};
+use super::volume::Volume;
 use crate::Error;
-use crate::database::Database;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Decoded segments kept, of about 200 KiB each: a reader that pages through one segment decodes it once.
-const CACHE_SEGMENTS: usize = 16;
+/// Decoded blocks kept: a reader that pages through one block decodes it once.
+const CACHE_BLOCKS: usize = 8;
 
-/// A complete segment that no run covers yet.
-#[derive(Debug)]
-pub(super) struct Pending {
-    pub(super) first: u64,
-    /// Sorted, without repeats.
-    pub(super) hashes: Vec<u64>,
-}
-
-/// What a moment's state consists of. Its parts never change: a reader that took them may go on without the lock.
+/// What is committed.
 #[derive(Debug, Default)]
 pub(super) struct HistoryState {
-    pub(super) through: Through,
-    pub(super) floor: u64,
-    pub(super) gaps: Vec<Gap>,
-    pub(super) voids: Vec<Void>,
-    /// Every segment, by first revision.
-    pub(super) headers: BTreeMap<u64, Arc<Header>>,
-    /// The incomplete ones, whole.
-    pub(super) young: BTreeMap<u64, Arc<Segment>>,
-    pub(super) pending: Vec<Arc<Pending>>,
-    pub(super) runs: Vec<Arc<Run>>,
+    pub(super) head: Head,
+    /// Every block that reaches the floor, by first revision.
+    pub(super) blocks: BTreeMap<u64, Block>,
+    /// Of the full volumes.
+    pub(super) indexes: Vec<Arc<Index>>,
+    /// Of the newest volume, unsorted.
+    pub(super) postings: Vec<Posting>,
+    /// The first revision of each block of the newest volume, by its number.
+    pub(super) firsts: Vec<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct Shared {
-    pub(super) database: Database,
+    pub(super) files: Files,
     state: RwLock<HistoryState>,
-    cache: Mutex<VecDeque<Arc<Segment>>>,
+    cache: Mutex<VecDeque<(Block, Arc<[Record]>)>>,
+    first_error: OnceLock<String>,
 }
 
-// === impl Shared ===
-
 impl Shared {
-    pub(super) fn new(database: Database, state: HistoryState) -> Self {
+    pub(super) fn new(files: Files, state: HistoryState) -> Self {
         Self {
-            database,
+            files,
             state: RwLock::new(state),
             cache: Mutex::default(),
+            first_error: OnceLock::new(),
         }
     }
 
@@ -61,41 +54,75 @@ impl Shared {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cache(&self) -> MutexGuard<'_, VecDeque<Arc<Segment>>> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    /// A block's records; none if retention has dropped it.
+    pub(super) fn records(&self, block: &Block) -> Result<Arc<[Record]>, Error> {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, records)) = cache().iter().find(|(cached, _)| cached == block) {
+            return Ok(records.clone());
+        }
+        let records: Arc<[Record]> = self
+            .read_kept(block.last, |files| block.read(files))?
+            .into();
+        let mut cache = cache();
+        cache.truncate(CACHE_BLOCKS - 1);
+        cache.push_front((*block, records.clone()));
+        Ok(records)
     }
 
-    /// A segment from memory or from the disk; `None` if retention has dropped it.
-    pub(super) fn segment(&self, header: &Header) -> Result<Option<Arc<Segment>>, Error> {
-        let cached = self
-            .cache()
-            .iter()
-            .find(|segment| segment.header == *header)
-            .cloned();
-        if cached.is_some() {
-            return Ok(cached);
+    /// Reads something that ends at revision `last`, whose file retention may remove meanwhile.
+    /// Only damage stops the store: a query must not, just because the process is out of descriptors.
+    pub(super) fn read_kept<T: Default>(
+        &self,
+        last: u64,
+        read: impl FnOnce(&Files) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.check()?;
+        match read(&self.files) {
+            Err(_) if self.state().head.floor > last => Ok(T::default()),
+            Err(error @ Error::Damaged { .. }) => Err(self.poison(error)),
+            read => read,
         }
-        let read = Segment::read(&self.database, header);
-        if self.state().floor > header.last {
-            return Ok(None);
+    }
+
+    /// Fails if anything failed before.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        match self.first_error.get() {
+            None => Ok(()),
+            Some(first) => Err(Error::Poisoned {
+                path: self.files.path.clone(),
+                first: first.clone(),
+            }),
         }
-        let segment = read.inspect_err(|error| self.database.poison(error))?;
-        let segment = Arc::new(segment);
-        let mut cache = self.cache();
-        if cache.len() == CACHE_SEGMENTS {
-            cache.pop_back();
-        }
-        cache.push_front(segment.clone());
-        Ok(Some(segment))
+    }
+
+    /// After this every call fails.
+    pub(super) fn poison(&self, error: Error) -> Error {
+        self.first_error.get_or_init(|| error.to_string());
+        error
     }
 }
 
-// === impl HistoryState ===
-
 impl HistoryState {
-    /// The segment that has a revision.
-    pub(super) fn covering(&self, revision: u64) -> Option<&Arc<Header>> {
-        let (_, header) = self.headers.range(..=revision).next_back()?;
-        (header.last >= revision).then_some(header)
+    /// The block that has a revision.
+    pub(super) fn covering(&self, revision: u64) -> Option<&Block> {
+        let (_, block) = self.blocks.range(..=revision).next_back()?;
+        (block.last >= revision).then_some(block)
+    }
+
+    /// Shows a commit to readers.
+    pub(super) fn publish(&mut self, head: &Head, volume: &mut Volume) {
+        self.head.clone_from(head);
+        self.postings.append(&mut volume.postings);
+        // The last known block may have grown.
+        self.firsts.pop();
+        for block in &volume.blocks[self.firsts.len()..] {
+            self.firsts.push(block.first);
+            self.blocks.insert(block.first, *block);
+        }
+        while let Some(oldest) = self.blocks.first_entry()
+            && oldest.get().last < head.floor
+        {
+            oldest.remove();
+        }
     }
 }

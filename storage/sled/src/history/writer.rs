@@ -1,56 +1,52 @@
 //! The one writer of a history.
 
 use super::head::Head;
-use super::index::{self, Posting, Run};
-use super::merge::Merge;
-use super::plan::{Plan, plan};
-use super::state::{Pending, Shared};
-use super::{KEY_BYTES_MAX, Record, Through};
-use crate::Error;
+use super::index::Index;
+use super::legacy::Legacy;
+use super::state::Shared;
+use super::volume::Volume;
+use super::{HistoryReader, KEY_BYTES_MAX, Record, Through};
+use crate::database::Witness;
+use crate::{DatabaseOptions, Error};
 use std::any::Any;
 use std::sync::Arc;
-use uuid::Uuid;
 
-/// So many complete segments become a run of the index.
-pub(super) const RUN_SEGMENTS: usize = 16;
+/// A start reads the newest volume whole. Commits without records fill it too.
+const VOLUME_BYTES_MAX: u64 = 32 << 20;
 
-/// Appends records and keeps the store tidy. One per history; every error is final.
+/// Appends records. One per history; every error is final. Whatever is durable on return also commits what was appended.
 #[derive(Debug)]
 pub struct HistoryWriter {
     pub(super) shared: Arc<Shared>,
+    /// As the next commit will write it.
     pub(super) head: Head,
-    /// Runs that were merged into others; a reader may still hold them.
-    pub(super) doomed: Vec<Arc<Run>>,
-    /// Goes on a slice at a time.
-    pub(super) merge: Option<Merge>,
-    /// Appended, not yet committed.
-    buffer: Vec<Record>,
-    /// Every record of the raft indexes up to here was appended.
-    reached: u64,
+    pub(super) volume: Volume,
+    pub(super) legacy: Option<Legacy>,
+    witness: Witness,
+    options: DatabaseOptions,
+    /// Index and chain of the records that wait for the commit.
+    buffer: Vec<(u64, [u8; 32])>,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-// === impl HistoryWriter ===
-
 impl HistoryWriter {
-    pub(super) fn new(shared: Arc<Shared>, mut head: Head, doomed: Vec<Arc<Run>>) -> Self {
-        // What an earlier process had begun to merge was removed when the history was opened.
-        head.merging = 0;
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        volume: Volume,
+        witness: Witness,
+        options: DatabaseOptions,
+    ) -> Self {
+        let head = shared.state().head.clone();
         Self {
             shared,
-            doomed,
-            merge: None,
-            buffer: Vec::new(),
-            reached: head.through.index,
             head,
+            volume,
+            legacy: None,
+            witness,
+            options,
+            buffer: Vec::new(),
             _lock: None,
         }
-    }
-
-    /// Refuses the history of another store.
-    pub(crate) fn belonging_to(self, store: Uuid) -> Result<Self, Error> {
-        self.shared.database.belong_to(store)?;
-        Ok(self)
     }
 
     /// Holds something as long as the history is open.
@@ -61,7 +57,7 @@ impl HistoryWriter {
 
     /// How far the durable history reaches.
     pub fn through(&self) -> Through {
-        self.head.through
+        self.shared.state().head.through
     }
 
     /// How many appended records wait for [`HistoryWriter::commit`].
@@ -75,16 +71,17 @@ impl HistoryWriter {
     /// # Errors
     /// `Damaged` if a repeated record has another chain value; `Misuse` for a gap, a key that is too long or an index that falls.
     pub fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
-        let result = records
-            .into_iter()
-            .try_for_each(|record| self.append_one(record));
-        self.finish(result)
+        self.guarded(|writer| {
+            records
+                .into_iter()
+                .try_for_each(|record| writer.append_one(record))
+        })
     }
 
     /// Says that every record of the raft indexes up to `index` was appended, also of those that made none.
     /// Without it [`Through::index`] stops one short of the last record's index, of which more might come.
     pub fn reach(&mut self, index: u64) {
-        self.reached = self.reached.max(index);
+        self.head.through.index = self.head.through.index.max(index);
     }
 
     /// Makes everything appended durable and visible to readers, in one atomic write.
@@ -92,163 +89,110 @@ impl HistoryWriter {
     /// # Errors
     /// The disk's own.
     pub fn commit(&mut self) -> Result<Through, Error> {
-        let result = self.commit_buffer();
-        self.finish(result)
+        self.guarded(|writer| {
+            if writer.head.through != writer.through() {
+                writer.store()?;
+            }
+            Ok(writer.head.through)
+        })
     }
 
     fn append_one(&mut self, mut record: Record) -> Result<(), Error> {
-        if record.revision <= self.head.through.revision {
+        let Record {
+            revision,
+            index,
+            chain,
+            ..
+        } = record;
+        let next = self.head.through.revision + 1;
+        if revision < next {
             return self.compare(&record);
         }
-        let buffered = self.buffer.last();
-        let (next, index) = match buffered {
-            Some(last) => (last.revision + 1, last.index),
-            None => (self.head.through.revision + 1, 0),
-        };
-        if record.revision < next {
-            let at = self.buffer.len() - (next - record.revision) as usize;
-            return check_chain(&self.shared.database, &self.buffer[at], &record);
-        }
-        if record.revision > next || record.index < index {
-            let (revision, index) = (record.revision, record.index);
+        if revision > next
+            || self
+                .buffer
+                .last()
+                .is_some_and(|(before, _)| index < *before)
+        {
             return Err(Error::misuse(format!(
                 "revision {revision} of index {index} to the history, whose next revision is {next}"
             )));
         }
         settle_keys(&mut record)?;
-        self.buffer.push(record);
+        self.volume.push(&record);
+        self.buffer.push((index, chain));
+        (self.head.through.revision, self.head.through.chain) = (revision, chain);
+        self.reach(index.saturating_sub(1));
         Ok(())
     }
 
-    /// A record that is durable already must be the same again.
+    /// A record that is there already must be the same again.
     fn compare(&self, record: &Record) -> Result<(), Error> {
-        let header = {
-            let state = self.shared.state();
-            if record.revision < state.floor {
-                return Ok(());
-            }
-            state.covering(record.revision).cloned()
-        };
-        // Without a segment it lies in a gap: importing will check it.
-        let Some(header) = header else {
-            return Ok(());
-        };
-        let Some(segment) = self.shared.segment(&header)? else {
-            return Ok(());
-        };
-        let stored = &segment.records[(record.revision - header.first) as usize];
-        check_chain(&self.shared.database, stored, record)
+        let revision = record.revision;
+        match self.chain_at(revision)? {
+            Some(chain) if chain != record.chain => Err(self.shared.files.damaged(format!(
+                "revision {revision} was made again with another hash than the history has"
+            ))),
+            _ => Ok(()),
+        }
     }
 
-    fn commit_buffer(&mut self) -> Result<Through, Error> {
-        self.shared.database.check()?;
-        let mut through = self.head.through;
-        if let Some(last) = self.buffer.last() {
-            through.revision = last.revision;
-            through.chain = last.chain;
-            through.index = through.index.max(last.index.saturating_sub(1));
+    /// None below the floor, and in a gap: importing will check that.
+    fn chain_at(&self, revision: u64) -> Result<Option<[u8; 32]>, Error> {
+        let behind = (self.head.through.revision - revision) as usize;
+        if let Some((_, chain)) = self.buffer.iter().nth_back(behind) {
+            return Ok(Some(*chain));
         }
-        through.index = through.index.max(self.reached);
-        if through == self.head.through {
-            return Ok(through);
-        }
-        let chain_before = self.head.through.chain;
-        let records = std::mem::take(&mut self.buffer);
-        let plan = plan(&self.shared.state(), records, chain_before, false);
-        let mut head = self.head.clone();
-        head.through = through;
-        self.store(head, plan)?;
-        self.tidy()?;
-        Ok(through)
+        let Some(block) = self.shared.state().covering(revision).copied() else {
+            return Ok(None);
+        };
+        let records = self.shared.records(&block)?;
+        Ok(records
+            .get((revision - block.first) as usize)
+            .map(|record| record.chain))
     }
 
-    /// Writes segments and head in one batch, makes it durable, then shows it to readers.
-    pub(super) fn store(&mut self, mut head: Head, plan: Plan) -> Result<(), Error> {
-        let database = &self.shared.database;
-        let mut batch = sled::Batch::default();
-        let Plan { removed, mut added } = plan;
-        for segment in &removed {
-            segment.header.remove(database, &mut batch);
+    /// Makes records and head durable, then shows them to readers.
+    pub(super) fn store(&mut self) -> Result<(), Error> {
+        self.head.sequence += 1;
+        self.volume.commit(&self.head, self.options)?;
+        self.witness.note(self.head.sequence)?;
+        self.buffer.clear();
+        self.shared
+            .state_mut()
+            .publish(&self.head, &mut self.volume);
+        if self.volume.blocks.len() >= self.options.volume_blocks
+            || self.volume.end.offset >= VOLUME_BYTES_MAX
+        {
+            self.begin_volume()?;
         }
-        for draft in &mut added {
-            draft.put(database, &mut batch);
+        match &mut self.legacy {
+            Some(legacy) => legacy.follow(&HistoryReader::new(self.shared.clone())),
+            None => Ok(()),
         }
-        let added: Vec<_> = added
-            .into_iter()
-            .map(|draft| Arc::new(draft.segment))
-            .collect();
-        let mut pending = self.shared.state().pending.clone();
-        for segment in added.iter().filter(|segment| segment.header.complete) {
-            pending.push(Arc::new(Pending::of(segment)));
-        }
-        let mut runs = self.shared.state().runs.clone();
-        while pending.len() >= RUN_SEGMENTS {
-            let covered: Vec<_> = pending.drain(..RUN_SEGMENTS).collect();
-            runs.push(Arc::new(write_run(database, head.next_run, &covered)?));
-            head.next_run += 1;
-        }
-        head.pending = pending.iter().map(|pending| pending.first).collect();
-        head.runs = runs.iter().map(|run| run.meta).collect();
-        head.sequence += 1;
-        database.apply(batch, &head.encode())?;
-        database.commit(head.sequence)?;
+    }
+
+    /// The index is durable before the next volume exists; a crash in between only repeats this.
+    fn begin_volume(&mut self) -> Result<(), Error> {
+        let (files, number) = (&self.shared.files, self.volume.end.volume);
+        let postings = self.shared.state().postings.clone();
+        let index = Index::write(files, number, &self.volume.blocks, postings)?;
+        self.volume = Volume::create(files, number + 1, &self.head)?;
         let mut state = self.shared.state_mut();
-        for segment in removed {
-            state.headers.remove(&segment.header.first);
-            state.young.remove(&segment.header.first);
-        }
-        for segment in added {
-            let first = segment.header.first;
-            state
-                .headers
-                .insert(first, Arc::new(segment.header.clone()));
-            if !segment.header.complete {
-                state.young.insert(first, segment);
-            }
-        }
-        state.pending = pending;
-        state.runs = runs;
-        state.through = head.through;
-        state.floor = head.floor;
-        state.gaps = head.gaps.clone();
-        state.voids = head.voids.clone();
-        drop(state);
-        self.head = head;
+        state.indexes.push(Arc::new(index));
+        state.postings.clear();
+        state.firsts.clear();
         Ok(())
     }
 
     /// After one error every later call fails.
-    pub(super) fn finish<R>(&self, result: Result<R, Error>) -> Result<R, Error> {
-        result.inspect_err(|error| self.shared.database.poison(error))
+    pub(super) fn guarded<R>(
+        &mut self,
+        step: impl FnOnce(&mut Self) -> Result<R, Error>,
+    ) -> Result<R, Error> {
+        self.shared.check()?;
+        step(self).map_err(|error| self.shared.poison(error))
     }
-}
-
-/// The postings of some segments as a run of the lowest level.
-fn write_run(
-    database: &crate::database::Database,
-    id: u64,
-    covered: &[Arc<Pending>],
-) -> Result<Run, Error> {
-    let mut postings: Vec<Posting> = Vec::new();
-    for pending in covered {
-        postings.extend(pending.hashes.iter().map(|hash| (*hash, pending.first)));
-    }
-    postings.sort_unstable();
-    index::write(database, id, 0, &postings)
-}
-
-fn check_chain(
-    database: &crate::database::Database,
-    stored: &Record,
-    record: &Record,
-) -> Result<(), Error> {
-    if stored.chain == record.chain {
-        return Ok(());
-    }
-    let revision = record.revision;
-    Err(database.damaged(format!(
-        "revision {revision} was made again with another hash than the history has"
-    )))
 }
 
 /// Keys are a set, and none is longer than it may be.
@@ -262,19 +206,4 @@ pub(super) fn settle_keys(record: &mut Record) -> Result<(), Error> {
     record.keys.sort_unstable();
     record.keys.dedup();
     Ok(())
-}
-
-// === impl Pending ===
-
-impl Pending {
-    pub(super) fn of(segment: &super::segment::Segment) -> Self {
-        let keys = segment.records.iter().flat_map(|record| &record.keys);
-        let mut hashes: Vec<u64> = keys.map(|key| index::hash(key)).collect();
-        hashes.sort_unstable();
-        hashes.dedup();
-        Self {
-            first: segment.header.first,
-            hashes,
-        }
-    }
 }

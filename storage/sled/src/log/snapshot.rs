@@ -46,9 +46,7 @@ pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) ->
     let key = key(staged.generation, number);
     let checked = (crc32c::crc32c(chunk), chunk.len());
     staged.chunks.insert(number, checked);
-    let mut changes = Batch::default();
-    changes.insert(&key[..], frame(KIND, &key, chunk));
-    log.database.apply_loose(changes)
+    log.database.insert(&key, frame(KIND, &key, chunk))
 }
 
 /// Points the head at a staged snapshot, after checking that it is whole.

@@ -101,9 +101,8 @@ fn whatever_is_missing_is_named_and_refused() {
         "log/db",
         "log/conf",
         "log.witness",
-        "history",
-        "history/db",
-        "history.witness",
+        "events",
+        "events.witness",
     ] {
         let path = place.path().join(missing.replace('/', "-"));
         drop(create(&path));
@@ -148,13 +147,13 @@ fn a_later_format_is_not_touched() {
     let file = path.join("identity");
     let text = fs::read_to_string(&file)
         .unwrap()
-        .replace("berth-store 1\n", "berth-store 2\n");
+        .replace("berth-store 2\n", "berth-store 3\n");
     let (lines, _) = text.rsplit_once("checksum ").unwrap();
     let checksum = crc32c::crc32c(lines.as_bytes());
     fs::write(&file, format!("{lines}checksum {checksum:08x}\n")).unwrap();
     let error = refusal(&path);
     assert!(
-        error.contains("has form 2; this program reads 1"),
+        error.contains("has form 3; this program reads 1 to 2"),
         "{error}"
     );
 }
@@ -254,7 +253,7 @@ fn a_database_of_another_store_is_refused() {
         (log, history.map_err(|error| error.to_string()))
     };
     assert_eq!(opened(), (Ok(()), Ok(())), "its own are fine");
-    for name in ["log", "history"] {
+    for name in ["log", "events"] {
         fs::remove_dir_all(own.join(name)).unwrap();
         fs::create_dir_all(own.join(name).join("blobs")).unwrap();
         copy(name);

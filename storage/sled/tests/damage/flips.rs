@@ -45,7 +45,7 @@ fn options() -> Options {
     Options {
         ballast_bytes: 0,
         watermark_bytes: 0,
-        ..Options::default()
+        database: berth_store::DatabaseOptions::default().with_volume_blocks(12),
     }
 }
 
@@ -77,7 +77,7 @@ fn record(revision: u64) -> Record {
     }
 }
 
-/// A store with everything in it: compacted log, snapshot, young and complete segments, runs of the index.
+/// A store with everything in it: compacted log, snapshot, a full and an open volume of the history.
 fn build(path: &Path) {
     let directory = Directory::create(path, "cluster", 1, options()).unwrap();
     let mut log = directory.log().unwrap();
@@ -227,7 +227,7 @@ fn files(root: &Path, below: &Path) -> Vec<PathBuf> {
 
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to.join("log/blobs")).unwrap();
-    fs::create_dir_all(to.join("history/blobs")).unwrap();
+    fs::create_dir_all(to.join("events")).unwrap();
     for file in files(from, Path::new("")) {
         fs::copy(from.join(&file), to.join(&file)).unwrap();
     }

@@ -10,7 +10,7 @@ fn options() -> Options {
     Options {
         ballast_bytes: 0,
         watermark_bytes: 0,
-        ..Options::default()
+        database: berth_store::DatabaseOptions::default().with_volume_blocks(2),
     }
 }
 
@@ -48,7 +48,7 @@ fn record(revision: u64, bytes: usize) -> Record {
     }
 }
 
-/// Commits one record at a time: small ones stay young, large ones become complete segments.
+/// Commits one record at a time.
 fn write_history(path: &Path, sizes: &[usize]) {
     let directory = Directory::open(path, options()).unwrap();
     let (mut history, _) = directory.history().unwrap();
@@ -176,32 +176,23 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
+/// Promise: a history that lacks a file, or has another one in its place, is damaged and not just shorter.
 #[test]
-fn a_lost_history_record_is_missed() {
-    // A segment without its header or its body, in the middle or at the end, is a hole and not a shorter history.
+fn a_lost_or_misplaced_history_file_is_missed() {
     let place = tempfile::tempdir().unwrap();
-    for (prefix, newest) in [(b"g", false), (b"g", true), (b"b", false), (b"b", true)] {
-        let path = place.path().join(format!("{}-{newest}", prefix[0]));
+    let lost = ["1.blocks", "2.blocks", "2.index", "3.blocks"].map(|name| (name, None));
+    let misplaced = [("2.blocks", Some("1.blocks")), ("2.index", Some("1.index"))];
+    for (number, (name, other)) in lost.into_iter().chain(misplaced).enumerate() {
+        let path = place.path().join(number.to_string());
+        let file = |name: &str| path.join(format!("events/0000000{name}"));
         fresh(&path);
-        write_history(&path, &[40_000, 40_000, 40_000, 100]);
-        let refusal = refusal_without(&path, "history", prefix, newest);
-        assert!(refusal.contains("is damaged"), "{refusal}");
+        write_history(&path, &[70_000; 5]);
+        read(&path).unwrap();
+        std::fs::remove_file(file(name)).unwrap();
+        if let Some(other) = other {
+            std::fs::copy(file(other), file(name)).unwrap();
+        }
+        let refusal = read(&path).unwrap_err();
+        assert!(refusal.contains("is damaged"), "{name}: {refusal}");
     }
-}
-
-#[test]
-fn an_old_history_segment_does_not_pass_for_the_new_one() {
-    // Young segments are merged under the first one's key: the smaller body from before the merge is not taken for it.
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path().join("data");
-    fresh(&path);
-    write_history(&path, &[100; 7]);
-    let database = raw(&path.join("history"));
-    let (key, old) = database.scan_prefix(b"b").next().unwrap().unwrap();
-    drop(database);
-    write_history(&path, &[100; 3]);
-    read(&path).unwrap();
-    raw(&path.join("history")).insert(key, old).unwrap();
-    let refusal = read(&path).unwrap_err();
-    assert!(refusal.contains("segment at 1 cannot be read"), "{refusal}");
 }

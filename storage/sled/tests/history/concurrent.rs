@@ -1,4 +1,4 @@
-//! Readers on other threads while the writer appends, merges and drops.
+//! Readers on other threads while the writer appends and begins new volumes.
 
 use super::{fresh, record};
 use berth_store::history::{Order, Query};
@@ -9,7 +9,7 @@ const COMMITS: u64 = 400;
 
 #[test]
 fn readers_see_whole_prefixes_while_the_writer_works() {
-    // At every moment a reader finds each committed revision exactly once, by range and by key, whatever is merged meanwhile.
+    // At every moment a reader finds each committed revision exactly once, by range and by key, whatever is indexed meanwhile.
     let directory = tempfile::tempdir().unwrap();
     let (mut writer, reader) = fresh(&directory.path().join("history"));
     let done = AtomicBool::new(false);

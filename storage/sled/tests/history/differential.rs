@@ -24,7 +24,6 @@ enum Step {
     Import {
         count: u8,
     },
-    Upkeep,
     Ask {
         query: Query,
         key: u8,
@@ -62,7 +61,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => any::<u8>().prop_map(|share| Step::DropBefore { share }),
         1 => any::<u8>().prop_map(|far| Step::Jump { far }),
         3 => any::<u8>().prop_map(|count| Step::Import { count }),
-        2 => Just(Step::Upkeep),
+
         4 => (any_query(), 0..6u8).prop_map(|(query, key)| Step::Ask { query, key }),
     ]
 }
@@ -110,15 +109,13 @@ impl Pair {
             Step::Restart { again } => self.restart(again),
             Step::DropBefore { share } => {
                 let floor = self.through.revision * u64::from(share) / 600;
+                self.commit();
                 self.writer().drop_before(floor).unwrap();
                 self.floor = self.floor.max(floor);
                 self.kept = self.kept.split_off(&self.floor);
             }
             Step::Jump { far } => self.jump(far),
             Step::Import { count } => self.import(count),
-            Step::Upkeep => {
-                self.writer().upkeep().unwrap();
-            }
             Step::Ask { query, key } => self.ask(query, key),
         }
     }
@@ -210,6 +207,7 @@ impl Pair {
     }
 
     fn import(&mut self, count: u8) {
+        self.commit();
         let gaps = self.reader().gaps();
         let Some(gap) = gaps.get(usize::from(count) % gaps.len().max(1)) else {
             return;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use std::path::Path;
 
 fn open_at(path: &Path) -> (HistoryWriter, HistoryReader) {
-    open(path, DatabaseOptions::default()).unwrap()
+    open(path, DatabaseOptions::default().with_volume_blocks(4)).unwrap()
 }
 
 fn fresh(path: &Path) -> (HistoryWriter, HistoryReader) {
@@ -38,16 +38,5 @@ fn record(revision: u64, bytes: usize) -> Record {
         chain,
         keys: keys.into_iter().map(String::into_bytes).collect(),
         body: Bytes::from(vec![revision as u8; bytes]),
-    }
-}
-
-/// sled's worker threads give its lock back a moment after a database was dropped.
-fn patiently(open: impl Fn() -> sled::Result<sled::Db>) -> sled::Db {
-    let begun = std::time::Instant::now();
-    loop {
-        match open() {
-            Err(sled::Error::Io(_)) if begun.elapsed().as_secs() < 20 => std::thread::yield_now(),
-            opened => return opened.unwrap(),
-        }
     }
 }

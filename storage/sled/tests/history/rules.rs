@@ -148,9 +148,9 @@ fn an_import_outside_a_gap_is_refused() {
     assert!(refusal(writer.import(vec![record(3, 1)])).contains("has no such gap"));
 }
 
+/// Promise: records that are committed one by one share blocks, and are compressed together.
 #[test]
-fn many_tiny_commits_leave_few_keys() {
-    // A record per commit does not leave a key per commit: neighbours are merged as they come.
+fn tiny_commits_share_blocks() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("history");
     let (mut writer, reader) = fresh(&path);
@@ -159,14 +159,13 @@ fn many_tiny_commits_leave_few_keys() {
         writer.commit().unwrap();
     }
     assert_eq!(reader.range(&everything()).unwrap().records.len(), 2000);
-    drop((writer, reader));
-    let segments = stored(&path, b"g");
-    assert!(segments < 60, "{segments} segments");
+    assert!(writer.blocks() < 12, "{} blocks", writer.blocks());
+    assert!(stored_bytes(&path) < 2000 * 120, "{}", stored_bytes(&path));
 }
 
 #[test]
 fn retention_gives_room_back() {
-    // What is below the floor is not found any more at once, and its segments and index runs leave the disk with later upkeep.
+    // What is below the floor is not found any more at once, and its volumes leave the disk.
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("history");
     let (mut writer, reader) = fresh(&path);
@@ -174,32 +173,24 @@ fn retention_gives_room_back() {
         append(&mut writer, first..=first + 999);
         writer.commit().unwrap();
     }
+    let before = stored_bytes(&path);
     writer.drop_before(39_990).unwrap();
     assert_eq!(reader.range(&everything()).unwrap().records.len(), 11);
     assert_eq!(reader.by_key(b"pod/5", &everything()).unwrap().records, []);
-    let mut calls = 0;
-    while writer.upkeep().unwrap() {
-        calls += 1;
-        assert!(calls < 100);
-    }
+    assert!(stored_bytes(&path) < before / 20);
     drop((writer, reader));
-    let (segments, blocks) = (stored(&path, b"g"), stored(&path, b"x"));
-    assert!(
-        segments < 5 && blocks == 0,
-        "{segments} segments, {blocks} index blocks"
-    );
     let (_writer, reader) = open_at(&path);
     assert_eq!(reader.floor(), 39_990);
     assert_eq!(reader.range(&everything()).unwrap().records.len(), 11);
 }
 
+/// Promise: a key is found in whichever volume has it.
 #[test]
-fn the_index_is_merged_and_still_finds_everything() {
-    // Enough segments for runs of the second level: few runs remain, and a key of one record is found through them.
+fn keys_are_found_across_volumes() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("history");
     let (mut writer, reader) = fresh(&path);
-    let last = 16 * 8 * 9 * 2;
+    let last = 640;
     for first in (1..=last).step_by(16) {
         writer
             .append(
@@ -210,7 +201,7 @@ fn the_index_is_merged_and_still_finds_everything() {
             .unwrap();
         writer.commit().unwrap();
     }
-    while writer.upkeep().unwrap() {}
+
     for revision in (1..=last).step_by(97) {
         let page = reader
             .by_key(format!("pod/{revision}").as_bytes(), &everything())
@@ -226,15 +217,13 @@ fn the_index_is_merged_and_still_finds_everything() {
         },
     );
     assert_eq!(page.unwrap().records.len(), 100);
-    drop((writer, reader));
-    let runs = stored(&path, b"f");
-    assert!(runs < 10, "{runs} runs");
 }
 
-/// How many keys of a kind are on the disk.
-fn stored(path: &Path, kind: &[u8]) -> usize {
-    let config = sled::Config::new().path(path).segment_size(8 << 20);
-    super::patiently(|| config.open()).scan_prefix(kind).count()
+fn stored_bytes(path: &Path) -> u64 {
+    let files = std::fs::read_dir(path).unwrap();
+    files
+        .map(|file| file.unwrap().metadata().unwrap().len())
+        .sum()
 }
 
 #[test]

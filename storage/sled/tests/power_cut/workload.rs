@@ -28,7 +28,8 @@ pub fn options(barrier: Barrier) -> Options {
     Options {
         ballast_bytes: 0,
         watermark_bytes: 0,
-        database,
+        // Some cuts then fall where the history begins a volume.
+        database: database.with_volume_blocks(2),
     }
 }
 

@@ -110,6 +110,26 @@ fn the_directory_of_every_release_comes_to_the_same() {
         );
         let (_folder, path) = unpacked(&release);
         assert_eq!(read(&path), golden, "{}", release.display());
+        let is_of_the_release = || {
+            fs::read_to_string(path.join("identity"))
+                .expect("read")
+                .starts_with("berth-store 1\n")
+        };
+        assert!(is_of_the_release() && path.join("history/db").exists());
+        let directory = Directory::open(
+            &path,
+            StoreOptions {
+                ballast_bytes: 0,
+                ..StoreOptions::default()
+            },
+        );
+        let (mut history, _) = directory
+            .and_then(|directory| directory.history())
+            .expect("it opens");
+        history.remove_legacy().expect("removed");
+        drop(history);
+        assert!(!is_of_the_release() && !path.join("history").exists());
+        assert_eq!(read(&path), golden, "without the release's own history");
     }
 }
 

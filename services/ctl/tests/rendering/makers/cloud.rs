@@ -104,7 +104,8 @@ pub fn cloud_none() -> impl Document {
 }
 
 pub fn enis() -> impl Document {
-    let made = v1::Eni { trouble: None,
+    let made = v1::Eni {
+        trouble: None,
         number: 31,
         id: word("eni-0abc"),
         mac: word("00:16:3e:00:00:01"),

@@ -2,7 +2,6 @@ use super::*;
 use berth_telemetry::Registry;
 use std::convert::Infallible;
 use std::time::Duration;
-use tower::ServiceExt;
 
 /// What the inner service does.
 #[derive(Clone, Copy)]
@@ -20,8 +19,13 @@ async fn call(
     without_certificate: Caller,
     path: &str,
     traceparent: &str,
-) -> Response<Body> {
-    let service = tower::service_fn(move |request: Request<Body>| async move {
+) -> Response<RecvStream> {
+    let request = Request::post(format!("http://berth{path}")).header("traceparent", traceparent);
+    send(routes(inner), without_certificate, request).await
+}
+
+fn routes(inner: Inner) -> Routes {
+    let service = tower::service_fn(move |request: axum::extract::Request| async move {
         match inner {
             Inner::Answers => {}
             Inner::Hangs => std::future::pending::<()>().await,
@@ -39,23 +43,45 @@ async fn call(
             .insert("who", text.parse().expect("graphic"));
         Ok::<_, Infallible>(response)
     });
-    let calls = Calls::register(&Registry::new());
-    let entry = Entry::new(without_certificate, calls).layer(service);
-    let request = Request::builder()
-        .uri(format!("http://berth{path}"))
-        .header("traceparent", traceparent);
-    let answer = entry
-        .oneshot(request.body(Body::empty()).expect("a request"))
-        .await;
-    answer.expect("infallible")
+    axum::Router::new().fallback_service(service).into()
 }
 
-fn status(response: &Response<Body>) -> Status {
+async fn send(
+    routes: Routes,
+    without_certificate: Caller,
+    request: http::request::Builder,
+) -> Response<RecvStream> {
+    let (caller, calls) = (
+        Ok(without_certificate.clone()),
+        Calls::register(&Registry::new()),
+    );
+    let entry = Arc::new(Entry {
+        without_certificate,
+        calls,
+        routes,
+        allocator: None,
+    });
+    let (near, far) = tokio::io::duplex(4096);
+    tokio::spawn(async move {
+        let mut connection = h2::server::handshake(far).await.expect("HTTP/2");
+        while let Some(Ok((request, respond))) = connection.accept().await {
+            entry.serve(&caller, request, respond);
+        }
+    });
+    let (mut sender, connection) = h2::client::handshake(near).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let (answer, _) = sender
+        .send_request(request.body(()).expect("a request"), true)
+        .expect("sent");
+    answer.await.expect("answered")
+}
+
+fn status(response: &Response<RecvStream>) -> Status {
     Status::from_header_map(response.headers()).expect("refused")
 }
 
 const DAY: Duration = Duration::from_secs(86_400);
-const ALLOCATE: &str = "/berth.v1.Allocator/Allocate";
+
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 /// Promise: whoever may call is let through with principal and trace; a malformed trace is as good as none.
@@ -131,4 +157,23 @@ async fn a_kept_stream_outlives_the_deadline() {
     let join = "/berth.peer.v1.Peer/Join";
     let response = call(Inner::AnswersLate, Caller::unnamed_member(), join, "").await;
     assert_eq!(status(&response).code(), Code::DeadlineExceeded);
+}
+
+/// Promise: a call ends at its caller's deadline if that comes first; a longer or malformed one changes nothing.
+#[tokio::test(start_paused = true)]
+async fn a_call_ends_at_its_callers_deadline() {
+    for (said, seconds, code) in [
+        ("2000m", 2, Code::Cancelled),
+        ("3S", 3, Code::Cancelled),
+        ("99999999H", 10, Code::DeadlineExceeded),
+        ("", 10, Code::DeadlineExceeded),
+    ] {
+        let begun = tokio::time::Instant::now();
+        let request = Request::post(format!("http://berth{RELEASE}")).header("grpc-timeout", said);
+        let response = send(routes(Inner::Hangs), Caller::local(), request).await;
+        assert_eq!(
+            (begun.elapsed().as_secs(), status(&response).code()),
+            (seconds, code)
+        );
+    }
 }

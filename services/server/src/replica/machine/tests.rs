@@ -172,3 +172,22 @@ fn clusters_with_facts_are_remembered() {
     assert_eq!(restarted.with_facts(), machine.with_facts());
     assert_eq!(restarted.digest(), machine.digest());
 }
+
+/// Promise: a snapshot is compressed only once every member can read that, and restores to the same state either way.
+#[test]
+fn a_snapshot_is_compressed_from_version_5_on() {
+    let (mut machine, progress) = machine();
+    progress.reach(Revision(u64::MAX), 0);
+    let nodes = (0..3_000).map(|number| register_node(&format!("worker-{number}"), 0));
+    let raise = vec![crate::versions::raise(MACHINES, "test")];
+    for (index, proposals, is_raised) in [(6, nodes.collect(), false), (7, raise, true)] {
+        machine
+            .apply(index, &entry(index, proposals))
+            .expect("applied");
+        assert_eq!(machine.ledger().version() == MACHINES, is_raised);
+        let chunks: Vec<_> = LedgerMachine::encode(machine.freeze()).collect();
+        assert_eq!(ledger::Chunk::from_bytes(&chunks[1]).is_err(), is_raised);
+        let (ledger, _) = restored(&mut chunks.into_iter()).expect("restored");
+        assert_eq!(ledger.digest(), machine.digest());
+    }
+}

@@ -1,0 +1,235 @@
+//! gRPC on the `h2` crate: the parts that clients and servers share.
+//!
+//! A unary call needs only [`encode`] and [`read_message`]. [`Incoming`] and [`send_body`] connect every other call to tonic.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+use h2::{Ping, PingPong, Reason, RecvStream, SendStream};
+use http::HeaderValue;
+use http_body::{Body, Frame};
+use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, sleep_until, timeout};
+use tonic::Status;
+
+/// Of every request and response.
+pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
+/// A flag for compression, and the length.
+const PREFIX_BYTES: usize = 5;
+
+/// A connection's socket, which notes when the other side last spoke.
+///
+/// It hides vectored writes: with them `h2` makes one system call for each message above 256 bytes.
+pub struct Socket<T> {
+    inner: T,
+    heard: Heard,
+}
+
+/// When a [`Socket`] last read something.
+#[derive(Clone)]
+pub struct Heard(Arc<Mutex<Instant>>);
+
+/// What arrives on a stream, as tonic reads it.
+pub struct Incoming(pub RecvStream);
+
+/// One message with its prefix.
+pub fn encode(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    bytes.put_u8(0);
+    bytes.put_u32(length as u32);
+    message.encode_raw(&mut bytes);
+    bytes.into()
+}
+
+/// Reads a stream's data to its end, which is one message or none. The status codes are tonic's.
+pub async fn read_message<M: Message + Default>(
+    stream: &mut RecvStream,
+    bytes_max: usize,
+) -> Result<Option<M>, Status> {
+    let mut bytes = Vec::new();
+    while let Some(data) = stream.data().await {
+        let data = data.map_err(broken)?;
+        release(stream, &data);
+        bytes.extend_from_slice(&data);
+        if announced(&bytes, bytes_max)?.is_some_and(|length| bytes.len() > PREFIX_BYTES + length) {
+            return Err(Status::internal(
+                "this call takes one message; send no more",
+            ));
+        }
+    }
+    match announced(&bytes, bytes_max)? {
+        Some(length) if bytes.len() == PREFIX_BYTES + length => M::decode(&bytes[PREFIX_BYTES..])
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string())),
+        _ if bytes.is_empty() => Ok(None),
+        _ => Err(Status::internal("the message is cut short; send it again")),
+    }
+}
+
+/// The message's length, once its prefix is there.
+fn announced(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
+    let Some([flag, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
+        return Ok(None);
+    };
+    match u32::from_be_bytes(*length) as usize {
+        _ if *flag != 0 => Err(Status::internal(
+            "the message is compressed; turn compression off",
+        )),
+        length if length > bytes_max => Err(Status::out_of_range(format!(
+            "the message has {length} bytes; send at most {bytes_max}"
+        ))),
+        length => Ok(Some(length)),
+    }
+}
+
+/// Lets the other side send as much again. If the stream has broken, its next read says so.
+fn release(stream: &mut RecvStream, data: &[u8]) {
+    drop(stream.flow_control().release_capacity(data.len()));
+}
+
+/// Sends a body no faster than the other side reads it, until it ends or the other side resets the stream.
+pub async fn send_body(
+    mut body: tonic::body::Body,
+    mut stream: SendStream<Bytes>,
+) -> Result<(), h2::Error> {
+    loop {
+        let next = poll_fn(|context| match stream.poll_reset(context)? {
+            Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason))),
+            Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
+        });
+        let Some(frame) = next.await? else {
+            return stream.send_data(Bytes::new(), true);
+        };
+        let Ok(frame) = frame else {
+            stream.send_reset(Reason::INTERNAL_ERROR);
+            return Ok(());
+        };
+        match frame.into_data() {
+            Ok(data) => send_data(&mut stream, data).await?,
+            Err(frame) => return stream.send_trailers(frame.into_trailers().unwrap_or_default()),
+        }
+    }
+}
+
+/// `h2` buffers without a limit, so this waits until the window has room beyond what is buffered.
+async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<(), h2::Error> {
+    stream.reserve_capacity(1);
+    while stream.capacity() == 0 {
+        poll_fn(|context| stream.poll_capacity(context))
+            .await
+            .ok_or(Reason::CANCEL)??;
+    }
+    stream.send_data(data, false)
+}
+
+/// The status of a call whose stream or connection broke, with the cause as its source.
+pub fn broken(error: h2::Error) -> Status {
+    let mut status = match error.reason() {
+        Some(Reason::CANCEL) => Status::cancelled(error.to_string()),
+        _ => Status::unavailable(error.to_string()),
+    };
+    status.set_source(Arc::new(error));
+    status
+}
+
+impl Body for Incoming {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let stream = &mut self.0;
+        let frame = match ready!(stream.poll_data(context)) {
+            Some(data) => data
+                .inspect(|data| release(stream, data))
+                .map(|data| Some(Frame::data(data))),
+            None => {
+                ready!(stream.poll_trailers(context)).map(|trailers| trailers.map(Frame::trailers))
+            }
+        };
+        Poll::Ready(match frame {
+            // A server that has answered may end the stream so (RFC 9113 §8.1).
+            Err(error) if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) => None,
+            frame => frame.map_err(broken).transpose(),
+        })
+    }
+}
+
+impl Heard {
+    fn at(&self) -> std::sync::MutexGuard<'_, Instant> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns when the other side was silent for `interval`, and stayed so for `patience` after a ping.
+    pub async fn gone(self, pings: Option<PingPong>, interval: Duration, patience: Duration) {
+        let Some(mut pings) = pings else {
+            return std::future::pending().await;
+        };
+        loop {
+            let before = *self.at();
+            sleep_until(before + interval).await;
+            if *self.at() != before {
+                continue;
+            }
+            // This fails while an earlier ping is unanswered, and then that one is waited for.
+            drop(pings.send_ping(Ping::opaque()));
+            let pong = timeout(patience, poll_fn(|context| pings.poll_pong(context))).await;
+            if !matches!(pong, Ok(Ok(_))) && *self.at() == before {
+                return;
+            }
+        }
+    }
+}
+
+impl<T> Socket<T> {
+    /// Wraps a connected socket.
+    pub fn new(inner: T) -> (Self, Heard) {
+        let heard = Heard(Arc::new(Mutex::new(Instant::now())));
+        (
+            Self {
+                inner,
+                heard: heard.clone(),
+            },
+            heard,
+        )
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
+        *self.heard.at() = Instant::now();
+        Poll::Ready(read)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
+}

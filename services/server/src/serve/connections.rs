@@ -1,0 +1,138 @@
+//! The HTTP/2 connections of a gRPC listener: their limits, whose they are, and how they end.
+
+use super::acceptor::Acceptor;
+use super::listener::{Connection, Listener};
+use crate::grpc::entry::Entry;
+use crate::grpc::limits::{HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, RESET_STREAMS_MAX};
+use crate::grpc::principal::Caller;
+use berth_client::http2::Socket;
+use futures::{FutureExt, StreamExt};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_rustls::server::TlsStream;
+use tracing::debug;
+
+/// What the other side may send ahead, on one stream and on all together.
+const WINDOW_BYTES: u32 = 1 << 20;
+
+/// What the two ports differ in.
+#[derive(Clone, Copy)]
+pub struct Limits {
+    pub streams: u32,
+    pub keepalive_interval: Duration,
+    pub keepalive_timeout: Duration,
+    /// Then the other side is asked to connect again.
+    pub age: Duration,
+}
+
+#[derive(Clone)]
+struct Server {
+    entry: Arc<Entry>,
+    limits: Limits,
+    closing: watch::Receiver<()>,
+}
+
+/// Serves until `shutdown` is done and what was under way is answered.
+pub async fn serve(
+    (listener, acceptor): (Listener, Option<Acceptor>),
+    limits: Limits,
+    entry: Entry,
+    shutdown: impl Future<Output = ()>,
+) {
+    let (close, closing) = watch::channel(());
+    let anybody = entry.without_certificate.clone();
+    let server = Server {
+        entry: Arc::new(entry),
+        limits,
+        closing,
+    };
+    // The listener has logged what it could not accept.
+    let accepted = match acceptor {
+        None => listener
+            .connections()
+            .map(move |socket| socket.map(|socket| server.spawn(Ok(anybody.clone()), socket)))
+            .left_stream(),
+        Some(acceptor) => listener
+            .secured(acceptor)
+            .map(move |socket| socket.map(|socket| server.spawn(caller(&socket), socket)))
+            .right_stream(),
+    };
+    accepted.take_until(shutdown).count().await;
+    close.send_replace(());
+    close.closed().await;
+}
+
+/// Read once for all calls of a connection.
+fn caller(socket: &TlsStream<Connection>) -> Result<Caller, String> {
+    let own = socket
+        .get_ref()
+        .1
+        .peer_certificates()
+        .and_then(<[_]>::first);
+    Caller::from_certificate(own.ok_or("there is no client certificate")?)
+        .map_err(|error| error.to_string())
+}
+
+impl Server {
+    fn spawn(
+        &self,
+        caller: Result<Caller, String>,
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    ) {
+        tokio::spawn(self.clone().run(caller, socket).map(|ended| {
+            if let Err(error) = ended {
+                debug!(%error, "a connection broke");
+            }
+        }));
+    }
+
+    async fn run(
+        mut self,
+        caller: Result<Caller, String>,
+        socket: impl AsyncRead + AsyncWrite + Unpin,
+    ) -> Result<(), h2::Error> {
+        let limits = self.limits;
+        let (socket, heard) = Socket::new(socket);
+        let mut closing = pin!(timeout(limits.age, self.closing.changed()).fuse());
+        let handshake = timeout(HANDSHAKE_TIMEOUT, limits.builder().handshake(socket));
+        let mut connection = tokio::select! {
+            made = handshake => made.map_err(|_| h2::Reason::SETTINGS_TIMEOUT)??,
+            _ = &mut closing => return Ok(()),
+        };
+        let gone = heard.gone(
+            connection.ping_pong(),
+            limits.keepalive_interval,
+            limits.keepalive_timeout,
+        );
+        let mut gone = pin!(gone);
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut closing => connection.graceful_shutdown(),
+                call = connection.accept() => match call.transpose()? {
+                    Some((request, respond)) => self.entry.serve(&caller, request, respond),
+                    None => return Ok(()),
+                },
+                () = &mut gone => return Ok(()),
+            }
+        }
+    }
+}
+
+impl Limits {
+    fn builder(&self) -> h2::server::Builder {
+        let mut builder = h2::server::Builder::new();
+        builder
+            .initial_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .max_concurrent_streams(self.streams)
+            .max_header_list_size(HEADER_BYTES_MAX)
+            .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+            .max_local_error_reset_streams(Some(RESET_STREAMS_MAX));
+        builder
+    }
+}

@@ -1,0 +1,158 @@
+//! A block: consecutive records that are compressed together.
+//!
+//! Each commit adds a frame to the open block, compressed with the block's earlier records as the dictionary. So small
+//! commits compress as well as large ones, and nothing is written twice.
+
+use super::Record;
+use super::files::{BLOCKS, Files, Position};
+use crate::Error;
+use crate::encoding::{Input, put_sized, put_varint};
+use bytes::Bytes;
+use lz4_flex::block::decompress_size_prepended_with_dict;
+
+/// The frame that begins a block.
+pub(super) const KIND_FIRST: u8 = b'b';
+/// A frame that continues it.
+pub(super) const KIND_MORE: u8 = b'm';
+/// Before compression. A query that needs one record reads one block, and LZ4 looks no further back.
+pub(super) const BLOCK_BYTES: usize = 64 * 1024;
+
+/// What is known of a block without reading it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Block {
+    pub(super) first: u64,
+    pub(super) last: u64,
+    pub(super) wall_min_ms: u64,
+    pub(super) wall_max_ms: u64,
+    pub(super) start: Position,
+    pub(super) end: u64,
+}
+
+/// Revision, index and wall time of the record before. A block stores the differences, which repeat.
+#[derive(Debug, Default)]
+pub(super) struct Previous([u64; 3]);
+
+/// Reads the frames of one block in order.
+#[derive(Default)]
+pub(super) struct Decoder {
+    plain: Vec<u8>,
+    previous: Previous,
+}
+
+impl Block {
+    /// One that will begin with this record.
+    pub(super) fn new(record: &Record, start: Position) -> Self {
+        Self {
+            first: record.revision,
+            last: record.revision,
+            wall_min_ms: record.wall_ms,
+            wall_max_ms: record.wall_ms,
+            start,
+            end: start.offset,
+        }
+    }
+
+    pub(super) fn add(&mut self, record: &Record) {
+        self.last = record.revision;
+        self.wall_min_ms = self.wall_min_ms.min(record.wall_ms);
+        self.wall_max_ms = self.wall_max_ms.max(record.wall_ms);
+    }
+
+    pub(super) fn read(&self, files: &Files) -> Result<Vec<Record>, Error> {
+        let unreadable = || files.unreadable(self.start.volume, BLOCKS);
+        let bytes = files.read(BLOCKS, self.start, self.end)?;
+        let (mut decoder, mut records) = (Decoder::default(), Vec::new());
+        for frame in files.frames(&bytes, self.start) {
+            if matches!(frame.kind, KIND_FIRST | KIND_MORE) {
+                records.extend(decoder.decode(frame.payload).ok_or_else(unreadable)?);
+            }
+        }
+        let is_whole = records
+            .iter()
+            .map(|record| record.revision)
+            .eq(self.first..=self.last);
+        is_whole.then_some(records).ok_or_else(unreadable)
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        for value in [
+            self.first,
+            self.last,
+            self.wall_min_ms,
+            self.wall_max_ms,
+            self.start.offset,
+            self.end,
+        ] {
+            put_varint(out, value);
+        }
+    }
+
+    pub(super) fn decode(input: &mut Input<'_>, volume: u64) -> Option<Self> {
+        Some(Self {
+            first: input.varint()?,
+            last: input.varint()?,
+            wall_min_ms: input.varint()?,
+            wall_max_ms: input.varint()?,
+            start: Position {
+                volume,
+                offset: input.varint()?,
+            },
+            end: input.varint()?,
+        })
+    }
+}
+
+impl Previous {
+    pub(super) fn encode(&mut self, record: &Record, out: &mut Vec<u8>) {
+        let numbers = [record.revision, record.index, record.wall_ms];
+        for (number, before) in numbers.into_iter().zip(self.0) {
+            put_varint(out, number.wrapping_sub(before));
+        }
+        self.0 = numbers;
+        put_varint(out, record.keys.len() as u64);
+        record.keys.iter().for_each(|key| put_sized(out, key));
+        // A hash does not compress, so one that ends the body is not stored again.
+        let is_apart = !record.body.ends_with(&record.chain);
+        out.push(is_apart.into());
+        put_sized(out, &record.body);
+        if is_apart {
+            out.extend_from_slice(&record.chain);
+        }
+    }
+
+    fn decode(&mut self, input: &mut Input<'_>, plain: &Bytes) -> Option<Record> {
+        for number in &mut self.0 {
+            *number = number.wrapping_add(input.varint()?);
+        }
+        let [revision, index, wall_ms] = self.0;
+        let keys = (0..input.length()?).map(|_| input.sized().map(<[u8]>::to_vec));
+        let keys = keys.collect::<Option<_>>()?;
+        let is_apart = input.u8()? != 0;
+        let body = plain.slice_ref(input.sized()?);
+        let chain = match is_apart {
+            true => input.digest()?,
+            false => *body.last_chunk()?,
+        };
+        Some(Record {
+            revision,
+            index,
+            wall_ms,
+            chain,
+            keys,
+            body,
+        })
+    }
+}
+
+impl Decoder {
+    /// The records of the block's next frame.
+    pub(super) fn decode(&mut self, payload: &[u8]) -> Option<Vec<Record>> {
+        let plain = Bytes::from(decompress_size_prepended_with_dict(payload, &self.plain).ok()?);
+        self.plain.extend_from_slice(&plain);
+        let (mut input, mut records) = (Input::new(&plain), Vec::new());
+        while !input.is_empty() {
+            records.push(self.previous.decode(&mut input, &plain)?);
+        }
+        Some(records)
+    }
+}

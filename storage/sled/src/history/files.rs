@@ -1,0 +1,163 @@
+//! The files of a history, and the checksummed frames that they consist of.
+
+use crate::Error;
+use crate::checksum::{frame, unframe};
+use crate::database::sync_directory;
+use crate::encoding::{Input, put_sized};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use uuid::Uuid;
+
+/// The extension of a volume's records.
+pub(super) const BLOCKS: &str = "blocks";
+/// The extension of a full volume's index.
+pub(super) const INDEX: &str = "index";
+
+/// A history's folder.
+#[derive(Clone, Debug)]
+pub(super) struct Files {
+    pub(super) path: PathBuf,
+    pub(super) store: Uuid,
+}
+
+/// A place in a volume's file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Position {
+    pub(super) volume: u64,
+    pub(super) offset: u64,
+}
+
+/// A frame that matches its checksum.
+pub(super) struct Frame<'a> {
+    pub(super) kind: u8,
+    pub(super) payload: &'a [u8],
+    pub(super) start: Position,
+    pub(super) end: u64,
+}
+
+impl Position {
+    pub(super) fn start_of(volume: u64) -> Self {
+        Self { volume, offset: 0 }
+    }
+
+    pub(super) fn after(self, bytes: usize) -> Self {
+        Self {
+            offset: self.offset + bytes as u64,
+            ..self
+        }
+    }
+}
+
+impl Files {
+    pub(super) fn name(&self, volume: u64, extension: &str) -> PathBuf {
+        self.path.join(format!("{volume:08}.{extension}"))
+    }
+
+    /// The numbers of all volumes, rising.
+    pub(super) fn volumes(&self) -> Result<Vec<u64>, Error> {
+        let mut volumes = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(Error::io("list", &self.path))? {
+            let name = entry.map_err(Error::io("list", &self.path))?.file_name();
+            if let Some((number, BLOCKS)) = name.to_string_lossy().split_once('.') {
+                volumes.extend(number.parse::<u64>());
+            }
+        }
+        volumes.sort_unstable();
+        Ok(volumes)
+    }
+
+    /// Makes a whole file appear at once, durably.
+    pub(super) fn create(&self, volume: u64, extension: &str, bytes: &[u8]) -> Result<File, Error> {
+        let draft = self.path.join("draft");
+        let mut file = File::create(&draft).map_err(Error::io("create", &draft))?;
+        file.write_all(bytes).map_err(Error::io("write", &draft))?;
+        file.sync_all().map_err(Error::io("sync", &draft))?;
+        fs::rename(&draft, self.name(volume, extension)).map_err(Error::io("rename", &draft))?;
+        sync_directory(&self.path)?;
+        Ok(file)
+    }
+
+    /// The index goes first: the next start finds a volume by its blocks, and finishes the removal.
+    pub(super) fn remove(&self, volume: u64) -> Result<(), Error> {
+        for path in [INDEX, BLOCKS].map(|extension| self.name(volume, extension)) {
+            match fs::remove_file(&path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                removed => removed.map_err(Error::io("remove", &path))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the file for each read, so that a long history needs no more descriptors than a short one.
+    pub(super) fn read(
+        &self,
+        extension: &str,
+        start: Position,
+        end: u64,
+    ) -> Result<Vec<u8>, Error> {
+        let path = self.name(start.volume, extension);
+        let mut bytes = vec![0; end.saturating_sub(start.offset) as usize];
+        match File::open(&path).and_then(|file| file.read_exact_at(&mut bytes, start.offset)) {
+            Ok(()) => Ok(bytes),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                Err(self.unreadable(start.volume, extension))
+            }
+            Err(error) => Err(Error::io("read", &path)(error)),
+        }
+    }
+
+    pub(super) fn length(&self, volume: u64, extension: &str) -> Result<u64, Error> {
+        let path = self.name(volume, extension);
+        let metadata = fs::metadata(&path).map_err(Error::io("inspect", &path))?;
+        Ok(metadata.len())
+    }
+
+    /// Adds a frame to `out`, which will be written at `start`.
+    pub(super) fn put(&self, out: &mut Vec<u8>, start: Position, kind: u8, payload: &[u8]) {
+        let key = self.key(start.after(out.len()));
+        put_sized(out, &frame(kind, &key, payload));
+    }
+
+    /// The frames of what was read at `start`, up to the first that is not whole.
+    pub(super) fn frames<'a>(
+        &self,
+        bytes: &'a [u8],
+        start: Position,
+    ) -> impl Iterator<Item = Frame<'a>> {
+        let mut input = Input::new(bytes);
+        let position = move |input: &Input<'_>| start.after(bytes.len() - input.len());
+        std::iter::from_fn(move || {
+            let start = position(&input);
+            let framed = input.sized()?;
+            let kind = *framed.get(size_of::<u32>())?;
+            let payload = unframe(kind, &self.key(start), framed).ok()?;
+            Some(Frame {
+                kind,
+                payload,
+                start,
+                end: position(&input).offset,
+            })
+        })
+    }
+
+    /// The checksum covers this, so a frame is valid only in its own store, volume and place.
+    fn key(&self, position: Position) -> [u8; 32] {
+        let mut key = [0; 32];
+        key[..16].copy_from_slice(self.store.as_bytes());
+        key[16..24].copy_from_slice(&position.volume.to_le_bytes());
+        key[24..].copy_from_slice(&position.offset.to_le_bytes());
+        key
+    }
+
+    pub(super) fn unreadable(&self, volume: u64, extension: &str) -> Error {
+        self.damaged(format!(
+            "{volume:08}.{extension} cannot be read, or is part of another store"
+        ))
+    }
+
+    pub(super) fn damaged(&self, what: impl Into<String>) -> Error {
+        Error::damaged(&self.path, what)
+    }
+}

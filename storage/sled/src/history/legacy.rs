@@ -1,0 +1,185 @@
+//! The history of release 0.1.0, a sled database.
+//!
+//! A start copies what it has beyond the files. After that each commit also goes to it, so that the older program can take
+//! the directory over again, until [`HistoryWriter::remove_legacy`].
+
+mod format;
+#[cfg(test)]
+mod tests;
+
+use super::block::BLOCK_BYTES;
+use super::{HistoryReader, HistoryWriter, Order, Query, Record, Through};
+use crate::database::Database;
+use crate::{DatabaseOptions, Error};
+use format::{LegacyHead, Segment};
+use std::path::Path;
+use uuid::Uuid;
+
+/// 1 GiB of records. No retention runs here, and the older program reads all of them at its start.
+const SEGMENTS_MAX: usize = 16_384;
+/// Some MiB.
+const COMMIT_RECORDS: usize = 16_384;
+
+#[derive(Debug)]
+pub(super) struct Legacy {
+    database: Database,
+    head: LegacyHead,
+    /// The last segment. Each commit writes it again until it is full.
+    open: Vec<Record>,
+    open_bytes: usize,
+}
+
+impl HistoryWriter {
+    /// Copies what the database at `path` has beyond this history, and keeps it up to date from then on.
+    pub(crate) fn adopt(
+        &mut self,
+        store: Uuid,
+        path: &Path,
+        options: DatabaseOptions,
+    ) -> Result<(), Error> {
+        let database = Database::open(path, options)?;
+        database.belong_to(store)?;
+        let head = LegacyHead::read(&database)?;
+        let mut legacy = Legacy {
+            database,
+            head,
+            open: Vec::new(),
+            open_bytes: 0,
+        };
+        if legacy.head.common.through.revision > self.head.through.revision {
+            tracing::info!(path = %path.display(), "copying the history into its new format");
+            legacy.copy_to(self)?;
+        }
+        legacy.follow(&HistoryReader::new(self.shared.clone()))?;
+        self.legacy = Some(legacy);
+        Ok(())
+    }
+
+    /// Removes the history that was kept for release 0.1.0, if there is one. That release refuses the directory afterwards.
+    ///
+    /// # Errors
+    /// The disk's own.
+    pub fn remove_legacy(&mut self) -> Result<(), Error> {
+        let Some(path) = self
+            .legacy
+            .take()
+            .map(|legacy| legacy.database.path().to_owned())
+        else {
+            return Ok(());
+        };
+        self.guarded(|_| crate::directory::leave_legacy(path.parent().unwrap_or(&path)))
+    }
+}
+
+impl Legacy {
+    /// Every commit on the way is a valid history, so a copy that a crash cut short goes on where it was.
+    fn copy_to(&self, writer: &mut HistoryWriter) -> Result<(), Error> {
+        let head = &self.head.common;
+        let segments = Segment::list(&self.database)?;
+        let stored = segments.iter().map(|segment| (segment.first, segment.last));
+        head.check_coverage(stored)
+            .map_err(|what| self.database.damaged(what))?;
+        if head.floor > writer.head.through.revision + 1 {
+            writer.head.through.revision = head.floor - 1;
+            writer.head.raise_floor(head.floor);
+        }
+        let copied = writer.head.through.revision;
+        for segment in segments.iter().filter(|segment| segment.last > copied) {
+            self.copy_holes(writer);
+            let records = segment.read(&self.database)?;
+            for record in records.iter().filter(|record| record.revision > copied) {
+                writer.volume.push(record);
+                (writer.head.through.revision, writer.head.through.chain) =
+                    (record.revision, record.chain);
+            }
+            if segment.last - writer.through().revision >= COMMIT_RECORDS as u64 {
+                writer.store()?;
+            }
+        }
+        self.copy_holes(writer);
+        writer.head.through = head.through;
+        writer.store()
+    }
+
+    /// Copies the gaps and voids that come next.
+    fn copy_holes(&self, writer: &mut HistoryWriter) {
+        let (from, to) = (&self.head.common, &mut writer.head);
+        loop {
+            let first = to.through.revision + 1;
+            if let Some(gap) = from
+                .gaps
+                .iter()
+                .find(|gap| (gap.first..=gap.last).contains(&first))
+            {
+                to.gaps.push(super::Gap { first, ..*gap });
+                (to.through.revision, to.through.chain) = (gap.last, gap.chain);
+            } else if let Some(void) = from
+                .voids
+                .iter()
+                .find(|void| (void.first..=void.last).contains(&first))
+            {
+                to.voids.push(super::Void { first, ..*void });
+                to.through.revision = void.last;
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Appends what the files have beyond it, durably. It waits at a gap, which the older program would fetch by itself.
+    pub(super) fn follow(&mut self, reader: &HistoryReader) -> Result<(), Error> {
+        while self.head.unindexed.len() < SEGMENTS_MAX {
+            let next = self.head.common.through.revision + 1;
+            let query = Query {
+                first_revision: next,
+                order: Order::OldestFirst,
+                limit: 1024,
+                ..Query::default()
+            };
+            let found = reader.range(&query)?.records.into_iter().zip(next..);
+            let records: Vec<_> = found
+                .map_while(|(record, due)| (record.revision == due).then_some(record))
+                .collect();
+            if records.is_empty() {
+                break;
+            }
+            self.append(records)?;
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
+        let mut batch = sled::Batch::default();
+        for record in records {
+            let index = self
+                .head
+                .common
+                .through
+                .index
+                .max(record.index.saturating_sub(1));
+            self.head.common.through = Through {
+                revision: record.revision,
+                index,
+                chain: record.chain,
+            };
+            if self.open.is_empty() {
+                self.head.unindexed.push(record.revision);
+            }
+            self.open_bytes += record.body.len();
+            self.open.push(record);
+            if self.open_bytes >= BLOCK_BYTES {
+                Segment::put(&self.database, &mut batch, &std::mem::take(&mut self.open));
+                self.open_bytes = 0;
+            }
+        }
+        Segment::put(&self.database, &mut batch, &self.open);
+        if self.head.unindexed.len() >= SEGMENTS_MAX {
+            tracing::warn!(
+                "the history for release 0.1.0 is full and ends here; finish the upgrade with `berthctl version raise`"
+            );
+        }
+        self.head.common.sequence += 1;
+        self.database.apply(batch, &self.head.encode())?;
+        self.database.commit(self.head.common.sequence)
+    }
+}

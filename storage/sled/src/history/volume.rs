@@ -1,0 +1,156 @@
+//! The newest volume: the one file that commits append to.
+
+use super::Record;
+use super::block::{BLOCK_BYTES, Block, Decoder, KIND_FIRST, KIND_MORE, Previous};
+use super::files::{BLOCKS, Files, Frame, Position};
+use super::head::{Head, KIND_HEAD};
+use super::index::Posting;
+use crate::{DatabaseOptions, Error};
+use lz4_flex::block::compress_prepend_size_with_dict;
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt;
+
+#[derive(Debug)]
+pub(super) struct Volume {
+    files: Files,
+    file: File,
+    /// Where the last commit ends.
+    pub(super) end: Position,
+    pub(super) blocks: Vec<Block>,
+    /// Those that readers have not got yet.
+    pub(super) postings: Vec<Posting>,
+    /// Frames that wait for the commit.
+    unwritten: Vec<u8>,
+    /// The records of the open block; empty if none is open.
+    plain: Vec<u8>,
+    /// How much of `plain` is in frames.
+    framed_bytes: usize,
+    previous: Previous,
+    /// Of the last record since the last commit.
+    chain: Option<[u8; 32]>,
+}
+
+impl Volume {
+    /// Durable on return. It begins with the head, so the newest volume always has one.
+    pub(super) fn create(files: &Files, number: u64, head: &Head) -> Result<Self, Error> {
+        let (start, mut bytes) = (Position::start_of(number), Vec::new());
+        files.put(&mut bytes, start, KIND_HEAD, &head.encode(None));
+        let file = files.create(number, BLOCKS, &bytes)?;
+        Ok(Self::new(files, file, start.after(bytes.len())))
+    }
+
+    /// Reads it up to its last whole commit, and changes nothing.
+    pub(super) fn open(files: &Files, number: u64) -> Result<(Self, Head), Error> {
+        let (start, path) = (Position::start_of(number), files.name(number, BLOCKS));
+        let bytes = files.read(BLOCKS, start, files.length(number, BLOCKS)?)?;
+        let file = OpenOptions::new().write(true).open(&path);
+        let mut volume = Self::new(files, file.map_err(Error::io("open", &path))?, start);
+        let frames: Vec<_> = files.frames(&bytes, start).collect();
+        let head = volume
+            .replay(&frames)
+            .ok_or_else(|| files.unreadable(number, BLOCKS))?;
+        Ok((volume, head))
+    }
+
+    fn new(files: &Files, file: File, end: Position) -> Self {
+        Self {
+            files: files.clone(),
+            file,
+            end,
+            blocks: Vec::new(),
+            postings: Vec::new(),
+            unwritten: Vec::new(),
+            plain: Vec::new(),
+            framed_bytes: 0,
+            previous: Previous::default(),
+            chain: None,
+        }
+    }
+
+    fn replay(&mut self, frames: &[Frame<'_>]) -> Option<Head> {
+        let last = frames.iter().rposition(|frame| frame.kind == KIND_HEAD)?;
+        let mut decoder = Decoder::default();
+        for frame in frames[..last]
+            .iter()
+            .filter(|frame| frame.kind != KIND_HEAD)
+        {
+            if frame.kind == KIND_FIRST {
+                decoder = Decoder::default();
+            }
+            let records = decoder.decode(frame.payload)?;
+            if frame.kind == KIND_FIRST {
+                self.blocks.push(Block::new(records.first()?, frame.start));
+            }
+            self.blocks.last_mut()?.end = frame.end;
+            records.iter().for_each(|record| self.note(record));
+        }
+        self.end.offset = frames[last].end;
+        Head::decode(frames[last].payload, self.chain.take())
+    }
+
+    /// Removes a torn commit, and syncs what a killed process had only written.
+    pub(super) fn settle(&self) -> Result<(), Error> {
+        let settled = self
+            .file
+            .set_len(self.end.offset)
+            .and_then(|()| self.file.sync_all());
+        settled.map_err(Error::io("sync", &self.files.path))
+    }
+
+    pub(super) fn push(&mut self, record: &Record) {
+        let follows = self
+            .blocks
+            .last()
+            .is_some_and(|block| block.last + 1 == record.revision);
+        if !follows || !(1..BLOCK_BYTES).contains(&self.plain.len()) {
+            self.frame();
+            self.plain.clear();
+            (self.framed_bytes, self.previous) = (0, Previous::default());
+            self.blocks
+                .push(Block::new(record, self.end.after(self.unwritten.len())));
+        }
+        self.previous.encode(record, &mut self.plain);
+        self.note(record);
+    }
+
+    /// The last block has this record.
+    fn note(&mut self, record: &Record) {
+        let number = self.blocks.len() - 1;
+        self.blocks[number].add(record);
+        self.postings
+            .extend(record.keys.iter().map(|key| Posting::new(key, number)));
+        self.chain = Some(record.chain);
+    }
+
+    /// Compresses what is new in the open block.
+    fn frame(&mut self) {
+        let (earlier, new) = self.plain.split_at(self.framed_bytes);
+        let Some(block) = self.blocks.last_mut().filter(|_| !new.is_empty()) else {
+            return;
+        };
+        let (kind, payload) = match earlier {
+            [] => (KIND_FIRST, lz4_flex::block::compress_prepend_size(new)),
+            _ => (KIND_MORE, compress_prepend_size_with_dict(new, earlier)),
+        };
+        self.files
+            .put(&mut self.unwritten, self.end, kind, &payload);
+        block.end = self.end.after(self.unwritten.len()).offset;
+        self.framed_bytes = self.plain.len();
+    }
+
+    /// One write and one sync.
+    pub(super) fn commit(&mut self, head: &Head, options: DatabaseOptions) -> Result<(), Error> {
+        self.frame();
+        let mut bytes = std::mem::take(&mut self.unwritten);
+        self.files.put(
+            &mut bytes,
+            self.end,
+            KIND_HEAD,
+            &head.encode(self.chain.take()),
+        );
+        let written = self.file.write_all_at(&bytes, self.end.offset);
+        written.map_err(Error::io("write", &self.files.path))?;
+        self.end = self.end.after(bytes.len());
+        options.sync(&self.file, &self.files.path)
+    }
+}
