@@ -3,12 +3,11 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use serde::Serialize;
 
 use crate::Error;
-use crate::book::Book;
 use crate::load;
 use crate::setup::{self, Wanted};
 use crate::target::BerthAdd;
@@ -72,11 +71,10 @@ async fn filled(fill: &Fill) -> Result<Filled, Error> {
         facts: None,
     };
     let prepared = Arc::new(setup::prepare(&fill.endpoints, wanted).await?);
-    let book = Arc::new(Mutex::new(Book::default()));
-    let target = BerthAdd::connect(prepared, Arc::clone(&book)).await?;
+    let target = BerthAdd::connect(prepared).await?;
     let next = Rc::new(Cell::new(0));
-    let measured = load::counted(target, fill.in_flight, fill.allocations, next).await;
-    let book = book.lock().unwrap_or_else(PoisonError::into_inner);
+    let measured = load::counted(target.clone(), fill.in_flight, fill.allocations, next).await;
+    let book = target.into_book();
     let seconds = measured.lasted.as_secs_f64();
     let counts = book.counts();
     Ok(Filled {

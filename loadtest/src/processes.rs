@@ -1,5 +1,6 @@
 //! What processes cost: CPU time and memory, from /proc.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use serde::Serialize;
@@ -22,6 +23,8 @@ pub struct Cost {
     pub name: String,
     /// CPU time in the round, user and system.
     pub cpu_seconds: f64,
+    /// The same by the name of the threads, without their numbers. Threads that have ended are missing.
+    pub cpu_seconds_by_thread: BTreeMap<String, f64>,
     /// Of one core.
     pub cpu_percent: f64,
     /// At the end of the round.
@@ -33,6 +36,7 @@ pub struct Cost {
 /// CPU time at one moment.
 pub(crate) struct Sample {
     ticks: Vec<u64>,
+    threads: Vec<BTreeMap<String, u64>>,
 }
 
 // === impl Watched ===
@@ -68,9 +72,25 @@ impl Watched {
         })
     }
 
+    fn ticks_by_thread(&self) -> BTreeMap<String, u64> {
+        let mut all = BTreeMap::new();
+        for task in fs::read_dir(format!("/proc/{}/task", self.id))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let file = |name| format!("task/{}/{name}", task.file_name().display());
+            if let (Ok(name), Ok(ticks)) = (self.read(&file("comm")), self.ticks(&file("stat"))) {
+                let name = name.trim_end_matches(|letter: char| !letter.is_alphabetic());
+                *all.entry(name.to_owned()).or_default() += ticks;
+            }
+        }
+        all
+    }
+
     /// utime + stime (proc(5)); the name before them may hold spaces, but ends with the last parenthesis.
-    fn ticks(&self) -> Result<u64, Error> {
-        let stat = self.read("stat")?;
+    fn ticks(&self, file: &str) -> Result<u64, Error> {
+        let stat = self.read(file)?;
         let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let times = rest.split_whitespace().skip(11).take(2);
         Ok(times.filter_map(|time| time.parse::<u64>().ok()).sum())
@@ -83,21 +103,27 @@ impl Sample {
     pub(crate) fn take(watched: &[Watched]) -> Result<Self, Error> {
         let ticks = watched
             .iter()
-            .map(Watched::ticks)
+            .map(|watched| watched.ticks("stat"))
             .collect::<Result<_, _>>()?;
-        Ok(Self { ticks })
+        let threads = watched.iter().map(Watched::ticks_by_thread).collect();
+        Ok(Self { ticks, threads })
     }
 
     /// What was spent since.
     pub(crate) fn costs(self, watched: &[Watched], seconds: f64) -> Result<Vec<Cost>, Error> {
         let per_second = rustix::param::clock_ticks_per_second() as f64;
-        let before = self.ticks.into_iter();
-        let cost = |(watched, before): (&Watched, u64)| {
-            let cpu_seconds = watched.ticks()?.saturating_sub(before) as f64 / per_second;
+        let before = self.ticks.into_iter().zip(&self.threads);
+        let cost = |(watched, (before, threads)): (&Watched, (u64, &BTreeMap<String, u64>))| {
+            let spent = |(name, ticks): (String, u64)| {
+                let ticks = ticks.saturating_sub(threads.get(&name).copied().unwrap_or(0));
+                (name, ticks as f64 / per_second)
+            };
+            let cpu_seconds = watched.ticks("stat")?.saturating_sub(before) as f64 / per_second;
             let status = watched.read("status")?;
             Ok(Cost {
                 name: watched.name.clone(),
                 cpu_seconds,
+                cpu_seconds_by_thread: watched.ticks_by_thread().into_iter().map(spent).collect(),
                 cpu_percent: 100.0 * cpu_seconds / seconds,
                 resident_bytes: kilobytes(&status, "VmRSS:") * 1024,
                 resident_peak_bytes: kilobytes(&status, "VmHWM:") * 1024,

@@ -79,10 +79,10 @@ async fn allocate(
         facts: story.pod_facts.then(BerthAdd::pods_known_before),
     };
     let prepared = Arc::new(setup::prepare(endpoints, wanted).await?);
-    let book = Arc::new(Mutex::new(Book::default()));
-    let target = BerthAdd::connect(Arc::clone(&prepared), Arc::clone(&book)).await?;
+    let target = BerthAdd::connect(Arc::clone(&prepared)).await?;
     let payload_bytes = target.payload_bytes();
-    let rounds = rounds(story, target, "ADD", watched, said).await?;
+    let rounds = rounds(story, target.clone(), "ADD", watched, said).await?;
+    let book = Mutex::new(target.into_book());
     Ok(Report {
         system: "berth".to_owned(),
         version: prepared.version.clone(),

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_proto::v1::{GetVSwitchRequest, StateCounts};
@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 
 use super::series::Subject;
 use crate::Error;
-use crate::book::Book;
 use crate::load;
 use crate::setup::{self, Prepared, Wanted};
 use crate::target::BerthAdd;
@@ -64,8 +63,7 @@ impl Pool {
             facts: None,
         };
         let prepared = Arc::new(setup::prepare(endpoints, wanted).await?);
-        let book = Arc::new(Mutex::new(Book::default()));
-        let target = BerthAdd::connect(Arc::clone(&prepared), book).await?;
+        let target = BerthAdd::connect(Arc::clone(&prepared)).await?;
         let mut pool = Self {
             prepared,
             target,

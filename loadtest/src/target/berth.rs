@@ -1,13 +1,13 @@
 //! One ADD, on one connection straight to the leader, as an agent does.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use berth_proto::v1::allocator_client::AllocatorClient;
+use berth_client::Channel;
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{AllocateRequest, AttachmentKey, PodFact, PodIdentity, Refusal};
+use berth_proto::v1::{
+    AllocateRequest, AllocateResponse, AttachmentKey, PodFact, PodIdentity, Refusal,
+};
 use prost::Message;
-use tonic::transport::{Channel, Endpoint};
 
 use super::Target;
 use crate::Error;
@@ -19,35 +19,48 @@ use crate::setup::{self, Prepared};
 const DEADLINE_MS: u64 = 10_000;
 /// An operator sees a pod before its runtime does.
 const KNOWN_AHEAD: u64 = 1_024;
-/// Where the leader may still be starting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct BerthAdd {
-    client: AllocatorClient<Channel>,
+    channel: Channel,
     prepared: Arc<Prepared>,
-    book: Arc<Mutex<Book>>,
+    answers: Arc<Mutex<Vec<Answer>>>,
 }
+
+/// An ADD's number, and its addresses if it was answered.
+type Answer = (u64, Option<Vec<String>>);
 
 // === impl BerthAdd ===
 
 impl BerthAdd {
-    pub(crate) async fn connect(
-        prepared: Arc<Prepared>,
-        book: Arc<Mutex<Book>>,
-    ) -> Result<Self, Error> {
+    pub(crate) async fn connect(prepared: Arc<Prepared>) -> Result<Self, Error> {
         let endpoint = &prepared.leader;
-        let refused = |error: tonic::transport::Error| Error::Unreachable {
-            endpoints: endpoint.clone(),
-            reason: error.to_string(),
-        };
-        let channel = Endpoint::from_shared(endpoint.clone()).map_err(refused)?;
-        let channel = channel.connect_timeout(CONNECT_TIMEOUT).connect().await;
+        let channel =
+            Channel::connect(endpoint, None)
+                .await
+                .map_err(|error| Error::Unreachable {
+                    endpoints: endpoint.clone(),
+                    reason: error.to_string(),
+                })?;
         Ok(Self {
-            client: AllocatorClient::new(channel.map_err(refused)?),
+            channel,
             prepared,
-            book,
+            answers: Arc::default(),
         })
+    }
+
+    /// Checks the answers so far. Nothing is released, so this can wait until the load is over and takes no time from it.
+    pub(crate) fn into_book(self) -> Book {
+        let mut book = Book::default();
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        for (number, addresses) in answers.drain(..) {
+            let holder = container_id(self.prepared.run, number);
+            match addresses {
+                Some(addresses) => book.acquired(&holder, &addresses),
+                None => book.unknown(&holder),
+            }
+        }
+        book
     }
 
     /// The facts of the first pods; each ADD reports one more.
@@ -64,22 +77,22 @@ impl BerthAdd {
 impl Target for BerthAdd {
     async fn perform(&self, number: u64) -> Result<(), String> {
         self.prepared.report(|| fact(number + KNOWN_AHEAD));
-        let request = request(&self.prepared, number);
-        let holder = container_id(self.prepared.run, number);
-        let answer = self.client.clone().allocate(request).await;
-        let mut book = self.book.lock().unwrap_or_else(PoisonError::into_inner);
-        match answer {
-            Ok(answer) => {
-                let addresses = answer.into_inner().addresses.into_iter();
-                let addresses: Vec<_> = addresses.map(|given| given.address).collect();
-                book.acquired(&holder, &addresses);
-                Ok(())
-            }
-            Err(status) => {
-                book.unknown(&holder);
-                Err(reason(&status))
-            }
-        }
+        let request = tonic::Request::new(request(&self.prepared, number));
+        let answer = self
+            .channel
+            .clone()
+            .unary::<AllocateResponse>("/berth.v1.Allocator/Allocate", request)
+            .await;
+        let addresses = answer.as_ref().ok().map(|answer| {
+            answer
+                .addresses
+                .iter()
+                .map(|given| given.address.clone())
+                .collect()
+        });
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.push((number, addresses));
+        answer.map(drop).map_err(|status| reason(&status))
     }
 }
 

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_client::Channel;
 use prost::Message;
 use tokio::time::{Instant, sleep};
-use tonic::transport::{Channel, Endpoint};
 
 use super::Target;
 use crate::Error;
 use crate::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::etcdserverpb::kv_client::KvClient;
 use crate::etcdserverpb::maintenance_client::MaintenanceClient;
 use crate::etcdserverpb::request_op::Request;
 use crate::etcdserverpb::{
-    Compare, PutRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest,
+    Compare, PutRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, TxnResponse,
 };
 use crate::random::mix;
 
@@ -26,7 +25,7 @@ const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct EtcdCreate {
-    client: KvClient<Channel>,
+    channel: Channel,
     about: Arc<About>,
 }
 
@@ -50,8 +49,7 @@ impl EtcdCreate {
                         version,
                         members,
                     });
-                    let client = KvClient::new(channel);
-                    return Ok(Self { client, about });
+                    return Ok(Self { channel, about });
                 }
                 Err(reason) if Instant::now() > until => {
                     return Err(Error::Unreachable {
@@ -100,9 +98,14 @@ impl EtcdCreate {
 
 impl Target for EtcdCreate {
     async fn perform(&self, number: u64) -> Result<(), String> {
-        let answer = self.client.clone().txn(self.request(number)).await;
+        let request = tonic::Request::new(self.request(number));
+        let answer = self
+            .channel
+            .clone()
+            .unary::<TxnResponse>("/etcdserverpb.KV/Txn", request)
+            .await;
         match answer {
-            Ok(answer) if answer.get_ref().succeeded => Ok(()),
+            Ok(answer) if answer.succeeded => Ok(()),
             Ok(_) => Err("the key was there".to_owned()),
             Err(status) => Err(format!("{:?}", status.code())),
         }
@@ -127,8 +130,9 @@ async fn leader(endpoints: &[String]) -> Result<(Channel, String), String> {
 }
 
 async fn status(endpoint: &str) -> Result<(Channel, StatusResponse), String> {
-    let channel = Endpoint::from_shared(endpoint.to_owned()).map_err(|error| error.to_string())?;
-    let channel = channel.connect().await.map_err(|error| error.to_string())?;
+    let channel = Channel::connect(endpoint, None)
+        .await
+        .map_err(|error| error.to_string())?;
     let answer = MaintenanceClient::new(channel.clone())
         .status(StatusRequest {})
         .await;

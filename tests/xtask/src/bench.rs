@@ -3,10 +3,12 @@
 
 mod apply;
 mod berth;
+mod budget;
 mod catch_up;
 mod etcd;
 mod failover;
 mod figures;
+mod idle;
 mod load;
 mod machine;
 mod moves;
@@ -83,6 +85,7 @@ struct Reports {
     one_replica: Vec<Value>,
     three_replicas: Vec<Value>,
     etcd: Vec<Value>,
+    idle: Option<Value>,
     churn: Vec<Value>,
     plugins: Option<Value>,
     /// As its package says.
@@ -174,6 +177,12 @@ impl Bench<'_> {
     }
 
     fn systems(&self, reports: &mut Reports) -> Result<()> {
+        let idle = self
+            .progress
+            .piece("berth, 3 idle replicas", idle::SECONDS, || {
+                idle::measure(self)
+            });
+        reports.idle = Some(idle?);
         let seconds = self.settings.turn_seconds();
         for round in 1..=self.settings.rounds {
             let name = |what: &str| format!("{what}, round {round} of {}", self.settings.rounds);
@@ -303,6 +312,7 @@ fn tell(
         "one_replica": reports.one_replica,
         "three_replicas": reports.three_replicas,
         "etcd": reports.etcd,
+        "idle": reports.idle,
         "churn": reports.churn,
         "plugins": reports.plugins,
         "apply": reports.apply,

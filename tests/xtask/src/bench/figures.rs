@@ -8,11 +8,20 @@ use super::steps::{Step, median, steps};
 use super::{Reports, catch_up, failover, moves, restart, storm};
 
 /// Transactions per second of Berth to etcd's, 256 in flight: at least.
-const RATIO_FLOOR: f64 = 2.2;
+const RATIO_FLOOR: f64 = 3.0;
 /// See [`RATIO_FLOOR`]; what is wanted.
-const RATIO_GOAL: f64 = 3.0;
+const RATIO_GOAL: f64 = 4.0;
 /// Berth's p99 to etcd's, 256 in flight: at most.
-const P99_SHARE_MOST: f64 = 0.5;
+const P99_SHARE_MOST: f64 = 0.33;
+/// Berth's rate to etcd's, 1 in flight: at least.
+const RATIO_ALONE: f64 = 1.2;
+/// Each of three idle replicas.
+const IDLE_MB: f64 = 40.0;
+const IDLE_CPU_PERCENT: f64 = 0.5;
+/// The whole process at its peak, per live allocation.
+const ALLOCATION_BYTES: f64 = 900.0;
+/// On the disk, with the index.
+const EVENT_BYTES: f64 = 200.0;
 /// One replica, 256 in flight: durable allocations per second.
 const ONE_REPLICA_PER_SECOND: f64 = 20_000.0;
 /// berth-cni ADD, the whole process.
@@ -26,12 +35,12 @@ const APPLIED_PER_SECOND: f64 = 300_000.0;
 /// Any one entry, beside a snapshot.
 const PAUSE_MS: f64 = 5.0;
 /// From exec to serving.
-const RESTART_SECONDS: f64 = 5.0;
+const RESTART_SECONDS: f64 = 3.0;
 
 /// A million allocations, from freezing to staged.
 const SNAPSHOT_SECONDS: f64 = 2.0;
 /// p99 of ADDs beside one.
-const BESIDE_MOST: f64 = 2.0;
+const BESIDE_MOST: f64 = 1.3;
 /// From exec; the history's transfer is apart.
 const CATCH_UP_SECONDS: f64 = 20.0;
 /// From kill -9 of the leader to the next ADD that succeeded, p99.
@@ -99,6 +108,7 @@ pub fn faults(reports: &Reports) -> Vec<String> {
 /// Everything that was measured and is to be reached.
 pub fn figures(reports: &Reports) -> Vec<Figure> {
     let mut figures = of_systems(reports);
+    figures.extend(of_footprint(reports));
     figures.extend(of_plugins(reports.plugins.as_ref()));
     figures.extend(reports.apply.as_ref().into_iter().flat_map(of_apply));
     figures.extend(reports.restart.as_ref().into_iter().flat_map(of_restart));
@@ -185,7 +195,7 @@ fn of_systems(reports: &Reports) -> Vec<Figure> {
         let ratio = berth.per_second / etcd.per_second;
         let share = berth.p99_ms / etcd.p99_ms;
         match berth.in_flight {
-            Some(1) => figures.push(at_least("1 in flight: rate to etcd's", ratio, 1.0)),
+            Some(1) => figures.push(at_least("1 in flight: rate to etcd's", ratio, RATIO_ALONE)),
             Some(256) => figures.extend([
                 at_least("256 in flight: rate to etcd's, floor", ratio, RATIO_FLOOR),
                 at_least("256 in flight: rate to etcd's, goal", ratio, RATIO_GOAL),
@@ -198,6 +208,32 @@ fn of_systems(reports: &Reports) -> Vec<Figure> {
     let what = "one replica, 256 in flight: durable ADDs per second";
     figures.extend(step.map(|step| at_least(what, step.per_second, ONE_REPLICA_PER_SECOND)));
     figures
+}
+
+fn of_footprint(reports: &Reports) -> Vec<Figure> {
+    let idle = reports.idle.as_ref().unwrap_or(&Value::Null);
+    let restart = reports
+        .restart
+        .as_ref()
+        .filter(|report| report["live"].as_u64() >= Some(LIVE_JUDGED))
+        .unwrap_or(&Value::Null);
+    let (filled, live) = (
+        &restart["filled"],
+        restart["live"].as_f64().unwrap_or(f64::NAN),
+    );
+    let figure =
+        |what, value: &Value, unit: f64, most| Some(at_most(what, value.as_f64()? / unit, most));
+    let resident = figure("idle replica: MB", &idle["resident_bytes"], 1e6, IDLE_MB);
+    let what = "idle leader: per cent of a core";
+    let cpu = figure(what, &idle["cpu_percent"], 1.0, IDLE_CPU_PERCENT);
+    let what = "peak memory while filling: bytes per allocation";
+    let peak = figure(what, &filled["resident_peak_bytes"], live, ALLOCATION_BYTES);
+    let what = "history: bytes per event";
+    let history = figure(what, &filled["history_bytes"], live, EVENT_BYTES);
+    [resident, cpu, peak, history]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn of_plugins(report: Option<&Value>) -> Vec<Figure> {

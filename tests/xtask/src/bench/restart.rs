@@ -20,6 +20,11 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
     let live = bench.settings.live;
     let (mut servers, server) = berth::start_alone(bench.programs, bench.data)?;
     let fill = bench.load.fill(&mut servers, live)?;
+    let filled = json!({
+        "resident_bytes": servers.resident_bytes(),
+        "resident_peak_bytes": servers.resident_peak_bytes(),
+        "history_bytes": servers.stored_bytes(&server.name, "events"),
+    });
     let mut starts = Vec::new();
     for (signal, after) in ENDS {
         let ending = now_ns();
@@ -50,7 +55,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
         ));
         starts.push(start);
     }
-    Ok(json!({ "live": live, "fill": fill, "starts": starts }))
+    Ok(json!({ "live": live, "fill": fill, "filled": filled, "starts": starts }))
 }
 
 /// What did not come back.

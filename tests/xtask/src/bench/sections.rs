@@ -7,7 +7,7 @@ use super::machine::Machine;
 use super::page::{Page, Section};
 use super::settings::Settings;
 use super::steps::{Step, steps};
-use super::{Reports, berth, catch_up, etcd, failover, moves, restart, storm};
+use super::{Reports, berth, budget, catch_up, etcd, failover, moves, restart, storm};
 
 const STEP_HEAD: [&str; 9] = [
     "",
@@ -27,6 +27,7 @@ pub fn page(reports: &Reports, settings: &Settings, machine: &Machine) -> Page {
     let mut sections = vec![machine.section(&versions)];
     sections.push(figures::section(&figures::figures(reports)));
     sections.extend(systems(reports, settings));
+    sections.extend(budget::section(&reports.three_replicas, &reports.etcd));
     let names = ["one replica", "three replicas"];
     for (name, report) in names.iter().zip(&reports.churn) {
         let title = format!("Churn, {name}");

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -102,14 +103,50 @@ impl Servers {
 
     /// The most memory that any of them had so far.
     pub fn resident_peak_bytes(&self) -> u64 {
-        let peak = |(_, group, _): &(String, Group, PathBuf)| {
+        self.most_bytes("VmHWM:")
+    }
+
+    /// The most memory that any of them has now.
+    pub fn resident_bytes(&self) -> u64 {
+        self.most_bytes("VmRSS:")
+    }
+
+    /// The processor time of each one's living threads, which is finer than that of a process.
+    pub fn cpu_ns(&self) -> Vec<u64> {
+        let of_thread = |task: std::fs::DirEntry| {
+            let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
+            text.split(' ').next()?.parse::<u64>().ok()
+        };
+        let tasks = self
+            .processes
+            .iter()
+            .flat_map(|(_, group, _)| std::fs::read_dir(format!("/proc/{}/task", group.id())));
+        tasks
+            .map(|tasks| tasks.flatten().filter_map(of_thread).sum())
+            .collect()
+    }
+
+    /// The room that the files in one folder of a server's data take on the disk.
+    pub fn stored_bytes(&self, name: &str, part: &str) -> u64 {
+        let files = std::fs::read_dir(self.folder(name).join(part))
+            .into_iter()
+            .flatten()
+            .flatten();
+        files
+            .flat_map(|file| file.metadata())
+            .map(|file| file.blocks() * 512)
+            .sum()
+    }
+
+    fn most_bytes(&self, field: &str) -> u64 {
+        let bytes = |(_, group, _): &(String, Group, PathBuf)| {
             let status = std::fs::read_to_string(format!("/proc/{}/status", group.id()));
             let status = status.unwrap_or_default();
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+            let line = status.lines().find_map(|line| line.strip_prefix(field));
             let number = line.and_then(|rest| rest.split_whitespace().next()?.parse().ok());
             number.map_or(0, |kibibytes: u64| kibibytes * 1024)
         };
-        self.processes.iter().map(peak).max().unwrap_or(0)
+        self.processes.iter().map(bytes).max().unwrap_or(0)
     }
 
     /// Where clients ask.

@@ -51,12 +51,12 @@ fn reports(holds: bool) -> Reports {
     Reports {
         one_replica: vec![report(50_000, 1_000, holds)],
         three_replicas: [10_000, 50_000, 40_000]
-            .map(|count| report(count, 4_000, true))
+            .map(|count| report(count, 3_000, true))
             .into(),
         etcd: vec![report(10_000, 10_000, true)],
         plugins: Some(plugins(2_500, 4_000_000, &json!({}))),
         apply: Some(apply(1_000_000, 310_000.0, 2.0)),
-        restart: Some(restart(1_000_000, 4.5, 1_000_000)),
+        restart: Some(restart(1_000_000, 2.5, 1_000_000)),
         ..Reports::default()
     }
 }
@@ -71,7 +71,7 @@ fn reached(reports: &Reports) -> Vec<bool> {
 /// Promise: figures follow from the medians and from the worst of what must always hold.
 #[test]
 fn figures_follow_from_what_was_measured() {
-    // 4 times the rate, 0.4 times the p99, 25,000/s on one replica; three of the plugin, three of the ledger, one restart.
+    // 4 times the rate, 0.3 times the p99, 25,000/s on one replica; three of the plugin, three of the ledger, one restart.
     let good = reports(true);
     assert_eq!(reached(&good), [true; 11]);
     assert!(all_correct(&good));
@@ -81,7 +81,7 @@ fn figures_follow_from_what_was_measured() {
 #[test]
 fn what_is_missed_is_said() {
     let mut slow = reports(true);
-    slow.etcd = vec![report(18_000, 7_000, true)];
+    slow.etcd = vec![report(13_000, 7_000, true)];
     slow.one_replica = vec![report(30_000, 1_000, true)];
     slow.plugins = Some(plugins(5_100, 6_100_000, &json!({})));
     slow.apply = Some(apply(1_000_000, 299_000.0, 5.1));

@@ -42,6 +42,7 @@ fn reports() -> Reports {
         one_replica: vec![report("ADD", "0.1.0", 42_000)],
         three_replicas: vec![report("ADD", "0.1.0", 30_000)],
         etcd: vec![report("txn", "3.5.1", 10_000)],
+        idle: None,
         churn: vec![report("ADD", "0.1.0", 2_000)],
         plugins: Some(json!({
             "version": "0.1.0", "addresses": 16_382, "missing": ["host-local: it is not there"],
