@@ -230,9 +230,21 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
 async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> bool {
     let (absent, living, sent_at_ms) = arm(agent, grant).await;
     let (returned, returned_revision) = agent.lent.expect_list();
+    let announced = agent.links.statics();
     let (open, differences) = {
         let allocations = agent.allocations();
-        (allocations.open(), agent.differences.of_held(&allocations))
+        // The node draws the packets of these, so it must hear of their end as with a fence.
+        let linked = allocations
+            .iter()
+            .filter(|(key, one)| !one.is_fenced() && announced.contains(&crate::links::owner(key)));
+        (
+            allocations
+                .open()
+                .into_iter()
+                .chain(linked.map(|(_, one)| one.generation))
+                .collect(),
+            agent.differences.of_held(&allocations),
+        )
     };
     let request = RenewSessionRequest {
         node: agent.identity.node.clone(),

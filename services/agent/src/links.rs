@@ -2,7 +2,7 @@
 
 pub mod options;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub struct Links {
     node: Arc<tokio::sync::Mutex<Node>>,
     /// For what a conflist leaves out.
     pub defaults: LinkOptions,
+    /// Links with static addresses, as of the last change. A renewal must not wait for the node's lock.
+    statics: Arc<Mutex<BTreeSet<Owner>>>,
     /// By the ENI's id.
     missing: Mutex<BTreeMap<String, Missing>>,
 }
@@ -63,6 +65,7 @@ impl Links {
         Self {
             node: Arc::new(tokio::sync::Mutex::new(node)),
             defaults,
+            statics: Arc::default(),
             missing: Mutex::default(),
         }
     }
@@ -72,13 +75,31 @@ impl Links {
         work: impl FnOnce(&mut Node) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let mut node = Arc::clone(&self.node).lock_owned().await;
-        let done = spawn_blocking(move || work(&mut node)).await;
+        let statics = Arc::clone(&self.statics);
+        let done = spawn_blocking(move || {
+            let done = work(&mut node);
+            let now = node
+                .requests()
+                .filter(|one| one.is_static)
+                .map(|one| one.owner.clone())
+                .collect();
+            *statics.lock().unwrap_or_else(PoisonError::into_inner) = now;
+            done
+        })
+        .await;
         done.unwrap_or_else(|panic| {
             Err(Error::System {
                 step: "change the pod's links".into(),
                 source: panic.into(),
             })
         })
+    }
+
+    pub fn statics(&self) -> BTreeSet<Owner> {
+        self.statics
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// None = another plugin has made the link.

@@ -117,7 +117,7 @@ pub struct Attachment {
     pub mtu: u32,
     /// Runtimes use paths again.
     pub(crate) netns_inode: u64,
-    /// The uplink's first address of each family.
+    /// The uplink's oldest address of each family.
     pub(crate) node_addresses: Vec<IpAddr>,
     /// How an exclusive ENI was before it went into the pod.
     pub(crate) before: Option<LinkState>,

@@ -15,6 +15,17 @@ impl Attachment {
             .filter(|found| found.inode == self.netns_inode)
     }
 
+    /// A process keeps it alive without its path, and with it a link that has the pod's address. While the side link exists, no other
+    /// namespace has its inode.
+    fn leaked_namespace(&self, node: &mut Kernel) -> Option<Namespace> {
+        self.request.mode.direct()?;
+        node.link(&self.request.veth()?.node_name).ok()??;
+        let processes = std::fs::read_dir("/proc").ok()?.flatten();
+        let mut all = processes
+            .filter_map(|process| Namespace::at(process.path().join("ns/net").to_str()?).ok());
+        all.find(|found| found.inode == self.netns_inode)
+    }
+
     /// A name that is free on the node and in the pod.
     fn passing_name(&self) -> String {
         self.request.owner.node_mac().name("bmove")
@@ -90,7 +101,10 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
 
 /// Works on whatever is left of it.
 pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
-    if let Some(pod) = attachment.namespace() {
+    if let Some(pod) = attachment
+        .namespace()
+        .or_else(|| attachment.leaked_namespace(node))
+    {
         let home = Namespace::current()?;
         pod.inside(|pod| leave(pod, attachment, &home))?;
     }

@@ -42,7 +42,9 @@ pub struct Node {
     subnets: Items,
     /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
     enis: BTreeMap<Mac, u32>,
-    /// What the nftables table holds.
+    /// A pod runs whose record was lost. It may need anything that pods share.
+    has_unrecorded: bool,
+    /// What this run has written into the nftables table.
     chains: String,
 }
 
@@ -60,9 +62,13 @@ impl Node {
             planned: BTreeMap::new(),
             subnets: Items::new(),
             enis: BTreeMap::new(),
+            has_unrecorded: false,
             chains: String::new(),
         };
-        node.chains = node.wanted_chains();
+        if !node.wanted_chains().is_empty() {
+            // Never what is wanted: an earlier release, or other options, may have written the table.
+            node.chains = "unknown".into();
+        }
         if node.is_used() {
             Kernel::open()
                 .and_then(|mut kernel| node.plan_all(&mut kernel))
@@ -92,8 +98,11 @@ impl Node {
     }
 
     /// What can be refused before the pod has an address.
-    pub fn admit(&self, owner: &Owner, netns: &str) -> Result<(), Error> {
-        match self.living(owner) {
+    pub fn admit(&self, owner: &Owner, network: &str, netns: &str) -> Result<(), Error> {
+        match self
+            .living(owner)
+            .filter(|known| known.request.network == network)
+        {
             Some(_) => survey::sandbox(netns, &[]).map(drop),
             None => survey::sandbox(netns, &[&owner.interface]).map(drop),
         }
@@ -105,6 +114,9 @@ impl Node {
         request.uplink = request.uplink.or_else(|| self.settings.uplink.clone());
         if let Some(known) = self.repeat(kernel, &request)? {
             return Ok(known);
+        }
+        if !self.is_used() {
+            self.plan_all(kernel)?;
         }
         self.make_way(kernel, &request)?;
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
@@ -262,6 +274,8 @@ impl Node {
                     .values()
                     .chain([&self.subnets])
                     .any(|items| items.contains(item))
+                    || self.has_unrecorded
+                        && !attachment.request.ips().any(|address| item.is_for(address))
             };
             own.iter()
                 .rev()
@@ -364,7 +378,7 @@ impl Node {
 
     fn write_chains(&mut self) -> Result<(), Error> {
         let wanted = self.wanted_chains();
-        if wanted != self.chains {
+        if wanted != self.chains && !(wanted.is_empty() && self.has_unrecorded) {
             netfilter::install(&wanted)?;
             self.chains = wanted;
         }

@@ -72,9 +72,10 @@ pub fn accept(
         .iter()
         .filter(|(link, _)| *link == uplink.index)
         .map(|(_, net)| net.addr());
+    // The oldest of each family, because floating addresses come later. IPv6 lists the newest first.
     let first = [
         own.clone().find(IpAddr::is_ipv4),
-        own.clone().find(IpAddr::is_ipv6),
+        own.clone().rfind(IpAddr::is_ipv6),
     ];
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
     Ok(Attachment {

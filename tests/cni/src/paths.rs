@@ -77,6 +77,10 @@ impl World {
             id: "sg-db".into(),
             vpc: "vpc-built-in".into(),
         });
+        // The catalogue does not know whether this type can have a trunk.
+        for kind in &mut region.instance_types {
+            (kind.trunk, kind.total) = (true, kind.enis + 16);
+        }
         let cloud = Server::new(Simulator::new(region, 7));
         let prefix = format!(
             "berth-{}-vpc{}",

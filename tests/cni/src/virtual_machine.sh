@@ -38,5 +38,6 @@ END
 chmod +x root/init
 (cd root && find . | cpio --create --format=newc --quiet) > initramfs
 
+# Without random addresses qemu translates each program once, not at each start.
 timeout --foreground 1200 qemu-system-x86_64 -accel tcg -m 2048 -nodefaults -display none -serial stdio -no-reboot \
-  -kernel "$kernel"/boot/vmlinuz-* -initrd initramfs -append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off cryptomgr.notests no_timer_check'
+  -kernel "$kernel"/boot/vmlinuz-* -initrd initramfs -append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off cryptomgr.notests no_timer_check norandmaps'

@@ -13,6 +13,7 @@ mod load;
 mod machine;
 mod moves;
 mod page;
+mod paths;
 mod progress;
 mod restart;
 mod sections;
@@ -96,6 +97,7 @@ struct Reports {
     catch_up: Option<Value>,
     storm: Option<Value>,
     moves: Option<Value>,
+    paths: Option<Value>,
 }
 
 /// Everything that a part needs.
@@ -170,6 +172,14 @@ impl Bench<'_> {
                 Part::Failover => self.failover(&mut reports)?,
                 Part::CatchUp => self.catch_up(&mut reports)?,
                 Part::Storm => self.storm(&mut reports)?,
+                Part::Paths => {
+                    let turn = || moves::drilled(self, &["paths"]);
+                    reports.paths = Some(self.progress.piece(
+                        "the main plugin",
+                        paths::SECONDS,
+                        turn,
+                    )?);
+                }
                 Part::Moves => self.moves(&mut reports)?,
             }
         }
@@ -321,6 +331,7 @@ fn tell(
         "catch_up": reports.catch_up,
         "storm": reports.storm,
         "moves": reports.moves,
+        "paths": reports.paths,
     });
     write(&path, &format!("{document:#}\n"))?;
     println!("Everything that was measured: {}", path.display());

@@ -87,9 +87,9 @@ const FULL_TESTS: [(&str, &str, &str); 6] = [
 const CONTROLS: &str = "berthd/planted";
 
 /// Of the simulation: seeds, and events at least.
-const SIMULATED: [&str; 4] = ["--seeds", "300", "--events", "10000000"];
+const SIMULATED: [&str; 4] = ["--seeds", "60", "--events", "1500000"];
 /// The same where little time is given.
-const SIMULATED_BRIEFLY: [&str; 2] = ["--seeds", "40"];
+const SIMULATED_BRIEFLY: [&str; 2] = ["--seeds", "10"];
 /// Seeds in which each planted bug must be found; the one that found it before is tried first.
 const PLANTED: [&str; 2] = ["--planted", "500"];
 

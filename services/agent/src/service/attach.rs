@@ -32,10 +32,14 @@ pub(super) async fn run(
     let Some(options) = request.link.take() else {
         return allocate::run(call, key, request).await;
     };
-    let (owner, netns) = (links::owner(&key), call.sandbox.clone());
+    let (owner, network, netns) = (
+        links::owner(&key),
+        key.network.clone(),
+        call.sandbox.clone(),
+    );
     call.agent
         .links
-        .with(move |node| node.admit(&owner, &netns))
+        .with(move |node| node.admit(&owner, &network, &netns))
         .await
         .map_err(of_link)?;
     let pod = request.pod.as_ref().filter(|pod| !pod.name.is_empty());
@@ -51,7 +55,7 @@ pub(super) async fn run(
     };
     let mut response = allocate::run(call.clone(), key, request).await?;
     let attached = match asked.request(&call.agent.links.defaults, &response) {
-        Ok(request) => attach(&call, request).await,
+        Ok(request) => attach(&call, &asked.key, request).await,
         Err(error) => Err(of_link(error)),
     };
     if let Err(refusal) = &attached {
@@ -68,16 +72,28 @@ pub(super) async fn run(
     Ok(response)
 }
 
-async fn attach(call: &Call, request: Request) -> Result<Attachment, Box<Refusal>> {
+async fn attach(call: &Call, key: &Key, request: Request) -> Result<Attachment, Box<Refusal>> {
     let (agent, begun) = (&call.agent, Instant::now());
     let mac = loop {
-        let request = request.clone();
-        match agent.links.with(move |node| node.attach(request)).await {
+        let (request, key, shared) = (request.clone(), key.clone(), agent.clone());
+        // A newer sandbox may have got the address while this one waited.
+        let attached = agent.links.with(move |node| {
+            let is_held = shared.allocations().get(&key).is_some();
+            is_held.then(|| node.attach(request)).transpose()
+        });
+        match attached.await {
             Err(Error::EniMissing(_)) if Instant::now() + UNDO_WITHIN < call.deadline => {
                 sleep(LOOK_EVERY).await
             }
             Err(Error::EniMissing(mac)) => break mac,
-            outcome => return outcome.map_err(of_link),
+            outcome => {
+                return outcome.map_err(of_link)?.ok_or_else(|| {
+                    refusal(
+                        RefusalCode::Tombstone,
+                        "the sandbox lost its addresses while it waited; try again",
+                    )
+                });
+            }
         }
     };
     if begun.elapsed() >= APPEARS_WITHIN {

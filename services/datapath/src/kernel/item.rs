@@ -442,6 +442,19 @@ fn read_neighbour(message: NeighbourMessage) -> Option<(Item, bool)> {
 }
 
 impl Item {
+    /// Whether it serves only the pod that has this address.
+    pub fn is_for(&self, pod: IpAddr) -> bool {
+        match self {
+            Self::Proxy { address, .. }
+            | Self::Rule {
+                selector: Selector::From(address) | Selector::To(address),
+                ..
+            } => *address == pod,
+            Self::Route { to, .. } => *to == IpNet::from(pod),
+            _ => false,
+        }
+    }
+
     pub fn is_among(&self, present: &BTreeMap<Self, bool>) -> bool {
         match self {
             Self::Setting { path, value } => setting(path).as_deref() == Some(value),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::{info, warn};
 
 use super::Node;
-use crate::attachment::{Attachment, Mac, Mode, Owner, Request};
+use crate::attachment::{Attachment, Mac, Owner, Request};
 use crate::kernel::{Item, Kernel, Link};
 use crate::plan::{self, Items, NodeLinks};
 use crate::{Error, links, netfilter, survey};
@@ -30,7 +30,8 @@ impl Node {
             let has_left = held.is_some_and(|held| has_left(request, held));
             if has_left {
                 withdrawn.extend(items)
-            } else {
+            } else if held.is_some() || !request.is_static {
+                // Before the servers have spoken, a static address may be one that an earlier run has withdrawn.
                 wanted.extend(items)
             }
         }
@@ -89,6 +90,10 @@ impl Node {
             .collect();
         self.enis
             .retain(|mac, _| links.iter().any(|link| link.is_eni(*mac)));
+        let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
+        self.has_unrecorded = links
+            .iter()
+            .any(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac));
         match self.plan_subnets(kernel) {
             Ok(subnets) => self.subnets = subnets,
             Err(reason) => warn!(%reason, "the node has no route to --pod-cidr"),
@@ -151,8 +156,7 @@ impl Node {
 
 /// A static address that may be on another node by now: this node must stop drawing its packets.
 fn has_left(request: &Request, held: &Held) -> bool {
-    let is_by_node = matches!(request.mode, Mode::Routed | Mode::Shared(_));
-    request.is_static && is_by_node && held.get(&request.owner) != Some(&true)
+    request.is_static && held.get(&request.owner) != Some(&true)
 }
 
 /// Nothing else in a pod: one that may change its routes has a reason to.

@@ -1,5 +1,7 @@
 //! A link from its ADD to its end, through repeats, flushes, restarts and lost DELs.
 
+use std::process::{Command, Stdio};
+
 use berth_cni_tests::admin::until;
 use berth_cni_tests::berthctl::findings;
 use berth_cni_tests::chain::Pod;
@@ -116,6 +118,17 @@ fn an_exclusive_eni_comes_back() {
     drop(run("third"));
     del_without_netns(node, "third");
     until("it is back after its namespace", is_back);
+    let leaked = run("leaked");
+    let mut process = leaked
+        .inside(|| Command::new("cat").stdin(Stdio::piped()).spawn())
+        .expect("it runs");
+    drop(leaked);
+    del_without_netns(node, "leaked");
+    assert!(
+        is_back(),
+        "also from a namespace that a process keeps alive"
+    );
+    process.wait().expect("it ends with its input");
     drop(run("fourth"));
     until("it is back without a DEL", is_back);
 }
@@ -272,4 +285,41 @@ fn delete_eni(world: &World) -> String {
         !ip(&world.nodes[0].namespace, "link").contains(&eni.mac)
     });
     eni.id
+}
+
+/// Promise: a node stops announcing a static address that an administrator has taken from its pod.
+#[test]
+fn a_taken_address_is_withdrawn() {
+    let world = World::routed(1);
+    let node = &world.nodes[0];
+    world.berthctl("claim create shop/db-0 --vswitch pods");
+    let _pod = node.run("db-0");
+    let announces = || !ip(&node.namespace, "neigh show proxy").is_empty();
+    assert!(announces());
+    world.berthctl("claim release shop/db-0 --confirmed-gone --reason gone");
+    berth_cni_tests::admin::until_within(
+        std::time::Duration::from_secs(90),
+        "it is withdrawn",
+        || !announces(),
+    );
+}
+
+/// Promise: neither another pod's DEL after lost records, nor another network's ADD with its interface name, cuts a pod off.
+#[test]
+fn other_calls_spare_a_running_pod() {
+    let mut world = World::in_vpc(&["--mode shared"]);
+    let node = &mut world.nodes[0];
+    let pod = node.run("pod");
+    assert_refused(
+        node.cni(&json!({"name": "other"}), |network| network.add(&pod.pod)),
+        4,
+        &["eth0 already"],
+    );
+    let whole = node.state();
+    node.agent.kill();
+    std::fs::remove_dir_all(node.agent.state().join("links")).expect("it is there");
+    node.restart_agent();
+    node.stop(&node.run("passing"));
+    assert_eq!(node.state(), whole);
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
 }

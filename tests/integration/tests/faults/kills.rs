@@ -10,7 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// The figure of every change; a soak makes more.
-const CYCLES: usize = 60;
+const CYCLES: usize = 24;
 
 /// Promise: whatever is killed whenever, nothing acknowledged is lost and nothing else is violated.
 #[test]

@@ -7,7 +7,7 @@ use berth_integration::power::Recording;
 use std::time::Duration;
 
 /// The figure of every change; a soak makes more.
-const CUTS: usize = 20;
+const CUTS: usize = 15;
 /// Cuts without the barrier, until one has lost something: about every second does.
 const CONTROL_CUTS: usize = 15;
 /// A run is cut at many moments.

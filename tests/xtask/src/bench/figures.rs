@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::page::Section;
 use super::settings::{FAILOVERS_JUDGED, LIVE_JUDGED};
 use super::steps::{Step, median, steps};
-use super::{Reports, catch_up, failover, moves, restart, storm};
+use super::{Reports, catch_up, failover, moves, paths, restart, storm};
 
 /// Transactions per second of Berth to etcd's, 256 in flight: at least.
 const RATIO_FLOOR: f64 = 3.0;
@@ -51,6 +51,9 @@ const ASKED_MS: f64 = 200.0;
 const STORM_MS: f64 = 200.0;
 /// From the proof that a static pod is gone to the new one's first answer, the cloud's own time not counted.
 const MOVED_MS: f64 = 300.0;
+
+/// Packets of a pod on a shared ENI, to those of ptp's.
+const PATH_RATIO: f64 = 0.95;
 
 /// A figure, what was wanted, and whether it was reached.
 #[derive(Debug, PartialEq)]
@@ -116,6 +119,14 @@ pub fn figures(reports: &Reports) -> Vec<Figure> {
     figures.extend(reports.catch_up.as_ref().into_iter().flat_map(of_catch_up));
     figures.extend(reports.storm.as_ref().into_iter().flat_map(of_storm));
     figures.extend(reports.moves.as_ref().into_iter().flat_map(of_moves));
+    figures.extend(
+        reports
+            .paths
+            .as_ref()
+            .and_then(of_paths)
+            .into_iter()
+            .flatten(),
+    );
     figures
 }
 
@@ -369,6 +380,28 @@ fn of_storm(report: &Value) -> Vec<Figure> {
         at_most(what, wait, STORM_MS)
     };
     storm::waits(report).into_iter().map(figure).collect()
+}
+
+fn of_paths(report: &Value) -> Option<[Figure; 3]> {
+    let ratio = |key, peer| paths::ratio(report, key, peer);
+    let what = |what: &str| format!("main plugin: {what}");
+    Some([
+        at_most(
+            what("ADD to the faster of ptp and bridge"),
+            ratio("add_ms", 1)?.max(ratio("add_ms", 2)?),
+            1.0,
+        ),
+        at_least(
+            what("throughput to ptp's"),
+            ratio("gigabits_per_s", 1)?,
+            PATH_RATIO,
+        ),
+        at_least(
+            what("round trips per second to ptp's"),
+            1.0 / ratio("round_trip_us", 1)?,
+            PATH_RATIO,
+        ),
+    ])
 }
 
 fn of_moves(report: &Value) -> Vec<Figure> {

@@ -22,17 +22,22 @@ const WAYS: [(&str, &str); 5] = [
 /// In a short run: nobody waits for a session's end or an ENI.
 const QUICK_WAYS: &str = "deleted,shared-eni";
 
-/// Nothing but the reason where it cannot be measured.
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
+    let times = bench.settings.moves.to_string();
+    let mut words = vec!["moves", "--times", &times];
+    if bench.settings.moves == 1 {
+        words.extend(["--way", QUICK_WAYS]);
+    }
+    drilled(bench, &words)
+}
+
+/// The report of `berth-drill`, or nothing but the reason where it cannot run.
+pub(super) fn drilled(bench: &Bench<'_>, words: &[&str]) -> Result<Value> {
     if !rustix::process::geteuid().is_root() {
         return Ok(json!({ "missing": "network namespaces need root: run the bench as root" }));
     }
-    let path = bench.folder.join("moves.json");
-    let times = bench.settings.moves.to_string();
-    let mut command = drill::command(&bench.programs.berthd, &["moves", "--times", &times])?;
-    if bench.settings.moves == 1 {
-        command.args(["--way", QUICK_WAYS]);
-    }
+    let path = bench.folder.join("drill.json");
+    let mut command = drill::command(&bench.programs.berthd, words)?;
     command.arg("--json").arg(&path);
     command.stdin(Stdio::null()).stderr(Stdio::piped());
     let mut process = Group::start(&mut command, "berth-drill")?;
@@ -41,7 +46,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
     let limit = std::time::Duration::from_secs(30 * 60);
     bench
         .interrupt
-        .wait_for("the moves", limit, || (!process.is_running()).then_some(()))?;
+        .wait_for("the drill", limit, || (!process.is_running()).then_some(()))?;
     if said.is_none_or(|said| said.join().is_err()) {
         return Err(Error::new("the drill's words could not be shown"));
     }

@@ -7,7 +7,7 @@ use super::machine::Machine;
 use super::page::{Page, Section};
 use super::settings::Settings;
 use super::steps::{Step, steps};
-use super::{Reports, berth, budget, catch_up, etcd, failover, moves, restart, storm};
+use super::{Reports, berth, budget, catch_up, etcd, failover, moves, paths, restart, storm};
 
 const STEP_HEAD: [&str; 9] = [
     "",
@@ -41,6 +41,7 @@ pub fn page(reports: &Reports, settings: &Settings, machine: &Machine) -> Page {
     sections.extend(reports.catch_up.as_ref().map(catch_up::section));
     sections.extend(reports.storm.as_ref().map(storm::section));
     sections.extend(reports.moves.as_ref().map(moves::section));
+    sections.extend(reports.paths.as_ref().map(paths::section));
     let faults = faults(reports);
     if !faults.is_empty() {
         let rows = faults.into_iter().map(|fault| vec![fault]).collect();

@@ -26,10 +26,12 @@ pub enum Part {
     Storm,
     /// A static pod goes to another node: how long a user waits, in every way; needs root
     Moves,
+    /// berth-cni as the main plugin, beside ptp and bridge; needs root
+    Paths,
 }
 
 /// All parts.
-pub const ALL: [Part; 9] = [
+pub const ALL: [Part; 10] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -39,6 +41,7 @@ pub const ALL: [Part; 9] = [
     Part::CatchUp,
     Part::Storm,
     Part::Moves,
+    Part::Paths,
 ];
 
 /// The numbers of a run.
@@ -232,6 +235,7 @@ impl Settings {
             Part::Failover => self.failover_seconds(),
             Part::CatchUp => self.catch_up_seconds(),
             Part::Storm => self.storm_seconds(),
+            Part::Paths => super::paths::SECONDS,
             Part::Moves => self.moves_seconds(),
         };
         self.parts.iter().map(of).sum()
@@ -276,7 +280,7 @@ mod tests {
     fn quick_is_quick() {
         let quick = settings("--quick");
         assert_eq!(quick.parts, ALL);
-        assert!(quick.all_seconds() < 210, "{}", quick.all_seconds());
+        assert!(quick.all_seconds() < 240, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }
 

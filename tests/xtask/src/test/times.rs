@@ -29,13 +29,13 @@ pub fn keep(stages: &Stages) -> Result<()> {
     write(&workspace::root()?.join(KEPT), stages.times().chain(slow))
 }
 
-/// The programs, those last that took longest when they last ran, or that never did.
+/// The programs, those last that took longest when they last ran. One that is not on file is not slow.
 pub fn longest_last(programs: &[Program]) -> Result<Vec<Program>> {
     let last: BTreeMap<String, f64> = read(&last()?).into_iter().collect();
     let kept: BTreeMap<String, f64> = kept()?.into_iter().collect();
     let time = |program: &Program| {
         let known = last.get(&program.name).or_else(|| kept.get(&program.name));
-        known.copied().unwrap_or(f64::MAX)
+        known.copied().unwrap_or(SLOW_S)
     };
     let mut programs = programs.to_vec();
     programs.sort_by(|one, other| time(one).total_cmp(&time(other)));

@@ -62,6 +62,7 @@ fn reports() -> Reports {
         catch_up: None,
         storm: None,
         moves: None,
+        paths: None,
         failover: Some(json!({
             "killed": [{ "cycles": [{ "wait_ms": 850.0 }], "failed": {}, "duplicates": 0 }],
             "asked": { "cycles": [{ "wait_ms": 20.0 }], "failed": {}, "duplicates": 0 },

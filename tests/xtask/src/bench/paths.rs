@@ -1,0 +1,50 @@
+//! `berth-cni` as the main plugin on a shared ENI, beside `ptp` and `bridge` with `host-local`.
+
+use serde_json::Value;
+
+use super::page::{Section, Table};
+
+/// About how long it takes.
+pub const SECONDS: u32 = 30;
+
+/// Berth's figure divided by that of ptp (1) or bridge (2).
+pub fn ratio(report: &Value, key: &str, peer: usize) -> Option<f64> {
+    Some(report[key][0].as_f64()? / report[key][peer].as_f64()?)
+}
+
+pub fn section(report: &Value) -> Section {
+    let section = Section {
+        title: "The main plugin, on a shared ENI".into(),
+        table: None,
+        notes: Vec::new(),
+    };
+    if let Some(reason) = report["missing"].as_str() {
+        return section.note(format!("Not measured: {reason}."));
+    }
+    let row = |(key, name): (&str, &str)| {
+        let numbers = (0..3).map(|at| {
+            report[key][at]
+                .as_f64()
+                .map(|number| format!("{number:.2}"))
+                .unwrap_or_default()
+        });
+        std::iter::once(name.to_owned()).chain(numbers).collect()
+    };
+    let rows = [
+        ("add_ms", "ADD, whole process, ms"),
+        ("gigabits_per_s", "TCP to a host outside, Gbit/s"),
+        ("round_trip_us", "round trip to it, µs"),
+    ];
+    let table = Table {
+        head: ["", "berth-cni", "ptp", "bridge"].map(str::to_owned).into(),
+        rows: rows.map(row).into(),
+    };
+    Section {
+        table: Some(table),
+        ..section
+    }
+    .note(
+        "Medians of alternating rounds over IPv4, with 30 pods on each node of the simulated VPC."
+            .to_owned(),
+    )
+}
