@@ -27,7 +27,8 @@ pub fn chains<'a>(
         // These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
         let mark = format!("meta mark set meta mark | {MARK}");
         chains += &format!(
-            "chain by_node {{ type filter hook prerouting priority -90; ct status & (snat | dnat) == 0 accept; iifname != \"{MAIN_PREFIX}*\" accept; \
+            "chain by_node {{ type filter hook prerouting priority -90; ct status & (snat | dnat) == 0 accept; \
+             iifname \"{SIDE_PREFIX}*\" {mark}; iifname != \"{MAIN_PREFIX}*\" accept; \
              ct direction reply {mark}; ct status snat {mark}; meta mark & {TO_BE_MASQUERADED} != 0 {mark}; }}\n"
         );
     }

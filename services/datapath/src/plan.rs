@@ -80,6 +80,10 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
         ]);
     }
     if attachment.request.mode.direct().is_some() {
+        if address.is_ipv4() {
+            // Else the reverse-path filter drops what a Service leads to a shared pod here: the way back seems to be that pod's ENI.
+            items.insert(set("ipv4/conf", &veth.name, "src_valid_mark", "1"));
+        }
         // The node's packets to the pod get this source, and the pod routes it back by the side link.
         items.extend(
             node_address(attachment, address).map(|address| Item::Address { link, address }),
