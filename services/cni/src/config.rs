@@ -38,7 +38,7 @@ const WHOLE_LIST: &str = "plugins is there, so this is a whole conflist: a runti
 const PLUGIN_TYPE: &str = "berth-cni";
 
 /// Where the node's agent is if nobody says otherwise.
-const AGENT_SOCKET: &str = "/run/berth/agent.sock";
+pub const AGENT_SOCKET: &str = "/run/berth/agent.sock";
 
 /// One call's configuration.
 #[derive(Clone, Debug)]

@@ -77,15 +77,23 @@ fn release(
     let nothing = Value::Null;
     let input = decoded.as_ref().unwrap_or(&nothing);
     match Config::read_patiently(input) {
-        Ok(config) => answer(environment, config, started),
-        Err(_) if Config::is_main_plugin(input) => {
+        read if Config::is_main_plugin(input) && !read.as_ref().is_ok_and(may_have_link) => {
             note(
                 "berth-cni: nothing to release: no agent runs on this node, and only an agent makes interfaces",
             );
             Ok(None)
         }
+        Ok(config) => answer(environment, config, started),
         Err(error) => Err(decoded.err().unwrap_or(error)),
     }
+}
+
+/// False if no agent has run since the node booted: its socket and its folder for DELs stay when it stops.
+fn may_have_link(config: &Config) -> bool {
+    let socket = config::AGENT_SOCKET;
+    config.ipam.server != config::Server::Socket(socket.into())
+        || std::path::Path::new(socket).exists()
+        || spool::is_there(socket)
 }
 
 /// The verbs that need the configuration.

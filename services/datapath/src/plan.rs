@@ -12,7 +12,7 @@ use crate::kernel::{Item, Link, MAIN, Selector};
 const TO_POD: u32 = 512;
 const MARKED: u32 = 1024;
 const FROM_POD: u32 = 2048;
-/// A link's table is this plus its index.
+/// The table of the node's shared pods. A link's table is this plus its index.
 const TABLES: u32 = 98_000;
 /// IPv6's default. IPv4 routes have it too, so that a pod's own routes can go before or behind them.
 const METRIC: u32 = 1024;
@@ -93,7 +93,20 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
 
 fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
     let ip = address.address.addr();
-    items.insert(rule(TO_POD, Selector::To(ip), MAIN));
+    // One rule for all pods: the kernel tries rules one by one, for every packet.
+    items.insert(rule(
+        TO_POD,
+        Selector::All {
+            is_ipv6: ip.is_ipv6(),
+        },
+        TABLES,
+    ));
+    items.extend(
+        links
+            .veth
+            .iter()
+            .map(|veth| on_link(ip.into(), veth.index, TABLES, METRIC)),
+    );
     items.insert(rule(
         MARKED,
         Selector::Marked {

@@ -116,12 +116,12 @@ fn other_versions_are_refused_first() {
     );
 }
 
-/// Promise: called as main plugin it says what to write instead.
+/// Promise: called as main plugin with the servers' endpoints, it says what to write instead.
 #[test]
 fn a_main_plugin_is_told_what_to_do() {
     let (code, message) = refused(|config| config["type"] = json!("berth-cni"));
     assert_eq!(code, Code::BadConfig);
-    assert!(message.contains("ipam.type"), "{message}");
+    assert!(message.contains("run berth-agent"), "{message}");
 }
 
 /// Promise: a capability of the runtime goes before a hint; ranges are not ours to take.

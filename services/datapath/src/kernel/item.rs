@@ -70,7 +70,7 @@ pub enum Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Selector {
     From(IpAddr),
-    To(IpAddr),
+    All { is_ipv6: bool },
     Marked { is_ipv6: bool },
 }
 
@@ -331,10 +331,7 @@ fn rule(priority: u32, selector: Selector, table: u32) -> RuleMessage {
             (header.family, header.src_len) = (family(address.is_ipv6()), bits(address));
             attributes.push(RuleAttribute::Source(address));
         }
-        Selector::To(address) => {
-            (header.family, header.dst_len) = (family(address.is_ipv6()), bits(address));
-            attributes.push(RuleAttribute::Destination(address));
-        }
+        Selector::All { is_ipv6 } => header.family = family(is_ipv6),
         Selector::Marked { is_ipv6 } => {
             header.family = family(is_ipv6);
             attributes.extend([RuleAttribute::FwMark(MARK), RuleAttribute::FwMask(MARK)]);
@@ -394,7 +391,7 @@ fn read_rule(message: RuleMessage) -> Option<(Item, bool)> {
     for attribute in message.attributes {
         match attribute {
             RuleAttribute::Source(address) => selector = Some(Selector::From(address)),
-            RuleAttribute::Destination(address) => selector = Some(Selector::To(address)),
+
             RuleAttribute::FwMark(MARK) => selector = Some(Selector::Marked { is_ipv6 }),
             RuleAttribute::Priority(number) => priority = number,
             RuleAttribute::Table(number) => table = number,
@@ -405,7 +402,7 @@ fn read_rule(message: RuleMessage) -> Option<(Item, bool)> {
     is_own.then_some((
         Item::Rule {
             priority,
-            selector: selector?,
+            selector: selector.unwrap_or(Selector::All { is_ipv6 }),
             table,
         },
         true,
@@ -447,7 +444,7 @@ impl Item {
         match self {
             Self::Proxy { address, .. }
             | Self::Rule {
-                selector: Selector::From(address) | Selector::To(address),
+                selector: Selector::From(address),
                 ..
             } => *address == pod,
             Self::Route { to, .. } => *to == IpNet::from(pod),
@@ -487,7 +484,7 @@ impl fmt::Display for Item {
                 Selector::From(address) => {
                     write!(f, "rule {priority} from {address} lookup {table}")
                 }
-                Selector::To(address) => write!(f, "rule {priority} to {address} lookup {table}"),
+                Selector::All { .. } => write!(f, "rule {priority} lookup {table}"),
                 Selector::Marked { .. } => {
                     write!(f, "rule {priority} fwmark {MARK:#x} lookup {table}")
                 }

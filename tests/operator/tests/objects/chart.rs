@@ -42,7 +42,7 @@ const REFUSED: [[&str; 4]; 16] = [
     [
         "NodePool",
         "a",
-        "vSwitchOptions: [a], securityGroupIDs: [a], minIdle: 11",
+        "vSwitchOptions: [a], securityGroupIDs: [a], minIdle: 11, maxIdle: 10",
         "raise maxIdle",
     ],
     [

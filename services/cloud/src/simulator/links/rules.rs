@@ -22,23 +22,19 @@ pub struct Port {
 /// A packet passes if its source belongs to the ENI that sent it, and if both ENIs share a security group.
 pub fn filter(ports: &[Port]) -> String {
     let mut script = "flush ruleset\nadd table inet vpc\nadd chain inet vpc groups\nadd chain inet vpc sources { type filter hook forward priority 0; policy drop; }\n".to_owned();
-    for port in ports {
-        for (ip, is_ipv6) in [("ip", false), ("ip6", true)] {
-            let own: Vec<String> = port
-                .addresses
-                .iter()
-                .filter(|one| one.is_ipv6() == is_ipv6)
-                .map(IpAddr::to_string)
-                .collect();
-            if !own.is_empty() {
-                script += &format!(
-                    "add rule inet vpc sources iifname {} ether saddr {} {ip} saddr {{ {} }} jump groups\n",
-                    port.name,
-                    port.mac,
-                    own.join(", ")
-                );
-            }
-        }
+    // One lookup for all ports, so that measurements favour none of them.
+    for (ip, is_ipv6) in [("ip", false), ("ip6", true)] {
+        let all = ports
+            .iter()
+            .flat_map(|port| port.addresses.iter().map(move |address| (port, address)));
+        let own = all.filter(|(_, address)| address.is_ipv6() == is_ipv6);
+        let own: Vec<String> = own
+            .map(|(port, address)| format!("{} . {} . {address}", port.name, port.mac))
+            .collect();
+        script += &format!(
+            "add rule inet vpc sources iifname . ether saddr . {ip} saddr {{ {} }} jump groups\n",
+            own.join(", ")
+        );
     }
     let groups: BTreeSet<&String> = ports
         .iter()
