@@ -68,7 +68,7 @@ pub fn survivor(directory: &Path, options: Options) -> Result<Survivor, Error> {
     Ok(read(directory, options)?.survivor)
 }
 
-/// What a forced recovery would leave waiting for whom. Nothing is written.
+/// What a forced recovery would leave waiting for whom. It writes nothing but a copy of a history of release 0.1.0.
 ///
 /// # Errors
 /// As [`survivor`].
@@ -90,7 +90,7 @@ pub struct Wish<'a> {
     pub without_history: bool,
 }
 
-/// Makes the new cluster's first member; the old directory stays as it is.
+/// Makes the new cluster's first member; the old directory keeps all that it has.
 ///
 /// # Errors
 /// `Unconfirmed`, `NotEmpty`, `Gap` unless that is wished for, and the disk's own.
