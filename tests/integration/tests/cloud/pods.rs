@@ -135,6 +135,7 @@ async fn two_thousand_pods_on_empty_nodes() {
     const NODES: usize = 20;
     const PODS: usize = 100;
     let world = World::usual(NODES, "ecs.g7.4xlarge", "shared").await;
+    let for_registration: u64 = world.calls().values().sum();
     let pods =
         (0..PODS).flat_map(|n| (1..=NODES).map(move |node| (node, format!("pod-{node}-{n}"))));
     let began = std::time::Instant::now();
@@ -147,7 +148,7 @@ async fn two_thousand_pods_on_empty_nodes() {
         // All of them were made within less than a minute.
         assert!(action.count <= u64::from(action.per_minute), "{action:?}");
     }
-    let made: u64 = calls.values().sum();
+    let made = calls.values().sum::<u64>() - for_registration;
     let fewest = (NODES * (4 + 4 + 6) + 1) as u64;
     println!("{NODES} nodes x {PODS} pods: {made} calls in {took:?}, fewest {fewest}: {calls:?}");
     assert!(
