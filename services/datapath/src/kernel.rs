@@ -2,6 +2,7 @@
 
 mod item;
 mod link;
+mod message;
 
 pub use item::{Item, MAIN, MARK, Selector, setting};
 pub use link::{Link, Stacked};

@@ -72,7 +72,7 @@ fn host_port_answers(world: &World, node: &Node, pod: &Running) {
     }
 }
 
-fn second_interface_answers(world: &World, node: &Node, pod: &Running) {
+pub fn second_interface_answers(world: &World, node: &Node, pod: &Running) {
     let (storage, rules) = (json!({"name": "storage"}), ip(pod, "rule"));
     let result = node.cni(&storage, |network| {
         network.interface = "net1";
