@@ -17,7 +17,6 @@
 //! `${ENDPOINT}` is the server, `${DEAD}` a port where nobody listens, `${IPAM}` an `ipam` object for the server.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -208,11 +207,10 @@ fn words<const COUNT: usize>(text: &str) -> Option<[String; COUNT]> {
     words.try_into().ok()
 }
 
-/// A port where nobody listens: it was free a moment ago.
+/// A port where nobody listens.
 fn dead_endpoint() -> String {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    let address = listener.local_addr().expect("its address");
-    format!("http://{address}")
+    let port = berth_testkit::process::reserve_port().expect("a free port");
+    format!("http://127.0.0.1:{port}")
 }
 
 #[cfg(test)]

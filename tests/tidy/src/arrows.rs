@@ -71,6 +71,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-raft",
             "berth-store",
             "berth-telemetry",
+            // Only its tests.
+            "berth-testkit",
         ],
     ),
     ("berth-testkit", &["berth-client", "berth-proto"]),

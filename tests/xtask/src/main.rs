@@ -16,6 +16,7 @@ mod cloud_sim;
 mod demo;
 mod dist;
 mod outage;
+mod ports;
 mod sim;
 mod soak;
 mod test;

@@ -262,9 +262,8 @@ async fn a_removed_member_is_cut_off() {
 async fn a_link_comes_again() {
     let (sender, mut told) = notes(&[(2, 2)]);
     let (receiver, mut heard) = notes(&[(1, 1)]);
-    let away = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = away.local_addr().expect("bound");
-    drop(away);
+    let port = berth_testkit::process::reserve_port().expect("a port");
+    let address = format!("127.0.0.1:{port}");
     let endpoint = Endpoint::new(&format!("http://{address}")).expect("short");
     let (_links, mut transport) = link(&myself(1, 1), &sender, 2, &endpoint);
     assert_eq!(told.unreachable.recv().await, Some(2));

@@ -2,8 +2,8 @@
 
 use crate::harness::*;
 use berth_proto::v1::{self, RefusalCode};
+use berth_testkit::process::reserve_port;
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tonic::transport::Endpoint;
@@ -21,18 +21,8 @@ pub struct Plan {
 
 impl Plan {
     pub fn new(count: usize) -> Self {
-        // All are bound at once, so that no port comes twice.
-        let bound: Vec<TcpListener> = (0..count * 3)
-            .map(|_| TcpListener::bind("127.0.0.1:0").expect("a port"))
-            .collect();
-        let ports: Vec<u16> = bound
-            .iter()
-            .map(|listener| listener.local_addr().expect("bound").port())
-            .collect();
-        let ports = ports
-            .chunks(3)
-            .map(|chunk| [chunk[0], chunk[1], chunk[2]])
-            .collect();
+        let three = |_| [(); 3].map(|()| reserve_port().expect("a port"));
+        let ports = (0..count).map(three).collect();
         Self {
             folder: directory(),
             ports,

@@ -4,9 +4,9 @@ use crate::harness::*;
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::allocator_client::AllocatorClient;
 use berth_proto::v1::{self, RefusalCode};
+use berth_testkit::process::reserve_port;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
@@ -248,8 +248,7 @@ struct Pair {
 
 impl Pair {
     fn new() -> Self {
-        let bound = [(), ()].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
-        let ports = bound.map(|listener| listener.local_addr().expect("bound").port());
+        let ports = [(), ()].map(|()| reserve_port().expect("a port"));
         let folder = directory();
         Self { folder, ports }
     }

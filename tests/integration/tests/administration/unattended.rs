@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use berth_testkit::process::binary;
+use berth_testkit::process::{binary, reserve_port};
 use tempfile::TempDir;
 
 use crate::administrator::berthctl;
@@ -24,10 +24,7 @@ impl Drop for Replica {
 
 /// Three ports for each, told apart.
 fn ports() -> Vec<u16> {
-    let listen = |_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
-    let all: Vec<TcpListener> = (0..9).map(listen).collect();
-    let port = |one: &TcpListener| one.local_addr().expect("bound").port();
-    all.iter().map(port).collect()
+    (0..9).map(|_| reserve_port().expect("a port")).collect()
 }
 
 fn start(folder: &Path, ports: &[u16], at: usize, state: &str) -> Replica {

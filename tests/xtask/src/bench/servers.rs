@@ -1,7 +1,6 @@
 //! Processes under load: started together, gone together, with their data.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -12,6 +11,7 @@ use rustix::process::Signal;
 use crate::child::{Group, signal_group};
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
+pub use crate::ports::free_addresses;
 
 /// The processes of one system. When it is dropped they are killed, and then their data is removed.
 #[derive(Debug)]
@@ -187,14 +187,4 @@ impl Drop for Servers {
             eprintln!("xtask: cannot remove {}: {error}", self.folder.display());
         }
     }
-}
-
-/// Loopback addresses that nobody listens on now. Another program may take one; then a server says so and ends.
-pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    let bound: std::io::Result<Vec<TcpListener>> = (0..count)
-        .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect();
-    let addresses: std::io::Result<Vec<SocketAddr>> =
-        bound.and_then(|listeners| listeners.iter().map(TcpListener::local_addr).collect());
-    addresses.map_err(|error| Error::system("no free loopback port", &error))
 }

@@ -1,7 +1,7 @@
 //! Three berthd as processes on free loopback ports.
 
 use std::fs::File;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -248,15 +248,8 @@ impl Replica {
     }
 }
 
-/// Ports that nobody listens on now. Another program may take one before berthd does; then berthd says so and ends.
 fn free_ports() -> Result<Vec<Ports>> {
-    let bound: std::io::Result<Vec<TcpListener>> = (0..REPLICAS * 3)
-        .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
-        .collect();
-    let addresses: std::io::Result<Vec<SocketAddr>> =
-        bound.and_then(|listeners| listeners.iter().map(TcpListener::local_addr).collect());
-    let addresses = addresses.map_err(|error| Error::system("no free loopback port", &error))?;
-    Ok(addresses
+    Ok(crate::ports::free_addresses(REPLICAS * 3)?
         .chunks(3)
         .map(|three| Ports {
             client: three[0],
