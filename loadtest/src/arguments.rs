@@ -2,6 +2,7 @@
 
 mod fill;
 mod hand_over;
+mod history;
 mod plugins;
 mod ready;
 mod storm;
@@ -13,6 +14,7 @@ use berth_loadtest::{Error, Plan, System, Watched};
 use clap::{Args, Parser, Subcommand};
 pub use fill::FillArguments;
 pub use hand_over::HandOverArguments;
+pub use history::HistoryArguments;
 pub use plugins::PluginsArguments;
 pub use ready::ReadyArguments;
 pub use storm::StormArguments;
@@ -48,6 +50,8 @@ pub enum Command {
     Run(RunArguments),
     /// Makes many allocations, as fast as the cluster makes them, and leaves them there
     Fill(FillArguments),
+    /// Makes a long history, and measures questions to it and the ADDs beside them
+    History(HistoryArguments),
     /// Changes the leader under a few callers, by request or by killing it, and times how long they wait
     HandOver(HandOverArguments),
     /// Nodes die at once, and their static pods start on others: times the way from the word to the address, and compares clients,

@@ -23,6 +23,7 @@ pub mod report;
 
 pub mod fill;
 pub mod hand_over;
+pub mod history;
 pub mod plugins;
 pub mod ready;
 pub mod storm;

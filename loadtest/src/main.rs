@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use berth_loadtest::plugins::{self, resident};
-use berth_loadtest::{Error, fill, hand_over, ready, run, storm};
+use berth_loadtest::{Error, fill, hand_over, history, ready, run, storm};
 use clap::Parser;
 use serde::Serialize;
 
@@ -30,6 +30,7 @@ fn main() -> ExitCode {
         Command::Run(arguments) => loaded(&arguments),
         Command::Fill(arguments) => filled(&arguments),
         Command::HandOver(arguments) => handed_over(&arguments),
+        Command::History(arguments) => asked(&arguments),
         Command::Storm(arguments) => stormed(&arguments),
         Command::Plugins(arguments) => plugged(&arguments),
         Command::Ready(arguments) => waited(&arguments),
@@ -54,6 +55,23 @@ fn handed_over(arguments: &HandOverArguments) -> Result<ExitCode, Error> {
     let report = hand_over::measure(&arguments.plan())?;
     write(&report, arguments.json.as_deref())?;
     Ok(shown(report.holds(), &report.text()))
+}
+
+fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
+    let report = history::measure(&arguments.endpoints, arguments.events)?;
+    write(&report, arguments.json.as_deref())?;
+    let lines = report
+        .latencies
+        .iter()
+        .map(|(name, took)| format!("{name}: p50 {} µs, p99 {} µs\n", took.p50_us, took.p99_us));
+    Ok(shown(
+        true,
+        &format!(
+            "{}index: {:.1} s",
+            lines.collect::<String>(),
+            report.index_seconds
+        ),
+    ))
 }
 
 fn stormed(arguments: &StormArguments) -> Result<ExitCode, Error> {

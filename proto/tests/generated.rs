@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "berth/v1/nouns.proto",
     "berth/v1/allocator.proto",
     "berth/v1/sessions.proto",
@@ -21,6 +21,7 @@ const FILES: [&str; 13] = [
     "berth/v1/checks.proto",
     "berth/v1/policies.proto",
     "berth/v1/claims.proto",
+    "berth/v1/usage.proto",
     "berth/log/v1/backup.proto",
     "berth/peer/v1/peer.proto",
 ];

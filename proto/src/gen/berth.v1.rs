@@ -2795,6 +2795,31 @@ pub struct VSwitch {
     /// Pods with the address that a bridge of their node takes for itself: there is no gateway, and it is the subnet's first one.
     #[prost(message, repeated, tag = "143")]
     pub gateways_taken: ::prost::alloc::vec::Vec<GatewayTaken>,
+    #[prost(map = "string, string", tag = "170")]
+    pub tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Their addresses are counted as excluded, but are not among `exclusions`.
+    #[prost(message, repeated, tag = "171")]
+    pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reservation {
+    #[prost(string, tag = "1")]
+    pub range: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub comment: ::prost::alloc::string::String,
+    /// 0 = it has no end.
+    #[prost(uint64, tag = "5")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub until_wall_ms: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3652,6 +3677,9 @@ pub struct ExplainPodResponse {
     /// Of the agent on the claim's holder's node; 0 = none.
     #[prost(uint64, tag = "6")]
     pub holder_session: u64,
+    /// Why its last ADD got no address, if it still has none. Only on the leader.
+    #[prost(string, optional, tag = "170")]
+    pub waits_for: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHistoryRequest {
@@ -3669,13 +3697,19 @@ pub struct ListHistoryRequest {
     pub newest_first: bool,
     #[prost(bool, tag = "11")]
     pub stale: bool,
-    /// At most one of the five.
-    #[prost(oneof = "list_history_request::Subject", tags = "1, 2, 3, 4, 5")]
+    /// Only events with all these words in their reason, command, caller or names. A page may be empty although more follow.
+    #[prost(string, tag = "171")]
+    pub words: ::prost::alloc::string::String,
+    /// In place of after_revision.
+    #[prost(string, tag = "172")]
+    pub page_token: ::prost::alloc::string::String,
+    /// At most one of these.
+    #[prost(oneof = "list_history_request::Subject", tags = "1, 2, 3, 4, 5, 170")]
     pub subject: ::core::option::Option<list_history_request::Subject>,
 }
 /// Nested message and enum types in `ListHistoryRequest`.
 pub mod list_history_request {
-    /// At most one of the five.
+    /// At most one of these.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Subject {
         #[prost(string, tag = "1")]
@@ -3689,6 +3723,9 @@ pub mod list_history_request {
         Claim(::prost::alloc::string::String),
         #[prost(string, tag = "5")]
         Vswitch(::prost::alloc::string::String),
+        /// Finds no event that release 0.1.0 stored; `words` does.
+        #[prost(string, tag = "170")]
+        Eni(::prost::alloc::string::String),
     }
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3707,6 +3744,10 @@ pub struct ListHistoryResponse {
     #[cfg_attr(feature = "json", serde(rename = "kept_since"))]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub kept_since_wall_ms: u64,
+    /// Empty = there are no more.
+    #[prost(string, tag = "170")]
+    #[cfg_attr(feature = "json", serde(skip))]
+    pub next_page_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoHasRequest {
@@ -4209,7 +4250,6 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("berth.v1.Admin", "ListNodes"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
         /// Other CIDRs, exclusions or rest of a known vSwitch; refused while it would take an address from somebody.
         pub async fn set_v_switch(
             &mut self,
@@ -4231,6 +4271,7 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("berth.v1.Admin", "SetVSwitch"));
             self.inner.unary(req, path, codec).await
         }
+        /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
         pub async fn set_node_pool(
             &mut self,
             request: impl tonic::IntoRequest<super::SetNodePoolRequest>,
@@ -4957,12 +4998,12 @@ pub mod admin_server {
             tonic::Response<super::ListNodesResponse>,
             tonic::Status,
         >;
-        /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
         /// Other CIDRs, exclusions or rest of a known vSwitch; refused while it would take an address from somebody.
         async fn set_v_switch(
             &self,
             request: tonic::Request<super::SetVSwitchRequest>,
         ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status>;
+        /// Makes a pool of nodes whose pods take addresses of ENIs, or changes all of a known one. Its mode stays while it has nodes.
         async fn set_node_pool(
             &self,
             request: tonic::Request<super::SetNodePoolRequest>,
@@ -10058,6 +10099,1050 @@ pub mod claims_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "berth.v1.Claims";
     impl<T> tonic::server::NamedService for ClaimsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetAddressMapRequest {
+    /// Empty = the one that contains `cidr`.
+    #[prost(string, tag = "1")]
+    pub vswitch: ::prost::alloc::string::String,
+    /// The part to show; of a larger one the first 65,536 addresses. Empty = the vSwitch's first subnet.
+    #[prost(string, tag = "2")]
+    pub cidr: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970; 0 = now.
+    #[prost(uint64, tag = "3")]
+    pub at_wall_ms: u64,
+    #[prost(bool, tag = "4")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressMap {
+    #[prost(string, tag = "1")]
+    pub vswitch: ::prost::alloc::string::String,
+    /// The part shown, and the subnet that it lies in.
+    #[prost(string, tag = "2")]
+    pub cidr: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub subnet: ::prost::alloc::string::String,
+    /// One character per address: the number of its AddressState as a hex digit, "r" in a reservation, "0" if the subnet was smaller then.
+    #[prost(string, tag = "4")]
+    pub states: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    /// Maps exist between these two moments.
+    #[prost(uint64, tag = "6")]
+    pub earliest_wall_ms: u64,
+    #[prost(uint64, tag = "7")]
+    pub now_wall_ms: u64,
+    /// The subnet's blocks of 65,536 addresses that were ever used, at most 256.
+    #[prost(string, repeated, tag = "8")]
+    pub blocks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListForecastsRequest {
+    /// Empty = all.
+    #[prost(string, tag = "1")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub stale: bool,
+    /// The time zone of growth_by_hour and growth_by_weekday, in whole hours east of UTC.
+    #[prost(sint32, tag = "3")]
+    pub utc_offset_hours: i32,
+    /// What if so many more addresses were in use?
+    #[prost(sint32, tag = "4")]
+    pub add_addresses: i32,
+    /// What if use grew by so many addresses per day?
+    #[prost(double, optional, tag = "5")]
+    pub growth_per_day: ::core::option::Option<f64>,
+    /// What if the IPv4 subnet had this prefix length?
+    #[prost(uint32, optional, tag = "6")]
+    pub ipv4_prefix_length: ::core::option::Option<u32>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListForecastsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub forecasts: ::prost::alloc::vec::Vec<Forecast>,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// The replica has not indexed enough of its history to know the growth: ask again.
+    #[prost(bool, tag = "3")]
+    pub indexing: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Forecast {
+    #[prost(string, tag = "1")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(enumeration = "AddressFamily", tag = "3")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::family"))]
+    pub family: i32,
+    #[prost(string, tag = "4")]
+    pub cidr: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "5")]
+    pub tags: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Addresses that are neither excluded nor in a reservation; rounded for IPv6.
+    #[prost(double, tag = "6")]
+    pub usable: f64,
+    /// Those of them that are not free.
+    #[prost(double, tag = "7")]
+    pub used: f64,
+    #[prost(double, tag = "8")]
+    pub used_percent: f64,
+    /// The tag warn-at, or 80.
+    #[prost(uint32, tag = "9")]
+    pub warning_percent: u32,
+    /// The hours of history behind the forecast, at most four weeks.
+    #[prost(uint32, tag = "10")]
+    pub observed_hours: u32,
+    /// Absent with less than three hours of history.
+    #[prost(double, optional, tag = "11")]
+    pub growth_per_day: ::core::option::Option<f64>,
+    /// Expected, at fast growth, and at slow growth. Absent = not within ten years, or unknown.
+    #[prost(double, optional, tag = "12")]
+    pub full_in_days: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "13")]
+    pub earliest_days: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "14")]
+    pub latest_days: ::core::option::Option<f64>,
+    /// Mean growth in each hour of the day, and on each weekday from Monday on. Only if one vSwitch is asked for.
+    #[prost(double, repeated, tag = "15")]
+    pub growth_by_hour: ::prost::alloc::vec::Vec<f64>,
+    #[prost(double, repeated, tag = "16")]
+    pub growth_by_weekday: ::prost::alloc::vec::Vec<f64>,
+    /// Addresses in use at each full hour, oldest first, and now. Only if one vSwitch is asked for.
+    #[prost(double, repeated, tag = "17")]
+    pub used_by_hour: ::prost::alloc::vec::Vec<f64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListConsumersRequest {
+    /// "namespace" (default), "node" or "vswitch".
+    #[prost(string, tag = "1")]
+    pub by: ::prost::alloc::string::String,
+    /// Empty = in all.
+    #[prost(string, tag = "2")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListConsumersResponse {
+    /// The largest first, at most 10,000.
+    #[prost(message, repeated, tag = "1")]
+    pub consumers: ::prost::alloc::vec::Vec<Consumer>,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Consumer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Those that pods have.
+    #[prost(uint64, tag = "2")]
+    pub addresses: u64,
+    #[prost(uint64, tag = "3")]
+    pub static_addresses: u64,
+    /// Of all consumers' addresses.
+    #[prost(double, tag = "4")]
+    pub percent: f64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMatchesRequest {
+    /// An address, a CIDR, a MAC, or parts of a name, in any letter case.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListMatchesResponse {
+    /// At most 25 of each kind.
+    #[prost(message, repeated, tag = "1")]
+    pub matches: ::prost::alloc::vec::Vec<Match>,
+    /// Some were left out: search for something longer.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Match {
+    /// "address", "cidr", "vswitch", "node", "eni", "claim" or "pod".
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// Of a pod: "cluster/namespace/name".
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListWarningsRequest {
+    #[prost(bool, tag = "1")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListWarningsResponse {
+    /// Their kinds include "VSwitch", "Claim", "Member" and "Cluster".
+    #[prost(message, repeated, tag = "1")]
+    pub warnings: ::prost::alloc::vec::Vec<Trouble>,
+    /// False: a follower answered, which knows nothing of waiting pods, leaks or the other members' health.
+    #[prost(bool, tag = "2")]
+    pub complete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReserveRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// An address, a range or a CIDR.
+    #[prost(string, tag = "2")]
+    pub range: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub comment: ::prost::alloc::string::String,
+    /// When it ends by the leader's wall clock, ms since 1970; 0 = never.
+    #[prost(uint64, tag = "5")]
+    pub until_wall_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnreserveRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(string, tag = "2")]
+    pub range: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTagsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(string, tag = "2")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "3")]
+    pub set: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, repeated, tag = "4")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Generated client implementations.
+pub mod usage_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// `stale` means what it does in Admin. Changes need cluster version 5.
+    #[derive(Debug, Clone)]
+    pub struct UsageClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl UsageClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> UsageClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> UsageClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            UsageClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The state of up to 65,536 addresses at one moment. UNAVAILABLE while the replica indexes its history: each try gets further.
+        pub async fn get_address_map(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetAddressMapRequest>,
+        ) -> std::result::Result<tonic::Response<super::AddressMap>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/berth.v1.Usage/GetAddressMap",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("berth.v1.Usage", "GetAddressMap"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// How full each subnet is and when it runs out, fullest first.
+        pub async fn list_forecasts(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListForecastsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListForecastsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/berth.v1.Usage/ListForecasts",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("berth.v1.Usage", "ListForecasts"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Who has the most addresses.
+        pub async fn list_consumers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListConsumersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConsumersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/berth.v1.Usage/ListConsumers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("berth.v1.Usage", "ListConsumers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Searches what exists now. ListHistory's `words` search the past.
+        pub async fn list_matches(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMatchesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMatchesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/berth.v1.Usage/ListMatches",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("berth.v1.Usage", "ListMatches"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What needs an administrator's attention.
+        pub async fn list_warnings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListWarningsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWarningsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/berth.v1.Usage/ListWarnings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("berth.v1.Usage", "ListWarnings"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Keeps a range from pods, or changes the reservation of exactly this range. Refused while a pod or claim has one of its addresses.
+        pub async fn reserve(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReserveRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/berth.v1.Usage/Reserve");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("berth.v1.Usage", "Reserve"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Ends the reservations that lie in a range.
+        pub async fn unreserve(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UnreserveRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/berth.v1.Usage/Unreserve");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("berth.v1.Usage", "Unreserve"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sets and removes tags of a vSwitch. Its other tags stay.
+        pub async fn set_tags(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTagsRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/berth.v1.Usage/SetTags");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("berth.v1.Usage", "SetTags"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod usage_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with UsageServer.
+    #[async_trait]
+    pub trait Usage: std::marker::Send + std::marker::Sync + 'static {
+        /// The state of up to 65,536 addresses at one moment. UNAVAILABLE while the replica indexes its history: each try gets further.
+        async fn get_address_map(
+            &self,
+            request: tonic::Request<super::GetAddressMapRequest>,
+        ) -> std::result::Result<tonic::Response<super::AddressMap>, tonic::Status>;
+        /// How full each subnet is and when it runs out, fullest first.
+        async fn list_forecasts(
+            &self,
+            request: tonic::Request<super::ListForecastsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListForecastsResponse>,
+            tonic::Status,
+        >;
+        /// Who has the most addresses.
+        async fn list_consumers(
+            &self,
+            request: tonic::Request<super::ListConsumersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListConsumersResponse>,
+            tonic::Status,
+        >;
+        /// Searches what exists now. ListHistory's `words` search the past.
+        async fn list_matches(
+            &self,
+            request: tonic::Request<super::ListMatchesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMatchesResponse>,
+            tonic::Status,
+        >;
+        /// What needs an administrator's attention.
+        async fn list_warnings(
+            &self,
+            request: tonic::Request<super::ListWarningsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListWarningsResponse>,
+            tonic::Status,
+        >;
+        /// Keeps a range from pods, or changes the reservation of exactly this range. Refused while a pod or claim has one of its addresses.
+        async fn reserve(
+            &self,
+            request: tonic::Request<super::ReserveRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status>;
+        /// Ends the reservations that lie in a range.
+        async fn unreserve(
+            &self,
+            request: tonic::Request<super::UnreserveRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status>;
+        /// Sets and removes tags of a vSwitch. Its other tags stay.
+        async fn set_tags(
+            &self,
+            request: tonic::Request<super::SetTagsRequest>,
+        ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status>;
+    }
+    /// `stale` means what it does in Admin. Changes need cluster version 5.
+    #[derive(Debug)]
+    pub struct UsageServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> UsageServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for UsageServer<T>
+    where
+        T: Usage,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/berth.v1.Usage/GetAddressMap" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetAddressMapSvc<T: Usage>(pub Arc<T>);
+                    impl<
+                        T: Usage,
+                    > tonic::server::UnaryService<super::GetAddressMapRequest>
+                    for GetAddressMapSvc<T> {
+                        type Response = super::AddressMap;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetAddressMapRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::get_address_map(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetAddressMapSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/ListForecasts" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListForecastsSvc<T: Usage>(pub Arc<T>);
+                    impl<
+                        T: Usage,
+                    > tonic::server::UnaryService<super::ListForecastsRequest>
+                    for ListForecastsSvc<T> {
+                        type Response = super::ListForecastsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListForecastsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::list_forecasts(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListForecastsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/ListConsumers" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListConsumersSvc<T: Usage>(pub Arc<T>);
+                    impl<
+                        T: Usage,
+                    > tonic::server::UnaryService<super::ListConsumersRequest>
+                    for ListConsumersSvc<T> {
+                        type Response = super::ListConsumersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListConsumersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::list_consumers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListConsumersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/ListMatches" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListMatchesSvc<T: Usage>(pub Arc<T>);
+                    impl<T: Usage> tonic::server::UnaryService<super::ListMatchesRequest>
+                    for ListMatchesSvc<T> {
+                        type Response = super::ListMatchesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListMatchesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::list_matches(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListMatchesSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/ListWarnings" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListWarningsSvc<T: Usage>(pub Arc<T>);
+                    impl<
+                        T: Usage,
+                    > tonic::server::UnaryService<super::ListWarningsRequest>
+                    for ListWarningsSvc<T> {
+                        type Response = super::ListWarningsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListWarningsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::list_warnings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListWarningsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/Reserve" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReserveSvc<T: Usage>(pub Arc<T>);
+                    impl<T: Usage> tonic::server::UnaryService<super::ReserveRequest>
+                    for ReserveSvc<T> {
+                        type Response = super::VSwitch;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReserveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::reserve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReserveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/Unreserve" => {
+                    #[allow(non_camel_case_types)]
+                    struct UnreserveSvc<T: Usage>(pub Arc<T>);
+                    impl<T: Usage> tonic::server::UnaryService<super::UnreserveRequest>
+                    for UnreserveSvc<T> {
+                        type Response = super::VSwitch;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UnreserveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::unreserve(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UnreserveSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/berth.v1.Usage/SetTags" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetTagsSvc<T: Usage>(pub Arc<T>);
+                    impl<T: Usage> tonic::server::UnaryService<super::SetTagsRequest>
+                    for SetTagsSvc<T> {
+                        type Response = super::VSwitch;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetTagsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Usage>::set_tags(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetTagsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for UsageServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "berth.v1.Usage";
+    impl<T> tonic::server::NamedService for UsageServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -48,6 +48,7 @@ const RENAMED: &[(&str, &str)] = &[
     ("PodIdentity.name", "pod"),
     ("PodIdentity.uid", "pod_uid"),
     ("RecoveryState.began_wall_ms", "began"),
+    ("Reservation.until_wall_ms", "until"),
     ("SetClusterVersionResponse.version", "cluster_version"),
     ("VSwitch.network_kind", "network"),
     ("WaitingNode.name", "node"),
@@ -61,6 +62,8 @@ const WRITTEN_BY: &[(&str, &str)] = &[
     ("EventGroup.wall_time_ms", "time_always"),
     ("ListHistoryResponse.kept_since_wall_ms", "time"),
     ("RecoveryState.began_wall_ms", "time"),
+    ("Forecast.family", "family"),
+    ("Reservation.until_wall_ms", "time"),
     ("RowChange.state_before", "state"),
     ("RowChange.state_after", "state"),
     ("StateCounts.family", "family"),
@@ -83,7 +86,7 @@ const FLAT: &[(&str, &str)] = &[
 ];
 
 /// What a server wants back as it is, and the fields beside it say in words.
-const NOT_PRINTED: &[&str] = &["Finding.mending"];
+const NOT_PRINTED: &[&str] = &["Finding.mending", "ListHistoryResponse.next_page_token"];
 
 /// Has every message of `berth.v1` that a server answers with written as JSON, where the feature is on.
 pub fn attributes(files: &FileDescriptorSet, mut builder: Builder) -> Builder {

@@ -8,7 +8,7 @@ mod range;
 mod subnet;
 
 pub use number::{MAPPED_LAST, address, number};
-pub use range::merge;
+pub use range::{merge, without};
 
 use ipnet::IpNet;
 use std::fmt;

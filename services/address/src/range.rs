@@ -16,9 +16,43 @@ pub fn merge(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     merged
 }
 
+/// The first ranges without the others; both sorted and disjoint.
+pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<AddressRange> {
+    let mut left = ranges;
+    for gap in removed {
+        let (start, end) = (number(gap.first), number(gap.last));
+        let cut = |range: AddressRange| {
+            let (first, last) = (number(range.first), number(range.last));
+            if last < start || end < first {
+                return vec![range];
+            }
+            let before = (first < start).then(|| AddressRange::of(first, start - 1));
+            let behind = (end < last).then(|| AddressRange::of(end + 1, last));
+            before.into_iter().chain(behind).collect()
+        };
+        left = left.into_iter().flat_map(cut).collect();
+    }
+    left
+}
+
 // === impl AddressRange ===
 
+/// "10.0.3.9" or "10.0.3.9-10.0.3.20"
+impl std::fmt::Display for AddressRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.first == self.last {
+            true => write!(f, "{}", self.first),
+            false => write!(f, "{}-{}", self.first, self.last),
+        }
+    }
+}
+
 impl AddressRange {
+    /// Whether both have an address in common.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.first <= other.last && other.first <= self.last
+    }
+
     /// From one number to another, both of one family.
     pub fn of(first: u128, last: u128) -> Self {
         Self {

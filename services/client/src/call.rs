@@ -73,7 +73,7 @@ pub(crate) fn of_stream(endpoint: &str, status: &Status) -> Error {
 pub(crate) async fn run<Q, S, F, M>(
     client: &Client,
     method: Method,
-    mut request: Q,
+    request: Q,
     send: M,
 ) -> Result<S, Error>
 where
@@ -82,7 +82,6 @@ where
     F: Future<Output = Result<Response<S>, Status>> + Send + 'static,
     M: Fn(Channel, Request<Q>) -> F,
 {
-    request.prepare();
     let now = Instant::now();
     let routes = client.routes();
     let mut call = Call {

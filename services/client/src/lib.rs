@@ -16,6 +16,9 @@ pub use client::{Client, SANDBOX_HEADER};
 
 mod methods;
 
+mod encoded;
+pub use encoded::Verbatim;
+
 mod call;
 mod route;
 

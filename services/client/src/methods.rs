@@ -5,13 +5,13 @@ use std::time::Duration;
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::allocator_client::AllocatorClient;
 use berth_proto::v1::checks_client::ChecksClient;
-use berth_proto::v1::claims_client::ClaimsClient;
 use berth_proto::v1::facts_client::FactsClient;
-use berth_proto::v1::policies_client::PoliciesClient;
 use berth_proto::v1::recovery_client::RecoveryClient;
-use berth_proto::v1::sessions_client::SessionsClient;
 use berth_proto::v1::*;
-use futures::TryFutureExt;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use http::uri::PathAndQuery;
+use prost::Message;
 use tonic::{Response, Streaming};
 
 use crate::call::{Method, run};
@@ -21,8 +21,6 @@ use crate::{Client, Error, request_id};
 pub(crate) trait Carried: Clone + Send + 'static {
     /// How long the caller still waits, each time it is sent.
     fn set_remaining(&mut self, _remaining: Duration) {}
-    /// Once, before it is first sent.
-    fn prepare(&mut self) {}
 }
 
 /// Bounds of `deadline_ms` on the wire; see allocator.proto.
@@ -57,105 +55,44 @@ impl Carried for ReleaseRequest {
     }
 }
 
-macro_rules! plain {
-    ($($request:ty),* $(,)?) => { $( impl Carried for $request {} )* };
+/// A change carries a request id, so that a repeat is answered with the first result; the caller's own is kept.
+fn identify(change: &mut Option<Change>) {
+    let change = change.get_or_insert_default();
+    if change.request_id.is_empty() {
+        change.request_id = request_id();
+    }
 }
 
-plain!(
-    CheckRequest,
-    CollectRequest,
-    StatusRequest,
-    GetVSwitchRequest,
-    ListVSwitchesRequest,
-    GetNodeRequest,
-    ListNodesRequest,
-    GetNodePoolRequest,
-    ListNodePoolsRequest,
-    GetPodNetworkingRequest,
-    ListPodNetworkingsRequest,
-    MatchPodRequest,
-    ListEnisRequest,
-    ListJobsRequest,
-    CloudStatusRequest,
-    CompareCloudRequest,
-    GetClaimRequest,
-    ListClaimsRequest,
-    GetClaimTemplateRequest,
-    ListClaimTemplatesRequest,
-    ListSessionsRequest,
-    ListAllocationsRequest,
-    ExplainPodRequest,
-    ListHistoryRequest,
-    WhoHasRequest,
-    ClusterStatusRequest,
-    LedgerDigestRequest,
-    CapacityRequest,
-    ValidatePlanRequest,
-    TransferLeadershipRequest,
-    ListMembersRequest,
-    GetRecoveryRequest,
-    NodeReportRequest,
-    HashAtRequest,
-    PlanRepairRequest,
-    ListTroublesRequest,
-    VerifyHistoryRequest,
-    OpenSessionRequest,
-    RenewSessionRequest,
-    ReportBindRequest,
-);
-
-/// Changes carry a request id, so that a repeat is answered with the first result; the caller's own is kept.
-macro_rules! changes {
-    ($($request:ty),* $(,)?) => { $( impl Carried for $request {
-        fn prepare(&mut self) {
-            let change = self.change.get_or_insert_default();
-            if change.request_id.is_empty() {
-                change.request_id = request_id();
-            }
-        }
-    } )* };
-}
-
-changes!(
-    CreateVSwitchRequest,
-    DeleteVSwitchRequest,
-    SetVSwitchRequest,
-    RegisterNodeRequest,
-    RemoveNodeRequest,
-    SetNodePoolRequest,
-    DeleteNodePoolRequest,
-    SetPodNetworkingRequest,
-    DeletePodNetworkingRequest,
-    CreateClaimRequest,
-    DeleteClaimRequest,
-    ReleaseClaimRequest,
-    ReleaseAllocationsRequest,
-    SetClaimTemplateRequest,
-    DeleteClaimTemplateRequest,
-    ExtendClaimRequest,
-    TransferClaimRequest,
-    MoveClaimRequest,
-    PromoteMemberRequest,
-    RemoveMemberRequest,
-    SetClusterVersionRequest,
-    ConfirmNodeRequest,
-    RepairRequest,
-);
-
+/// The futures are boxed, because every crate that awaits an `async fn` compiles it again.
 macro_rules! calls {
-    ($service:ident: $( $(#[$doc:meta])* $name:ident = $inner:ident($request:ty) -> $response:ty, $method:expr; )*) => {
+    ($service:ident: $( $(#[$doc:meta])* $name:ident = $inner:ident($request:ty $(, $change:ident)?) -> $response:ty, $method:expr; )*) => {
         impl Client { $(
             $(#[$doc])*
-            pub async fn $name(&self, request: $request) -> Result<$response, Error> {
-                run(self, $method, request, |channel, request| async move {
-                    $service::new(channel).$inner(request).await
-                }).await
+            pub fn $name(&self, request: $request) -> BoxFuture<'_, Result<$response, Error>> {
+                $(let mut request = request; identify(&mut request.$change);)?
+                let path = concat!("/berth.v1.", stringify!($service), "/", stringify!($inner));
+                let answer = self.forward(PathAndQuery::from_static(path), request.encode_to_vec().into(), $method.repeatable);
+                async move { Message::decode(answer.await?).map_err(|error| self.unreadable(&error)) }.boxed()
             }
         )* }
     };
 }
 
-const REPEATABLE: Method = Method {
+/// For streams, and for requests that change with each try.
+macro_rules! typed_calls {
+    ($( $(#[$doc:meta])* $name:ident = $service:ident($request:ty) -> $response:ty, $method:expr; )*) => {
+        impl Client { $(
+            $(#[$doc])*
+            pub fn $name(&self, request: $request) -> BoxFuture<'_, Result<$response, Error>> {
+                run(self, $method, request, |channel, request| async move {
+                    $service::new(channel).$name(request).await
+                }).boxed()
+            }
+        )* }
+    };
+}
+
+pub(crate) const REPEATABLE: Method = Method {
     repeatable: true,
     stream: false,
     least: Duration::ZERO,
@@ -164,11 +101,11 @@ const ALLOCATE: Method = Method {
     least: ALLOCATE_LEAST,
     ..REPEATABLE
 };
-const ONCE: Method = Method {
+pub(crate) const ONCE: Method = Method {
     repeatable: false,
     ..REPEATABLE
 };
-const STREAM: Method = Method {
+pub(crate) const STREAM: Method = Method {
     stream: true,
     ..REPEATABLE
 };
@@ -196,158 +133,182 @@ impl Client {
     }
 }
 
-calls! { AllocatorClient:
-    /// The ADDs of several interfaces of one pod: all of them, or none.
-    allocate_all = allocate_all(AllocateAllRequest) -> AllocateAllResponse, ALLOCATE;
+calls! { Allocator:
     /// CHECK.
-    check = check(CheckRequest) -> CheckResponse, REPEATABLE;
+    check = Check(CheckRequest) -> CheckResponse, REPEATABLE;
     /// GC.
-    collect = collect(CollectRequest) -> CollectResponse, REPEATABLE;
+    collect = Collect(CollectRequest) -> CollectResponse, REPEATABLE;
     /// STATUS.
-    status = status(StatusRequest) -> StatusResponse, REPEATABLE;
+    status = Status(StatusRequest) -> StatusResponse, REPEATABLE;
 }
 
-calls! { AdminClient:
+calls! { Admin:
     /// A new vSwitch. An empty request id is replaced by a fresh one, here and in every change.
-    create_vswitch = create_v_switch(CreateVSwitchRequest) -> VSwitch, REPEATABLE;
+    create_vswitch = CreateVSwitch(CreateVSwitchRequest, change) -> VSwitch, REPEATABLE;
     /// Other CIDRs, exclusions or rest of a vSwitch.
-    set_vswitch = set_v_switch(SetVSwitchRequest) -> VSwitch, REPEATABLE;
+    set_vswitch = SetVSwitch(SetVSwitchRequest, change) -> VSwitch, REPEATABLE;
     /// Ends a vSwitch that nothing uses.
-    delete_vswitch = delete_v_switch(DeleteVSwitchRequest) -> DeleteResponse, REPEATABLE;
+    delete_vswitch = DeleteVSwitch(DeleteVSwitchRequest, change) -> DeleteResponse, REPEATABLE;
     /// One vSwitch.
-    get_vswitch = get_v_switch(GetVSwitchRequest) -> VSwitch, REPEATABLE;
+    get_vswitch = GetVSwitch(GetVSwitchRequest) -> VSwitch, REPEATABLE;
     /// A page of vSwitches.
-    list_vswitches = list_v_switches(ListVSwitchesRequest) -> ListVSwitchesResponse, REPEATABLE;
+    list_vswitches = ListVSwitches(ListVSwitchesRequest) -> ListVSwitchesResponse, REPEATABLE;
     /// Makes a node known, or changes its attributes.
-    register_node = register_node(RegisterNodeRequest) -> Node, REPEATABLE;
+    register_node = RegisterNode(RegisterNodeRequest, change) -> Node, REPEATABLE;
     /// Forgets a node.
-    remove_node = remove_node(RemoveNodeRequest) -> DeleteResponse, REPEATABLE;
+    remove_node = RemoveNode(RemoveNodeRequest, change) -> DeleteResponse, REPEATABLE;
     /// One node.
-    get_node = get_node(GetNodeRequest) -> Node, REPEATABLE;
+    get_node = GetNode(GetNodeRequest) -> Node, REPEATABLE;
     /// A page of nodes.
-    list_nodes = list_nodes(ListNodesRequest) -> ListNodesResponse, REPEATABLE;
+    list_nodes = ListNodes(ListNodesRequest) -> ListNodesResponse, REPEATABLE;
     /// Makes a pool of nodes, or changes one. The same again changes nothing.
-    set_node_pool = set_node_pool(SetNodePoolRequest) -> NodePool, REPEATABLE;
+    set_node_pool = SetNodePool(SetNodePoolRequest, change) -> NodePool, REPEATABLE;
     /// Ends a pool that has no nodes.
-    delete_node_pool = delete_node_pool(DeleteNodePoolRequest) -> DeleteResponse, REPEATABLE;
+    delete_node_pool = DeleteNodePool(DeleteNodePoolRequest, change) -> DeleteResponse, REPEATABLE;
     /// One pool.
-    get_node_pool = get_node_pool(GetNodePoolRequest) -> NodePool, REPEATABLE;
+    get_node_pool = GetNodePool(GetNodePoolRequest) -> NodePool, REPEATABLE;
     /// All pools.
-    list_node_pools = list_node_pools(ListNodePoolsRequest) -> ListNodePoolsResponse, REPEATABLE;
+    list_node_pools = ListNodePools(ListNodePoolsRequest) -> ListNodePoolsResponse, REPEATABLE;
     /// ENIs that Berth has made.
-    list_enis = list_enis(ListEnisRequest) -> ListEnisResponse, REPEATABLE;
+    list_enis = ListEnis(ListEnisRequest) -> ListEnisResponse, REPEATABLE;
     /// Cloud calls under way.
-    list_jobs = list_jobs(ListJobsRequest) -> ListJobsResponse, REPEATABLE;
+    list_jobs = ListJobs(ListJobsRequest) -> ListJobsResponse, REPEATABLE;
     /// What the leader asks of the cloud.
-    cloud_status = cloud_status(CloudStatusRequest) -> CloudStatusResponse, REPEATABLE;
+    cloud_status = CloudStatus(CloudStatusRequest) -> CloudStatusResponse, REPEATABLE;
     /// What cloud and ledger do not have alike.
-    compare_cloud = compare_cloud(CompareCloudRequest) -> CompareCloudResponse, REPEATABLE;
+    compare_cloud = CompareCloud(CompareCloudRequest) -> CompareCloudResponse, REPEATABLE;
     /// A new claim.
-    create_claim = create_claim(CreateClaimRequest) -> Claim, REPEATABLE;
+    create_claim = CreateClaim(CreateClaimRequest, change) -> Claim, REPEATABLE;
     /// Ends a claim.
-    delete_claim = delete_claim(DeleteClaimRequest) -> DeleteResponse, REPEATABLE;
+    delete_claim = DeleteClaim(DeleteClaimRequest, change) -> DeleteResponse, REPEATABLE;
     /// The word that a claim's holder is gone.
-    release_claim = release_claim(ReleaseClaimRequest) -> Claim, REPEATABLE;
+    release_claim = ReleaseClaim(ReleaseClaimRequest, change) -> Claim, REPEATABLE;
     /// Sessions of the nodes' agents.
-    list_sessions = list_sessions(ListSessionsRequest) -> ListSessionsResponse, REPEATABLE;
+    list_sessions = ListSessions(ListSessionsRequest) -> ListSessionsResponse, REPEATABLE;
     /// One claim.
-    get_claim = get_claim(GetClaimRequest) -> Claim, REPEATABLE;
+    get_claim = GetClaim(GetClaimRequest) -> Claim, REPEATABLE;
     /// A page of claims.
-    list_claims = list_claims(ListClaimsRequest) -> ListClaimsResponse, REPEATABLE;
+    list_claims = ListClaims(ListClaimsRequest) -> ListClaimsResponse, REPEATABLE;
     /// A page of allocations.
-    list_allocations = list_allocations(ListAllocationsRequest) -> ListAllocationsResponse, REPEATABLE;
+    list_allocations = ListAllocations(ListAllocationsRequest) -> ListAllocationsResponse, REPEATABLE;
     /// The word that a pod's sandboxes are gone.
-    release_allocations = release_allocations(ReleaseAllocationsRequest) -> ReleaseAllocationsResponse, REPEATABLE;
+    release_allocations = ReleaseAllocations(ReleaseAllocationsRequest, change) -> ReleaseAllocationsResponse, REPEATABLE;
     /// What is known of one pod.
-    explain_pod = explain_pod(ExplainPodRequest) -> ExplainPodResponse, REPEATABLE;
+    explain_pod = ExplainPod(ExplainPodRequest) -> ExplainPodResponse, REPEATABLE;
     /// A page of the history.
-    list_history = list_history(ListHistoryRequest) -> ListHistoryResponse, REPEATABLE;
+    list_history = ListHistory(ListHistoryRequest) -> ListHistoryResponse, REPEATABLE;
     /// Who holds, or held, an address.
-    who_has = who_has(WhoHasRequest) -> WhoHasResponse, REPEATABLE;
+    who_has = WhoHas(WhoHasRequest) -> WhoHasResponse, REPEATABLE;
     /// What the replica that is asked knows of the cluster.
-    cluster_status = cluster_status(ClusterStatusRequest) -> ClusterStatusResponse, REPEATABLE;
+    cluster_status = ClusterStatus(ClusterStatusRequest) -> ClusterStatusResponse, REPEATABLE;
     /// Hands leadership over. Never sent twice: the second could move it again.
-    transfer_leadership = transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse, ONCE;
+    transfer_leadership = TransferLeadership(TransferLeadershipRequest) -> TransferLeadershipResponse, ONCE;
     /// Who takes part.
-    list_members = list_members(ListMembersRequest) -> ListMembersResponse, REPEATABLE;
+    list_members = ListMembers(ListMembersRequest) -> ListMembersResponse, REPEATABLE;
     /// A learner gets its vote.
-    promote_member = promote_member(PromoteMemberRequest) -> ChangeMemberResponse, REPEATABLE;
+    promote_member = PromoteMember(PromoteMemberRequest, change) -> ChangeMemberResponse, REPEATABLE;
     /// A member leaves for good.
-    remove_member = remove_member(RemoveMemberRequest) -> ChangeMemberResponse, REPEATABLE;
+    remove_member = RemoveMember(RemoveMemberRequest, change) -> ChangeMemberResponse, REPEATABLE;
     /// Raises the cluster version. The same one again changes nothing.
-    set_cluster_version = set_cluster_version(SetClusterVersionRequest) -> SetClusterVersionResponse, REPEATABLE;
+    set_cluster_version = SetClusterVersion(SetClusterVersionRequest, change) -> SetClusterVersionResponse, REPEATABLE;
     /// A digest of the whole ledger at the replica that is asked.
-    ledger_digest = ledger_digest(LedgerDigestRequest) -> LedgerDigestResponse, REPEATABLE;
+    ledger_digest = LedgerDigest(LedgerDigestRequest) -> LedgerDigestResponse, REPEATABLE;
     /// What a node of an instance type has room for.
-    capacity = capacity(CapacityRequest) -> CapacityResponse, REPEATABLE;
+    capacity = Capacity(CapacityRequest) -> CapacityResponse, REPEATABLE;
     /// What in an address plan does not go together.
-    validate_plan = validate_plan(ValidatePlanRequest) -> ValidatePlanResponse, REPEATABLE;
-    /// The history from a revision on, then as it comes. The deadline is for the first answer, not for the stream.
-    watch_history = watch_history(WatchHistoryRequest) -> Streaming<EventGroup>, STREAM;
+    validate_plan = ValidatePlan(ValidatePlanRequest) -> ValidatePlanResponse, REPEATABLE;
 }
 
-calls! { PoliciesClient:
+calls! { Policies:
     /// Makes a PodNetworking, or changes one. The same again changes nothing.
-    set_pod_networking = set_pod_networking(SetPodNetworkingRequest) -> PodNetworking, REPEATABLE;
+    set_pod_networking = SetPodNetworking(SetPodNetworkingRequest, change) -> PodNetworking, REPEATABLE;
     /// Ends a PodNetworking.
-    delete_pod_networking = delete_pod_networking(DeletePodNetworkingRequest) -> DeleteResponse, REPEATABLE;
+    delete_pod_networking = DeletePodNetworking(DeletePodNetworkingRequest, change) -> DeleteResponse, REPEATABLE;
     /// One PodNetworking, with the pods that it reaches.
-    get_pod_networking = get_pod_networking(GetPodNetworkingRequest) -> PodNetworking, REPEATABLE;
+    get_pod_networking = GetPodNetworking(GetPodNetworkingRequest) -> PodNetworking, REPEATABLE;
     /// All PodNetworkings.
-    list_pod_networkings = list_pod_networkings(ListPodNetworkingsRequest) -> ListPodNetworkingsResponse, REPEATABLE;
+    list_pod_networkings = ListPodNetworkings(ListPodNetworkingsRequest) -> ListPodNetworkingsResponse, REPEATABLE;
     /// Which PodNetworking applies to a pod.
-    match_pod = match_pod(MatchPodRequest) -> MatchPodResponse, REPEATABLE;
+    match_pod = MatchPod(MatchPodRequest) -> MatchPodResponse, REPEATABLE;
 }
 
-calls! { ClaimsClient:
+calls! { Claims:
     /// Makes a claim template with its slots, or changes one. The same again changes nothing.
-    set_claim_template = set_claim_template(SetClaimTemplateRequest) -> ClaimTemplate, REPEATABLE;
+    set_claim_template = SetClaimTemplate(SetClaimTemplateRequest, change) -> ClaimTemplate, REPEATABLE;
     /// Ends a claim template that no pod uses.
-    delete_claim_template = delete_claim_template(DeleteClaimTemplateRequest) -> DeleteResponse, REPEATABLE;
+    delete_claim_template = DeleteClaimTemplate(DeleteClaimTemplateRequest, change) -> DeleteResponse, REPEATABLE;
     /// One claim template.
-    get_claim_template = get_claim_template(GetClaimTemplateRequest) -> ClaimTemplate, REPEATABLE;
+    get_claim_template = GetClaimTemplate(GetClaimTemplateRequest) -> ClaimTemplate, REPEATABLE;
     /// All claim templates.
-    list_claim_templates = list_claim_templates(ListClaimTemplatesRequest) -> ListClaimTemplatesResponse, REPEATABLE;
+    list_claim_templates = ListClaimTemplates(ListClaimTemplatesRequest) -> ListClaimTemplatesResponse, REPEATABLE;
     /// A claim ends by another policy, or later.
-    extend_claim = extend_claim(ExtendClaimRequest) -> Claim, REPEATABLE;
+    extend_claim = ExtendClaim(ExtendClaimRequest, change) -> Claim, REPEATABLE;
     /// A claim is somebody else's from now on.
-    transfer_claim = transfer_claim(TransferClaimRequest) -> Claim, REPEATABLE;
+    transfer_claim = TransferClaim(TransferClaimRequest, change) -> Claim, REPEATABLE;
     /// A claim gets addresses of another vSwitch.
-    move_claim = move_claim(MoveClaimRequest) -> Claim, REPEATABLE;
+    move_claim = MoveClaim(MoveClaimRequest, change) -> Claim, REPEATABLE;
 }
 
-calls! { ChecksClient:
+calls! { Checks:
     /// The hash of the history at a revision, of the replica that is asked.
-    hash_at = hash_at(HashAtRequest) -> HashAtResponse, REPEATABLE;
-    /// The whole history of the replica that is asked, read again. The deadline is for the first answer, not for the stream.
-    verify_history = verify_history(VerifyHistoryRequest) -> Streaming<VerifyHistoryResponse>, STREAM;
+    hash_at = HashAt(HashAtRequest) -> HashAtResponse, REPEATABLE;
     /// What can be mended.
-    plan_repair = plan_repair(PlanRepairRequest) -> PlanRepairResponse, REPEATABLE;
+    plan_repair = PlanRepair(PlanRepairRequest) -> PlanRepairResponse, REPEATABLE;
     /// Mends one finding.
-    repair = repair(RepairRequest) -> RepairResponse, REPEATABLE;
+    repair = Repair(RepairRequest, change) -> RepairResponse, REPEATABLE;
     /// What keeps pods and nodes waiting.
-    list_troubles = list_troubles(ListTroublesRequest) -> ListTroublesResponse, REPEATABLE;
+    list_troubles = ListTroubles(ListTroublesRequest) -> ListTroublesResponse, REPEATABLE;
 }
 
-calls! { SessionsClient:
+calls! { Sessions:
     /// Begins the session of a node's agent, or goes on with it.
-    open_session = open(OpenSessionRequest) -> OpenSessionResponse, REPEATABLE;
+    open_session = Open(OpenSessionRequest) -> OpenSessionResponse, REPEATABLE;
     /// Keeps it alive. It counts from before this is called.
-    renew_session = renew(RenewSessionRequest) -> RenewSessionResponse, REPEATABLE;
+    renew_session = Renew(RenewSessionRequest) -> RenewSessionResponse, REPEATABLE;
     /// What the node's agent gave to a sandbox by itself.
-    report_bind = report_bind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
+    report_bind = ReportBind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
 }
 
-calls! { RecoveryClient:
-    /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
-    save_snapshot = save_snapshot(SaveSnapshotRequest) -> Streaming<SaveSnapshotResponse>, STREAM;
+calls! { Recovery:
     /// The last recovery.
-    get_recovery = get_recovery(GetRecoveryRequest) -> GetRecoveryResponse, REPEATABLE;
+    get_recovery = GetRecovery(GetRecoveryRequest) -> GetRecoveryResponse, REPEATABLE;
     /// Everything that lives on a node, by its own word.
-    node_report = node_report(NodeReportRequest) -> ConfirmNodeResponse, REPEATABLE;
+    node_report = NodeReport(NodeReportRequest) -> ConfirmNodeResponse, REPEATABLE;
     /// Nothing lives on a node but what is known, by an administrator's word.
-    confirm_node = confirm_node(ConfirmNodeRequest) -> ConfirmNodeResponse, REPEATABLE;
+    confirm_node = ConfirmNode(ConfirmNodeRequest, change) -> ConfirmNodeResponse, REPEATABLE;
 }
+
+calls! { Usage:
+    /// The state of each address of a subnet, now or in the past.
+    get_address_map = GetAddressMap(GetAddressMapRequest) -> AddressMap, REPEATABLE;
+    /// How full each subnet is, and when it runs out.
+    list_forecasts = ListForecasts(ListForecastsRequest) -> ListForecastsResponse, REPEATABLE;
+    /// Who has the most addresses.
+    list_consumers = ListConsumers(ListConsumersRequest) -> ListConsumersResponse, REPEATABLE;
+    /// Searches what exists now.
+    list_matches = ListMatches(ListMatchesRequest) -> ListMatchesResponse, REPEATABLE;
+    /// What needs attention.
+    list_warnings = ListWarnings(ListWarningsRequest) -> ListWarningsResponse, REPEATABLE;
+    /// Keeps a range from pods.
+    reserve = Reserve(ReserveRequest, change) -> VSwitch, REPEATABLE;
+    /// Ends reservations.
+    unreserve = Unreserve(UnreserveRequest, change) -> VSwitch, REPEATABLE;
+    /// Changes a vSwitch's tags.
+    set_tags = SetTags(SetTagsRequest, change) -> VSwitch, REPEATABLE;
+}
+
+typed_calls! {
+    /// The ADDs of several interfaces of one pod: all of them, or none.
+    allocate_all = AllocatorClient(AllocateAllRequest) -> AllocateAllResponse, ALLOCATE;
+    /// The history from a revision on, then as it comes. The deadline is for the first answer, not for the stream.
+    watch_history = AdminClient(WatchHistoryRequest) -> Streaming<EventGroup>, STREAM;
+    /// The whole history of the replica that is asked, read again. The deadline is for the first answer, not for the stream.
+    verify_history = ChecksClient(VerifyHistoryRequest) -> Streaming<VerifyHistoryResponse>, STREAM;
+    /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
+    save_snapshot = RecoveryClient(SaveSnapshotRequest) -> Streaming<SaveSnapshotResponse>, STREAM;
+}
+
+impl Carried for VerifyHistoryRequest {}
 
 impl Carried for WatchHistoryRequest {}
 

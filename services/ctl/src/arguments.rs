@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use crate::error::Error;
 use crate::moment;
 use crate::output::{Document, Format};
 use crate::session::Session;
 use crate::{
-    allocation, capacity, check, claim, cloud, eni, facts, history, import, job, login, member,
-    node, plan, policy, pool, raft, recover, sessions, snapshot, version, vswitch, whohas,
+    allocation, capacity, check, claim, cloud, completion, console, context, eni, facts, forecast,
+    history, import, job, listing, login, member, node, plan, policy, pool, raft, recover,
+    reservation, sessions, snapshot, top, version, vswitch, whohas,
 };
 
 const EXAMPLES: &str = "\
@@ -37,12 +38,17 @@ pub struct Arguments {
     /// How to reach the cluster.
     #[command(flatten)]
     pub connection: Connection,
-    /// "table" for people, "json" for programs.
-    #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, help_heading = "Options of every command")]
+    /// How the answer is printed
+    #[arg(short, long, global = true, value_enum, ignore_case = true, default_value_t = Format::Table, help_heading = "Options of every command")]
     pub output: Format,
     /// What is asked.
     #[command(subcommand)]
     pub noun: Noun,
+}
+
+/// The whole grammar: [`Arguments`], and the options that all lists share.
+pub fn command() -> clap::Command {
+    listing::with_options(Arguments::command())
 }
 
 /// Of `--timeout`, unless it is said.
@@ -62,6 +68,9 @@ pub struct Connection {
         default_value = "http://127.0.0.1:7400"
     )]
     pub endpoints: Vec<String>,
+    /// Take endpoints and certificates from this context; see `berthctl context`
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
     /// As in [`berth_client::Options`].
     #[arg(skip)]
     pub tunnels: BTreeMap<String, String>,
@@ -127,6 +136,15 @@ pub enum Noun {
     History(history::History),
     /// Who holds, or held at a moment, one address
     Whohas(whohas::WhoHas),
+    /// Serve the web console on this machine, with your rights
+    Console(console::Console),
+    /// How full the subnets are, when they run out, and what if
+    Forecast(forecast::Forecast),
+    /// Which namespaces, nodes or vSwitches have the most addresses
+    Top(top::Top),
+    /// Addresses that are kept from pods, with owner, comment and end date
+    #[command(subcommand)]
+    Reservation(reservation::Command),
     /// How many pods a node of an instance type has room for, and whether it may join
     Capacity(capacity::Capacity),
     /// What is not made yet: does it go together?
@@ -158,6 +176,11 @@ pub enum Noun {
     Import(import::Command),
     /// Get an administrator's certificate through Kubernetes
     Login(login::Login),
+    /// Named clusters: their endpoints and your certificates
+    #[command(subcommand)]
+    Context(context::Command),
+    /// Print the script that completes commands and names in your shell
+    Completion(completion::Completion),
     /// Compare all replicas' ledgers and evaluate every rule that must hold
     Check(check::Check),
 }
@@ -202,6 +225,12 @@ impl Noun {
             Self::Facts(command) => command.run(session).await,
             Self::Import(command) => command.run(session).await,
             Self::Login(command) => command.run().await,
+            Self::Console(command) => command.run(session).await,
+            Self::Forecast(command) => command.run(session).await,
+            Self::Top(command) => command.run(session).await,
+            Self::Reservation(command) => command.run(session).await,
+            Self::Context(command) => command.run(session.connection()),
+            Self::Completion(command) => command.run(),
             Self::Check(command) => command.run(session).await,
         }
     }
@@ -216,7 +245,7 @@ mod tests {
     /// Promise: the grammar is consistent: no flag twice, no missing value name.
     #[test]
     fn the_grammar_is_consistent() {
-        Arguments::command().debug_assert();
+        super::command().debug_assert();
     }
 
     /// Promise: every verb has a help text, and every verb that takes arguments shows an example.

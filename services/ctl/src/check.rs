@@ -31,6 +31,7 @@ What is looked at, by the ids of the rules: one leader per term (R1), terms that
 (R5), equal histories (H3), reads that see what was there before them (R9, R11), and on each replica every rule of its ledger (A1 to A17);
 whether pods have the addresses that the ledger says, by their nodes' agents, who look every five minutes; and whether those that should be
 static by what Kubernetes says are, and no annotation of theirs is misspelt; and whether nodes are still where their labels say.
+Poor health, such as a full subnet, is a warning and leaves the exit status 0.
 With --history also that each replica's history is gap-free, hashes (H1, H3) and gives its ledger (H2).";
 
 /// Look whether what must always hold does, on every replica; and mend what can be mended

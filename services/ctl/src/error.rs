@@ -111,6 +111,25 @@ pub enum Error {
 // === impl Error ===
 
 impl Error {
+    /// What is wrong, and what to do about it.
+    pub fn with_remedy(what: impl ToString, next: impl ToString) -> Self {
+        Self::NothingFound {
+            what: what.to_string(),
+            next: next.to_string(),
+        }
+    }
+
+    /// For a command that asks again and again: an outage is only noted.
+    pub fn unless_passing(self) -> Result<(), Self> {
+        match self {
+            Self::Call(CallError::Unreachable { .. } | CallError::DeadlineExceeded { .. }) => {
+                berth_client::output::note(&format!("berthctl: {self}; trying again"));
+                Ok(())
+            }
+            error => Err(error),
+        }
+    }
+
     /// One line: what, why, and what to do next.
     pub fn sentence(&self) -> String {
         let mut sentence = self.to_string();

@@ -1,5 +1,7 @@
 //! `berthctl history`
 
+mod follow;
+
 use berth_address::parse;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
@@ -18,7 +20,8 @@ Examples:
   berthctl history --ip 10.0.3.7
   berthctl history --pod shop/db-0 --since '1h ago'
   berthctl history --node worker-1 --at 14:02:11
-  berthctl history --limit 20
+  berthctl history --limit 20 --follow
+  berthctl history --words 'firewall rule'
   berthctl history --all -o json > history.json";
 
 /// What happened, oldest first: all of it, or to one address, pod, node, claim or vSwitch
@@ -43,12 +46,18 @@ pub struct History {
     /// Everything that matches, however much
     #[arg(long, conflicts_with = "limit")]
     pub all: bool,
+    /// Only events with all these words in their reason, command, caller or names
+    #[arg(long, value_name = "TEXT")]
+    pub words: Option<String>,
+    /// Go on with new events as they happen
+    #[arg(short, long, short_alias = 'w', alias = "watch", conflicts_with_all = ["at", "until"])]
+    pub follow: bool,
     /// How fresh.
     #[command(flatten)]
     pub freshness: Freshness,
 }
 
-/// At most one of the five.
+/// At most one of them.
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub struct SubjectOption {
@@ -64,6 +73,9 @@ pub struct SubjectOption {
     /// Of one claim, as [CLUSTER/]NAMESPACE/POD
     #[arg(long, value_name = "NAME", value_parser = crate::claim::name::parse)]
     pub claim: Option<String>,
+    /// Of one ENI
+    #[arg(long, value_name = "ID")]
+    pub eni: Option<String>,
     /// Of one vSwitch
     #[arg(long, value_name = "NAME")]
     pub vswitch: Option<String>,
@@ -77,6 +89,7 @@ impl SubjectOption {
             .or_else(|| self.pod.as_ref().map(|pod| Subject::Pod(pod.to_string())))
             .or_else(|| self.node.clone().map(Subject::Node))
             .or_else(|| self.claim.clone().map(Subject::Claim))
+            .or_else(|| self.eni.clone().map(Subject::Eni))
             .or_else(|| self.vswitch.clone().map(Subject::Vswitch))
     }
 }
@@ -97,38 +110,40 @@ impl SubjectOption {
 impl History {
     /// The newest that match, or page after page from the oldest on.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        if self.all {
-            return self.everything(session).await;
+        if self.words.is_some() || self.subject.eni.is_some() {
+            session.check_release("ignore --words and --eni").await?;
         }
-        let request = v1::ListHistoryRequest {
+        let answer = match self.all {
+            true => everything(session, self.request()).await?,
+            false => self.newest(session).await?,
+        };
+        let events = Events {
+            answer,
+            only: self.subject.row(),
+        };
+        match self.follow {
+            true => follow::follow(session, self.request(), events).await,
+            false => Ok(Box::new(events)),
+        }
+    }
+
+    /// A search for words may take many pages.
+    async fn newest(&self, session: &Session) -> Result<v1::ListHistoryResponse, Error> {
+        let mut request = v1::ListHistoryRequest {
             page_size: self.limit,
             newest_first: true,
             ..self.request()
         };
-        let mut answer = session.client().list_history(request).await?;
-        answer.groups.reverse();
-        let only = self.subject.row();
-        Ok(Box::new(Events { answer, only }))
-    }
-
-    async fn everything(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let mut request = self.request();
-        let mut groups: Vec<v1::EventGroup> = Vec::new();
-        loop {
+        let mut all = session.client().list_history(request.clone()).await?;
+        while !all.next_page_token.is_empty() && all.groups.len() < self.limit as usize {
+            request.page_size = self.limit - all.groups.len() as u32;
+            request.page_token = all.next_page_token;
             let page = session.client().list_history(request.clone()).await?;
-            groups.extend(page.groups);
-            let last = groups.last().map_or(0, |group| group.revision);
-            if !page.more || last <= request.after_revision {
-                let only = self.subject.row();
-                let answer = v1::ListHistoryResponse {
-                    groups,
-                    more: false,
-                    ..page
-                };
-                return Ok(Box::new(Events { answer, only }));
-            }
-            request.after_revision = last;
+            all.groups.extend(page.groups);
+            (all.more, all.next_page_token) = (page.more, page.next_page_token);
         }
+        all.groups.reverse();
+        Ok(all)
     }
 
     fn request(&self) -> v1::ListHistoryRequest {
@@ -140,8 +155,38 @@ impl History {
             page_size: PAGE_SIZE,
             newest_first: false,
             stale: self.freshness.stale,
+            words: self.words.clone().unwrap_or_default(),
+            page_token: String::new(),
         }
     }
+}
+
+async fn everything(
+    session: &Session,
+    mut request: v1::ListHistoryRequest,
+) -> Result<v1::ListHistoryResponse, Error> {
+    let mut groups: Vec<v1::EventGroup> = Vec::new();
+    loop {
+        let mut page = session.client().list_history(request.clone()).await?;
+        let goes_on = advance(&mut request, &page);
+        groups.append(&mut page.groups);
+        if !goes_on {
+            return Ok(v1::ListHistoryResponse {
+                groups,
+                more: false,
+                ..page
+            });
+        }
+    }
+}
+
+/// Makes the request ask for what follows this page; whether there is more already. Release 0.1.0 gives no page tokens.
+fn advance(request: &mut v1::ListHistoryRequest, page: &v1::ListHistoryResponse) -> bool {
+    let before = request.after_revision;
+    let last = page.groups.last().map_or(before, |group| group.revision);
+    request.after_revision = before.max(if page.more { last } else { page.revision });
+    request.page_token.clone_from(&page.next_page_token);
+    page.more && (last > before || !page.next_page_token.is_empty())
 }
 
 #[cfg(test)]

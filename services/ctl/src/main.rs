@@ -4,29 +4,27 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-use berth_client::output::note;
-use berthctl::arguments::{Arguments, Noun};
+use berth_client::output::{note, print};
+use berthctl::arguments::{self, Arguments, Noun};
+use berthctl::error::Error;
+use berthctl::listing::Listing;
 use berthctl::moment::zone;
+use berthctl::output::{Document, Format};
 use berthctl::session::Session;
-use berthctl::{output, plugin};
-use clap::Parser;
+use berthctl::{completion, context, pager, plugin};
+use clap::{ArgMatches, FromArgMatches};
 
 /// The command was understood, and was refused or could not be done.
 const EXIT_REFUSED: u8 = 1;
+const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     zone::take_from_environment();
+    completion::answer_shell();
     // clap itself ends with 2 when the command was not understood.
-    let (arguments, ways) = match plugin::is_plugin() {
-        true => plugin::parse(),
-        false => (Arguments::parse(), Ok(None)),
-    };
-    // Open until the end.
-    let _ways = match ways {
-        Ok(ways) => ways,
-        Err(error) => return refused(&error.sentence()),
-    };
+    let matches = plugin::named(arguments::command()).get_matches();
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -34,27 +32,76 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return refused(&format!("no runtime: {error}")),
     };
-    runtime.block_on(run(arguments))
-}
-
-async fn run(arguments: Arguments) -> ExitCode {
-    let format = arguments.output;
-    let answer = match arguments.noun {
-        // It makes the files that a session begins with.
-        Noun::Login(login) => login.run().await,
-        noun => match Session::open(&arguments.connection, format) {
-            Ok(session) => noun.run(&session).await,
-            Err(error) => Err(error),
-        },
-    };
-    let printed = answer.and_then(|document| {
-        output::print(document.as_ref(), format)?;
-        Ok(document.holds())
-    });
-    match printed {
+    match runtime.block_on(run(&matches)) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_REFUSED),
         Err(error) => refused(&error.sentence()),
+    }
+}
+
+fn parsed(matches: &ArgMatches) -> Arguments {
+    Arguments::from_arg_matches(matches).unwrap_or_else(|error| error.exit())
+}
+
+async fn run(matches: &ArgMatches) -> Result<bool, Error> {
+    let Arguments {
+        mut connection,
+        output,
+        noun,
+    } = parsed(matches);
+    let listing = Listing::of(matches);
+    let document = match noun {
+        // These must work while the files that a session begins with are missing or wrong.
+        Noun::Login(login) => login.run().await?,
+        Noun::Context(command) => command.run(&connection)?,
+        Noun::Completion(command) => command.run()?,
+        noun => {
+            context::apply(matches, &mut connection)?;
+            let _forwards = plugin::connect(matches, &mut connection)?;
+            let session = Session::open(&connection, output)?.with(listing.clone());
+            let document = noun.run(&session).await?;
+            if listing.watch {
+                return watch(matches, &session, document).await;
+            }
+            document
+        }
+    };
+    let text = listing.render(&*document, output)?;
+    if !(listing.pages && matches!(output, Format::Table | Format::Wide) && pager::show(&text)) {
+        print(&text).map_err(Error::Output)?;
+    }
+    Ok(document.holds())
+}
+
+/// Prints the answer again whenever its table changes, and outlasts a change of the leader.
+async fn watch(
+    matches: &ArgMatches,
+    session: &Session,
+    mut document: Box<dyn Document>,
+) -> Result<bool, Error> {
+    let (listing, format, mut shown) = (session.listing(), session.format(), None);
+    loop {
+        let table = Some(listing.render(&*document, Format::Table)?);
+        if shown != table {
+            let gap = shown.map_or("", |_| {
+                if format == Format::Yaml {
+                    "---\n"
+                } else {
+                    "\n"
+                }
+            });
+            if !print(&format!("{gap}{}", listing.render(&*document, format)?))
+                .map_err(Error::Output)?
+            {
+                return Ok(true);
+            }
+            shown = table;
+        }
+        tokio::time::sleep(WATCH_EVERY).await;
+        match parsed(matches).noun.run(session).await {
+            Ok(newer) => document = newer,
+            Err(error) => error.unless_passing()?,
+        }
     }
 }
 

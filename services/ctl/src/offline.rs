@@ -25,9 +25,16 @@ pub fn run<const N: usize>(
     let program = program();
     let mut command = Command::new(&program);
     command.args(verb);
-    if session.format() == Format::Json {
-        command.args(["-o", "json"]);
-    }
+    command.args(match session.format() {
+        Format::Json => &["-o", "json"][..],
+        Format::Table | Format::Wide => &[],
+        _ => {
+            return Err(Error::with_remedy(
+                "this command prints only tables and JSON",
+                "use -o json",
+            ));
+        }
+    });
     let source = command.args(arguments).exec();
     Err(Error::NoServer { program, source })
 }

@@ -1,4 +1,4 @@
-//! An answer, and its two faces: text for people, JSON for programs.
+//! An answer, and its formats.
 
 use berth_client::output;
 use clap::ValueEnum;
@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::Error;
+use crate::listing::{Listing, Rows};
 
 /// How an answer is printed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -14,6 +15,15 @@ pub enum Format {
     Table,
     /// One JSON document, for programs; names stay.
     Json,
+    /// The same document as YAML.
+    #[value(alias = "yml")]
+    Yaml,
+    /// A list's table with all other fields as further columns.
+    Wide,
+    /// The wide table, for spreadsheets.
+    Csv,
+    /// One name per line.
+    Name,
 }
 
 /// What has a JSON document; the names are a promise.
@@ -32,6 +42,10 @@ impl<T: Serialize> Json for T {
 pub trait Document: Json {
     /// For people.
     fn text(&self) -> String;
+    /// Its items, if it is a list.
+    fn listed(&self) -> Option<Rows> {
+        None
+    }
     /// Whether it is one of several that are printed one after the other: JSON is one line then.
     fn is_one_of_many(&self) -> bool {
         false
@@ -49,15 +63,5 @@ pub fn print(document: &dyn Document, format: Format) -> Result<bool, Error> {
 
 /// The document as it will be printed.
 pub fn render(document: &dyn Document, format: Format) -> Result<String, Error> {
-    match format {
-        Format::Table => Ok(document.text()),
-        Format::Json => {
-            let value = document.json().map_err(Error::Json)?;
-            let json = match document.is_one_of_many() {
-                true => serde_json::to_string(&value),
-                false => serde_json::to_string_pretty(&value),
-            };
-            json.map_err(Error::Json)
-        }
-    }
+    Listing::default().render(document, format)
 }

@@ -4,9 +4,9 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use clap::parser::ValueSource;
-use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap::{ArgMatches, Command};
 
-use crate::arguments::Arguments;
+use crate::arguments::Connection;
 use crate::error::Error;
 use crate::login::files::Files;
 use crate::login::forward::Forwards;
@@ -30,24 +30,27 @@ pub fn is_plugin() -> bool {
     Path::new(&said).file_name() == Some(OsStr::new(FILE))
 }
 
-/// As [`clap::Parser::parse`], for a plugin; and the ways to the servers, unless somebody names some.
-pub fn parse() -> (Arguments, Result<Option<Forwards>, Error>) {
-    let mut matches = Arguments::command().bin_name(NAME).get_matches();
-    let needs_ways = needs_ways(&matches);
-    let arguments = Arguments::from_arg_matches_mut(&mut matches);
-    let mut arguments = arguments.unwrap_or_else(|error| error.exit());
-    if !needs_ways {
-        return (arguments, Ok(None));
+/// The command under the name that people typed.
+pub fn named(command: Command) -> Command {
+    if is_plugin() {
+        command.bin_name(NAME)
+    } else {
+        command
     }
-    let forwards = Files::of_user()
-        .and_then(|files| files.namespace())
-        .and_then(|namespace| Forwards::open(&namespace));
-    if let Ok(forwards) = &forwards {
-        let connection = &mut arguments.connection;
-        connection.endpoints = forwards.tunnels.keys().cloned().collect();
-        connection.tunnels.clone_from(&forwards.tunnels);
+}
+
+/// As a plugin, opens ways to the servers, unless somebody names some. They close when the value goes.
+pub fn connect(
+    matches: &ArgMatches,
+    connection: &mut Connection,
+) -> Result<Option<Forwards>, Error> {
+    if !is_plugin() || connection.context.is_some() || !needs_ways(matches) {
+        return Ok(None);
     }
-    (arguments, forwards.map(Some))
+    let forwards = Forwards::open(&Files::of_user()?.namespace()?)?;
+    connection.endpoints = forwards.tunnels.keys().cloned().collect();
+    connection.tunnels.clone_from(&forwards.tunnels);
+    Ok(Some(forwards))
 }
 
 /// Whether a server is asked, and nobody said which.
@@ -63,7 +66,8 @@ fn needs_ways(matches: &ArgMatches) -> bool {
 mod tests {
     use clap::CommandFactory;
 
-    use super::{Arguments, needs_ways};
+    use super::needs_ways;
+    use crate::arguments::Arguments;
 
     /// Promise: who names servers, before or behind the command, is not led elsewhere; and who asks none needs no way to them.
     #[test]

@@ -8,6 +8,7 @@ use tokio::task::JoinHandle;
 
 use crate::arguments::{Connection, TIMEOUT};
 use crate::error::Error;
+use crate::listing::Listing;
 use crate::login::files::Files;
 use crate::output::Format;
 
@@ -21,9 +22,9 @@ const LENT_BACK: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Session {
     client: Client,
-    endpoints: Vec<String>,
+    connection: Connection,
     format: Format,
-    timeout: Duration,
+    listing: Listing,
 }
 
 // === impl Session ===
@@ -44,7 +45,6 @@ impl Session {
             }
             (None, None) => None,
         };
-        let endpoints = connection.endpoints.clone();
         let options = Options {
             tls,
             tunnels: connection.tunnels.clone(),
@@ -52,14 +52,29 @@ impl Session {
             // Who mistyped an endpoint wants to hear of it at once.
             wait_for_server: false,
             traceparent: std::env::var("TRACEPARENT").ok(),
-            ..Options::endpoints(&endpoints)
+            ..Options::endpoints(&connection.endpoints)
         };
         Ok(Self {
             client: Client::new(options)?,
-            endpoints,
+            connection: connection.clone(),
             format,
-            timeout: connection.timeout,
+            listing: Listing::default(),
         })
+    }
+
+    /// The same, for a command that shows only a part of its list.
+    pub fn with(self, listing: Listing) -> Self {
+        Self { listing, ..self }
+    }
+
+    /// Which part of a list is shown.
+    pub fn listing(&self) -> &Listing {
+        &self.listing
+    }
+
+    /// How it reaches the cluster.
+    pub fn connection(&self) -> &Connection {
+        &self.connection
     }
 
     /// Asks whoever leads.
@@ -69,9 +84,12 @@ impl Session {
 
     /// The same, for what node agents may have to make room for first.
     pub fn patient_client(&self) -> Client {
-        let is_default = self.timeout == TIMEOUT;
-        self.client
-            .within(if is_default { LENT_BACK } else { self.timeout })
+        let is_default = self.connection.timeout == TIMEOUT;
+        self.client.within(if is_default {
+            LENT_BACK
+        } else {
+            self.connection.timeout
+        })
     }
 
     /// How the answer will be printed.
@@ -81,11 +99,16 @@ impl Session {
 
     /// As given.
     pub fn endpoints(&self) -> &[String] {
-        &self.endpoints
+        &self.connection.endpoints
     }
 
     /// Servers before cluster version 5 know no masks: they would reset what is not named.
     pub async fn check_masks(&self) -> Result<(), Error> {
+        self.check_release("reset what is not named").await
+    }
+
+    /// Refuses a leader of release 0.1.0, and says what it would do wrong.
+    pub async fn check_release(&self, mistake: &str) -> Result<(), Error> {
         let first = self.client.cluster_status(Default::default()).await?;
         let leads = |member: &&v1::Member| member.id == first.leader_id;
         let leader = first.members.iter().find(leads);
@@ -97,8 +120,7 @@ impl Session {
         match highest < 5 {
             false => Ok(()),
             true => Err(Error::NothingFound {
-                what: "the leader is of an older release, which would reset what is not named"
-                    .into(),
+                what: format!("the leader is of an older release, which would {mistake}"),
                 next: "upgrade the servers first, or use the berthctl of their release".into(),
             }),
         }

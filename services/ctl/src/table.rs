@@ -5,14 +5,14 @@ use comfy_table::presets::NOTHING;
 
 /// Columns of left-aligned text under upper-case names, two spaces apart.
 pub fn columns(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let header = header.iter().map(ToString::to_string).collect();
+    lines(std::iter::once(header).chain(rows))
+}
+
+/// The same without names.
+pub fn lines(rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
-    table.set_header(
-        header
-            .iter()
-            .map(|name| (*name).to_owned())
-            .collect::<Vec<_>>(),
-    );
     table.add_rows(
         rows.into_iter()
             .map(|row| row.into_iter().map(or_dash).collect::<Vec<_>>()),

@@ -27,11 +27,13 @@ pub mod recovery;
 pub mod session;
 pub mod snapshot;
 pub mod state;
+pub mod usage;
 pub mod version;
 pub mod vswitch;
 
 use serde::Serialize;
 
+use crate::listing::Rows;
 use crate::moment::{Moment, zone};
 use crate::output::Document;
 use crate::table;
@@ -43,7 +45,9 @@ pub trait Item: Serialize {
     /// The lines it takes in a table.
     fn rows(&self) -> Vec<Vec<String>>;
     /// All of it.
-    fn in_full(&self) -> String;
+    fn in_full(&self) -> String {
+        table::columns(Self::HEADER, self.rows())
+    }
     /// What a list without any says.
     const NONE: &'static str;
 }
@@ -51,6 +55,14 @@ pub trait Item: Serialize {
 impl<T: Item> Document for T {
     fn text(&self) -> String {
         self.in_full()
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        Some(Rows {
+            key: "",
+            header: T::HEADER,
+            items: vec![self.rows()],
+        })
     }
 }
 
@@ -72,6 +84,16 @@ pub struct List<T> {
 // === impl List ===
 
 impl<T> List<T> {
+    /// Of one page.
+    pub fn of(items: Vec<T>, revision: u64) -> Self {
+        Self {
+            items,
+            revision,
+            in_full: false,
+            none: None,
+        }
+    }
+
     /// Adds a page.
     pub fn extend(&mut self, page: Vec<T>, revision: u64) {
         self.items.extend(page);
@@ -89,6 +111,14 @@ impl<T: Item> Document for List<T> {
             return full.join("\n\n");
         }
         table::columns(T::HEADER, self.items.iter().flat_map(Item::rows))
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        Some(Rows {
+            key: "items",
+            header: T::HEADER,
+            items: self.items.iter().map(Item::rows).collect(),
+        })
     }
 }
 

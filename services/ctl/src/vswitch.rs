@@ -5,6 +5,7 @@ pub mod delete;
 pub mod list;
 pub mod set;
 pub mod show;
+pub mod tag;
 
 use clap::Subcommand;
 
@@ -20,6 +21,7 @@ pub enum Command {
     List(list::List),
     Show(show::Show),
     Set(set::Set),
+    Tag(tag::Tag),
     Delete(delete::Delete),
 }
 
@@ -33,6 +35,7 @@ impl Command {
             Self::List(command) => command.run(session).await,
             Self::Show(command) => command.run(session).await,
             Self::Set(command) => command.run(session).await,
+            Self::Tag(command) => command.run(session).await,
             Self::Delete(command) => command.run(session).await,
         }
     }

@@ -1,7 +1,6 @@
 //! Promise: every `berthctl` line of the README, and of the pages that it leads to, is one that berthctl understands.
 
-use berthctl::arguments::Arguments;
-use clap::Parser;
+use berthctl::arguments;
 
 /// Lines of code blocks that begin with berthctl, perhaps after a prompt and variables.
 fn commands(text: &str) -> Vec<String> {
@@ -43,7 +42,9 @@ fn words(line: &str) -> Vec<String> {
 
 fn misunderstood(text: &str) -> Vec<String> {
     let refused = |line: &String| {
-        let error = Arguments::try_parse_from(words(line)).err()?;
+        let error = arguments::command()
+            .try_get_matches_from(words(line))
+            .err()?;
         Some(format!("{line}: {error}"))
     };
     commands(text).iter().filter_map(refused).collect()
@@ -70,7 +71,7 @@ fn every_line_of_the_readme_and_its_pages_is_understood() {
 #[test]
 fn every_example_of_the_help_is_understood() {
     use clap::CommandFactory;
-    let mut open = vec![Arguments::command()];
+    let mut open = vec![arguments::command()];
     let mut examples = 0;
     while let Some(command) = open.pop() {
         let help = command
@@ -83,7 +84,7 @@ fn every_example_of_the_help_is_understood() {
             .filter(|line| line.starts_with("berthctl "));
         for line in lines.map(|line| line.split(['|', '<', '>']).next().unwrap_or(line)) {
             examples += 1;
-            let parsed = Arguments::try_parse_from(words(line));
+            let parsed = arguments::command().try_get_matches_from(words(line));
             assert!(
                 parsed.is_ok(),
                 "{line}: {}",

@@ -23,6 +23,7 @@ mod given;
 mod lend;
 mod move_claim;
 mod note_foreign;
+mod note_vswitch;
 mod open_session;
 mod reclaim;
 mod recover;
@@ -123,6 +124,7 @@ pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
         Command::NoteForeign(command) => note_foreign::decide(context, command),
         Command::SetNodePool(command) => set_node_pool::decide(context, command),
         Command::DeleteNodePool(command) => delete_node_pool::decide(context, command),
+        Command::NoteVSwitch(command) => note_vswitch::decide(context, command),
         Command::SetVSwitch(command) => set_vswitch::decide(context, command),
         Command::SetPodNetworking(command) => set_pod_networking::decide(context, command),
         Command::DeletePodNetworking(command) => delete_pod_networking::decide(context, command),

@@ -14,6 +14,7 @@ mod claim;
 mod entry;
 mod job;
 mod lend;
+mod notes;
 mod pod_networking;
 mod pool;
 mod release;
@@ -26,6 +27,7 @@ pub use claim::{DeleteClaimTemplate, ExtendClaim, MoveClaim, SetClaimTemplate, T
 pub use entry::{Entry, FactsVersion, Header, Proposal, decode_entry, encode_entry};
 pub use job::{AdvanceJob, BeginJob, NoteForeign, Plan, Report};
 pub use lend::{BindLent, Lend};
+pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodePool};
 pub use release::{Proof, Release};
@@ -83,6 +85,8 @@ stored! {
         DeleteNodePool(command: DeleteNodePool) = 37 hashed 21,
         /// Other CIDRs, exclusions or rest of a known vSwitch.
         SetVSwitch(command: SetVSwitch) = 38 hashed 22,
+        /// Changes a vSwitch's tags or reservations.
+        NoteVSwitch(command: NoteVSwitch) = 39 hashed 23,
         /// A new PodNetworking, or another meaning of a known one.
         SetPodNetworking(command: SetPodNetworking) = 40 hashed 24,
         /// Ends a PodNetworking.
@@ -407,7 +411,7 @@ stored! {
 }
 
 /// Every name of [`Command::name`].
-pub const NAMES: [&str; 35] = [
+pub const NAMES: [&str; 36] = [
     "create-vswitch",
     "delete-vswitch",
     "register-node",
@@ -443,6 +447,7 @@ pub const NAMES: [&str; 35] = [
     "move-claim",
     "lend",
     "bind-all",
+    "note-vswitch",
 ];
 
 /// The static text of a command's name, for whoever reads one back.
@@ -489,6 +494,7 @@ impl Command {
             Self::SetNodePool(_) => "set-node-pool",
             Self::DeleteNodePool(_) => "delete-node-pool",
             Self::SetVSwitch(_) => "set-vswitch",
+            Self::NoteVSwitch(_) => "note-vswitch",
             Self::SetPodNetworking(_) => "set-pod-networking",
             Self::DeletePodNetworking(_) => "delete-pod-networking",
             Self::OpenSession(_) => "open-session",

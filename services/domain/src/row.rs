@@ -18,6 +18,7 @@ mod claim;
 mod claim_template;
 mod eni;
 mod job;
+mod notes;
 mod pod_networking;
 mod pool;
 mod recovery;
@@ -30,11 +31,12 @@ pub use claim::{Claim, ClaimState, Lost, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};
 pub use job::{CALL_LIFE_MS, Cause, Job, Origin, Step, Work};
+pub use notes::{Notes, Reservation, Tag};
 pub use pod_networking::{
     AllocationType, EniType, LabelOperator, LabelRequirement, LabelSelector, PodNetworking,
     PodNetworkingSpec, PodSelector,
 };
-pub use pool::{EniTag, IdleSettings, NodePool, VSwitchChoice};
+pub use pool::{IdleSettings, NodePool, VSwitchChoice};
 
 pub use recovery::{Recovery, RecoveryKind, Stray, StrayCause, UNKNOWN_NODES};
 pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
@@ -64,6 +66,8 @@ stored! {
         pub cloud: Option<CloudVSwitchId> = 9 => unhashed,
         /// Whether its static addresses are fenced by sessions; see [`VSwitch::fencing`].
         pub lease: Lease = (default 10) => unhashed,
+        /// Tags and reservations; none = it has neither.
+        pub notes: Option<Notes> = 11 => late,
     }
 }
 

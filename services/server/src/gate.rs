@@ -252,6 +252,11 @@ impl AdmissionGate {
             .await
     }
 
+    /// This replica's disk, as last seen.
+    pub fn disk(&self) -> &Disk {
+        &self.parts.disk
+    }
+
     /// What this leader asks of the cloud; none = it was told of none.
     pub async fn cloud(&self) -> Result<Option<cloud::state::Observation>, Failure> {
         if !self.role().leads() {

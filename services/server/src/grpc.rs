@@ -3,6 +3,7 @@
 //! Knows nothing of raft, sled or actors: behind it is [`crate::gate::AdmissionGate`] alone.
 
 pub mod entry;
+pub mod gateway;
 pub mod limits;
 
 pub mod principal;

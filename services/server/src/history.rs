@@ -11,6 +11,7 @@ mod reader;
 mod retention;
 mod walk;
 mod who_has;
+mod words;
 mod writer;
 
 #[cfg(test)]
@@ -20,9 +21,11 @@ pub use feeder::{Feeder, Message};
 pub use kept::Now;
 pub use progress::{BEHIND_MAX, Place, Progress};
 pub use reader::{Page, Query, Reader, Subject};
+pub(crate) use reader::{blocking, unreadable};
 pub use retention::Retention;
 pub use walk::Walk;
 pub use who_has::WhoHas;
+pub use words::Words;
 pub(crate) use writer::record;
 pub use writer::{Fetched, Reports, Source, Writer};
 

@@ -21,6 +21,8 @@ pub mod peer;
 // One replica.
 pub mod engine;
 
+pub mod usage;
+
 pub mod troubles;
 pub mod unmet;
 

@@ -3,7 +3,9 @@
 //! Counters grow where things happen; gauges are read from this replica's state at the moment of the scrape.
 
 mod gauges;
+mod health;
 mod http;
 
 pub use gauges::Gauges;
+pub use health::Health;
 pub use http::router;

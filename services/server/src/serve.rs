@@ -144,8 +144,14 @@ async fn serve(config: &Config) -> Result<(), Error> {
         client_certificates.is_some(),
     );
     let mut running = Running::start(config, begun, advertised, peer_certificates)?;
+    let scheme = if bound.metrics_secure {
+        "https"
+    } else {
+        "http"
+    };
     running.open(bound, client_certificates);
     info!(%client, %peer, %metrics, %member, cluster, tls, version = env!("CARGO_PKG_VERSION"), "listening");
+    info!("the console is at {scheme}://{metrics}/");
     let ended = match running.until_known(&mut signals).await {
         Err(error) => Err(error),
         Ok(false) => Ok(()),

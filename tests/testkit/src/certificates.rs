@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 
@@ -30,6 +31,10 @@ impl Authority {
     pub fn new() -> Self {
         let mut parameters = CertificateParams::default();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // OpenSSL takes a certificate that is named like its issuer for self-signed.
+        parameters
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "authority");
         let key = KeyPair::generate().expect("a key");
         let pem = parameters.self_signed(&key).expect("signed").pem();
         let issuer = Issuer::new(parameters, key);
@@ -43,7 +48,14 @@ impl Authority {
 
     /// A certificate for a role and a name, such as "node/worker-1", in files of this folder.
     pub fn issue(&self, name: &str, folder: &Path) -> Files {
+        self.issue_for(Duration::from_secs(100 * 365 * 86_400), name, folder)
+    }
+
+    /// The same, good for so long.
+    pub fn issue_for(&self, life: Duration, name: &str, folder: &Path) -> Files {
         let mut parameters = CertificateParams::default();
+        parameters.not_after =
+            rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("after 1970") + life;
         let address = "127.0.0.1".parse().expect("an address");
         let uri = format!("spiffe://example.org/berth/{name}");
         parameters.subject_alt_names = vec![

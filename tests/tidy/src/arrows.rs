@@ -20,6 +20,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-store", &["berth-raft"]),
     ("berth-cloud", &["berth-domain"]),
     ("berth-client", &["berth-proto"]),
+    ("berth-console", &["berth-client", "berth-proto"]),
     (
         "berth-cni",
         &["berth-address", "berth-client", "berth-proto"],
@@ -41,6 +42,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-address",
             "berth-client",
             "berth-cloud",
+            "berth-console",
             "berth-planning",
             "berth-proto",
             "berth-telemetry",
@@ -65,6 +67,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-actors",
             "berth-client",
             "berth-cloud",
+            "berth-console",
             "berth-domain",
             "berth-planning",
             "berth-proto",

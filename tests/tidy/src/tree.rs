@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Built or kept by tools, never ours.
-const SKIPPED: [&str; 2] = ["target", ".git"];
+const SKIPPED: [&str; 3] = ["target", ".git", "node_modules"];
 
 /// Files by their path from the repository's root, with `/` between; bytes that are not UTF-8 are an empty text.
 #[derive(Debug, Default)]

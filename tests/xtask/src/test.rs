@@ -50,7 +50,7 @@ pub enum Name {
 }
 
 /// Features that compile the tests that need more than a toolchain, what they test, and what they need.
-const FULL_TESTS: [(&str, &str, &str); 6] = [
+const FULL_TESTS: [(&str, &str, &str); 7] = [
     (
         "berth-store/root-tests",
         "power cuts and full disks, on loop devices",
@@ -65,6 +65,11 @@ const FULL_TESTS: [(&str, &str, &str); 6] = [
         "berth-integration/root-tests",
         "three servers in network namespaces: kills, partitions, failing disks, power cuts, each with its negative control",
         "root",
+    ),
+    (
+        "berth-integration/console-tests",
+        "the console in a browser, HTTPS, forecasts, and the alert rules on recorded series",
+        "root, Node.js 20 and promtool",
     ),
     (
         "berth-cloud/sdk-tests",

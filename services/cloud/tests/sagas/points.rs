@@ -191,20 +191,23 @@ fn a_fault_and_a_crash() {
     for saga in SAGAS {
         for action in called(saga) {
             for fault in FAULTS {
-                for number in 1..=CALLS_MAX {
-                    for crash in [
-                        Crash::BeforeCall(number),
-                        Crash::AfterCall(number),
-                        Crash::WithLateCall(number, 20_000),
-                        Crash::BeforeReport(number),
-                        Crash::AfterReport(number),
-                    ] {
-                        run(saga, |world| {
-                            script(world, action, 1, fault);
-                            world.crash = crash;
-                        });
-                        runs += 1;
-                    }
+                // The world is deterministic: a crash at a point that this run never reaches would only repeat it.
+                let alone = run(saga, |world| script(world, action, 1, fault));
+                let calls = (1..=alone.calls.min(CALLS_MAX)).flat_map(|at| {
+                    [
+                        Crash::BeforeCall(at),
+                        Crash::AfterCall(at),
+                        Crash::WithLateCall(at, 20_000),
+                    ]
+                });
+                let reports = (1..=alone.reports.min(CALLS_MAX))
+                    .flat_map(|at| [Crash::BeforeReport(at), Crash::AfterReport(at)]);
+                for crash in calls.chain(reports) {
+                    run(saga, |world| {
+                        script(world, action, 1, fault);
+                        world.crash = crash;
+                    });
+                    runs += 1;
                 }
             }
         }

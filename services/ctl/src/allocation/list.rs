@@ -56,7 +56,7 @@ pub async fn all_pages(
         let response = session.client().list_allocations(request.clone()).await?;
         page.extend(response.allocations, response.revision);
         request.page_token = response.next_page_token;
-        if request.page_token.is_empty() {
+        if request.page_token.is_empty() || session.listing().is_enough(page.items.len()) {
             return Ok(page);
         }
     }

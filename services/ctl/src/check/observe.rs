@@ -29,11 +29,13 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
             seen.stands(&endpoint, &status);
         }
     }
+    let mut health = Vec::new();
     if see_freshly(session, &mut seen).await {
         see_gateways(session, &mut seen).await;
         hear_agents(session, &mut seen).await;
         look_at_pods(session, &mut seen).await;
         look_at_nodes(session, &mut seen).await;
+        health = warnings(session).await;
     }
     for round in 0..ROUNDS_MAX {
         if round > 0 {
@@ -50,7 +52,25 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
         }
     }
     compare_histories(session, endpoints, &mut seen).await?;
-    Ok(seen.report())
+    let mut report = seen.report();
+    health.retain(|one| {
+        !report
+            .findings
+            .iter()
+            .any(|finding| finding.contains(&one.message))
+    });
+    report.warnings = health;
+    Ok(report)
+}
+
+/// A leader that went away meanwhile is found out otherwise, and release 0.1.0 knows no warnings.
+async fn warnings(session: &Session) -> Vec<v1::Trouble> {
+    session
+        .client()
+        .list_warnings(Default::default())
+        .await
+        .unwrap_or_default()
+        .warnings
 }
 
 /// A read through a quorum must see at least what any replica had applied before it was asked. Whether there was one.

@@ -123,7 +123,7 @@ impl Report {
 fn acknowledge(format: Format, line: u64) -> Result<bool, Error> {
     match format {
         Format::Json => print(&format!("{{\"acknowledged_line\":{line}}}")).map_err(Error::Output),
-        Format::Table => Ok(true),
+        _ => Ok(true),
     }
 }
 

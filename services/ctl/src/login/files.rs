@@ -79,7 +79,8 @@ impl Files {
     }
 }
 
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+/// Whole or not at all, and readable only by the user.
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let fresh = path.with_extension("new");
     // One that was left behind may have other rights.
     if fresh.exists() {

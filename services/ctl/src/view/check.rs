@@ -33,6 +33,8 @@ pub struct CheckReport {
     pub findings: Vec<String>,
     /// What is perhaps wrong, and cannot be told from here.
     pub notes: Vec<String>,
+    /// Poor health, which breaks no rule.
+    pub warnings: Vec<v1::Trouble>,
     /// What each said of leader and term.
     #[serde(skip)]
     standing: BTreeMap<String, Standing>,
@@ -95,10 +97,21 @@ impl Document for CheckReport {
             ),
         }
         parts.extend(self.notes.iter().map(|note| format!("? {note}")));
+        parts.extend(self.warnings.iter().map(warning));
         parts.join("\n\n")
     }
 
     fn holds(&self) -> bool {
         self.holds
     }
+}
+
+fn warning(one: &v1::Trouble) -> String {
+    let name = format!("{}/{}", one.namespace, one.name);
+    format!(
+        "warning: {} {}: {}",
+        one.kind,
+        name.trim_start_matches('/'),
+        one.message
+    )
 }

@@ -4,6 +4,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::moment;
+use crate::listing::Rows;
 use crate::moment::{Moment, zone};
 use crate::output::Document;
 
@@ -41,6 +42,35 @@ impl Events {
 }
 
 impl Document for Events {
+    fn listed(&self) -> Option<Rows> {
+        let lines = |event: &v1::EventGroup| {
+            let (revision, time) = (event.revision.to_string(), moment(event.wall_time_ms));
+            let line = |row: &v1::RowChange| {
+                [
+                    &revision,
+                    &time,
+                    &event.cause,
+                    &row.kind,
+                    &row.key,
+                    &row.before,
+                    &row.after,
+                    &event.reason,
+                ]
+                .map(String::clone)
+                .into()
+            };
+            self.shown(event).into_iter().map(line).collect()
+        };
+        let header = &[
+            "REVISION", "TIME", "CAUSE", "KIND", "KEY", "BEFORE", "AFTER", "REASON",
+        ];
+        Some(Rows {
+            key: "events",
+            header,
+            items: self.answer.groups.iter().map(lines).collect(),
+        })
+    }
+
     fn text(&self) -> String {
         let answer = &self.answer;
         let dropped = match answer.kept_since_wall_ms {
@@ -67,6 +97,26 @@ impl Document for Events {
             text.push_str("\nolder ones are not shown; ask with --limit, --until or --all");
         }
         text + &dropped
+    }
+}
+
+/// The next events of `history --follow`. A line for each change lets `grep` work on them.
+#[derive(Debug, Serialize)]
+pub struct Followed(pub Events);
+
+impl Document for Followed {
+    fn text(&self) -> String {
+        self.listed()
+            .map(|rows| crate::table::columns(rows.header, rows.items.into_iter().flatten()))
+            .unwrap_or_default()
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        self.0.listed()
+    }
+
+    fn is_one_of_many(&self) -> bool {
+        true
     }
 }
 

@@ -3,6 +3,7 @@
 use berth_proto::v1;
 use serde::Serialize;
 
+use crate::listing::Rows;
 use crate::output::Document;
 use crate::table;
 
@@ -36,6 +37,19 @@ const HEADER: &[&str] = &[
 ];
 
 impl Document for v1::ListMembersResponse {
+    fn listed(&self) -> Option<Rows> {
+        let items = self
+            .members
+            .iter()
+            .map(|member| vec![row(member, member.id == self.leader_id)])
+            .collect();
+        Some(Rows {
+            key: "members",
+            header: HEADER,
+            items,
+        })
+    }
+
     fn text(&self) -> String {
         let rows = self.members.iter();
         let rows = rows.map(|member| row(member, member.id == self.leader_id));

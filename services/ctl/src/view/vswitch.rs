@@ -69,6 +69,16 @@ impl Item for v1::VSwitch {
     fn in_full(&self) -> String {
         let strangers = self.strangers.iter();
         let strangers = strangers.map(|one| format!("{} ({})", one.address, one.host));
+        let mut tags: Vec<_> = self
+            .tags
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        tags.sort();
+        let reservations = self
+            .reservations
+            .iter()
+            .map(|one| format!("{} ({})", one.range, one.owner));
         let fields = table::fields(&[
             ("name", self.name.clone()),
             ("zone", self.zone.clone()),
@@ -79,6 +89,8 @@ impl Item for v1::VSwitch {
             ("IPv6", self.ipv6_cidr.clone()),
             ("IPv6 gateway", self.ipv6_gateway.clone()),
             ("excluded", self.exclusions.join(", ")),
+            ("reservations", reservations.collect::<Vec<_>>().join(", ")),
+            ("tags", tags.join(", ")),
             ("cooling", format!("{}s", self.cooling_ms as f64 / 1000.0)),
             ("fencing", self.fencing.clone()),
             ("used by others", strangers.collect::<Vec<_>>().join(", ")),

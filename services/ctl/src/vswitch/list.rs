@@ -23,6 +23,10 @@ pub struct List {
 impl List {
     /// Fetches all pages.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        Ok(Box::new(self.all(session).await?))
+    }
+
+    pub(crate) async fn all(self, session: &Session) -> Result<Page<v1::VSwitch>, Error> {
         let mut page: Page<v1::VSwitch> = Page::default();
         let mut page_token = String::new();
         loop {
@@ -35,7 +39,7 @@ impl List {
             page.extend(response.vswitches, response.revision);
             page_token = response.next_page_token;
             if page_token.is_empty() {
-                return Ok(Box::new(page));
+                return Ok(page);
             }
         }
     }

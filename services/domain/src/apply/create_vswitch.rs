@@ -37,6 +37,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
         kind: command.kind,
         cloud: command.cloud.clone(),
         lease: lease(context, command.lease),
+        notes: None,
     };
     check_families(command)?;
     let row = with_exclusions(context, row, &command.exclusions)?;

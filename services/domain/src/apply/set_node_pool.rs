@@ -5,7 +5,7 @@ use crate::address::NetworkKind;
 use crate::command::SetNodePool;
 use crate::id::{EniId, NodePoolId, VSwitchId};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, EniTag, IdleSettings, NodePool, VSwitch};
+use crate::row::{Change, IdleSettings, NodePool, Tag, VSwitch};
 use std::sync::Arc;
 
 /// More vSwitches than any region has zones, several times over.
@@ -152,14 +152,14 @@ fn check_idle(idle: &IdleSettings) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn eni_tags(tags: &[EniTag]) -> Result<Vec<EniTag>, Refusal> {
+fn eni_tags(tags: &[Tag]) -> Result<Vec<Tag>, Refusal> {
     let mut sorted = tags.to_vec();
     sorted.sort();
     if sorted.len() > TAGS_MAX {
         let reason = format!("has more than {TAGS_MAX}: the cloud takes 20, and Berth has its own");
         return Err(invalid("eni_tags", reason));
     }
-    let reserved = |tag: &&EniTag| {
+    let reserved = |tag: &&Tag| {
         let key = tag.key.as_str().to_ascii_lowercase();
         RESERVED.iter().any(|prefix| key.starts_with(prefix))
     };

@@ -1,9 +1,11 @@
 //! A known vSwitch gets other CIDRs, exclusions or another rest. What is in use stays what it is.
 
 use super::create_vswitch::{lived_in, with_exclusions};
+use super::note_vswitch::with_reservations;
 use super::{Context, Decided, Decision, invalid, warm};
 use crate::address::{Family, Subnet, address};
 use crate::command::SetVSwitch;
+use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
@@ -15,14 +17,7 @@ use std::sync::Arc;
 const NAMED: usize = 3;
 
 pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
-    let missing = || Refusal::NotFound {
-        what: "vSwitch",
-        name: command.name.to_string(),
-    };
-    let before = context
-        .ledger
-        .vswitch_named(&command.name)
-        .ok_or_else(missing)?;
+    let before = named(context, &command.name)?;
     let row = VSwitch {
         ipv4: command.ipv4,
         ipv6: command.ipv6,
@@ -40,6 +35,24 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
         check_family(before.subnet(family), row.subnet(family), family)?;
     }
     let after = with_exclusions(context, row, &command.exclusions)?;
+    replace(context, before, with_reservations(after)?)
+}
+
+pub(super) fn named<'a>(
+    context: &'a Context,
+    name: &VSwitchName,
+) -> Result<&'a Arc<VSwitch>, Refusal> {
+    context
+        .ledger
+        .vswitch_named(name)
+        .ok_or_else(|| Refusal::NotFound {
+            what: "vSwitch",
+            name: name.to_string(),
+        })
+}
+
+/// The changes that put one row in the other's place, unless that takes an address from somebody.
+pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) -> Decided {
     if **before == after {
         return Ok(Decision::nothing(Outcome::VSwitch(before.id)));
     }

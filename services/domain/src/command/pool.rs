@@ -2,7 +2,7 @@
 
 use crate::capacity::NodeMode;
 use crate::id::*;
-use crate::row::{EniTag, IdleSettings, VSwitchChoice};
+use crate::row::{IdleSettings, Tag, VSwitchChoice};
 use crate::stored::stored;
 
 stored! {
@@ -27,7 +27,7 @@ stored! {
         /// ENIs that are to go once nothing is on them.
         pub blocked: Vec<EniId> = 9,
         /// What ENIs have to be tagged with; each key once.
-        pub eni_tags: Vec<EniTag> = 11,
+        pub eni_tags: Vec<Tag> = 11,
         /// Refused with exclusive nodes.
         pub acceleration: bool = 12,
         /// Warned of with exclusive nodes.

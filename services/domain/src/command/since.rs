@@ -93,6 +93,7 @@ impl Command {
             | Self::DeleteNodePool(_)
             | Self::SetVSwitch(_) => CLOUD,
             Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
+            Self::NoteVSwitch(_) => MACHINES,
             Self::Rehearse(_) => REHEARSAL,
         }
     }

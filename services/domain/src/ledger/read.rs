@@ -222,6 +222,13 @@ impl Ledger {
             .filter_map(|(number, place)| Some((address(number), self.state_of(place)?)))
     }
 
+    /// The phases of the addresses in a span of numbers that have a row, in order.
+    pub fn phases(&self, span: (u128, u128)) -> impl Iterator<Item = (u128, Phase)> {
+        self.addresses
+            .span(span)
+            .map(|(number, place)| (number, place.phase()))
+    }
+
     /// A node.
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
         self.nodes.get(id).map(|entry| &entry.row)

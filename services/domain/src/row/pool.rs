@@ -1,5 +1,6 @@
 //! A pool of nodes that are alike: how their pods get at ENIs, and from where.
 
+use super::Tag;
 use crate::capacity::NodeMode;
 use crate::event::Writer;
 use crate::id::*;
@@ -29,7 +30,7 @@ stored! {
         /// ENIs that nothing new comes onto, and that go once nothing is on them; sorted.
         pub blocked: Vec<EniId> = 10,
         /// What an ENI of its nodes has to be tagged with: new ones get it, any other without it is left alone; sorted, each key once.
-        pub eni_tags: Vec<EniTag> = 12,
+        pub eni_tags: Vec<Tag> = 12,
         /// Its nodes' data path is accelerated (DataPath V2, IPVLAN); never of exclusive nodes.
         pub acceleration: bool = 13,
         /// NetworkPolicies are meant to hold on its nodes; on exclusive ones they do not.
@@ -53,17 +54,6 @@ pub struct IdleSettings {
     pub reclaim_batch: u32,
     /// Between two batches, ms.
     pub reclaim_every_ms: u64,
-}
-
-stored! {
-    /// A tag, as the cloud has it.
-    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-    pub struct EniTag {
-        /// Which.
-        pub key: TagKey = 1,
-        /// What it says.
-        pub value: TagValue = 2,
-    }
 }
 
 /// Which vSwitch of a zone a new ENI is made in. One that is full, or that the cloud refuses, is passed over.

@@ -60,7 +60,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
         (
             Idle,
             Free,
-            "reclaim, remove-node, set-vswitch, delete-vswitch, confirm-node: it is warm no more",
+            "reclaim, remove-node, set-vswitch, note-vswitch, delete-vswitch, confirm-node: it is warm no more",
         ),
         (Free, Reserved, "begin-job"),
         (NeverUsed, Reserved, "begin-job"),

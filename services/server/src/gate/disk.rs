@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Disk {
     /// Free bytes plus one while there are too few; 0 = there is room.
     low: Arc<AtomicU64>,
+    /// Free bytes plus one; 0 = nobody has looked yet.
+    free: Arc<AtomicU64>,
 }
 
 // === impl Disk ===
@@ -21,6 +23,13 @@ impl Disk {
             0
         };
         self.low.store(low, Ordering::Release);
+        self.free
+            .store(free_bytes.saturating_add(1), Ordering::Release);
+    }
+
+    /// The bytes that are left.
+    pub fn free(&self) -> Option<u64> {
+        self.free.load(Ordering::Acquire).checked_sub(1)
     }
 
     /// The bytes that are left, if they are too few to take new work.

@@ -13,10 +13,12 @@ mod job;
 mod mask;
 mod member;
 mod node;
+mod notes;
 mod planning;
 mod pod_networking;
 mod pool;
 mod session;
+mod usage;
 mod version;
 mod view;
 mod vswitch;
@@ -26,6 +28,8 @@ use super::principal::Caller;
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::peer::Membership;
+use crate::usage::index::Index;
+use crate::usage::warnings::OwnCertificates;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
 use berth_domain::id::Revision;
@@ -33,6 +37,7 @@ use berth_domain::outcome::{Outcome, Refusal};
 use berth_proto::v1::admin_server::Admin;
 use berth_proto::v1::claims_server::Claims;
 use berth_proto::v1::policies_server::Policies;
+use berth_proto::v1::usage_server::Usage;
 use berth_proto::v1::*;
 use futures::stream::BoxStream;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -48,6 +53,10 @@ pub struct AdminService {
     version: &'static str,
     /// See [`AdminService::alone`].
     setting: Arc<[Mutex<()>; SETTING]>,
+    index: Arc<Mutex<Index>>,
+    /// Held while a query walks over the whole ledger.
+    walking: Arc<Mutex<()>>,
+    certificates: OwnCertificates,
 }
 
 /// Calls that set something at the same time, as long as their names differ.
@@ -57,12 +66,19 @@ const SETTING: usize = 64;
 
 impl AdminService {
     /// Over this gate.
-    pub fn new(gate: AdmissionGate, membership: Arc<Membership>) -> Self {
+    pub fn new(
+        gate: AdmissionGate,
+        membership: Arc<Membership>,
+        certificates: OwnCertificates,
+    ) -> Self {
         let version = env!("CARGO_PKG_VERSION");
         Self {
             gate,
             membership,
             version,
+            index: Arc::default(),
+            walking: Arc::default(),
+            certificates,
             setting: Arc::new(std::array::from_fn(|_| Mutex::new(()))),
         }
     }
@@ -398,5 +414,48 @@ impl Claims for AdminService {
     }
     async fn move_claim(&self, request: Request<MoveClaimRequest>) -> Answered<Claim> {
         answered!(self, request, claim::relocate)
+    }
+}
+
+#[tonic::async_trait]
+impl Usage for AdminService {
+    async fn get_address_map(
+        &self,
+        request: Request<GetAddressMapRequest>,
+    ) -> Answered<AddressMap> {
+        answered!(self, request, usage::map)
+    }
+    async fn list_forecasts(
+        &self,
+        request: Request<ListForecastsRequest>,
+    ) -> Answered<ListForecastsResponse> {
+        answered!(self, request, usage::forecasts)
+    }
+    async fn list_consumers(
+        &self,
+        request: Request<ListConsumersRequest>,
+    ) -> Answered<ListConsumersResponse> {
+        answered!(self, request, usage::consumers)
+    }
+    async fn list_matches(
+        &self,
+        request: Request<ListMatchesRequest>,
+    ) -> Answered<ListMatchesResponse> {
+        answered!(self, request, usage::matches)
+    }
+    async fn list_warnings(
+        &self,
+        request: Request<ListWarningsRequest>,
+    ) -> Answered<ListWarningsResponse> {
+        answered!(self, request, usage::warnings)
+    }
+    async fn reserve(&self, request: Request<ReserveRequest>) -> Answered<VSwitch> {
+        answered!(self, request, notes::reserve)
+    }
+    async fn unreserve(&self, request: Request<UnreserveRequest>) -> Answered<VSwitch> {
+        answered!(self, request, notes::unreserve)
+    }
+    async fn set_tags(&self, request: Request<SetTagsRequest>) -> Answered<VSwitch> {
+        answered!(self, request, notes::set_tags)
     }
 }

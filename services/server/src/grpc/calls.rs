@@ -15,7 +15,7 @@ pub struct Calls {
     count: CounterFamily,
     latency: HistogramFamily,
     refusals: CounterFamily,
-    /// What every answered call touches, looked up once.
+    /// What the frequent calls touch, looked up once.
     hot: Arc<BTreeMap<&'static str, Hot>>,
 }
 
@@ -25,6 +25,11 @@ struct Hot {
     latency: Histogram,
 }
 
+/// These have series from the start. Other methods get theirs with their first call.
+const HOT: [&str; 2] = [
+    "/berth.v1.Allocator/Allocate",
+    "/berth.v1.Allocator/Release",
+];
 /// Methods that there are not share one label: a caller must not be able to make new series.
 const UNKNOWN: &str = "unknown";
 
@@ -39,14 +44,17 @@ impl Calls {
             "From the arrival of a gRPC call to its answer, or to the beginning of its stream",
             &["method"],
         );
-        let hot = TABLE.iter().map(|row| {
-            let label = label(row.method);
-            let hot = Hot {
-                ok: count.with(&[label, code(Code::Ok)]),
-                latency: latency.with(&[label]),
-            };
-            (row.method, hot)
-        });
+        let hot = TABLE
+            .iter()
+            .filter(|row| HOT.contains(&row.method))
+            .map(|row| {
+                let label = label(row.method);
+                let hot = Hot {
+                    ok: count.with(&[label, code(Code::Ok)]),
+                    latency: latency.with(&[label]),
+                };
+                (row.method, hot)
+            });
         Self {
             hot: Arc::new(hot.collect()),
             refusals: registry.counter_family("refusals", "Calls refused, by reason", &["reason"]),
@@ -60,7 +68,10 @@ impl Calls {
         let hot = method.and_then(|method| self.hot.get(method));
         match hot {
             Some(hot) => hot.latency.observe(elapsed.as_secs_f64()),
-            None => self.latency.with(&[UNKNOWN]).observe(elapsed.as_secs_f64()),
+            None => self
+                .latency
+                .with(&[method.map_or(UNKNOWN, label)])
+                .observe(elapsed.as_secs_f64()),
         }
         match (hot, refusal.map_or(Code::Ok, Status::code)) {
             (Some(hot), Code::Ok) => return hot.ok.increase(),
@@ -68,6 +79,9 @@ impl Calls {
                 let method = method.map_or(UNKNOWN, label);
                 self.count.with(&[method, code(ended)]).increase();
             }
+        }
+        if refusal.is_none_or(|status| status.code() == Code::Ok) {
+            return;
         }
         let reason = refusal
             .and_then(status::read)

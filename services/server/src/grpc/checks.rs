@@ -1,7 +1,7 @@
 //! Whether what must always hold does, seen from outside, and what can be mended. One file per call.
 
 mod hash_at;
-mod list_troubles;
+pub(super) mod list_troubles;
 mod mending;
 mod plan_repair;
 mod repair;

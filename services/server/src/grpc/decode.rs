@@ -194,6 +194,17 @@ pub fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     }))
 }
 
+/// What somebody searches for; none = nothing.
+pub fn words(field: &'static str, text: &str) -> Decoded<Option<crate::history::Words>> {
+    match text.len() {
+        0..=512 => Ok(crate::history::Words::of(text)),
+        _ => Err(invalid(
+            field,
+            "has more than 512 bytes; search for fewer words",
+        )),
+    }
+}
+
 /// A network with its prefix length or netmask; what its host bits mean the caller says.
 pub fn network(field: &'static str, text: &str) -> Decoded<IpNet> {
     parse::network(text).map_err(|error| invalid(field, error))

@@ -182,7 +182,10 @@ impl Call {
 }
 
 /// Who calls, and the method's row, if they may.
-fn admit(caller: &Result<Caller, String>, method: &str) -> Result<(Caller, &'static Row), Status> {
+pub(super) fn admit(
+    caller: &Result<Caller, String>,
+    method: &str,
+) -> Result<(Caller, &'static Row), Status> {
     let denied = |message| status::refused(RefusalCode::Denied, message);
     let caller = caller.clone().map_err(denied)?;
     let row = authorisation::find(method)
@@ -221,7 +224,7 @@ fn patience(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// Nothing is known of a call that ran out of time but that it may have been done.
-fn cut_off(deadline: Duration) -> Status {
+pub(super) fn cut_off(deadline: Duration) -> Status {
     let seconds = deadline.as_secs();
     let refused = status::refused(
         RefusalCode::OutcomeUnknown,

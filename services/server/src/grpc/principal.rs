@@ -42,6 +42,11 @@ impl Caller {
         Self::new(Role::Local, "")
     }
 
+    /// Whoever opens the console of a replica without certificates.
+    pub fn anonymous() -> Self {
+        Self::new(Role::Observer, "anonymous")
+    }
+
     /// Of a clear-text peer listener.
     pub fn unnamed_member() -> Self {
         Self::new(Role::Member, "")

@@ -2,7 +2,7 @@
 
 use super::reader::Subject;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{ClaimName, Namespace, NodeId, NodeName, PodName, VSwitchName};
+use berth_domain::id::{ClaimName, EniId, Namespace, NodeId, NodeName, PodName, VSwitchName};
 use berth_domain::row::{AddressState, Change, Claim};
 use berth_store::history::KEY_BYTES_MAX;
 
@@ -20,6 +20,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 ..
             } => {
                 keys.push(address(*at));
+                keys.extend(before.iter().chain(after).filter_map(carrier).map(eni));
                 keys.extend(
                     [before, after]
                         .into_iter()
@@ -32,6 +33,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 for row in [before, after].into_iter().flatten() {
                     keys.push(pod(&row.pod.namespace, &row.pod.name));
                     keys.push(node(row.node));
+                    keys.extend(row.eni.as_ref().map(eni));
                 }
             }
             Change::Claim { before, after, .. } => {
@@ -64,8 +66,10 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 keys.push(node(*id));
             }
             Change::Eni { before, after, .. } => {
-                let rows = [before, after].into_iter().flatten();
-                keys.extend(rows.map(|row| node(row.node)));
+                for row in [before, after].into_iter().flatten() {
+                    keys.push(node(row.node));
+                    keys.extend(row.id.as_ref().map(eni));
+                }
             }
             Change::Job { before, after, .. } => {
                 let rows = [before, after].into_iter().flatten();
@@ -107,6 +111,7 @@ pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
         Subject::Pod { namespace, name } => Some(pod(namespace, name)),
         Subject::Claim(name) => Some(claim(name)),
         Subject::VSwitch(name) => Some(vswitch(name)),
+        Subject::Eni(id) => Some(eni(id)),
         Subject::VSwitches => Some(vswitches()),
     }
 }
@@ -135,6 +140,20 @@ fn standing_on(state: &AddressState) -> Option<NodeId> {
         AddressState::Cooling { node, .. } | AddressState::Releasing { node, .. } => *node,
         _ => None,
     }
+}
+
+fn carrier(state: &AddressState) -> Option<&EniId> {
+    match state {
+        AddressState::Idle { eni, .. }
+        | AddressState::Lent { eni, .. }
+        | AddressState::Cooling { eni, .. } => eni.as_ref(),
+        AddressState::Held { on, .. } => on.as_ref().map(|on| &on.eni),
+        _ => None,
+    }
+}
+
+fn eni(id: &EniId) -> Vec<u8> {
+    text(b'e', &[id.as_str()])
 }
 
 fn address(address: IpAddr) -> Vec<u8> {

@@ -33,6 +33,8 @@ pub enum Subject {
     Node(NodeName, Option<NodeId>),
     /// One node's, by its id.
     NodeId(NodeId),
+    /// One ENI's, and that of the addresses on it.
+    Eni(EniId),
     /// One claim's.
     Claim(ClaimName),
     /// One vSwitch's own rows (not its addresses').
@@ -72,7 +74,7 @@ pub struct Page {
 /// Reads one replica's history. Cheap to clone; Send and Sync.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    store: HistoryReader,
+    pub(crate) store: HistoryReader,
     progress: Arc<Progress>,
 }
 
@@ -82,7 +84,7 @@ impl Query {
     /// A page that fits a gRPC message with room.
     pub const LIMIT_MAX: usize = 500;
 
-    fn bounds(&self) -> history::Query {
+    pub(super) fn bounds(&self) -> history::Query {
         let after = self.after.0;
         let (first_revision, last_revision) = match (self.newest_first, after) {
             (false, _) => (after.saturating_add(1), u64::MAX),
@@ -208,7 +210,7 @@ impl Reader {
     }
 
     /// When the first group from a revision on was made, by the wall clock; none = there is none.
-    pub(super) async fn wall_ms(&self, from: Revision) -> Result<Option<u64>, Failure> {
+    pub async fn wall_ms(&self, from: Revision) -> Result<Option<u64>, Failure> {
         let store = self.store.clone();
         let first = history::Query {
             first_revision: from.0,
@@ -277,7 +279,11 @@ impl Reader {
     }
 
     /// Waits until a revision is durable here; how far the history is complete then. What lies before `from` may be missing.
-    async fn complete(&self, at_least: Revision, from: Revision) -> Result<Revision, Failure> {
+    pub(super) async fn complete(
+        &self,
+        at_least: Revision,
+        from: Revision,
+    ) -> Result<Revision, Failure> {
         if !self.progress.reached(at_least).await {
             return Err(unavailable("the history has stopped".into()));
         }
@@ -307,7 +313,7 @@ pub(super) fn lay_in(change: &Change, address: IpAddr) -> Option<(Place, Place)>
 }
 
 /// Records about a subject, and whether there are more.
-fn find(
+pub(super) fn find(
     store: &HistoryReader,
     subject: &Subject,
     bounds: &history::Query,
@@ -397,14 +403,14 @@ fn group(revision: u64, body: &[u8]) -> Result<EventGroup, Failure> {
 }
 
 /// Reading the disk blocks; the door's thread must not.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let result = tokio::task::spawn_blocking(read).await;
     result.unwrap_or_else(|error| Err(unavailable(format!("reading the history failed: {error}"))))
 }
 
-fn unreadable(error: berth_store::Error) -> Failure {
+pub(crate) fn unreadable(error: berth_store::Error) -> Failure {
     unavailable(format!("the history cannot be read: {error}"))
 }
 

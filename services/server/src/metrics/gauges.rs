@@ -1,5 +1,6 @@
 //! This replica's state at the moment of a scrape: address states, raft's numbers, broken rules that are cheap to see.
 
+use super::Health;
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::peer::Links;
@@ -32,6 +33,7 @@ pub struct Gauges {
     dropped: Gauge,
     stale: Gauge,
     links: Links,
+    health: Health,
 }
 
 /// What one turn on the replica's thread brings along.
@@ -48,7 +50,7 @@ struct Seen {
 
 impl Gauges {
     /// Registers its metrics.
-    pub fn register(registry: &Registry, links: Links) -> Self {
+    pub fn register(registry: &Registry, links: Links, health: Health) -> Self {
         let plain = |name, help| registry.gauge(name, Unit::None, help);
         let family = |name, help, labels| registry.gauge_family(name, Unit::None, help, labels);
         let one = registry.gauge_family("build", Unit::None, "The version that runs", &["version"]);
@@ -114,11 +116,17 @@ impl Gauges {
                 "1 if the replica's thread did not answer this scrape in time",
             ),
             links,
+            health,
         }
     }
 
     /// Reads everything anew from this replica, leader or not.
     pub async fn refresh(&self, gate: &AdmissionGate) -> Result<(), Failure> {
+        let (health, state) = tokio::join!(self.health.refresh(gate), self.refresh_state(gate));
+        health.and(state)
+    }
+
+    async fn refresh_state(&self, gate: &AdmissionGate) -> Result<(), Failure> {
         let seen = gate.read_stale(look).await?;
         self.show_addresses(&seen);
         self.show_raft(&seen.status);

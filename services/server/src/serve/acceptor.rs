@@ -40,6 +40,7 @@ pub struct Acceptor {
     provider: Arc<CryptoProvider>,
     made: Mutex<Made>,
     said: Mutex<BTreeMap<String, Instant>>,
+    protocols: Vec<Vec<u8>>,
 }
 
 /// Of the certificates with this number.
@@ -68,6 +69,7 @@ impl Acceptor {
             certificates,
             provider,
             made,
+            protocols: vec![b"h2".to_vec()],
             said: Mutex::default(),
         })
     }
@@ -98,6 +100,12 @@ impl Acceptor {
         }
     }
 
+    /// Most scripts speak no HTTP/2.
+    pub fn with_http1(mut self) -> Self {
+        self.protocols.push(b"http/1.1".to_vec());
+        self
+    }
+
     /// No session is resumed: it would spare an expired certificate the look.
     fn config(&self, refused: &Arc<OnceLock<String>>) -> Result<ServerConfig, rustls::Error> {
         let Made { own, verifier, .. } = self.made();
@@ -106,7 +114,7 @@ impl Acceptor {
             .with_safe_default_protocol_versions()?
             .with_client_cert_verifier(Arc::new(Doorman { verifier, refused }))
             .with_cert_resolver(own);
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols.clone_from(&self.protocols);
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)

@@ -11,7 +11,7 @@ use crate::grpc::{
     AdminService, AllocatorService, Calls, ChecksService, FactsService, PeerService,
     RecoveryService, SessionsService,
 };
-use crate::peer::{self, Membership, Myself, Replica};
+use crate::peer::{self, Myself, Replica};
 use berth_client::Certificates;
 use berth_proto::DESCRIPTORS;
 use berth_proto::v1::admin_server::AdminServer;
@@ -22,6 +22,7 @@ use berth_proto::v1::facts_server::FactsServer;
 use berth_proto::v1::policies_server::PoliciesServer;
 use berth_proto::v1::recovery_server::RecoveryServer;
 use berth_proto::v1::sessions_server::SessionsServer;
+use berth_proto::v1::usage_server::UsageServer;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +61,7 @@ impl Door {
     pub async fn clients(
         self,
         gate: AdmissionGate,
-        membership: Arc<Membership>,
+        routes: Routes,
         health: HealthServer<impl Health>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), Error> {
@@ -68,16 +69,7 @@ impl Door {
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
             .build_v1()?;
-        let direct = AllocatorService::new(gate.clone());
-        let allocator = AllocatorServer::new(direct.clone());
-        let facts = FactsServer::new(FactsService::new(gate.clone()));
-        let checks = ChecksServer::new(ChecksService::new(gate.clone()));
-        let recovery = RecoveryServer::new(RecoveryService::new(gate.clone()));
-        let sessions = SessionsServer::new(SessionsService::new(gate.clone()));
-        let admin = AdminService::new(gate, membership);
-        let policies = PoliciesServer::new(admin.clone());
-        let claims = ClaimsServer::new(admin.clone());
-        let admin = AdminServer::new(admin);
+        let direct = AllocatorService::new(gate);
         let limits = Limits {
             streams: STREAMS_PER_CONNECTION,
             keepalive_interval: KEEPALIVE_INTERVAL,
@@ -88,17 +80,7 @@ impl Door {
                 .as_ref()
                 .map_or(Duration::MAX, |_| CONNECTION_AGE_MAX),
         };
-        let routes = Routes::default()
-            .add_service(allocator.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(sessions.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(facts.max_decoding_message_size(FACT_BYTES_MAX))
-            .add_service(admin.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(policies.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(claims.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(checks.max_decoding_message_size(MESSAGE_BYTES_MAX))
-            .add_service(recovery.max_decoding_message_size(REPORT_BYTES_MAX))
-            .add_service(health)
-            .add_service(reflection);
+        let routes = routes.add_service(health).add_service(reflection);
         let entry = Entry {
             without_certificate: Caller::local(),
             calls: self.calls,
@@ -135,7 +117,30 @@ impl Door {
     }
 }
 
-/// Serves /metrics until `shutdown` is done: with certificates to whoever has one.
+/// What clients call, over gRPC or HTTP.
+pub fn services(gate: &AdmissionGate, admin: AdminService) -> Routes {
+    let allocator = AllocatorServer::new(AllocatorService::new(gate.clone()));
+    let facts = FactsServer::new(FactsService::new(gate.clone()));
+    let checks = ChecksServer::new(ChecksService::new(gate.clone()));
+    let recovery = RecoveryServer::new(RecoveryService::new(gate.clone()));
+    let sessions = SessionsServer::new(SessionsService::new(gate.clone()));
+    let usage = UsageServer::new(admin.clone());
+    let policies = PoliciesServer::new(admin.clone());
+    let claims = ClaimsServer::new(admin.clone());
+    let admin = AdminServer::new(admin);
+    Routes::default()
+        .add_service(allocator.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(sessions.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(facts.max_decoding_message_size(FACT_BYTES_MAX))
+        .add_service(admin.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(policies.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(claims.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(checks.max_decoding_message_size(MESSAGE_BYTES_MAX))
+        .add_service(recovery.max_decoding_message_size(REPORT_BYTES_MAX))
+        .add_service(usage.max_decoding_message_size(MESSAGE_BYTES_MAX))
+}
+
+/// Serves /metrics and the console until `shutdown` is done: with certificates to whoever has one.
 pub async fn scrapes(
     (listener, certificates): (Listener, Option<Certificates>),
     router: axum::Router,
@@ -151,7 +156,7 @@ pub async fn scrapes(
                 .await?;
         }
         Some(acceptor) => {
-            let connections = listener.secured(acceptor);
+            let connections = listener.secured(acceptor.with_http1());
             router
                 .serve_with_incoming_shutdown(connections, shutdown)
                 .await?;

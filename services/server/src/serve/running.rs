@@ -8,12 +8,14 @@ use crate::cloud::Provision;
 use crate::config::{CloudName, Config};
 use crate::engine::{Engine, EngineOptions, Registered};
 use crate::gate::Raiser;
-use crate::grpc::Calls;
-use crate::metrics::{self, Gauges};
+use crate::grpc::gateway::Gateway;
+use crate::grpc::{AdminService, Calls};
+use crate::metrics::{self, Gauges, Health};
 use crate::peer::{
     Announcement, Book, Links, Membership, Myself, PeerDoor, PeerHistories, PeerSnapshots,
     Registry, Replica, slow_disk,
 };
+use crate::usage::lapse;
 use berth_client::Certificates;
 use berth_cloud::alibaba::client::{Client, Settings};
 use berth_cloud::budget::Limits;
@@ -138,6 +140,8 @@ impl Running {
         let raiser = Raiser::new(self.engine.gate(), config.hold);
         self.helpers
             .push(tokio::spawn(async move { raiser.supervise().await }));
+        self.helpers
+            .push(tokio::spawn(lapse::supervise(self.engine.gate())));
         self.announce(config, advertised);
     }
 
@@ -206,7 +210,27 @@ impl Running {
     pub fn open(&mut self, bound: Bound, client_certificates: Option<Certificates>) {
         let metrics = MetricRegistry::new();
         let calls = Calls::register(&metrics);
-        let gauges = Gauges::register(&metrics, self.links.clone());
+        let own = [
+            ("client", &client_certificates),
+            ("peer", &self.peer_certificates),
+        ];
+        let own: Vec<_> = own
+            .into_iter()
+            .filter_map(|(listener, files)| Some((listener, files.clone()?)))
+            .collect();
+        let gauges = Gauges::register(
+            &metrics,
+            self.links.clone(),
+            Health::register(&metrics, own.clone()),
+        );
+        let admin = AdminService::new(self.engine.gate(), Arc::clone(&self.membership), own);
+        let gateway = Gateway {
+            routes: doors::services(&self.engine.gate(), admin),
+            calls: calls.clone(),
+            open_at: client_certificates
+                .is_none()
+                .then(|| bound.client.address.ip()),
+        };
         let peers = Door {
             listener: bound.peer,
             certificates: self.peer_certificates.clone(),
@@ -227,7 +251,7 @@ impl Running {
         };
         let clients = self.serve(clients.clients(
             self.engine.gate(),
-            Arc::clone(&self.membership),
+            gateway.routes.clone(),
             health,
             self.closed(),
         ));
@@ -237,6 +261,9 @@ impl Running {
         let scrapes = metrics::router(metrics, (gauges, self.engine.gate()), move || {
             health::reaches_a_leader(&role.borrow())
         });
+        let scrapes = scrapes.merge(berth_console::router(Arc::new(move |request| {
+            gateway.session(request)
+        })));
         let scrapes = doors::scrapes((bound.metrics, secure), scrapes, self.closed());
         let scrapes = self.serve(scrapes);
         self.doors = vec![clients, scrapes];

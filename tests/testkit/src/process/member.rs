@@ -237,6 +237,15 @@ impl Member {
         self.endpoint.clone()
     }
 
+    /// Where metrics and console are: "127.0.0.1:40125".
+    pub fn http(&self) -> &str {
+        let mut from_flag = self
+            .arguments
+            .iter()
+            .skip_while(|word| *word != "--listen-metrics");
+        from_flag.nth(1).map_or("", String::as_str)
+    }
+
     /// The process' id.
     pub fn process_id(&self) -> u32 {
         self.child.id()

@@ -25,16 +25,16 @@ pub struct Program {
 /// Runs a `cargo build` by clippy, which compiles what it lints, so that nothing is read twice. With a warning the stage does not
 /// hold, but the tests can run.
 pub fn build(mut command: Command) -> Result<(Stage, Vec<Program>)> {
+    let root = workspace::root()?;
     command
         .arg("--message-format=json")
-        .env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+        .env("RUSTC_WORKSPACE_WRAPPER", root.join("tests/xtask/compile"));
     announce(Name::Build, &command);
     let begun = Instant::now();
     let output = command
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| cannot_run(&command, &error))?;
-    let root = workspace::root()?;
     let messages = output.stdout.split(|byte| *byte == b'\n');
     let messages: Vec<Value> = { messages.map(serde_json::from_slice) }.flatten().collect();
     let complaints: Vec<&str> = messages.iter().filter_map(complaint).collect();

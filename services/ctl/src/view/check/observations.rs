@@ -276,6 +276,7 @@ impl Observations {
             histories: Vec::new(),
             findings,
             notes: self.notes,
+            warnings: Vec::new(),
             standing: self.standing,
         }
     }

@@ -4,7 +4,7 @@ use crate::capacity::NodeMode;
 use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
-use crate::row::EniTag;
+use crate::row::Tag;
 
 fn in_pool(pool: NodePoolId) -> RegisterNode {
     RegisterNode {
@@ -175,8 +175,8 @@ fn what_is_in_use_stays() {
     ));
 }
 
-fn tag(key: &str, value: &str) -> EniTag {
-    EniTag {
+fn tag(key: &str, value: &str) -> Tag {
+    Tag {
         key: name(key, TagKey::new),
         value: name(value, TagValue::new),
     }

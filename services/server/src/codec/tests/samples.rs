@@ -2,6 +2,7 @@
 
 mod claims;
 mod jobs;
+mod notes;
 mod pod_networkings;
 mod pools;
 mod recovery;
@@ -160,6 +161,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                 }
             }
         ),
+        notes::command(),
         vswitch_name().prop_map(|name| Command::DeleteVSwitch(DeleteVSwitch { name })),
         node(0).prop_map(|row| {
             Command::RegisterNode(RegisterNode {
@@ -461,8 +463,16 @@ fn vswitch() -> impl Strategy<Value = VSwitch> {
     let subnets = (option::of(subnet()), option::of(subnet()));
     let kinds = (kind(), sessions::lease());
     let rest = (prop::collection::vec(range(), 0..3), kinds, pools::cloud());
-    (any::<(u64, u64)>(), vswitch_name(), zone(), subnets, rest).prop_map(
-        |((id, cooling_ms), name, zone, (ipv4, ipv6), (excluded, (kind, lease), cloud))| VSwitch {
+    let named = (vswitch_name(), option::of(notes::notes()));
+    (any::<(u64, u64)>(), named, zone(), subnets, rest).prop_map(
+        |(
+            (id, cooling_ms),
+            (name, notes),
+            zone,
+            (ipv4, ipv6),
+            (excluded, (kind, lease), cloud),
+        )| VSwitch {
+            notes,
             id: VSwitchId(id),
             name,
             zone,

@@ -49,6 +49,7 @@ pub(super) async fn pod(
     }
     explained.findings.extend(heard(service, &explained));
     explained.findings.extend(waits(service, &pod, &explained));
+    explained.waits_for = waits_for(service, &pod, &explained);
     let unmet = unmet::of(gate, Some(&pod)).await?;
     let warnings = unmet.into_iter().flat_map(|one| one.warnings);
     explained
@@ -86,6 +87,22 @@ fn waits(
     let (why, ago_ms) = service.gate.facts().waits(pod)?;
     let ago_s = ago_ms / 1_000;
     (ago_ms <= WAITED_LATELY_MS).then(|| format!("Its ADD had to wait, {ago_s} s ago: {why}."))
+}
+
+/// A static pod may wait while an older pod of its name has the address, so only a later bind ends a wait.
+fn waits_for(
+    service: &AdminService,
+    pod: &ClaimName,
+    explained: &v1::ExplainPodResponse,
+) -> Option<String> {
+    const ROUNDING_MS: u64 = 10;
+    let (why, ago_ms) = service.gate.facts().waits(pod)?;
+    let waited_wall_ms = crate::usage::now_wall_ms().saturating_sub(ago_ms + ROUNDING_MS);
+    let is_over = explained
+        .allocations
+        .iter()
+        .any(|row| row.bound_wall_ms >= waited_wall_ms);
+    (ago_ms <= WAITED_LATELY_MS && !is_over).then_some(why)
 }
 
 /// What Kubernetes says of it.

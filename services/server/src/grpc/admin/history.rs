@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::grpc::decode::{self, Decoded, name};
 use crate::grpc::event;
 use crate::grpc::principal::Caller;
-use crate::history::{Now, Page, Query, Subject, WhoHas};
+use crate::history::{Now, Query, Subject, WhoHas, blocking};
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
@@ -25,14 +25,7 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListHistoryRequest,
 ) -> Result<v1::ListHistoryResponse, Failure> {
-    let mut query = Query {
-        subject: subject(request.subject)?,
-        from_wall_ms: decode::moment("from_wall_ms", request.from_wall_ms)?,
-        until_wall_ms: decode::moment("until_wall_ms", request.until_wall_ms)?,
-        after: Revision(request.after_revision),
-        limit: decode::page_size(request.page_size)?,
-        newest_first: request.newest_first,
-    };
+    let (mut query, words) = (query(&request)?, decode::words("words", &request.words)?);
     let name = match &query.subject {
         Subject::Node(name, _) => Some(name.clone()),
         _ => None,
@@ -47,16 +40,38 @@ pub(super) async fn list(
         *now = id;
     }
     let history = service.gate.history();
-    let Page {
-        groups,
-        more,
-        revision,
-    } = history.list(query, revision).await?;
+    let (page, last) = match words {
+        Some(words) => history.search(query, words, revision).await?,
+        None => {
+            let page = history.list(query, revision).await?;
+            let last = page.groups.last().map(|group| group.revision);
+            (page, last.unwrap_or_default())
+        }
+    };
     Ok(v1::ListHistoryResponse {
-        groups: written(service, groups).await?,
-        more,
-        revision: revision.0,
+        groups: written(service, page.groups).await?,
+        more: page.more,
+        revision: page.revision.0,
         kept_since_wall_ms: history.kept_since().await?.unwrap_or(0),
+        next_page_token: if page.more {
+            last.to_string()
+        } else {
+            String::new()
+        },
+    })
+}
+
+fn query(request: &v1::ListHistoryRequest) -> Decoded<Query> {
+    Ok(Query {
+        subject: subject(request.subject.clone())?,
+        from_wall_ms: decode::moment("from_wall_ms", request.from_wall_ms)?,
+        until_wall_ms: decode::moment("until_wall_ms", request.until_wall_ms)?,
+        after: match decode::page_number(&request.page_token)? {
+            0 => Revision(request.after_revision),
+            last => Revision(last),
+        },
+        limit: decode::page_size(request.page_size)?,
+        newest_first: request.newest_first,
     })
 }
 
@@ -168,8 +183,14 @@ async fn written(
     let gone = service.gate.history().node_names(gone).await?;
     let gone = gone.into_iter().map(|(id, name)| (id, name.to_string()));
     names.nodes.extend(gone);
-    let shown = groups.iter().map(|group| event::group(group, &names));
-    Ok(shown.collect())
+    // A page takes milliseconds to put into words, and this thread answers the pods.
+    blocking(move || {
+        Ok(groups
+            .iter()
+            .map(|group| event::group(group, &names))
+            .collect())
+    })
+    .await
 }
 
 /// How an address stands.
@@ -203,6 +224,7 @@ fn subject(asked: Option<Asked>) -> Decoded<Subject> {
             }
         }
         Some(Asked::Node(text)) => Subject::Node(name("node", text.trim(), NodeName::new)?, None),
+        Some(Asked::Eni(text)) => Subject::Eni(name("eni", text.trim(), EniId::new)?),
         Some(Asked::Claim(text)) => Subject::Claim(decode::claim_name("claim", &text)?),
         Some(Asked::Vswitch(text)) => Subject::VSwitch(name("vswitch", &text, VSwitchName::new)?),
     })

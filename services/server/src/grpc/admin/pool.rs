@@ -14,7 +14,7 @@ use berth_domain::id::{
     EniId, NodePoolName, SecurityGroup, TagKey, TagValue, VSwitchId, VSwitchName,
 };
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{EniTag, IdleSettings, VSwitchChoice};
+use berth_domain::row::{IdleSettings, Tag, VSwitchChoice};
 use berth_proto::v1;
 use std::collections::HashMap;
 
@@ -208,11 +208,11 @@ pub(super) fn groups(texts: &[String]) -> Decoded<Vec<SecurityGroup>> {
         .collect()
 }
 
-fn tags(texts: &HashMap<String, String>) -> Decoded<Vec<EniTag>> {
+fn tags(texts: &HashMap<String, String>) -> Decoded<Vec<Tag>> {
     let mut tags = texts
         .iter()
         .map(|(key, value)| {
-            Ok(EniTag {
+            Ok(Tag {
                 key: name("eni_tags", key, TagKey::new)?,
                 value: name("eni_tags", value, TagValue::new)?,
             })

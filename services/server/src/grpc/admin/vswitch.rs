@@ -139,7 +139,7 @@ pub(super) async fn list(
     })
 }
 
-async fn find(
+pub(super) async fn find(
     service: &AdminService,
     name: VSwitchName,
     stale: bool,
@@ -162,7 +162,7 @@ fn judge(service: &AdminService, row: &mut v1::VSwitch) {
     });
 }
 
-fn missing(name: &VSwitchName) -> Refusal {
+pub(super) fn missing(name: &VSwitchName) -> Refusal {
     Refusal::NotFound {
         what: "vSwitch",
         name: name.to_string(),

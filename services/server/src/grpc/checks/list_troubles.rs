@@ -18,7 +18,7 @@ pub(super) async fn list(
     })
 }
 
-fn encode(trouble: Trouble) -> v1::Trouble {
+pub(in crate::grpc) fn encode(trouble: Trouble) -> v1::Trouble {
     v1::Trouble {
         cluster: trouble
             .cluster

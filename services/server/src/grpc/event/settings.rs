@@ -1,8 +1,10 @@
 //! What can be set of a row, setting by setting: a change shows those that it has changed, and what is new or ends all of them.
 
 use super::Names;
-use berth_domain::address::{AddressRange, Subnet};
-use berth_domain::row::{AllocationType, Member, Node, NodePool, PodNetworking, VSwitch};
+use berth_domain::address::Subnet;
+use berth_domain::row::{
+    AllocationType, Member, Node, NodePool, PodNetworking, Reservation, VSwitch,
+};
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -19,7 +21,14 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
     let gateways = row.subnets().filter_map(|subnet: &Subnet| subnet.gateway);
     let mut settings = Settings::default();
     settings.list("gateway", gateways);
-    settings.list("exclusions", row.excluded.iter().map(range));
+    settings.list("exclusions", row.exclusions());
+    settings.list("reservations", row.reservations().iter().map(reservation));
+    settings.list(
+        "tags",
+        row.tags()
+            .iter()
+            .map(|tag| format!("{}={}", tag.key, tag.value)),
+    );
     settings.one("cooling", duration(row.cooling_ms));
     settings.one("fencing", row.fencing().name());
     settings.list("cloud id", &row.cloud);
@@ -87,11 +96,16 @@ pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
     settings
 }
 
-fn range(range: &AddressRange) -> String {
-    match range.first == range.last {
-        true => range.first.to_string(),
-        false => format!("{}-{}", range.first, range.last),
-    }
+fn reservation(one: &Reservation) -> String {
+    let until = one
+        .until_wall_ms
+        .map(|until| format!("until {}", crate::usage::date(until)));
+    let comment = Some(one.comment.to_string()).filter(|comment| !comment.is_empty());
+    let parts: Vec<String> = [Some(one.owner.to_string()), comment, until]
+        .into_iter()
+        .flatten()
+        .collect();
+    format!("{} ({})", one.range, parts.join("; "))
 }
 
 // === impl Settings ===

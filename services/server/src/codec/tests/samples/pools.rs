@@ -68,8 +68,8 @@ fn idle() -> impl Strategy<Value = IdleSettings> {
     })
 }
 
-fn eni_tag() -> impl Strategy<Value = EniTag> {
-    ("[a-z]{1,8}", "[a-z]{1,8}").prop_map(|(key, value)| EniTag {
+fn eni_tag() -> impl Strategy<Value = Tag> {
+    ("[a-z]{1,8}", "[a-z]{1,8}").prop_map(|(key, value)| Tag {
         key: TagKey::new(&key).expect("allowed"),
         value: TagValue::new(&value).expect("allowed"),
     })

@@ -52,6 +52,7 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
         allocations: rows.iter().map(|row| allocation(ledger, row)).collect(),
         claim: claim.map(|row| of(ledger, row)),
         findings,
+        waits_for: None,
         fencing_mode: fencing(ledger, &rows, claim).map_or_else(String::new, Into::into),
         revision: ledger.revision().0,
         holder_session: claim.map_or(0, |claim| holder_session(ledger, claim)),

@@ -4,10 +4,10 @@ use super::allocation::allocation;
 use super::{Page, page};
 use crate::grpc::allocator::gateway;
 use berth_domain::Ledger;
-use berth_domain::address::{AddressRange, Family, NetworkKind, Subnet};
+use berth_domain::address::{Family, NetworkKind, Subnet};
 use berth_domain::id::VSwitchName;
 use berth_domain::ledger::FamilyCounts;
-use berth_domain::row::VSwitch;
+use berth_domain::row::{Reservation, VSwitch};
 use berth_proto::v1;
 use std::net::IpAddr;
 
@@ -67,7 +67,13 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
         ipv6_cidr: cidr(row.ipv6).unwrap_or_default(),
         ipv4_gateway: gateway(row.ipv4).unwrap_or_default(),
         ipv6_gateway: gateway(row.ipv6).unwrap_or_default(),
-        exclusions: row.excluded.iter().map(range).collect(),
+        exclusions: row.exclusions().iter().map(ToString::to_string).collect(),
+        tags: crate::usage::tags(row),
+        reservations: row
+            .reservations()
+            .iter()
+            .map(|one| reservation(row, one))
+            .collect(),
         cooling_ms: row.cooling_ms,
         network_kind: match row.kind {
             NetworkKind::Routed => "routed".into(),
@@ -102,10 +108,13 @@ fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {
     taken.collect()
 }
 
-fn range(range: &AddressRange) -> String {
-    match range {
-        AddressRange { first, last } if first == last => first.to_string(),
-        AddressRange { first, last } => format!("{first}-{last}"),
+fn reservation(row: &VSwitch, one: &Reservation) -> v1::Reservation {
+    v1::Reservation {
+        range: one.range.to_string(),
+        vswitch: row.name.to_string(),
+        owner: one.owner.to_string(),
+        comment: one.comment.to_string(),
+        until_wall_ms: one.until_wall_ms.unwrap_or(0),
     }
 }
 

@@ -4,7 +4,9 @@ use super::super::mask::Mask;
 use super::subnet;
 use crate::grpc::decode::{self, Decoded, number};
 use crate::grpc::limits;
-use berth_domain::address::{AddressRange, Family, NetworkKind, Subnet, merge, number as place};
+use berth_domain::address::{
+    AddressRange, Family, NetworkKind, Subnet, merge, number as place, without,
+};
 use berth_domain::command::SetVSwitch;
 use berth_domain::row::VSwitch;
 use berth_proto::v1::SetVSwitchRequest;
@@ -94,8 +96,8 @@ fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange
             .flat_map(|one| one.excluded_by_rule(row.kind))
             .collect(),
     );
-    let own = row.excluded.iter().filter(|range| !by_rule.contains(range));
-    let mut own: Vec<AddressRange> = own.copied().collect();
+    let mut own = row.exclusions();
+    own.retain(|range| !by_rule.contains(range));
     let gateways = row.subnets().filter_map(|subnet| subnet.gateway);
     let is_left = |at: &IpAddr| !after.iter().flatten().any(|one| one.gateway == Some(*at));
     own.extend(gateways.filter(is_left).map(|at| AddressRange {
@@ -109,25 +111,6 @@ fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange
         (first <= last).then(|| AddressRange::of(first, last))
     };
     own.into_iter().filter_map(inside).collect()
-}
-
-/// The first ranges without the others; both sorted and disjoint.
-fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<AddressRange> {
-    let mut left = ranges;
-    for gap in removed {
-        let (start, end) = (place(gap.first), place(gap.last));
-        let cut = |range: AddressRange| {
-            let (first, last) = (place(range.first), place(range.last));
-            if last < start || end < first {
-                return vec![range];
-            }
-            let before = (first < start).then(|| AddressRange::of(first, start - 1));
-            let behind = (end < last).then(|| AddressRange::of(end + 1, last));
-            before.into_iter().chain(behind).collect()
-        };
-        left = left.into_iter().flat_map(cut).collect();
-    }
-    left
 }
 
 #[cfg(test)]
@@ -145,6 +128,7 @@ mod tests {
     fn row() -> VSwitch {
         let subnet = subnet(Family::V4, ("10.0.0.0/24", "10.0.0.1"), NetworkKind::Routed);
         let mut row = VSwitch {
+            notes: None,
             id: VSwitchId(1),
             name: VSwitchName::new("pods").expect("a name"),
             zone: Zone::new("a").expect("a name"),

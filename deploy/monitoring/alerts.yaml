@@ -1,0 +1,90 @@
+# Prometheus alert rules. They take the label `job` for the Berth cluster.
+groups:
+  - name: berth
+    rules:
+      - alert: BerthSubnetNearlyFull
+        expr: max by (job, vswitch, family) (berth_vswitch_used_ratio >= berth_vswitch_warning_ratio)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "vSwitch {{ $labels.vswitch }} is {{ $value | humanizePercentage }} full."
+          description: "See `berthctl forecast`. Widen its CIDR, or add a vSwitch to its zone."
+
+      - alert: BerthPodsRefused
+        expr: |
+          count by (job, reason) (
+            increase(berth_refusals_total{reason=~"exhausted|cooling|node_full|address_in_use|facts_missing|disk_low|recovering"}[15m]) > 0
+            # A reason gets its series with its first refusal, which increase() misses.
+            or (berth_refusals_total{reason=~"exhausted|cooling|node_full|address_in_use|facts_missing|disk_low|recovering"}
+                unless berth_refusals_total offset 15m)
+          )
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests for addresses were refused ({{ $labels.reason }})."
+          description: "`berthctl check` names the pods that wait, and why."
+
+      - alert: BerthStaticPodWithoutAddress
+        expr: max by (job) (berth_pods_in_trouble{reason=~"WaitingForProof|SlotsTaken|NoStaticAddress"} > 0 or berth_claims_lost > 0)
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "A pod does not have its static address."
+          description: "`berthctl check` names it, and `berthctl explain` says what it waits for."
+
+      - alert: BerthAddressesLeaked
+        expr: max by (job) (berth_allocations_leaked + berth_allocations_on_silent_nodes) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pods that are gone, or on silent nodes, hold addresses."
+          description: "`berthctl check` names them, and how to free them."
+
+      - alert: BerthMemberSilent
+        expr: max by (job, member) (berth_raft_member_active) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} does not answer the leader."
+          description: "Find it in `berthctl member list`, then start or replace it."
+
+      - alert: BerthMemberBehind
+        expr: |
+          max by (job, member) (berth_raft_member_matched_index)
+            < on (job) group_left max by (job) (berth_raft{number="commit_index"} offset 5m)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} lacks what was committed five minutes ago."
+          description: "Find it in `berthctl member list`, then check its disk and network."
+
+      - alert: BerthNoLeader
+        expr: max by (job) (berth_raft_is_ready) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Berth has no leader."
+          description: "Start a majority of the servers. See `berthctl raft status`."
+
+      - alert: BerthDiskShort
+        expr: berth_disk_free_bytes < 2 * 1024 ^ 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk left."
+          description: "Make room, or lower --history-mib. Below --disk-low-mib the server refuses new pods."
+
+      - alert: BerthCertificateExpiring
+        expr: berth_certificate_left_seconds < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.listener }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          description: "Renew the file. The server loads it without a restart."
+
+      - alert: BerthClockWrong
+        expr: abs(berth_time_seconds - timestamp(berth_time_seconds)) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and Prometheus differ by {{ $value | humanizeDuration }}."
+          description: "Check NTP on both. The history, reservations and certificates go by this clock."

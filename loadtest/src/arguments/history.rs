@@ -1,0 +1,24 @@
+//! `berth-loadtest history`
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+/// See [`super::Command::History`].
+#[derive(Debug, Args)]
+pub struct HistoryArguments {
+    /// Client endpoints; the leader is found by itself
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "URL",
+        default_value = "http://127.0.0.1:7400"
+    )]
+    pub endpoints: Vec<String>,
+    /// Pods come and go until the history has so many events
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10_000..=10_000_000))]
+    pub events: u64,
+    /// Writes what was measured there
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+}

@@ -1,0 +1,106 @@
+//! Calls whose messages are bytes. Typed calls share this path, so that the retries are compiled once and not per method.
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::uri::PathAndQuery;
+use tonic::client::Grpc;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::{Status, Streaming};
+
+use crate::call::{Method, run};
+use crate::methods::{Carried, ONCE, REPEATABLE, STREAM};
+use crate::{Channel, Client, Error};
+
+/// A codec that leaves messages as they are on the wire.
+#[derive(Clone, Copy, Debug)]
+pub struct Verbatim;
+
+impl Client {
+    /// Calls any unary method, for a gateway. It is sent a second time only if it is `repeatable`.
+    pub fn forward(
+        &self,
+        path: PathAndQuery,
+        request: Bytes,
+        repeatable: bool,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        let method: Method = if repeatable { REPEATABLE } else { ONCE };
+        let send = move |channel, request| {
+            let path = path.clone();
+            async move { ready(channel).await?.unary(request, path, Verbatim).await }
+        };
+        run(self, method, request, send).boxed()
+    }
+
+    /// Calls any method that changes nothing and answers with a stream.
+    pub fn forward_stream(
+        &self,
+        path: PathAndQuery,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Streaming<Bytes>, Error>> {
+        let send = move |channel, request| {
+            let path = path.clone();
+            async move {
+                ready(channel)
+                    .await?
+                    .server_streaming(request, path, Verbatim)
+                    .await
+            }
+        };
+        run(self, STREAM, request, send).boxed()
+    }
+
+    pub(crate) fn unreadable(&self, error: &prost::DecodeError) -> Error {
+        // The server that answered last comes first.
+        let endpoint = self.routes().first().map(|route| route.name().to_owned());
+        Error::Protocol {
+            endpoint: endpoint.unwrap_or_default(),
+            code: tonic::Code::Internal,
+            message: error.to_string(),
+        }
+    }
+}
+
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel);
+    grpc.ready()
+        .await
+        .map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+    Ok(grpc)
+}
+
+impl Carried for Bytes {}
+
+impl Codec for Verbatim {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Encoder for Verbatim {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, to: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        to.put(message);
+        Ok(())
+    }
+}
+
+impl Decoder for Verbatim {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(from.copy_to_bytes(from.remaining())))
+    }
+}

@@ -1,0 +1,223 @@
+//! One HTTP request becomes one gRPC call.
+
+use crate::{Backend, Call, Messages, SignIn, json, methods, path, reads, refusal};
+use axum::body::{Body, Bytes, to_bytes};
+use axum::extract::{Request, State};
+use axum::http::request::Parts;
+use axum::http::uri::PathAndQuery;
+use axum::http::{Method, header};
+use axum::response::{IntoResponse, Response};
+use berth_proto::v1::ClusterStatusResponse;
+use futures::StreamExt;
+use prost::Message;
+use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tonic::Status;
+
+const JSON: &str = "application/json";
+const BODY_BYTES_MAX: usize = 128 * 1024;
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
+const STREAMED_TOGETHER: usize = 64;
+
+pub(crate) async fn serve(State(sign_in): State<SignIn>, request: Request) -> Response {
+    let answer = answer(&sign_in, request).await;
+    answer.unwrap_or_else(|status| {
+        (refusal::code(&status), typed(JSON, refusal::body(&status))).into_response()
+    })
+}
+
+fn typed(kind: &'static str, body: impl Into<Body>) -> Response {
+    ([(header::CONTENT_TYPE, kind)], body.into()).into_response()
+}
+
+async fn answer(sign_in: &SignIn, request: Request) -> Result<Response, Status> {
+    let (head, body) = request.into_parts();
+    // A browser shows its certificate whichever site makes it call.
+    if head
+        .headers
+        .get("sec-fetch-site")
+        .is_some_and(|site| site != "same-origin" && site != "none")
+    {
+        return Err(Status::permission_denied(
+            "other web sites may not call this API; open the console itself",
+        ));
+    }
+    let session = sign_in(&head)?;
+    let asked = head.uri.path().trim_start_matches("/api");
+    if asked == "/session" {
+        return Ok(typed(
+            JSON,
+            serde_json::json!({"name": session.name, "may_change": session.may_change}).to_string(),
+        ));
+    }
+    let method = methods().find(|method| asked.ends_with(method.name()) && path(method) == asked);
+    let method = method.ok_or_else(|| {
+        Status::not_found(format!(
+            "there is no method {asked}; /openapi.json lists them"
+        ))
+    })?;
+    let mut message = message(&method, &head, body).await?;
+    check_moment(&message)?;
+    let cluster = check_cursor(&*session.backend, &method, &mut message).await?;
+    let messages = session.backend.call(call(&method, message)?).await?;
+    if method.is_server_streaming() {
+        return Ok(typed(
+            "application/x-ndjson",
+            lines(method.output(), messages),
+        ));
+    }
+    let encoded = only(messages).await?;
+    Ok(typed(
+        JSON,
+        aside(move || json::written(method.output(), &encoded, &cluster)).await??,
+    ))
+}
+
+async fn message(
+    method: &MethodDescriptor,
+    head: &Parts,
+    body: Body,
+) -> Result<DynamicMessage, Status> {
+    if head.method != Method::POST && reads(method) {
+        return json::of_query(&method.input(), head.uri.query().unwrap_or_default());
+    }
+    // No form on another site can send this type.
+    let kind = head
+        .headers
+        .get(header::CONTENT_TYPE)
+        .and_then(|kind| kind.to_str().ok()?.split(';').next());
+    if head.method != Method::POST
+        || head.uri.query().is_some()
+        || !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case(JSON))
+    {
+        return Err(Status::invalid_argument(
+            "send a POST with Content-Type: application/json, and all fields in its body",
+        ));
+    }
+    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
+        Ok(Ok(body)) => json::of_body(&method.input(), body.into()),
+        _ => Err(Status::invalid_argument(
+            "send a body of at most 128 KiB, within 10 s",
+        )),
+    }
+}
+
+fn number(message: &DynamicMessage, name: &str) -> u64 {
+    message
+        .get_field_by_name(name)
+        .and_then(|value| value.as_u64())
+        .unwrap_or(0)
+}
+
+/// gRPC's WhoHas answers a question about the future with the present, and has to go on doing so.
+fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
+    let is_ahead = |name: &&str| Duration::from_millis(number(message, name)) > now + CLOCKS_DIFFER;
+    match ["at_wall_ms", "from_wall_ms"].into_iter().find(is_ahead) {
+        Some(name) => Err(Status::invalid_argument(format!(
+            "{name} is in the future; choose an earlier time"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a place in another cluster's lists. Returns this cluster's id if the answer needs it.
+async fn check_cursor(
+    backend: &dyn Backend,
+    method: &MethodDescriptor,
+    message: &mut DynamicMessage,
+) -> Result<String, Status> {
+    if method.input().get_field_by_name("page_token").is_none() && !method.is_server_streaming() {
+        return Ok(String::new());
+    }
+    let ClusterStatusResponse {
+        cluster_id,
+        revision,
+        ..
+    } = status(backend).await?;
+    if method.is_server_streaming() && number(message, "after_revision") > revision {
+        let why = format!(
+            "after_revision is ahead of this replica, which is at {revision}; if it is not from another cluster, try again"
+        );
+        return Err(Status::invalid_argument(why));
+    }
+    if let Some(token) = json::text(message, "page_token") {
+        let foreign = || {
+            Status::invalid_argument(format!(
+                "page_token is not from this cluster ({cluster_id}); begin again without one"
+            ))
+        };
+        *token = token
+            .strip_suffix(&format!("@{cluster_id}"))
+            .ok_or_else(foreign)?
+            .to_owned();
+    }
+    Ok(cluster_id)
+}
+
+async fn status(backend: &dyn Backend) -> Result<ClusterStatusResponse, Status> {
+    let path = PathAndQuery::from_static("/berth.v1.Admin/ClusterStatus");
+    let messages = backend
+        .call(Call {
+            path,
+            message: Bytes::new(),
+            repeatable: true,
+            streams: false,
+        })
+        .await?;
+    Message::decode(only(messages).await?).map_err(|error| Status::from_error(error.into()))
+}
+
+/// A change gets a request id, so that it can be repeated at the next leader.
+fn call(method: &MethodDescriptor, mut message: DynamicMessage) -> Result<Call, Status> {
+    let change = message
+        .get_field_by_name_mut("change")
+        .and_then(|change| change.as_message_mut());
+    let id = change.and_then(|change| change.get_field_by_name_mut("request_id")?.as_string_mut());
+    let repeatable = id.is_some() || reads(method);
+    if let Some(id) = id.filter(|id| id.is_empty()) {
+        *id = berth_client::request_id();
+    }
+    Ok(Call {
+        path: PathAndQuery::try_from(path(method))
+            .map_err(|error| Status::from_error(error.into()))?,
+        message: message.encode_to_vec().into(),
+        repeatable,
+        streams: method.is_server_streaming(),
+    })
+}
+
+async fn only(mut messages: Messages) -> Result<Bytes, Status> {
+    messages
+        .next()
+        .await
+        .unwrap_or_else(|| Err(Status::unavailable("the answer is empty; ask again")))
+}
+
+/// A line per message, made only when the reader has taken the earlier ones. A refusal is the last line.
+fn lines(kind: MessageDescriptor, messages: Messages) -> Body {
+    let line = move |message: Result<Bytes, Status>| {
+        let line = message.and_then(|encoded| json::written(kind.clone(), &encoded, ""));
+        line.unwrap_or_else(|status| refusal::body(&status))
+    };
+    let chunks = messages.ready_chunks(STREAMED_TOGETHER).then(move |chunk| {
+        let line = line.clone();
+        aside(move || chunk.into_iter().flat_map(line).collect())
+    });
+    Body::from_stream(
+        chunks.map(|chunk| {
+            Ok::<_, Infallible>(chunk.unwrap_or_else(|status| refusal::body(&status)))
+        }),
+    )
+}
+
+/// In berthd, the calling thread also answers the pods.
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Status::unavailable("the server is stopping; ask another"))
+}

@@ -1,0 +1,50 @@
+//! The pages. Browsers run the sources in `web/` as they are, so there is nothing to build.
+
+use axum::http::{StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+
+macro_rules! embedded {
+    ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../web/", $name)))),*] };
+}
+
+const FILES: &[(&str, &str)] = embedded![
+    "address.js",
+    "api.js",
+    "app.js",
+    "dom.js",
+    "forecast.js",
+    "history.js",
+    "icon.svg",
+    "index.html",
+    "lists.js",
+    "map.js",
+    "openapi.json",
+    "player.js",
+    "reference.js",
+    "style.css",
+    "subnet.js",
+    "subnets.js",
+    "things.js"
+];
+
+pub(crate) async fn serve(uri: Uri) -> Response {
+    let name = match uri.path().trim_start_matches('/') {
+        "" => "index.html",
+        name => name,
+    };
+    let kind = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css",
+        Some("js") => "text/javascript; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "application/json",
+    };
+    match FILES.iter().find(|(known, _)| *known == name) {
+        Some((_, text)) => ([(header::CONTENT_TYPE, kind)], *text).into_response(),
+        None => (
+            StatusCode::NOT_FOUND,
+            "there is no such page; the console is at /\n",
+        )
+            .into_response(),
+    }
+}

@@ -1,0 +1,84 @@
+//! Messages as protobuf's standard JSON, with the field names of the .proto files.
+
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use serde_json::{Map, Value};
+use tonic::Status;
+
+const OPTIONS: SerializeOptions = SerializeOptions::new()
+    .use_proto_field_name(true)
+    .skip_default_fields(false);
+
+/// A POST's body; an empty one sets no field.
+pub(crate) fn of_body(kind: &MessageDescriptor, body: Vec<u8>) -> Result<DynamicMessage, Status> {
+    let text = berth_client::input::text(body).map_err(|error| unreadable(kind, &error))?;
+    let value = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
+    of_value(kind, value.map_err(|error| unreadable(kind, &error))?)
+}
+
+/// A GET's parameters.
+pub(crate) fn of_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicMessage, Status> {
+    let mut fields = Map::new();
+    for (name, text) in form_urlencoded::parse(query.as_bytes()) {
+        let field = kind
+            .get_field_by_name(&name)
+            .or_else(|| kind.get_field_by_json_name(&name));
+        let is_flag = field.is_some_and(|field| field.kind() == Kind::Bool);
+        let value = match text.to_lowercase().as_str() {
+            "" | "1" | "true" | "yes" if is_flag => Value::Bool(true),
+            "0" | "false" | "no" if is_flag => Value::Bool(false),
+            _ => Value::from(text),
+        };
+        // One by one, so that the message can name the parameter.
+        let alone = Value::Object(Map::from_iter([(name.to_string(), value.clone())]));
+        DynamicMessage::deserialize(kind.clone(), alone)
+            .map_err(|error| unreadable(kind, &format!("{name}: {error}")))?;
+        if fields.insert(name.to_string(), value).is_some() {
+            return Err(unreadable(kind, &format!("{name} is given twice")));
+        }
+    }
+    of_value(kind, fields.into())
+}
+
+fn of_value(kind: &MessageDescriptor, value: Value) -> Result<DynamicMessage, Status> {
+    DynamicMessage::deserialize(kind.clone(), value).map_err(|error| unreadable(kind, &error))
+}
+
+fn unreadable(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
+    let fields: Vec<String> = kind.fields().map(|field| field.name().to_owned()).collect();
+    Status::invalid_argument(format!(
+        "{why}; {} has the fields [{}], see /openapi.json",
+        kind.name(),
+        fields.join(", ")
+    ))
+}
+
+/// One line. A page token gets the cluster's id, so that no other cluster takes it.
+pub(crate) fn written(
+    kind: MessageDescriptor,
+    encoded: &[u8],
+    cluster: &str,
+) -> Result<Vec<u8>, Status> {
+    let broken = |why: &dyn std::fmt::Display| {
+        Status::internal(format!(
+            "the answer cannot be read ({why}); are all programs of one release?"
+        ))
+    };
+    let mut message = DynamicMessage::decode(kind, encoded).map_err(|error| broken(&error))?;
+    if let Some(token) = text(&mut message, "next_page_token") {
+        *token = format!("{token}@{cluster}");
+    }
+    let mut line = Vec::new();
+    message
+        .serialize_with_options(&mut serde_json::Serializer::new(&mut line), &OPTIONS)
+        .map_err(|error| broken(&error))?;
+    line.push(b'\n');
+    Ok(line)
+}
+
+/// A text field that is there and not empty.
+pub(crate) fn text<'a>(message: &'a mut DynamicMessage, name: &str) -> Option<&'a mut String> {
+    message
+        .get_field_by_name_mut(name)?
+        .as_string_mut()
+        .filter(|text| !text.is_empty())
+}

@@ -1,0 +1,145 @@
+//! Derives `web/openapi.json` from the .proto files. After a change: `BERTH_REGENERATE=1 cargo test -p berth-console`.
+
+use crate::schema::{POOL, methods, path, reads};
+use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor};
+use serde_json::{Map, Value, json};
+
+#[derive(Default)]
+struct Schemas(Map<String, Value>);
+
+impl Schemas {
+    fn message(&mut self, message: &MessageDescriptor) -> Value {
+        if message.name() == "FieldMask" {
+            return json!({"type": "string", "examples": ["coolingMs,exclusions"]});
+        }
+        if !self.0.contains_key(message.name()) {
+            // A refusal contains refusals.
+            self.0.insert(message.name().into(), Value::Null);
+            let properties: Map<_, _> = message
+                .fields()
+                .map(|field| (field.name().into(), self.field(&field)))
+                .collect();
+            self.0[message.name()] = json!({"type": "object", "properties": properties});
+        }
+        json!({"$ref": format!("#/components/schemas/{}", message.name())})
+    }
+
+    fn field(&mut self, field: &FieldDescriptor) -> Value {
+        let one = match field.kind() {
+            Kind::Message(entry) if field.is_map() => {
+                json!({"type": "object", "additionalProperties": self.field(&entry.map_entry_value_field())})
+            }
+            Kind::Message(message) => self.message(&message),
+            Kind::Enum(all) => {
+                json!({"type": "string", "enum": all.values().map(|one| one.name().to_owned()).collect::<Vec<_>>()})
+            }
+            Kind::String | Kind::Bytes => json!({"type": "string"}),
+            Kind::Bool => json!({"type": "boolean"}),
+            Kind::Double | Kind::Float => json!({"type": "number"}),
+            Kind::Uint64 | Kind::Fixed64 => json!({"type": "string", "format": "uint64"}),
+            Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 => {
+                json!({"type": "string", "format": "int64"})
+            }
+            _ => json!({"type": "integer"}),
+        };
+        let all = if field.is_list() {
+            json!({"type": "array", "items": one})
+        } else {
+            one
+        };
+        described(all, &field.parent_file(), field.path())
+    }
+
+    fn operations(&mut self, method: &MethodDescriptor) -> Value {
+        let kind = if method.is_server_streaming() {
+            "application/x-ndjson"
+        } else {
+            "application/json"
+        };
+        let answer = json!({"description": "The answer", "content": {kind: {"schema": self.message(&method.output())}}});
+        let common = json!({
+            "tags": [method.parent_service().name()],
+            "responses": {"200": answer, "default": {"$ref": "#/components/responses/Refused"}},
+        });
+        let common = described(common, &method.parent_file(), method.path());
+        let mut both = json!({"post": common});
+        both["post"]["operationId"] = method.name().into();
+        both["post"]["requestBody"] =
+            json!({"content": {"application/json": {"schema": self.message(&method.input())}}});
+        if reads(method) {
+            let input = method.input();
+            let plain = input
+                .fields()
+                .filter(|field| !field.is_list() && field.kind().as_message().is_none());
+            both["get"] = common;
+            both["get"]["parameters"] = plain.map(|field| json!({"name": field.name(), "in": "query", "schema": self.field(&field)})).collect();
+        }
+        both
+    }
+}
+
+fn described(mut value: Value, file: &FileDescriptor, path: &[i32]) -> Value {
+    let mut places = file
+        .file_descriptor_proto()
+        .source_code_info
+        .iter()
+        .flat_map(|info| &info.location);
+    if let Some(comment) = places
+        .find(|place| place.path == path)
+        .and_then(|place| place.leading_comments.as_ref())
+    {
+        value["description"] = comment
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
+            .into();
+    }
+    value
+}
+
+/// A line per method and message keeps differences readable.
+fn lines(all: &Map<String, Value>) -> String {
+    let lines: Vec<String> = all
+        .iter()
+        .map(|(name, value)| format!("{name:?}:{value}"))
+        .collect();
+    format!("{{\n{}\n}}", lines.join(",\n"))
+}
+
+fn document() -> String {
+    let mut schemas = Schemas::default();
+    let paths = lines(
+        &methods()
+            .map(|method| {
+                (
+                    format!("/api{}", path(&method)),
+                    schemas.operations(&method),
+                )
+            })
+            .collect(),
+    );
+    let error = schemas.message(&POOL.get_message_by_name("berth.v1.Refusal").expect("known"));
+    let body = json!({"schema": {"type": "object", "properties": {"error": error}}});
+    let responses = json!({"Refused": {"description": "Why not, and what to do", "content": {"application/json": body}}});
+    let (info, schemas) = (
+        json!({"title": "Berth", "version": "v1"}),
+        lines(&schemas.0),
+    );
+    format!(
+        r#"{{"openapi":"3.1.0","info":{info},"paths":{paths},"components":{{"responses":{responses},"schemas":{schemas}}}}}"#
+    ) + "\n"
+}
+
+/// Promise: the OpenAPI document describes exactly the methods and messages that are served.
+#[test]
+fn the_committed_document_is_current() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/web/openapi.json");
+    if std::env::var_os("BERTH_REGENERATE").is_some() {
+        std::fs::write(file, document()).expect("writable");
+    }
+    let committed = std::fs::read_to_string(file).expect("readable");
+    assert!(
+        committed == document(),
+        "run BERTH_REGENERATE=1 cargo test -p berth-console"
+    );
+}

@@ -1,0 +1,34 @@
+//! Which methods HTTP offers.
+
+use prost_reflect::{DescriptorPool, MethodDescriptor};
+use std::sync::LazyLock;
+
+/// Nodes and the operator speak gRPC.
+const SERVICES: [&str; 5] = ["Admin", "Usage", "Claims", "Policies", "Checks"];
+const OTHER_READS: &str = "Capacity CloudStatus ClusterStatus CompareCloud ExplainPod HashAt LedgerDigest MatchPod PlanRepair \
+    ValidatePlan VerifyHistory WatchHistory WhoHas";
+
+// The descriptors are generated and compiled in.
+pub(crate) static POOL: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTORS).expect("valid"));
+
+/// All of them.
+pub fn methods() -> impl Iterator<Item = MethodDescriptor> {
+    let services = POOL
+        .services()
+        .filter(|service| SERVICES.contains(&service.name()));
+    services.flat_map(|service| service.methods().collect::<Vec<_>>())
+}
+
+/// "/berth.v1.Admin/WhoHas"
+pub fn path(method: &MethodDescriptor) -> String {
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+}
+
+/// Whether it changes nothing, so that GET may call it.
+pub fn reads(method: &MethodDescriptor) -> bool {
+    let name = method.name();
+    name.starts_with("Get")
+        || name.starts_with("List")
+        || OTHER_READS.split(' ').any(|read| read == name)
+}

@@ -1,0 +1,100 @@
+// Chooses the page by the address, and keeps the header up to date.
+import { call, pause, repeat, request, session, takeToken } from "./api.js";
+import { fill, go, h, say, section } from "./dom.js";
+import { historyPage } from "./history.js";
+import { attention, claims, cluster, nodes, search } from "./lists.js";
+import { reference } from "./reference.js";
+import { subnet } from "./subnet.js";
+import { subnets } from "./subnets.js";
+import { address, claim, eni, node, pod } from "./things.js";
+
+// Each returns its title, then its content.
+const PAGES = {
+  __proto__: null,
+  "": subnets,
+  vswitch: subnet,
+  cidr: ({ name }) => subnet({ cidr: name }),
+  history: historyPage,
+  api: reference,
+  address,
+  attention,
+  claim,
+  claims,
+  cluster,
+  eni,
+  node,
+  nodes,
+  pod,
+  search,
+};
+const [main, banner, footer, theme, box] = ["main", "#banner", "footer", "#theme", "#search input"].map((one) =>
+  document.querySelector(one),
+);
+let visits = 0;
+
+async function signIn() {
+  Object.assign(session, await request("api/session"));
+  const rights = session.may_change
+    ? `Signed in with the rights of ${session.name}.`
+    : ["Read-only. To make changes, run ", h("code", "berthctl console"), "."];
+  fill(footer, rights, ` Times are in ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`);
+}
+
+async function load(page, query) {
+  try {
+    if (!session.name) await signIn();
+    if (!PAGES[page]) return ["No such page", section("", "Choose one of the pages above.")];
+    return await PAGES[page](Object.fromEntries(new URLSearchParams(query)));
+  } catch (error) {
+    const visit = visits;
+    if (error.passes) pause(2000).then(() => visit === visits && show());
+    return [error.status === 401 ? "Sign in" : "This page cannot be shown", section("", h("p.bad", error.message))];
+  }
+}
+
+async function show(event) {
+  takeToken();
+  const [visit, [page, query]] = [++visits, location.hash.slice(2).split("?")];
+  const [title, ...content] = await load(page, query);
+  if (visit !== visits) return;
+  document.title = `${title} · Berth`;
+  fill(main, h("h1", title), content);
+  for (const one of document.querySelectorAll("header nav a"))
+    one.ariaCurrent = one.hash === `#/${page}` ? "page" : null;
+  if (!event) return;
+  main.focus();
+  scrollTo(0, 0);
+}
+
+async function checkLeader() {
+  try {
+    const { leader_id } = await call("Admin/ClusterStatus");
+    say(banner, leader_id === "0" ? "This replica reaches no leader. The pages show what it knew last." : "");
+  } catch (error) {
+    say(banner, error.passes ? error.message : "");
+  }
+}
+
+function applyTheme() {
+  document.documentElement.style.colorScheme = localStorage.theme = theme.value;
+  document.querySelector("canvas")?.dispatchEvent(new Event("theme"));
+}
+
+theme.value = localStorage.theme ?? theme.value;
+theme.addEventListener("change", applyTheme);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", applyTheme);
+document.querySelector("#skip").addEventListener("click", () => main.focus());
+box.form.addEventListener("submit", (event) => {
+  event.preventDefault();
+  go("search", { text: box.value.trim() });
+});
+addEventListener("keydown", (event) => {
+  if (event.key !== "/" || event.target.matches("input, select")) return;
+  event.preventDefault();
+  box.focus();
+  box.select();
+});
+addEventListener("hashchange", show);
+applyTheme();
+show();
+repeat(banner, 2000, checkLeader);

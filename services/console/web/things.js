@@ -1,0 +1,173 @@
+// The pages of one address, pod, node, claim or ENI: what is true now, and its timeline.
+import { around, parseCidr } from "./address.js";
+import { read, readLeader } from "./api.js";
+import {
+  facts,
+  form,
+  go,
+  h,
+  href,
+  link,
+  links,
+  live,
+  moment,
+  paged,
+  podLink,
+  section,
+  stateName,
+  swatch,
+  table,
+  time,
+  timeField,
+} from "./dom.js";
+import { timeline } from "./history.js";
+
+const MARKS = { good: "✓ ", warn: "Waits: ", muted: "Then: " };
+
+export async function address({ name, at }) {
+  const { address } = await read("Admin/WhoHas", { address: name });
+  const ask = form(timeField("Who had it at", "at", at), "Ask", (said) =>
+    go("address", { name: address, at: moment(said.at) }),
+  );
+  return [
+    address,
+    section(
+      at ? `At ${time(at)}` : "Now",
+      live(() => holder(address, at)),
+      ask,
+    ),
+    timeline({ address }),
+  ];
+}
+
+async function holder(address, at) {
+  const { vswitch, state, allocation, claim, host, since_wall_ms } = await read("Admin/WhoHas", {
+    address,
+    at_wall_ms: at,
+  });
+  if (!vswitch) return h("p", `${address} ${at ? "was" : "is"} outside every subnet.`);
+  const reservation = !at && stateName(state) === "excluded" && (await reservationOf(vswitch, address));
+  return facts({
+    State: [swatch(stateName(state)), stateName(state)],
+    "Reserved for": reservation && [reservation.owner, h("small", reservation.comment)],
+    Pod: allocation && podLink(allocation),
+    Node: link("node", allocation?.node),
+    ENI: link("eni", allocation?.eni),
+    Claim: link("claim", claim),
+    Host: host,
+    Since: time(since_wall_ms),
+    Subnet: h("a", { href: href("vswitch", { name: vswitch, cidr: around(parseCidr(address), 0, 8), at }) }, vswitch),
+  });
+}
+
+async function reservationOf(name, address) {
+  return (await read("Admin/GetVSwitch", { name })).reservations.find(({ range }) => {
+    const [wanted, first, last = first] = [address, ...range.split("-")].map((one) => parseCidr(one).first);
+    return first <= wanted && wanted <= last;
+  });
+}
+
+export function pod({ name = "" }) {
+  const [pod, namespace = "default", cluster = "default"] = name.split("/").reverse();
+  const explained = live(async () => {
+    const answer = await readLeader("Admin/ExplainPod", { cluster, namespace, pod });
+    const step = ([level, title, ...text]) => h(`li.${level}`, h("b", MARKS[level], title), h("div", text));
+    return [
+      h("ol.steps", steps(answer).filter(Boolean).map(step)),
+      h(
+        "ul",
+        answer.findings.map((finding) => h("li", finding)),
+      ),
+    ];
+  });
+  return [
+    `Pod ${namespace}/${pod}`,
+    section("The way to its address", explained),
+    timeline({ pod: `${namespace}/${pod}` }),
+  ];
+}
+
+// Each step is done (good), is what the pod waits for (warn), or is still to come (muted).
+function steps({ allocations, claim, waits_for }) {
+  const isBound = allocations.length > 0 && !waits_for;
+  const handOver = waits_for && claim?.node;
+  const addresses = links("address", isBound ? allocations.flatMap((one) => one.addresses) : (claim?.addresses ?? []));
+  const places = allocations.map((one) =>
+    h("div", `${one.attachment.interface} on `, link("node", one.node), " ", link("eni", one.eni)),
+  );
+  return [
+    isBound || waits_for
+      ? ["good", "Request", "Its node has asked."]
+      : ["warn", "Request", "No recent request is known. The pod is gone, or has not started."],
+    claim &&
+      (claim.lost_to
+        ? ["warn", "Claim", `Its address is lost to ${claim.lost_to}.`]
+        : ["good", "Claim", link("claim", claim.name)]),
+    handOver && ["warn", "Hand-over", "From ", link("node", claim.node), `: ${waits_for}`],
+    waits_for && !handOver ? ["warn", "Address", waits_for] : [isBound ? "good" : "muted", "Address", addresses],
+    isBound ? ["good", "Interface", places] : ["muted", "Interface"],
+  ];
+}
+
+export function node({ name }) {
+  const now = live(async () => {
+    const one = await readLeader("Admin/GetNode", { name });
+    const pods = one.pod_capacity ? `${one.allocations} of ${one.pod_capacity}` : one.allocations;
+    return facts({
+      Zone: one.zone,
+      Identity: one.identity,
+      Type: one.instance_type,
+      Pool: one.pool,
+      Pods: pods,
+      "Warm addresses": one.idle,
+      Trouble: one.trouble,
+    });
+  });
+  const pods = {
+    Pod: podLink,
+    Addresses: (one) => links("address", one.addresses),
+    Since: (one) => time(one.bound_wall_ms),
+  };
+  const enis = {
+    ENI: (one) => link("eni", one.id),
+    MAC: (one) => one.mac,
+    Kind: (one) => one.kind,
+    State: (one) => one.trouble ?? one.state,
+    Pods: (one) => one.bound,
+  };
+  return [
+    `Node ${name}`,
+    section("Now", now),
+    section(
+      "ENIs",
+      paged("Admin/ListEnis", { node: name }, "enis", (all) => table(enis, all, "It has none.")),
+    ),
+    section(
+      "Pods",
+      paged("Admin/ListAllocations", { node: name }, "allocations", (all) => table(pods, all, "It has none.")),
+    ),
+    timeline({ node: name }),
+  ];
+}
+
+export const claimEnd = ({ ends_in_ms }) => ends_in_ms && time(Date.now() + +ends_in_ms).slice(0, 16);
+
+export function claim({ name }) {
+  const now = live(async () => {
+    const one = await readLeader("Admin/GetClaim", { name });
+    return facts({
+      State: one.state,
+      Addresses: links("address", one.addresses),
+      Subnet: link("vswitch", one.vswitch),
+      Pod: one.pod ? link("pod", `${one.cluster}/${one.namespace}/${one.pod}`, one.pod) : one.holder_pod,
+      Node: link("node", one.node),
+      "Release policy": one.policy,
+      Ends: claimEnd(one),
+      "A move waits for": one.awaits,
+      "Lost to": one.lost_to,
+    });
+  });
+  return [`Claim ${name}`, section("Now", now), timeline({ claim: name })];
+}
+
+export const eni = ({ name }) => [`ENI ${name}`, timeline({ eni: name })];

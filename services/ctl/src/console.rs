@@ -1,0 +1,75 @@
+//! `berthctl console`: the web console with the user's certificate, which never reaches the browser.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use axum::http::header::AUTHORIZATION;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use berth_client::Client;
+use berth_console::SignIn;
+use clap::Args;
+use tokio::net::TcpListener;
+use tonic::Status;
+
+use crate::error::Error;
+use crate::output::Document;
+use crate::session::Session;
+
+/// Serve the web console on this machine, with your rights
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  berthctl console\n\nOpen the address that it prints. Anybody on this machine who has that address acts as you until you press Ctrl-C."
+)]
+pub struct Console {
+    /// The port on 127.0.0.1 [default: any free one]
+    #[arg(long)]
+    pub port: Option<u16>,
+}
+
+impl Console {
+    /// Until it is interrupted.
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        // A wrong endpoint or certificate is better explained here than in a browser.
+        session.client().cluster_status(Default::default()).await?;
+        let failed = |error| {
+            Error::with_remedy(
+                format!("the console cannot listen: {error}"),
+                "choose another --port",
+            )
+        };
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, self.port.unwrap_or(0)))
+            .await
+            .map_err(failed)?;
+        let secret = ring::rand::generate::<[u8; 32]>(&ring::rand::SystemRandom::new());
+        let secret = secret
+            .map_err(|_| Error::with_remedy("the system gives no random numbers", "try again"))?;
+        let token = BASE64_URL_SAFE_NO_PAD.encode(secret.expose());
+        let address = listener.local_addr().map_err(failed)?;
+        berth_client::output::print(&format!("http://{address}/#token={token}"))
+            .map_err(Error::Output)?;
+        berth_client::output::note("Open this address in a browser. Ctrl-C signs you out.");
+        let router = berth_console::router(sign_in(&token, session.client().clone()));
+        axum::serve(listener, router).await.map_err(failed)?;
+        Err(Error::with_remedy(
+            "the console has stopped",
+            "start it again",
+        ))
+    }
+}
+
+/// Other users of this machine reach the port too.
+fn sign_in(token: &str, client: Client) -> SignIn {
+    // Hashes compare in constant time.
+    let expected = blake3::hash(format!("Bearer {token}").as_bytes());
+    Arc::new(move |request| match request.headers.get(AUTHORIZATION) {
+        Some(said) if blake3::hash(said.as_bytes()) == expected => Ok(berth_console::Session {
+            name: "berthctl".into(),
+            may_change: true,
+            backend: Arc::new(client.clone()),
+        }),
+        _ => Err(Status::unauthenticated(
+            "the token is missing or old; open the whole address that `berthctl console` printed",
+        )),
+    })
+}

@@ -1,0 +1,138 @@
+//! The options that all lists share: filters, order, limit and watch.
+
+mod filter;
+mod sheet;
+
+use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use serde_json::Value;
+
+use crate::error::Error;
+use crate::output::{Document, Format};
+use filter::Filter;
+pub use sheet::Rows;
+use sheet::Sheet;
+
+const LISTS: [&str; 3] = ["list", "forecast", "top"];
+const LOOKS: [&str; 4] = ["show", "status", "explain", "whohas"];
+
+/// Which part of a list is shown, and how.
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    filters: Vec<Filter>,
+    sort_by: Option<String>,
+    limit: Option<u32>,
+    /// Without the columns' names.
+    pub no_headers: bool,
+    /// A pager may show it.
+    pub pages: bool,
+    /// Again whenever it changes.
+    pub watch: bool,
+}
+
+/// Gives the options to commands that only look, so that no change is repeated or done in spite of a filter.
+pub fn with_options(command: Command) -> Command {
+    let option = |name: &'static str, help: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .help(help)
+            .help_heading("What is shown")
+    };
+    let flag = |name, help| option(name, help).action(ArgAction::SetTrue);
+    let filter = option(
+        "filter",
+        "Only items whose column or JSON field is so: =, !=, <, <=, >, >=, or ~ for a part; may be repeated",
+    );
+    let shared = [
+        filter
+            .value_name("FIELD=VALUE")
+            .action(ArgAction::Append)
+            .value_parser(Filter::all),
+        option(
+            "sort-by",
+            "Order by this column or JSON field; -FIELD puts the largest first",
+        )
+        .value_name("FIELD")
+        .allow_hyphen_values(true),
+        flag("no-headers", "Leave out the columns' names"),
+        flag("no-pager", "Do not use $BERTH_PAGER, $PAGER or less"),
+    ];
+    // `history` has a --limit and `check` a --watch of their own, so these two have other ids.
+    let limit = option("first", "Only the first so many")
+        .long("limit")
+        .value_name("COUNT")
+        .value_parser(value_parser!(u32).range(1..));
+    let watch = flag("again", "Print it again whenever it changes")
+        .long("watch")
+        .short('w');
+    match command.get_name() {
+        "history" => command.args(shared),
+        name if LISTS.contains(&name) => command.args(shared).args([limit, watch]),
+        name if LOOKS.contains(&name) => command.arg(watch),
+        _ => command.mut_subcommands(with_options),
+    }
+}
+
+impl Listing {
+    /// As the command line says.
+    pub fn of(matches: &ArgMatches) -> Self {
+        if let Some((_, verb)) = matches.subcommand() {
+            return Self::of(verb);
+        }
+        let flag = |id| matches.try_get_one::<bool>(id).ok().flatten().copied();
+        let filters = matches.try_get_many::<Vec<Filter>>("filter").ok().flatten();
+        Self {
+            filters: filters.into_iter().flatten().flatten().cloned().collect(),
+            sort_by: matches.try_get_one("sort-by").ok().flatten().cloned(),
+            limit: matches.try_get_one("first").ok().flatten().copied(),
+            no_headers: flag("no-headers") == Some(true),
+            pages: flag("no-pager") == Some(false),
+            watch: flag("again") == Some(true),
+        }
+    }
+
+    /// Whether further pages would change nothing.
+    pub fn is_enough(&self, items: usize) -> bool {
+        self.filters.is_empty()
+            && self.sort_by.is_none()
+            && self.limit.is_some_and(|limit| items >= limit as usize)
+    }
+
+    /// The document as it will be printed.
+    pub fn render(&self, document: &dyn Document, format: Format) -> Result<String, Error> {
+        let is_whole = self.filters.is_empty() && self.sort_by.is_none() && self.limit.is_none();
+        if format == Format::Table && is_whole && !self.no_headers {
+            return Ok(document.text());
+        }
+        let json = document.json().map_err(Error::Json)?;
+        let is_data = matches!(format, Format::Json | Format::Yaml);
+        if is_data && is_whole {
+            return data(&json, format, document.is_one_of_many());
+        }
+        let mut sheet = match (document.listed(), format) {
+            (None, Format::Table | Format::Wide) => return Ok(document.text()),
+            (rows, _) => Sheet::new(rows.unwrap_or_default(), json),
+        };
+        self.filters
+            .iter()
+            .try_for_each(|filter| sheet.retain(filter))?;
+        self.sort_by
+            .iter()
+            .try_for_each(|field| sheet.sort(field))?;
+        sheet.truncate(self.limit.unwrap_or(u32::MAX) as usize);
+        match is_data {
+            true => data(&sheet.into_json(), format, document.is_one_of_many()),
+            false => Ok(sheet.text(format, !self.no_headers)),
+        }
+    }
+}
+
+fn data(json: &Value, format: Format, is_one_of_many: bool) -> Result<String, Error> {
+    let yaml =
+        || serde_saphyr::to_string(json).map_err(|error| Error::with_remedy(error, "use -o json"));
+    Ok(match (format, is_one_of_many) {
+        (Format::Yaml, true) => format!("---\n{}", yaml()?),
+        (Format::Yaml, false) => yaml()?,
+        (_, true) => json.to_string(),
+        (_, false) => format!("{json:#}"),
+    })
+}

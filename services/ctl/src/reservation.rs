@@ -1,0 +1,115 @@
+//! `berthctl reservation`: addresses that are kept from pods for somebody.
+
+use std::time::Duration;
+
+use berth_proto::v1;
+use clap::{Args, Subcommand};
+
+use crate::change::Change;
+use crate::error::Error;
+use crate::freshness::Freshness;
+use crate::moment::{self, Moment};
+use crate::output::Document;
+use crate::session::Session;
+use crate::view::List;
+use crate::view::done::Done;
+use crate::vswitch;
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl reservation set 10.0.3.200-220 --owner network-team --comment 'load balancers'
+  berthctl reservation set 10.0.3.64/28 --owner storage --until 2031-03-31
+
+The same range again replaces owner, comment and end. It is refused while a pod or a claim has one of the addresses.";
+
+/// What can be done with reservations.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Keep a range from pods, or change its reservation
+    #[command(visible_alias = "create", after_help = EXAMPLES)]
+    Set(Set),
+    /// All reservations
+    #[command(after_help = "Example:\n  berthctl reservation list --sort-by until")]
+    List(Freshness),
+    /// Give reserved addresses back to the pods
+    #[command(after_help = "Example:\n  berthctl reservation delete 10.0.3.200-220")]
+    Delete {
+        /// All reservations in this range end
+        range: String,
+        /// Why, and the request id.
+        #[command(flatten)]
+        change: Change,
+    },
+}
+
+/// See [`Command::Set`].
+#[derive(Debug, Args)]
+pub struct Set {
+    /// An address, a range or a CIDR
+    pub range: String,
+    /// Whom to ask about these addresses
+    #[arg(long, value_name = "NAME")]
+    pub owner: String,
+    /// What they are for
+    #[arg(long, value_name = "TEXT")]
+    pub comment: Option<String>,
+    /// When pods may have them again [default: never]
+    #[arg(long, value_name = "TIME", value_parser = end)]
+    pub until: Option<Moment>,
+    /// The same, as a time from now: 30d
+    #[arg(long = "for", value_name = "TIME", value_parser = moment::parse_distance, conflicts_with = "until")]
+    pub lasts: Option<Duration>,
+    /// Why, and the request id.
+    #[command(flatten)]
+    pub change: Change,
+}
+
+fn end(text: &str) -> Result<Moment, String> {
+    let ahead = Some(moment::parse(text)?).filter(|end| *end > Moment::now());
+    ahead.ok_or_else(|| "that is in the past; give a date, or a length of time with --for".into())
+}
+
+impl Command {
+    /// Runs the verb.
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        match self {
+            Self::Set(command) => command.run(session).await,
+            Self::List(freshness) => {
+                let all = vswitch::list::List { freshness }.all(session).await?;
+                let reservations = all.items.into_iter().flat_map(|row| row.reservations);
+                Ok(Box::new(List::of(reservations.collect(), all.revision)))
+            }
+            Self::Delete { range, change } => {
+                let request = v1::UnreserveRequest {
+                    change: Some(change.to_wire()),
+                    range: range.clone(),
+                };
+                let row = session.client().unreserve(request).await?;
+                Ok(Box::new(Done::deleted("reservation", range, row.revision)))
+            }
+        }
+    }
+}
+
+impl Set {
+    async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let from_now = |lasts: Duration| {
+            Moment::now()
+                .0
+                .saturating_add(lasts.as_millis().try_into().unwrap_or(u64::MAX))
+        };
+        let request = v1::ReserveRequest {
+            change: Some(self.change.to_wire()),
+            range: self.range,
+            owner: self.owner,
+            comment: self.comment.unwrap_or_default(),
+            until_wall_ms: self
+                .until
+                .map(|until| until.0)
+                .or(self.lasts.map(from_now))
+                .unwrap_or(0),
+        };
+        let row = session.patient_client().reserve(request).await?;
+        Ok(Box::new(List::of(row.reservations, row.revision)))
+    }
+}

@@ -1,0 +1,40 @@
+//! `berthctl top`
+
+use berth_proto::v1;
+use clap::Args;
+
+use crate::error::Error;
+use crate::freshness::Freshness;
+use crate::output::Document;
+use crate::session::Session;
+use crate::view::List;
+
+/// Which namespaces, nodes or vSwitches have the most addresses
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  berthctl top\n  berthctl top nodes --vswitch zone-a --limit 10 --watch"
+)]
+pub struct Top {
+    /// namespaces, nodes or vswitches
+    #[arg(default_value = "namespaces")]
+    pub by: String,
+    /// Only addresses of this vSwitch
+    #[arg(long, value_name = "NAME")]
+    pub vswitch: Option<String>,
+    /// How fresh.
+    #[command(flatten)]
+    pub freshness: Freshness,
+}
+
+impl Top {
+    /// The largest first.
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let request = v1::ListConsumersRequest {
+            by: self.by,
+            vswitch: self.vswitch.unwrap_or_default(),
+            stale: self.freshness.stale,
+        };
+        let answer = session.client().list_consumers(request).await?;
+        Ok(Box::new(List::of(answer.consumers, answer.revision)))
+    }
+}

@@ -1,0 +1,68 @@
+//! What administrators note on a vSwitch: tags and reservations.
+
+use super::VSwitch;
+use crate::address::{AddressRange, without};
+use crate::id::{Reason, TagKey, TagValue};
+use crate::stored::stored;
+
+stored! {
+    /// A vSwitch's tags and reservations.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Notes {
+        /// Sorted; each key once.
+        pub tags: Vec<Tag> = 1,
+        /// Sorted. They overlap neither each other nor an exclusion, so the end of one frees nothing else.
+        pub reservations: Vec<Reservation> = 2,
+    }
+}
+
+stored! {
+    /// A tag of a vSwitch or an ENI.
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub struct Tag {
+        /// Which.
+        pub key: TagKey = 1,
+        /// What it says.
+        pub value: TagValue = 2,
+    }
+}
+
+stored! {
+    /// Addresses that are kept from pods for somebody.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Reservation {
+        /// A part of the vSwitch's `excluded`.
+        pub range: AddressRange = 1,
+        /// For whom.
+        pub owner: Reason = 2,
+        /// For what.
+        pub comment: Reason = 3,
+        /// When it ends, ms since 1970; none = never.
+        pub until_wall_ms: Option<u64> = 4,
+    }
+}
+
+impl Reservation {
+    /// Whether its end has come by then.
+    pub fn is_due(&self, wall_ms: u64) -> bool {
+        self.until_wall_ms.is_some_and(|until| until <= wall_ms)
+    }
+}
+
+impl VSwitch {
+    /// Its tags, by key.
+    pub fn tags(&self) -> &[Tag] {
+        self.notes.as_ref().map_or(&[], |notes| &notes.tags)
+    }
+
+    /// Its reservations, by address.
+    pub fn reservations(&self) -> &[Reservation] {
+        self.notes.as_ref().map_or(&[], |notes| &notes.reservations)
+    }
+
+    /// What it excludes apart from its reservations.
+    pub fn exclusions(&self) -> Vec<AddressRange> {
+        let reserved: Vec<_> = self.reservations().iter().map(|one| one.range).collect();
+        without(self.excluded.clone(), &reserved)
+    }
+}

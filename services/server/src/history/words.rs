@@ -1,0 +1,121 @@
+//! Searches the history for words. No index helps, so each page reads for a bounded time and says where it stopped.
+
+use super::reader::{Page, Query, Reader, blocking, find};
+use crate::failure::Failure;
+use berth_domain::event::EventGroup;
+use berth_domain::id::Revision;
+use berth_domain::row::Change;
+use berth_store::history::Record;
+use std::time::{Duration, Instant};
+
+const PAGE_TIME: Duration = Duration::from_millis(300);
+
+/// What somebody searches for: all of these, anywhere, in any letter case.
+#[derive(Clone, Debug)]
+pub struct Words(Vec<String>);
+
+impl Words {
+    /// None if the text has no word. Slashes and equals signs separate words too, because names and tags are stored in parts.
+    pub fn of(text: &str) -> Option<Self> {
+        let words = text.split(|c: char| c.is_whitespace() || ['/', '='].contains(&c));
+        let words: Vec<_> = words
+            .filter(|word| !word.is_empty())
+            .map(str::to_lowercase)
+            .collect();
+        (!words.is_empty()).then_some(Self(words))
+    }
+
+    /// Whether each word is in one of the texts.
+    pub fn are_in(&self, texts: &[&str]) -> bool {
+        let has = |text: &str, word: &str| match word.is_ascii() {
+            true => contains(text.as_bytes(), word),
+            false => text.to_lowercase().contains(word),
+        };
+        self.0
+            .iter()
+            .all(|word| texts.iter().any(|text| has(text, word)))
+    }
+
+    /// Texts are stored as they are, so most records need not be decoded.
+    fn matching(&self, record: &Record) -> Result<Option<EventGroup>, Failure> {
+        if self
+            .0
+            .iter()
+            .any(|word| word.is_ascii() && !contains(&record.body, word))
+        {
+            return Ok(None);
+        }
+        let group = Reader::decoded(record.revision, &record.body)?;
+        let names: Vec<String> = group.changes.iter().filter_map(names).collect();
+        let texts = [
+            group.cause,
+            group.reason.as_str(),
+            group.principal.as_str(),
+            &names.join(" "),
+        ];
+        Ok(self.are_in(&texts).then_some(group))
+    }
+}
+
+fn contains(text: &[u8], word: &str) -> bool {
+    text.windows(word.len())
+        .any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+fn names(change: &Change) -> Option<String> {
+    fn either<'a, T>(before: &'a Option<T>, after: &'a Option<T>) -> Option<&'a T> {
+        after.as_ref().or(before.as_ref())
+    }
+    Some(match change {
+        Change::Allocation { before, after, .. } => {
+            let row = either(before, after)?;
+            let eni = row.eni.as_ref().map_or("", |eni| eni.as_str());
+            format!("{} {} {eni}", row.pod.namespace, row.pod.name)
+        }
+        Change::Eni { before, after, .. } => {
+            let row = either(before, after)?;
+            format!("{} {}", row.id.as_ref()?, row.mac.as_ref()?)
+        }
+        Change::Claim { before, after, .. } => either(before, after)?.name.to_string(),
+        Change::Node { before, after, .. } => either(before, after)?.name.to_string(),
+        Change::VSwitch { before, after, .. } => either(before, after)?.name.to_string(),
+        _ => return None,
+    })
+}
+
+impl Reader {
+    /// As [`Reader::list`], but only groups with these words; and the last revision that was read.
+    pub async fn search(
+        &self,
+        mut query: Query,
+        words: Words,
+        at_least: Revision,
+    ) -> Result<(Page, Revision), Failure> {
+        let revision = self.complete(at_least, Revision(0)).await?;
+        let store = self.store.clone();
+        let limit = std::mem::replace(&mut query.limit, Query::LIMIT_MAX);
+        blocking(move || {
+            let begun = Instant::now();
+            let mut page = Page {
+                groups: Vec::new(),
+                more: true,
+                revision,
+            };
+            loop {
+                let (records, more) = find(&store, &query.subject, &query.bounds())?;
+                for record in &records {
+                    if page.groups.len() == limit {
+                        return Ok((page, query.after));
+                    }
+                    page.groups.extend(words.matching(record)?);
+                    query.after = Revision(record.revision);
+                    page.revision = page.revision.max(query.after);
+                }
+                if !more || begun.elapsed() > PAGE_TIME {
+                    return Ok((Page { more, ..page }, query.after));
+                }
+            }
+        })
+        .await
+    }
+}

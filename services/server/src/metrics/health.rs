@@ -1,0 +1,128 @@
+//! The gauges behind the alert rules in `deploy/monitoring`.
+
+use crate::failure::Failure;
+use crate::gate::AdmissionGate;
+use crate::history::blocking;
+use crate::troubles;
+use crate::usage::warnings::{OwnCertificates, leaked};
+use crate::usage::{Fill, now_wall_ms};
+use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
+
+/// One set per process; clones share it.
+#[derive(Clone)]
+pub struct Health {
+    used: GaugeFamily,
+    warning: GaugeFamily,
+    active: GaugeFamily,
+    troubles: GaugeFamily,
+    certificate: GaugeFamily,
+    leaked: Gauge,
+    disk: Gauge,
+    time: Gauge,
+    certificates: OwnCertificates,
+}
+
+impl Health {
+    /// Registers its metrics.
+    pub fn register(registry: &Registry, certificates: OwnCertificates) -> Self {
+        let family = |name, help, labels| registry.gauge_family(name, Unit::None, help, labels);
+        let subnet = &["vswitch", "family"][..];
+        Self {
+            used: family(
+                "vswitch_used_ratio",
+                "The share of usable addresses that are not free",
+                subnet,
+            ),
+            warning: family(
+                "vswitch_warning_ratio",
+                "The vSwitch's tag warn-at, or 0.8",
+                subnet,
+            ),
+            active: family(
+                "raft_member_active",
+                "On the leader: 1 if the member answers",
+                &["member"],
+            ),
+            troubles: family(
+                "pods_in_trouble",
+                "On the leader: pods without the address that they should have",
+                &["reason"],
+            ),
+            certificate: registry.gauge_family(
+                "certificate_left",
+                Unit::Seconds,
+                "Until the listener's certificate expires",
+                &["listener"],
+            ),
+            leaked: registry.gauge(
+                "allocations_leaked",
+                Unit::None,
+                "On the leader: allocations of pods that Kubernetes no longer has",
+            ),
+            disk: registry.gauge(
+                "disk_free",
+                Unit::Bytes,
+                "On the data directory's file system",
+            ),
+            time: registry.gauge(
+                "time",
+                Unit::Seconds,
+                "This machine's wall clock, since 1970",
+            ),
+            certificates,
+        }
+    }
+
+    /// Reads everything anew.
+    pub async fn refresh(&self, gate: &AdmissionGate) -> Result<(), Failure> {
+        self.time.set(now_wall_ms() as f64 / 1e3);
+        self.disk
+            .set(gate.disk().free().map_or(f64::NAN, |free| free as f64));
+        for (listener, certificates) in &self.certificates {
+            let left = certificates.current().time_left().unwrap_or_default();
+            self.certificate.with(&[listener]).set(left.as_secs_f64());
+        }
+        let (fills, status) = gate
+            .read_stale(|ledger, status| (Fill::all(ledger), status.clone()))
+            .await?;
+        for family in [&self.used, &self.warning, &self.active] {
+            family.clear();
+        }
+        for fill in fills {
+            let labels = [
+                fill.vswitch.name.as_str(),
+                &fill.subnet.family().to_string(),
+            ];
+            self.used.with(&labels).set(fill.percent() / 100.0);
+            self.warning
+                .with(&labels)
+                .set(f64::from(fill.warning_percent()) / 100.0);
+        }
+        for one in &status.members {
+            let is_active = one.recent_active || one.member == status.member;
+            self.active
+                .with(&[&one.member.to_string()])
+                .set(f64::from(is_active));
+        }
+        self.count_pods(gate).await
+    }
+
+    async fn count_pods(&self, gate: &AdmissionGate) -> Result<(), Failure> {
+        // A follower refuses, and has nothing to show.
+        let troubles = troubles::list(gate, None).await;
+        self.troubles.clear();
+        for trouble in troubles.iter().flatten().filter(|one| one.kind == "Pod") {
+            self.troubles.with(&[trouble.reason]).add(1.0);
+        }
+        let mut count = 0;
+        if troubles.is_ok() {
+            let (ledger, facts) = (
+                gate.read_stale(|ledger, _| ledger.clone()).await?,
+                gate.facts().clone(),
+            );
+            count = blocking(move || Ok(leaked(&ledger, &facts).count())).await?;
+        }
+        self.leaked.set(count as f64);
+        Ok(())
+    }
+}

@@ -1,0 +1,222 @@
+//! When a subnet runs out.
+//!
+//! Use rises and falls with the day and the week, so growth is measured between equal hours of consecutive weeks or days.
+//! The median of these slopes is the forecast, and their 10th and 90th percentiles are its range. A subnet runs out at its
+//! peak, so the count starts from the last cycle's peak.
+
+use super::{Fill, tags};
+use berth_domain::address::Family;
+use berth_proto::v1;
+
+const DAY_HOURS: usize = 24;
+const WEEK_HOURS: usize = 7 * DAY_HOURS;
+/// How far it looks back.
+pub const WINDOW_HOURS: u64 = 4 * WEEK_HOURS as u64;
+const OBSERVED_HOURS_MIN: usize = 3;
+const HORIZON_DAYS: f64 = 3_650.0;
+
+/// `growth` has the net growth of each hour from `first_hour` since 1970 on. Its last hour is still running.
+pub fn forecast(
+    fill: &Fill,
+    first_hour: u64,
+    growth: &[f64],
+    asked: &v1::ListForecastsRequest,
+) -> v1::Forecast {
+    let levels = levels(fill.used, growth);
+    let whole_hours = &growth[..growth.len().saturating_sub(1)];
+    let trend = Trend::of(&levels[..growth.len()]);
+    let supposed = supposed(fill, asked);
+    let above_now = trend
+        .as_ref()
+        .map_or(0.0, |trend| trend.peak - fill.used)
+        .max(0.0);
+    let room = supposed.usable - supposed.used - above_now;
+    let per_day = asked
+        .growth_per_day
+        .map(|said| [said; 3])
+        .or(trend.map(|trend| trend.per_day));
+    let [latest_days, full_in_days, earliest_days] =
+        per_day.unwrap_or_default().map(|growth| days(room, growth));
+    let mut forecast = v1::Forecast {
+        observed_hours: whole_hours.len() as u32,
+        growth_per_day: per_day.map(|[_, median, _]| median),
+        full_in_days,
+        earliest_days,
+        latest_days,
+        ..present(&supposed)
+    };
+    if !asked.vswitch.is_empty() {
+        let first = first_hour.saturating_add_signed(asked.utc_offset_hours.into()) as usize;
+        forecast.growth_by_hour = means(whole_hours, first, DAY_HOURS);
+        // 1970 began on a Thursday.
+        let week = means(whole_hours, first + 3 * DAY_HOURS, WEEK_HOURS);
+        forecast.growth_by_weekday = week.chunks(DAY_HOURS).map(|day| day.iter().sum()).collect();
+        forecast.used_by_hour = levels;
+    }
+    forecast
+}
+
+fn present(fill: &Fill) -> v1::Forecast {
+    let family = match fill.subnet.family() {
+        Family::V4 => v1::AddressFamily::Ipv4,
+        Family::V6 => v1::AddressFamily::Ipv6,
+    };
+    v1::Forecast {
+        vswitch: fill.vswitch.name.to_string(),
+        zone: fill.vswitch.zone.to_string(),
+        family: family.into(),
+        cidr: fill.subnet.cidr.to_string(),
+        tags: tags(&fill.vswitch),
+        usable: fill.usable,
+        used: fill.used,
+        used_percent: fill.percent(),
+        warning_percent: fill.warning_percent(),
+        ..Default::default()
+    }
+}
+
+/// The subnet of a what-if question. It keeps its number of excluded addresses.
+fn supposed(fill: &Fill, asked: &v1::ListForecastsRequest) -> Fill {
+    let length = asked
+        .ipv4_prefix_length
+        .filter(|_| fill.subnet.family() == Family::V4);
+    let cidr =
+        length.and_then(|length| ipnet::IpNet::new(fill.subnet.cidr.network(), length as u8).ok());
+    let mut supposed = fill.clone();
+    supposed.subnet.cidr = cidr.unwrap_or(fill.subnet.cidr).trunc();
+    supposed.usable =
+        (fill.usable + (supposed.subnet.size() as f64 - fill.subnet.size() as f64)).max(0.0);
+    supposed.used = (fill.used + f64::from(asked.add_addresses)).max(0.0);
+    supposed
+}
+
+/// Use at the beginning of each hour, and now.
+fn levels(now: f64, growth: &[f64]) -> Vec<f64> {
+    let mut levels = vec![now; growth.len() + 1];
+    for hour in (0..growth.len()).rev() {
+        levels[hour] = levels[hour + 1] - growth[hour];
+    }
+    levels
+}
+
+fn days(room: f64, per_day: f64) -> Option<f64> {
+    match room <= 0.0 {
+        true => Some(0.0),
+        false => Some(room / per_day).filter(|days| (0.0..=HORIZON_DAYS).contains(days)),
+    }
+}
+
+/// The mean of each hour of a cycle.
+fn means(hours: &[f64], first: usize, cycle: usize) -> Vec<f64> {
+    let mean = |place| {
+        let alike = hours
+            .iter()
+            .skip((place + cycle - first % cycle) % cycle)
+            .step_by(cycle);
+        alike.clone().fold(0.0, |sum, growth| sum + growth) / alike.len().max(1) as f64
+    };
+    (0..cycle).map(mean).collect()
+}
+
+#[derive(Debug)]
+struct Trend {
+    /// Slow, expected and fast growth.
+    per_day: [f64; 3],
+    /// The last cycle's highest use, with the growth since then.
+    peak: f64,
+}
+
+impl Trend {
+    fn of(levels: &[f64]) -> Option<Self> {
+        let hours = levels
+            .len()
+            .checked_sub(1)
+            .filter(|hours| *hours >= OBSERVED_HOURS_MIN)?;
+        let cycle = [WEEK_HOURS, DAY_HOURS]
+            .into_iter()
+            .find(|cycle| hours > *cycle)
+            .unwrap_or(hours / 2);
+        let mut slopes: Vec<f64> = levels
+            .windows(cycle + 1)
+            .map(|span| (span[cycle] - span[0]) / cycle as f64)
+            .collect();
+        slopes.sort_by(f64::total_cmp);
+        let per_hour = [10, 50, 90].map(|percentile| slopes[slopes.len() * percentile / 100]);
+        let carried = levels
+            .iter()
+            .rev()
+            .take(cycle)
+            .enumerate()
+            .map(|(age, level)| level + per_hour[1] * age as f64);
+        Some(Self {
+            per_day: per_hour.map(|slope| slope * DAY_HOURS as f64),
+            peak: carried.fold(0.0, f64::max),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// 500 more addresses during office hours on five days of the week.
+    fn office(hour: usize) -> f64 {
+        if (9..17).contains(&(hour % 24)) && hour / 24 % 7 < 5 {
+            500.0
+        } else {
+            0.0
+        }
+    }
+
+    /// Promise: daily and weekly waves are not growth, at whatever hour one asks, and the peak counts.
+    #[test]
+    fn waves_are_not_growth() {
+        for hours in 400..400 + WEEK_HOURS {
+            for slope in [0.0, 2.0] {
+                let levels: Vec<f64> = (0..=hours)
+                    .map(|hour| office(hour) + slope * hour as f64)
+                    .collect();
+                let trend = Trend::of(&levels).expect("enough history");
+                assert_eq!(
+                    (trend.per_day, trend.peak),
+                    ([24.0 * slope; 3], 500.0 + slope * hours as f64)
+                );
+            }
+        }
+    }
+
+    /// Promise: one migration widens the range, but does not become the expected growth.
+    #[test]
+    fn a_step_widens_the_range() {
+        let levels: Vec<f64> = (0..672)
+            .map(|hour| if hour < 300 { 0.0 } else { 168.0 })
+            .collect();
+        assert_eq!(
+            Trend::of(&levels).expect("enough history").per_day,
+            [0.0, 0.0, 24.0]
+        );
+        assert!(Trend::of(&levels[..3]).is_none() && Trend::of(&[]).is_none());
+    }
+
+    /// Promise: only a subnet that grows or is full has a date.
+    #[test]
+    fn dates() {
+        let all = [
+            (100.0, 10.0),
+            (0.0, -1.0),
+            (100.0, 0.0),
+            (100.0, -1.0),
+            (1e19, 10.0),
+        ];
+        assert_eq!(
+            all.map(|(room, growth)| days(room, growth)),
+            [Some(10.0), Some(0.0), None, None, None]
+        );
+    }
+
+    /// Promise: growth is shown under the hour in which it happened.
+    #[test]
+    fn hours_keep_their_place() {
+        assert_eq!(means(&[1.0, 2.0, 3.0, 5.0], 5, 3), [2.0, 3.0, 3.0]);
+    }
+}

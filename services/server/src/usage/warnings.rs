@@ -1,0 +1,206 @@
+//! What needs an administrator's attention, although it breaks no rule of the ledger.
+
+use super::{Fill, date, now_wall_ms};
+use crate::facts::{Facts, Lookup};
+use crate::failure::Failure;
+use crate::gate::AdmissionGate;
+use crate::history::blocking;
+use crate::troubles::Trouble;
+use berth_client::Certificates;
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimName, MemberId};
+use berth_domain::row::Allocation;
+use berth_raft::status::Status;
+use std::time::Duration;
+
+/// Of one reason; more have one cause.
+const NAMED_MAX: usize = 50;
+const SOON: Duration = Duration::from_secs(7 * 86_400);
+const DISK_SHORT_BYTES: u64 = 2 << 30;
+const BEHIND_ENTRIES: u64 = 10_000;
+/// The operator has reported a new pod by then.
+const REPORTED_MS: u64 = 60_000;
+
+/// A replica's certificates, by listener.
+pub type OwnCertificates = Vec<(&'static str, Certificates)>;
+
+/// What this replica knows, apart from [`crate::troubles`].
+pub async fn list(
+    gate: &AdmissionGate,
+    certificates: &OwnCertificates,
+) -> Result<Vec<Trouble>, Failure> {
+    let (ledger, status) = gate
+        .read_stale(|ledger, status| (ledger.clone(), status.clone()))
+        .await?;
+    let (gate, certificates) = (gate.clone(), certificates.clone());
+    blocking(move || {
+        let mut all = own(&gate, &certificates, &member_name(&ledger, status.member));
+        all.extend(members(&ledger, &status));
+        all.extend(subnets(&ledger));
+        all.extend(holders(&ledger));
+        all.extend(reservations(&ledger).take(NAMED_MAX));
+        if status.role.leads() {
+            all.extend(leaked(&ledger, gate.facts()).take(NAMED_MAX).map(leak));
+        }
+        Ok(all)
+    })
+    .await
+}
+
+fn warning(kind: &str, name: impl ToString, reason: &'static str, message: String) -> Trouble {
+    Trouble {
+        cluster: None,
+        kind: kind.into(),
+        namespace: String::new(),
+        name: name.to_string(),
+        reason,
+        message,
+    }
+}
+
+fn member_name(ledger: &Ledger, id: u64) -> String {
+    ledger
+        .member(MemberId(id))
+        .map_or_else(|| id.to_string(), |row| row.name.to_string())
+}
+
+fn own(gate: &AdmissionGate, certificates: &OwnCertificates, name: &str) -> Vec<Trouble> {
+    let disk = gate
+        .disk()
+        .free()
+        .filter(|free| *free < DISK_SHORT_BYTES)
+        .map(|free| {
+            warning(
+                "Member",
+                name,
+                "DiskShort",
+                format!(
+                    "only {} MiB of its disk are free; make room, or keep less history",
+                    free >> 20
+                ),
+            )
+        });
+    let expiring = certificates.iter().filter_map(|(listener, certificates)| {
+        let hours = certificates
+            .current()
+            .time_left()
+            .filter(|left| *left < SOON)?
+            .as_secs()
+            / 3_600;
+        Some(warning(
+            "Member",
+            name,
+            "CertificateExpiring",
+            format!("its {listener} certificate expires in {hours} h; renew the file"),
+        ))
+    });
+    expiring.chain(disk).collect()
+}
+
+fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Trouble> {
+    status
+        .members
+        .iter()
+        .filter(|one| one.member != status.member)
+        .filter_map(|one| {
+            let (reason, message) = match status.commit.saturating_sub(one.matched) {
+                _ if !one.recent_active => (
+                    "MemberSilent",
+                    "it does not answer the leader; start it, or see `berthctl member replace`"
+                        .into(),
+                ),
+                behind @ BEHIND_ENTRIES.. => (
+                    "MemberBehind",
+                    format!("it is {behind} log entries behind; check its disk and network"),
+                ),
+                _ => return None,
+            };
+            Some(warning(
+                "Member",
+                member_name(ledger, one.member),
+                reason,
+                message,
+            ))
+        })
+}
+
+fn subnets(ledger: &Ledger) -> Vec<Trouble> {
+    if ledger.is_recovering() {
+        let message =
+            "it gives out no address until every node has reported; see `berthctl recover status`";
+        return vec![warning(
+            "Cluster",
+            ledger.cluster(),
+            "Recovering",
+            message.into(),
+        )];
+    }
+    let full = Fill::all(ledger)
+        .into_iter()
+        .filter(|fill| fill.percent() >= f64::from(fill.warning_percent()));
+    full.map(|fill| {
+        let (name, cidr, free) = (&fill.vswitch.name, fill.subnet.cidr, fill.usable - fill.used);
+        let message = format!("{cidr} is {} % full, with {free} free; widen it with `berthctl vswitch set {name}`, or add a vSwitch to its zone", fill.percent().floor());
+        warning("VSwitch", name, if free > 0.0 { "SubnetNearlyFull" } else { "SubnetFull" }, message)
+    }).collect()
+}
+
+fn holders(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
+    let lost = ledger.claims_lost().map(|claim| {
+        warning(
+            "Claim",
+            &claim.name,
+            "ClaimLost",
+            "somebody else has its address in the cloud; see `berthctl claim show`".into(),
+        )
+    });
+    let silent = ledger.nodes().filter_map(|node| {
+        ledger.last_session(node.id)?.expired.as_ref()?;
+        let pods = ledger.node_allocations(node.id).count();
+        let message = format!("its agent is silent, and {pods} pods keep their addresses; if the machine is gone, run `berthctl node remove {} --confirmed-dead`", node.name);
+        (pods > 0).then(|| warning("Node", &node.name, "NodeSilent", message))
+    });
+    lost.take(NAMED_MAX).chain(silent.take(NAMED_MAX))
+}
+
+fn reservations(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
+    let soon = now_wall_ms() + SOON.as_millis() as u64;
+    ledger.vswitches().flat_map(move |row| {
+        row.reservations().iter().filter_map(move |one| {
+            let until = date(one.until_wall_ms.filter(|_| one.is_due(soon))?);
+            let message = format!("the reservation {} of {} ends at {until}; extend it with `berthctl reservation set`", one.range, one.owner);
+            Some(warning("VSwitch", &row.name, "ReservationEnding", message))
+        })
+    })
+}
+
+/// Allocations of pods that Kubernetes no longer has. Only the leader has the facts.
+pub fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a Allocation> {
+    let settled = now_wall_ms().saturating_sub(REPORTED_MS);
+    let fact = |row: &Allocation| {
+        facts.of_claim(&ClaimName::of_pod(
+            row.key.cluster.clone(),
+            row.pod.namespace.clone(),
+            row.pod.name.clone(),
+        ))
+    };
+    let looked_up = ledger.nodes().flat_map(move |node| {
+        let named = ledger
+            .node_allocations(node.id)
+            .filter(move |row| row.bound_wall_ms < settled && !row.pod.name.as_str().is_empty());
+        // A node belongs to one Kubernetes cluster.
+        named
+            .map(move |row| (&**row, fact(row)))
+            .take_while(|(_, fact)| !matches!(fact, Some(Lookup::NoSource | Lookup::Missing(_))))
+    });
+    looked_up.filter_map(|(row, fact)| matches!(fact, Some(Lookup::Gone(_))).then_some(row))
+}
+
+fn leak(row: &Allocation) -> Trouble {
+    let message = "Kubernetes has no such pod, but it holds an address; if its sandbox is gone, see `berthctl allocation release`";
+    Trouble {
+        cluster: Some(row.key.cluster.clone()),
+        namespace: row.pod.namespace.to_string(),
+        ..warning("Pod", &row.pod.name, "AddressLeaked", message.into())
+    }
+}

@@ -1,0 +1,273 @@
+//! The alert rules and the dashboard, on series recorded from three servers while one trouble after another happens.
+
+use crate::clock::Clock;
+use crate::world::*;
+use berth_testkit::certificates::Authority;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
+/// promtool sees each scrape for so long.
+const MINUTES: usize = 15;
+const TIME: &str = "berth_time_seconds";
+
+type Scrape = BTreeMap<String, f64>;
+
+struct Recording {
+    targets: Vec<String>,
+    /// With the alerts that begin there.
+    scrapes: Vec<(Scrape, &'static [&'static str])>,
+}
+
+impl Recording {
+    fn scrape(&self) -> Scrape {
+        let mut all = Scrape::new();
+        for target in self
+            .targets
+            .iter()
+            .filter(|target| TcpStream::connect(target).is_ok())
+        {
+            for line in get(target, "/metrics")
+                .1
+                .lines()
+                .filter(|line| !line.starts_with('#'))
+            {
+                let (series, value) = line.rsplit_once(' ').expect("a sample");
+                let (name, labels) = series.split_once('{').unwrap_or((series, "}"));
+                // promtool's clock begins at zero.
+                let zero = if name == TIME {
+                    now_ms() as f64 / 1e3
+                } else {
+                    0.0
+                };
+                all.insert(
+                    format!("{name}{{job=\"berth\",instance=\"{target}\",{labels}"),
+                    value.parse::<f64>().expect("a number") - zero,
+                );
+            }
+        }
+        all
+    }
+
+    /// Records the first scrape in which the servers have noticed, by the sum of some series.
+    fn record(
+        &mut self,
+        alerts: &'static [&'static str],
+        series: &str,
+        noticed: impl Fn(f64) -> bool,
+    ) {
+        let mut scrape = Scrape::new();
+        until(series, || {
+            scrape = self.scrape();
+            let sum = |part: &str| {
+                scrape
+                    .iter()
+                    .filter(|(name, _)| name.contains(part))
+                    .map(|(_, value)| value)
+                    .sum::<f64>()
+            };
+            noticed(sum(series)) && (alerts == ["NoLeader"] || is_settled(&scrape))
+        });
+        self.scrapes.push((scrape, alerts));
+    }
+
+    fn series(&self) -> Vec<Value> {
+        let names: BTreeSet<&String> = self
+            .scrapes
+            .iter()
+            .flat_map(|(scrape, _)| scrape.keys())
+            .collect();
+        let values = |name: &String| {
+            let minute = |minute: usize| match self.scrapes[minute / MINUTES].0.get(name) {
+                Some(offset) if name.starts_with(TIME) => {
+                    (offset + 60.0 * minute as f64).to_string()
+                }
+                value => value.map_or("_".into(), f64::to_string),
+            };
+            (0..MINUTES * self.scrapes.len())
+                .map(minute)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        names
+            .into_iter()
+            .map(|name| json!({"series": name, "values": values(name)}))
+            .collect()
+    }
+
+    /// Each alert fires in its trouble, and was quiet before: that is its negative control.
+    fn expectations(&self) -> Vec<Value> {
+        let mut all = vec![expect("ALERTS", 0, false)];
+        for (stage, (_, alerts)) in self.scrapes.iter().enumerate() {
+            for alert in *alerts {
+                let firing = format!("ALERTS{{alertname=\"Berth{alert}\",alertstate=\"firing\"}}");
+                all.extend([
+                    expect(&firing, stage - 1, false),
+                    expect(&firing, stage, true),
+                ]);
+            }
+        }
+        let rules = fs::read_to_string(format!("{MONITORING}/alerts.yaml")).expect("the rules");
+        assert_eq!(
+            rules.matches("- alert:").count(),
+            all.len() / 2,
+            "each rule has its trouble"
+        );
+        let dashboard: Value = serde_json::from_slice(
+            &fs::read(format!("{MONITORING}/dashboard.json")).expect("a file"),
+        )
+        .expect("JSON");
+        let targets = dashboard["panels"]
+            .as_array()
+            .expect("panels")
+            .iter()
+            .flat_map(|panel| panel["targets"].as_array().expect("targets"));
+        let queries = targets.map(|target| {
+            target["expr"]
+                .as_str()
+                .expect("a query")
+                .replace("$job", "berth")
+                .replace("$__rate_interval", "1h")
+        });
+        // By the third trouble every panel has something to show.
+        all.into_iter()
+            .chain(queries.map(|query| expect(&query, 3, true)))
+            .collect()
+    }
+}
+
+/// A leader serves, and every member that runs has its whole log: a passing state must not be held for minutes.
+fn is_settled(scrape: &Scrape) -> bool {
+    let of = |part: &'static str| {
+        scrape
+            .iter()
+            .filter(move |(name, _)| name.contains(part))
+            .map(|(_, value)| *value)
+    };
+    let (running, commit) = (
+        of("is_ready").count(),
+        of("commit_index").fold(0.0, f64::max),
+    );
+    of("is_ready").any(|ready| ready == 1.0)
+        && of("member_active").sum::<f64>() == running as f64
+        && of("matched_index")
+            .filter(|matched| *matched >= commit)
+            .count()
+            >= running
+}
+
+fn expect(query: &str, stage: usize, has_series: bool) -> Value {
+    let samples = Vec::from_iter(has_series.then(|| json!({"labels": "{}", "value": 1})));
+    json!({"expr": format!("group({query})"), "eval_time": format!("{}m", MINUTES * (stage + 1) - 1), "exp_samples": samples})
+}
+
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn under(data: &Path) -> Self {
+        let script = r#"mv "$0" "$0.old" && mkdir "$0" && mount -t tmpfs -o size=1g none "$0" && cp -a "$0.old/." "$0""#;
+        printed(Command::new("sh").args(["-c", script]).arg(data));
+        Self(data.into())
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("--lazy").arg(&self.0).status());
+    }
+}
+
+fn troubles_of_pods(world: &World, recording: &mut Recording) {
+    world.ctl("claim create shop/db-0 --vswitch pods");
+    world.add("shop/db-0");
+    recording.record(&[], "is_ready", |_| true);
+    world.add_all(
+        "worker-1",
+        (0..3).map(|number| format!("shop/web-{number}")),
+    );
+    recording.record(&["SubnetNearlyFull"], "is_ready", |_| true);
+    world.add("shop/web-3");
+    recording.record(&["PodsRefused"], "\"exhausted", |sum| {
+        sum > 0.0 || world.fails("shop/web-4", "worker-1").is_empty()
+    });
+    recording.record(&["StaticPodWithoutAddress"], "WaitingForProof", |sum| {
+        sum > 0.0 || world.fails("shop/db-0", "worker-2").is_empty()
+    });
+}
+
+fn troubles_of_members(world: &mut World, recording: &mut Recording) {
+    let follower = (world.leader() + 1) % 3;
+    world.cluster.members()[follower].kill().expect("killed");
+    world.ctl("vswitch tag pods missed=yes");
+    recording.record(&["MemberSilent", "MemberBehind"], "member_active", |sum| {
+        sum == 2.0
+    });
+    let members = world.cluster.members();
+    let _disk = SmallDisk::under(members[follower].data());
+    members[follower].restart().expect("started");
+    recording.record(&["DiskShort"], "member_active", |sum| sum == 3.0);
+    members[1..]
+        .iter_mut()
+        .for_each(|member| member.kill().expect("killed"));
+    recording.record(&["NoLeader"], "is_ready", |sum| sum == 0.0);
+}
+
+/// Promise: a healthy cluster raises no alert, each trouble raises its own, and every panel of the dashboard has data.
+#[test]
+fn each_trouble_raises_its_alert() {
+    let (authority, folder, clock) = (
+        Authority::new(),
+        tempfile::tempdir().expect("a folder"),
+        Clock::ahead(0),
+    );
+    let issue = |name| authority.issue(name, folder.path());
+    let mut world = World::with(
+        3,
+        clock
+            .setup()
+            .client_tls(&issue("member/one"), &issue("admin/one")),
+        "10.0.3.0/29",
+    );
+    let targets = world
+        .cluster
+        .members()
+        .iter()
+        .map(|one| one.http().into())
+        .collect();
+    let mut recording = Recording {
+        targets,
+        scrapes: Vec::new(),
+    };
+    troubles_of_pods(&world, &mut recording);
+    authority.issue_for(Duration::from_secs(86_400), "member/one", folder.path());
+    recording.record(&["CertificateExpiring"], "certificate_left", |sum| {
+        sum < 1e6
+    });
+    clock.set(1);
+    recording.record(&["ClockWrong"], TIME, |sum| sum > 3_000.0);
+    let (operator, file) = (issue("operator/one"), folder.path().join("input"));
+    fs::write(
+        &file,
+        "{\"kind\":\"node\",\"name\":\"worker-1\"}\n{\"kind\":\"synced\"}\n",
+    )
+    .expect("written");
+    let mut report = world.command("facts report --hold");
+    report
+        .env("BERTH_TLS_CERT", operator.cert)
+        .env("BERTH_TLS_KEY", operator.key);
+    let _facts = Running::start(report.stdin(fs::File::open(&file).expect("the facts")));
+    recording.record(&["AddressesLeaked"], "allocations_leaked", |sum| sum > 0.0);
+    troubles_of_members(&mut world, &mut recording);
+    let test = json!({"interval": "1m", "input_series": recording.series(), "promql_expr_test": recording.expectations()});
+    fs::write(
+        &file,
+        json!({"rule_files": [format!("{MONITORING}/alerts.yaml")], "tests": [test]}).to_string(),
+    )
+    .expect("written");
+    printed(Command::new("promtool").args(["test", "rules"]).arg(file));
+}

@@ -1,0 +1,193 @@
+// Uses every page of the console. ../pages.rs sets up the cluster; the screenshots go to target/tmp/console.
+import assert from "node:assert/strict";
+import axe from "axe-core";
+import { launch } from "./chromium.js";
+
+const [signedIn, folder, follower, ...rest] = process.argv.slice(2);
+const members = Object.fromEntries(
+  rest.map((one) => one.split(",")).map(([name, http, pid]) => [name, { url: `http://${http}/`, pid: +pid }]),
+);
+const MARKUP = "<img src=x onerror=alert(1)>";
+const { browser, page } = await launch();
+const faults = [];
+page.on("pageerror", (error) => faults.push(error.stack));
+page.on("dialog", (dialog) => (dialog.type() === "confirm" || faults.push("markup ran"), dialog.accept()));
+page.on("request", (request) => request.url().startsWith("http://127.0.0.1:") || faults.push(request.url()));
+await page.addInitScript(axe.source);
+
+const see = (text) => page.getByText(text).first().waitFor();
+const press = (role, name) => page.getByRole(role, { name, exact: true }).first().press("Enter");
+const type = (label, text) => page.getByLabel(label, { exact: true }).fill(text);
+const title = (name) => page.getByRole("heading", { level: 1, name }).waitFor();
+
+async function findings(runOnly) {
+  const { violations } = await page.evaluate((options) => axe.run(options), {
+    runOnly,
+    resultTypes: ["violations"],
+    preload: false,
+  });
+  return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html}`);
+}
+
+async function audit(name) {
+  await page.locator("[aria-busy]").first().waitFor({ state: "detached" });
+  assert.equal(await page.locator("main img").count(), 0);
+  for (const [colorScheme, rules] of [["dark", ["color-contrast"]], ["light"]]) {
+    await page.emulateMedia({ colorScheme });
+    faults.push(...(await findings(rules)).map((finding) => `${name}, ${colorScheme}: ${finding}`));
+    await page.screenshot({ path: `${folder}/${name}-${colorScheme}.png` });
+  }
+}
+
+async function search(text) {
+  await page.locator("main").press("/");
+  await page.keyboard.insertText(text);
+  await page.keyboard.press("Enter");
+  await title(`Search: ${text}`);
+}
+
+async function subnets() {
+  await page.goto(members[follower].url);
+  await see("team=<b>shop</b>");
+  assert.match(await page.locator("tbody tr").first().innerText(), /^pods.*48 %.*warning at 40 %.*in 1\d days/s);
+  await audit("subnets");
+  // Negative control: axe finds a button without a name.
+  await page.evaluate(() => void document.querySelector("main").append(document.createElement("button")));
+  assert.equal((await findings(["button-name"])).length, 1);
+}
+
+async function past() {
+  await press("link", "pods");
+  await see("12 cooling");
+  assert.equal(await page.getByRole("button", { name: "Reserve" }).count(), 0);
+  await audit("subnet");
+  await type("Prefix length", "23");
+  await press("button", "What if?");
+  await see("of 509");
+  await page.screenshot({ path: `${folder}/forecast.png` });
+  await type("Go to", "2020-01-01T10:00");
+  await press("button", "Show");
+  await see("retained history, which begins at");
+  const picture = () => page.evaluate(() => document.querySelector("canvas").toDataURL());
+  const now = await picture();
+  await type("Time", "500");
+  await see("60 bound");
+  assert.notEqual(await picture(), now);
+  for (const key of ["ArrowDown", "ArrowRight"]) await page.locator("canvas").press(key);
+  await see(/10.0.3.3: bound to shop\/web-0-\d+ on worker-1/);
+  await page.keyboard.press("Enter");
+  await title("10.0.3.3");
+  await page.locator("dd", { hasText: "shop/web-0-" }).waitFor();
+  await audit("address");
+}
+
+async function zoom() {
+  await search("10.8.0.0/16");
+  await press("link", "10.8.0.0/16");
+  await see(MARKUP);
+  await type("Time", "900");
+  await see("360 bound");
+  await press("button", "Replay");
+  await see("4,096 reservation");
+  await audit("large");
+  await page.locator("canvas").click({ position: { x: 50, y: 10 } });
+  await title("10.8.1.0/24");
+  await press("button", "Zoom out to 10.8.0.0/16");
+  await title("10.8.0.0/16");
+  await search("FD00:8:0::0002");
+  await press("link", "fd00:8::2");
+  await press("link", "batch");
+  await title("fd00:8::/120");
+}
+
+async function things() {
+  await search("FIREWALL");
+  await see(MARKUP);
+  await audit("search");
+  for (const [name, link, text] of [
+    ["claim", "default/shop/db-0", "Release policy"],
+    ["pod", "db-0", "The way to its address"],
+    ["nodes", "Nodes", "worker-3"],
+    ["node", "worker-2", "register-node"],
+    ["attention", "Attention", "SubnetNearlyFull"],
+    ["claims", "Claims", "All claims"],
+    ["api", "API", "openapi.json"],
+  ]) {
+    await press("link", link);
+    await see(text);
+    await audit(name);
+  }
+  await page.locator("summary", { hasText: "Admin/WhoHas" }).press("Enter");
+  await see("since_wall_ms");
+  await page.goto(`${members[follower].url}#/eni?name=eni-1`);
+  await see("No event matches.");
+}
+
+// Only the leader that heard the pod's request knows of it, so this comes first.
+async function waiting() {
+  await page.goto(`${members[follower].url}#/pod?name=shop/db-0`);
+  await see("Waits: Hand-over");
+}
+
+async function changes() {
+  await page.goto(signedIn.split("#")[0]);
+  await title("Sign in");
+  await page.goto(signedIn);
+  await press("link", "pods");
+  await type("Address, range or CIDR", "10.0.3.200");
+  await type("Owner", MARKUP);
+  await press("button", "Reserve");
+  await see("10.0.3.200 (bound)");
+  await type("Address, range or CIDR", "10.0.3.224/28");
+  await press("button", "Reserve");
+  await see("16 reservation");
+  await audit("signed-in");
+  await press("button", "End");
+  await see("Nothing is reserved.");
+  await type("Key", "stage");
+  await type("Value (empty removes it)", "live");
+  await press("button", "Set tag");
+  await see("stage=live");
+}
+
+async function failover() {
+  await press("link", "Cluster");
+  const leader = await page.locator("tr", { hasText: "leads" }).locator("td").first().innerText();
+  const [own, other] = Object.keys(members).filter((name) => name !== leader);
+  await page.goto(`${members[own].url}#/history`);
+  await press("button", "Show older");
+  await page.locator(".timeline > li").nth(99).waitFor();
+  await type("Words", "note-vswitch");
+  await press("button", "Filter");
+  await page.locator(".timeline > li").nth(99).waitFor({ state: "detached" });
+  await press("button", "Live tail");
+  process.kill(members[leader].pid, "SIGKILL");
+  const [url, token] = signedIn.split("#token=");
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  await fetch(`${url}api/berth.v1.Usage/SetTags`, {
+    method: "POST",
+    headers,
+    body: '{"vswitch": "pods", "set": {"after": "failover"}}',
+  });
+  await see("after=failover");
+  await audit("history");
+  await press("link", "Cluster");
+  await page.locator("tr", { hasText: leader }).getByText("silent").waitFor();
+  await audit("cluster");
+  process.kill(members[other].pid, "SIGKILL");
+  await see("reaches no leader");
+  await press("link", "Subnets");
+  await press("link", "pods");
+  await type("Time", "500");
+  await see("60 bound");
+}
+
+try {
+  for (const step of [waiting, subnets, past, zoom, things, changes, failover]) await step();
+  assert.deepEqual(faults, []);
+} catch (error) {
+  console.error(faults, await page.locator("body").innerText());
+  throw error;
+} finally {
+  await browser.close();
+}

@@ -1,0 +1,89 @@
+//! The console in Chromium, on three replicas with ten days of history. `browser/pages.js` uses it.
+
+use crate::clock::Clock;
+use crate::world::*;
+use std::process::Command;
+
+const BROWSER: &str = "tests/console/browser";
+const MARKUP: &str = "<img␣src=x␣onerror=alert(1)>";
+
+/// Twelve more pods each day in `pods`, and forty in a /16.
+fn ten_days(clock: &Clock) -> World {
+    let world = World::with(3, clock.setup(), "10.0.3.0/24");
+    world.ctl("vswitch create batch --zone b --cidr 10.8.0.0/16 --ipv6-cidr fd00:8::/64");
+    world.ctl("node register worker-3 --zone b --identity i-3");
+    for day in 0..10 {
+        clock.set(24 * day - 230);
+        world.add_all(
+            "worker-1",
+            (0..12).map(|number| format!("shop/web-{day}-{number}")),
+        );
+        world.add_all(
+            "worker-3",
+            (0..40).map(|number| format!("batch/job-{day}-{number}")),
+        );
+    }
+    clock.set(0);
+    world
+}
+
+fn check_forecast(world: &World) {
+    let days = |options: &str| {
+        world.json(&format!("forecast pods{options}"))["items"][0]["full_in_days"]
+            .as_f64()
+            .expect("a date")
+            .round()
+    };
+    // 133 addresses are free, and the next twelve pods are due in ten hours.
+    assert_eq!(world.json("forecast")["items"][0]["growth_per_day"], 12.0);
+    assert_eq!(
+        ["", " --add 60", " --growth 24", " --prefix /23"].map(days),
+        [11.0, 6.0, 5.0, 32.0]
+    );
+}
+
+/// Promise: the forecast follows the history. Every page works by keyboard, passes the axe rules in both themes, shows typed
+/// markup as text, and goes on when the leader is killed.
+#[test]
+fn every_page_in_a_browser() {
+    printed(
+        Command::new("npm")
+            .args(["ci", "--no-audit", "--ignore-scripts"])
+            .current_dir(BROWSER),
+    );
+    let clock = Clock::ahead(-240);
+    let mut world = ten_days(&clock);
+    check_forecast(&world);
+    (0..12).for_each(|number| world.del(&format!("shop/web-0-{number}")));
+    world.ctl(&format!(
+        "claim create shop/db-0 --vswitch pods --address 10.0.3.200 --reason firewall␣{MARKUP}"
+    ));
+    world.ctl("claim create shop/cache-0 --vswitch pods --policy ttl=48h");
+    world.ctl("vswitch tag pods warn-at=40 team=<b>shop</b>");
+    world.ctl(&format!(
+        "reservation set 10.8.128.0/20 --owner storage --comment {MARKUP}"
+    ));
+    world.add("shop/db-0");
+    until("a pod that waits", || {
+        !world.fails("shop/db-0", "worker-2").is_empty()
+            && world.json("explain shop/db-0")["waits_for"].is_string()
+    });
+    let (console, follower) = (
+        Running::start(&mut world.command("console")),
+        (world.leader() + 1) % 3,
+    );
+    let members = world.cluster.members();
+    let mut node = Command::new("node");
+    node.args([
+        "pages.js",
+        &console.line(),
+        concat!(env!("CARGO_TARGET_TMPDIR"), "/console"),
+        members[follower].name(),
+    ]);
+    node.args(
+        members
+            .iter()
+            .map(|one| format!("{},{},{}", one.name(), one.http(), one.process_id())),
+    );
+    printed(node.current_dir(BROWSER));
+}
