@@ -1,4 +1,4 @@
-// The picture of up to 65,536 addresses. They lie in Z order, so that every CIDR is a rectangle.
+// The picture of up to 65,536 addresses. Blocks of 256 lie in reading order, and so do the addresses in each.
 import { addressAt, around, parseCidr } from "./address.js";
 import { count, fill, h, swatch } from "./dom.js";
 
@@ -20,10 +20,7 @@ const STATES = {
 };
 const WIDTH = 1024;
 const KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
-// A byte's bits, with a zero between each two.
-const SPREAD = Array.from({ length: 256 }, (_, byte) => parseInt(byte.toString(2), 4));
 
-const zOrder = (x, y) => SPREAD[x] | (SPREAD[y] << 1);
 const sides = (bits) => [2 ** Math.ceil(bits / 2), 2 ** Math.floor(bits / 2)];
 
 function tally(states) {
@@ -66,8 +63,13 @@ export class AddressMap {
     if (this.cursor) this.point(this.cell());
   }
 
+  // Of the first address of a cell.
+  offset(x, y) {
+    return (y * this.grid[0] + x) << this.cellBits;
+  }
+
   cell() {
-    const offset = zOrder(...this.cursor) << this.cellBits;
+    const offset = this.offset(...this.cursor);
     const states = tally(this.states.slice(offset, offset + 2 ** this.cellBits));
     if (!this.cellBits) return { address: addressAt(this.network, offset), summary: states[0][1] };
     return {
@@ -112,8 +114,10 @@ export class AddressMap {
     for (const [letter, [state]] of Object.entries(STATES))
       palette.set([...this.colour(state), 255], 4 * letter.charCodeAt(0));
     const [pixels, colours] = [new Uint32Array(image.data.buffer), new Uint32Array(palette.buffer)];
+    const [shift, side] = [this.cellBits / 2, 2 ** (this.cellBits / 2)];
+    const at = (x, y) => this.offset(x >> shift, y >> shift) + (y % side) * side + (x % side);
     for (let y = 0; y < height; y++) {
-      for (let x = 0; x < width; x++) pixels[y * width + x] = colours[this.states.charCodeAt(zOrder(x, y))];
+      for (let x = 0; x < width; x++) pixels[y * width + x] = colours[this.states.charCodeAt(at(x, y))];
     }
     const small = new OffscreenCanvas(width, height);
     small.getContext("2d").putImageData(image, 0, 0);
@@ -130,7 +134,7 @@ export class AddressMap {
     for (let y = 0; y < rows; y++) {
       for (let x = 0; x < columns; x++) {
         pen.strokeRect(x * size, y * size, size, size);
-        if (!this.cellBits) this.label(pen, zOrder(x, y), (x + 0.5) * size, (y + 0.5) * size);
+        if (!this.cellBits) this.label(pen, this.offset(x, y), (x + 0.5) * size, (y + 0.5) * size);
       }
     }
     Object.assign(pen, { lineWidth: 5, strokeStyle: `rgb(${this.colour("text")})` });

@@ -36,7 +36,7 @@ pub struct Options {
     /// Where other replicas are served (gRPC) [default: 127.0.0.1:7401]
     #[arg(long, env = "BERTH_LISTEN_PEER")]
     pub listen_peer: Option<SocketAddr>,
-    /// Where /metrics is served (HTTP; on other than loopback addresses HTTPS with the clients' certificates) [default: 127.0.0.1:7402]
+    /// Where /metrics and the console are served (HTTP; on other than loopback addresses HTTPS with the clients' certificates) [default: 127.0.0.1:7402]
     #[arg(long, env = "BERTH_LISTEN_METRICS")]
     pub listen_metrics: Option<SocketAddr>,
     /// What clients are told to call: "http://10.0.0.5:7400" [default: made from listen_client]

@@ -32,14 +32,18 @@ fn check_forecast(world: &World) {
         world.json(&format!("forecast pods{options}"))["items"][0]["full_in_days"]
             .as_f64()
             .expect("a date")
-            .round()
     };
-    // 133 addresses are free, and the next twelve pods are due in ten hours.
+    // 133 addresses are free, less half a day's growth since the last pods came.
     assert_eq!(world.json("forecast")["items"][0]["growth_per_day"], 12.0);
-    assert_eq!(
-        ["", " --add 60", " --growth 24", " --prefix /23"].map(days),
-        [11.0, 6.0, 5.0, 32.0]
-    );
+    for (options, expected) in [
+        ("", 10.5),
+        (" --add 60", 5.5),
+        (" --growth 24", 5.3),
+        (" --prefix /23", 31.9),
+    ] {
+        let days = days(options);
+        assert!((days - expected).abs() < 0.2, "{options}: {days}");
+    }
 }
 
 /// Promise: the forecast follows the history. Every page works by keyboard, passes the axe rules in both themes, shows typed
@@ -59,6 +63,8 @@ fn every_page_in_a_browser() {
         "claim create shop/db-0 --vswitch pods --address 10.0.3.200 --reason firewall␣{MARKUP}"
     ));
     world.ctl("claim create shop/cache-0 --vswitch pods --policy ttl=48h");
+    world.add("shop/cache-0");
+    world.del("shop/cache-0");
     world.ctl("vswitch tag pods warn-at=40 team=<b>shop</b>");
     world.ctl(&format!(
         "reservation set 10.8.128.0/20 --owner storage --comment {MARKUP}"

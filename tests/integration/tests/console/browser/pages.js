@@ -73,7 +73,7 @@ async function past() {
   await type("Time", "500");
   await see("60 bound");
   assert.notEqual(await picture(), now);
-  for (const key of ["ArrowDown", "ArrowRight"]) await page.locator("canvas").press(key);
+  for (const key of Array(3).fill("ArrowRight")) await page.locator("canvas").press(key);
   await see(/10.0.3.3: bound to shop\/web-0-\d+ on worker-1/);
   await page.keyboard.press("Enter");
   await title("10.0.3.3");
@@ -121,6 +121,8 @@ async function things() {
   await see("since_wall_ms");
   await page.goto(`${members[follower].url}#/eni?name=eni-1`);
   await see("No event matches.");
+  await press("link", "Attention");
+  await see("default/shop/cache-0");
 }
 
 // Only the leader that heard the pod's request knows of it, so this comes first.
