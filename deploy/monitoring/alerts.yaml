@@ -12,12 +12,7 @@ groups:
 
       - alert: BerthPodsRefused
         expr: |
-          count by (job, reason) (
-            increase(berth_refusals_total{reason=~"exhausted|cooling|node_full|address_in_use|facts_missing|disk_low|recovering"}[15m]) > 0
-            # A reason gets its series with its first refusal, which increase() misses.
-            or (berth_refusals_total{reason=~"exhausted|cooling|node_full|address_in_use|facts_missing|disk_low|recovering"}
-                unless berth_refusals_total offset 15m)
-          )
+          sum by (job, reason) (increase(berth_refusals_total{reason=~"exhausted|cooling|node_full|facts_missing|disk_low|recovering"}[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Requests for addresses were refused ({{ $labels.reason }})."

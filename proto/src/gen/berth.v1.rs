@@ -3791,6 +3791,9 @@ pub struct WhoHasResponse {
     #[prost(string, tag = "80")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub host: ::prost::alloc::string::String,
+    /// Set if that is why it is excluded.
+    #[prost(message, optional, tag = "170")]
+    pub reservation: ::core::option::Option<Reservation>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {
@@ -10571,7 +10574,7 @@ pub mod usage_client {
             req.extensions_mut().insert(GrpcMethod::new("berth.v1.Usage", "Reserve"));
             self.inner.unary(req, path, codec).await
         }
-        /// Ends the reservations that lie in a range.
+        /// Ends the reservation of exactly this range.
         pub async fn unreserve(
             &mut self,
             request: impl tonic::IntoRequest<super::UnreserveRequest>,
@@ -10666,7 +10669,7 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::ReserveRequest>,
         ) -> std::result::Result<tonic::Response<super::VSwitch>, tonic::Status>;
-        /// Ends the reservations that lie in a range.
+        /// Ends the reservation of exactly this range.
         async fn unreserve(
             &self,
             request: tonic::Request<super::UnreserveRequest>,

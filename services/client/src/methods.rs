@@ -291,7 +291,7 @@ calls! { Usage:
     list_warnings = ListWarnings(ListWarningsRequest) -> ListWarningsResponse, REPEATABLE;
     /// Keeps a range from pods.
     reserve = Reserve(ReserveRequest, change) -> VSwitch, REPEATABLE;
-    /// Ends reservations.
+    /// Ends a reservation.
     unreserve = Unreserve(UnreserveRequest, change) -> VSwitch, REPEATABLE;
     /// Changes a vSwitch's tags.
     set_tags = SetTags(SetTagsRequest, change) -> VSwitch, REPEATABLE;

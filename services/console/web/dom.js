@@ -74,7 +74,7 @@ export function table(columns, items, none) {
   const row = (item) =>
     h(
       "tr",
-      Object.values(columns).map((cell) => h("td", cell(item))),
+      Object.entries(columns).map(([name, cell]) => h("td", { "data-name": name }, cell(item))),
     );
   return h("div.scroll", { tabindex: 0 }, h("table", h("thead", head), h("tbody", items.map(row))));
 }

@@ -86,7 +86,7 @@ class Timeline {
   list = h("ol.timeline", { "aria-busy": true });
   note = h("p.muted", { role: "status" });
   refusal = problem();
-  more = button("Show older", () => this.attempt(() => this.older()));
+  more = button("Show older", () => this.attempt(async () => this.more.hidden || this.older()));
   tail = h(
     "button",
     { "aria-pressed": "false", onclick: () => (this.tail.ariaPressed = this.tail.ariaPressed !== "true") },
@@ -103,11 +103,13 @@ class Timeline {
     });
   }
 
-  async attempt(step) {
-    if (this.busy) return;
-    this.busy = true;
-    say(this.refusal, (await step().catch((error) => error))?.message ?? "");
-    this.busy = this.list.ariaBusy = null;
+  // One step at a time, in order.
+  attempt(step) {
+    this.last = Promise.resolve(this.last).then(async () => {
+      say(this.refusal, (await step().catch((error) => error))?.message ?? "");
+      this.list.ariaBusy = null;
+    });
+    return this.last;
   }
 
   async page(fields) {

@@ -1,5 +1,5 @@
 // The pages that are one table.
-import { call, read, readLeader } from "./api.js";
+import { call, readLeader } from "./api.js";
 import { count, facts, h, link, links, live, paged, section, table } from "./dom.js";
 import { timeline } from "./history.js";
 import { claimEnd } from "./things.js";
@@ -8,7 +8,7 @@ const WEEK_MS = 604_800_000;
 
 export function search({ text = "" }) {
   const found = live(async () => {
-    const { matches, more } = await read("Usage/ListMatches", { text });
+    const { matches, more } = await readLeader("Usage/ListMatches", { text });
     const columns = { Kind: (one) => one.kind, Name: (one) => link(one.kind, one.name), Details: (one) => one.detail };
     return [
       table(columns, matches, "Nothing that exists now matches."),

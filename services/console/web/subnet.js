@@ -41,6 +41,7 @@ function mapWithSlider(first, start) {
   // The page's address has the moment, so that it can be shared. Browsers limit how often it may change.
   let own = location.hash;
   const remember = () =>
+    pointed.isConnected &&
     own === location.hash &&
     history.replaceState(null, "", (own = href("vswitch", { name: first.vswitch, cidr: first.cidr, at })));
   const player = new Player(first, start, (answer, shown) => {

@@ -41,12 +41,11 @@ export async function address({ name, at }) {
 }
 
 async function holder(address, at) {
-  const { vswitch, state, allocation, claim, host, since_wall_ms } = await read("Admin/WhoHas", {
+  const { vswitch, state, allocation, claim, host, reservation, since_wall_ms } = await read("Admin/WhoHas", {
     address,
     at_wall_ms: at,
   });
   if (!vswitch) return h("p", `${address} ${at ? "was" : "is"} outside every subnet.`);
-  const reservation = !at && stateName(state) === "excluded" && (await reservationOf(vswitch, address));
   return facts({
     State: [swatch(stateName(state)), stateName(state)],
     "Reserved for": reservation && [reservation.owner, h("small", reservation.comment)],
@@ -57,13 +56,6 @@ async function holder(address, at) {
     Host: host,
     Since: time(since_wall_ms),
     Subnet: h("a", { href: href("vswitch", { name: vswitch, cidr: around(parseCidr(address), 0, 8), at }) }, vswitch),
-  });
-}
-
-async function reservationOf(name, address) {
-  return (await read("Admin/GetVSwitch", { name })).reservations.find(({ range }) => {
-    const [wanted, first, last = first] = [address, ...range.split("-")].map((one) => parseCidr(one).first);
-    return first <= wanted && wanted <= last;
   });
 }
 

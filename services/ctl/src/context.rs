@@ -68,7 +68,12 @@ impl Command {
                 all.contexts.remove(name);
                 all.current.take_if(|current| current == name);
             }
-            Self::List => {}
+            Self::List => drop(
+                all.current
+                    .as_ref()
+                    .map(|name| all.named(name))
+                    .transpose()?,
+            ),
         }
         if !matches!(self, Self::List) {
             all.write()?;

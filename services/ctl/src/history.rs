@@ -198,6 +198,7 @@ mod tests {
     fn rows_of_any_spelling() {
         for ip in ["fd00::7", " [FD00:0::0007]/64"] {
             let subject = SubjectOption {
+                eni: None,
                 ip: Some(ip.into()),
                 pod: None,
                 node: None,

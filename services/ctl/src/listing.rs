@@ -110,6 +110,11 @@ impl Listing {
         }
         let mut sheet = match (document.listed(), format) {
             (None, Format::Table | Format::Wide) => return Ok(document.text()),
+            (None, Format::Name) => {
+                return Ok(json["name"]
+                    .as_str()
+                    .map_or_else(|| document.text(), str::to_owned));
+            }
             (rows, _) => Sheet::new(rows.unwrap_or_default(), json),
         };
         self.filters

@@ -73,7 +73,7 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
     Ok(document.holds())
 }
 
-/// Prints the answer again whenever its table changes, and outlasts a change of the leader.
+/// Prints the answer again whenever it changes, and outlasts a change of the leader.
 async fn watch(
     matches: &ArgMatches,
     session: &Session,
@@ -81,8 +81,13 @@ async fn watch(
 ) -> Result<bool, Error> {
     let (listing, format, mut shown) = (session.listing(), session.format(), None);
     loop {
-        let table = Some(listing.render(&*document, Format::Table)?);
-        if shown != table {
+        let text = listing.render(&*document, format)?;
+        // The revision moves with every change in the cluster.
+        let lines = text
+            .lines()
+            .filter(|line| !line.replace('"', "").trim_start().starts_with("revision:"));
+        let content = Some(lines.collect::<String>());
+        if shown != content {
             let gap = shown.map_or("", |_| {
                 if format == Format::Yaml {
                     "---\n"
@@ -90,12 +95,10 @@ async fn watch(
                     "\n"
                 }
             });
-            if !print(&format!("{gap}{}", listing.render(&*document, format)?))
-                .map_err(Error::Output)?
-            {
+            if !print(&format!("{gap}{text}")).map_err(Error::Output)? {
                 return Ok(true);
             }
-            shown = table;
+            shown = content;
         }
         tokio::time::sleep(WATCH_EVERY).await;
         match parsed(matches).noun.run(session).await {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use berth_address::parse;
 use berth_proto::v1;
 use clap::{Args, Subcommand};
 
@@ -20,7 +21,7 @@ Examples:
   berthctl reservation set 10.0.3.200-220 --owner network-team --comment 'load balancers'
   berthctl reservation set 10.0.3.64/28 --owner storage --until 2031-03-31
 
-The same range again replaces owner, comment and end. It is refused while a pod or a claim has one of the addresses.";
+The same range again changes only what you name. It is refused while a pod or a claim has one of the addresses.";
 
 /// What can be done with reservations.
 #[derive(Debug, Subcommand)]
@@ -34,7 +35,7 @@ pub enum Command {
     /// Give reserved addresses back to the pods
     #[command(after_help = "Example:\n  berthctl reservation delete 10.0.3.200-220")]
     Delete {
-        /// All reservations in this range end
+        /// As `reservation list` shows it
         range: String,
         /// Why, and the request id.
         #[command(flatten)]
@@ -47,9 +48,9 @@ pub enum Command {
 pub struct Set {
     /// An address, a range or a CIDR
     pub range: String,
-    /// Whom to ask about these addresses
+    /// Whom to ask about these addresses; a new reservation needs one
     #[arg(long, value_name = "NAME")]
-    pub owner: String,
+    pub owner: Option<String>,
     /// What they are for
     #[arg(long, value_name = "TEXT")]
     pub comment: Option<String>,
@@ -57,7 +58,7 @@ pub struct Set {
     #[arg(long, value_name = "TIME", value_parser = end)]
     pub until: Option<Moment>,
     /// The same, as a time from now: 30d
-    #[arg(long = "for", value_name = "TIME", value_parser = moment::parse_distance, conflicts_with = "until")]
+    #[arg(long = "for", value_name = "TIME", value_parser = moment::parse_distance, conflicts_with_all = ["until", "request_id"])]
     pub lasts: Option<Duration>,
     /// Why, and the request id.
     #[command(flatten)]
@@ -65,8 +66,28 @@ pub struct Set {
 }
 
 fn end(text: &str) -> Result<Moment, String> {
-    let ahead = Some(moment::parse(text)?).filter(|end| *end > Moment::now());
-    ahead.ok_or_else(|| "that is in the past; give a date, or a length of time with --for".into())
+    if text.trim().eq_ignore_ascii_case("never") {
+        return Ok(Moment(0));
+    }
+    let ahead = moment::parse(text).ok().filter(|end| *end > Moment::now());
+    ahead.ok_or_else(|| "write a date to come, like 2031-03-31 18:00, or never; or give a length of time with --for".into())
+}
+
+async fn all(session: &Session, freshness: Freshness) -> Result<List<v1::Reservation>, Error> {
+    let all = vswitch::list::List { freshness }.all(session).await?;
+    Ok(List::of(
+        all.items
+            .into_iter()
+            .flat_map(|row| row.reservations)
+            .collect(),
+        all.revision,
+    ))
+}
+
+fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
+    among
+        .into_iter()
+        .find(|one| parse::ranges(&one.range).ok() == parse::ranges(range).ok())
 }
 
 impl Command {
@@ -74,11 +95,7 @@ impl Command {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self {
             Self::Set(command) => command.run(session).await,
-            Self::List(freshness) => {
-                let all = vswitch::list::List { freshness }.all(session).await?;
-                let reservations = all.items.into_iter().flat_map(|row| row.reservations);
-                Ok(Box::new(List::of(reservations.collect(), all.revision)))
-            }
+            Self::List(freshness) => Ok(Box::new(all(session, freshness).await?)),
             Self::Delete { range, change } => {
                 let request = v1::UnreserveRequest {
                     change: Some(change.to_wire()),
@@ -93,6 +110,11 @@ impl Command {
 
 impl Set {
     async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let before = same(
+            all(session, Freshness { stale: false }).await?.items,
+            &self.range,
+        )
+        .unwrap_or_default();
         let from_now = |lasts: Duration| {
             Moment::now()
                 .0
@@ -100,16 +122,18 @@ impl Set {
         };
         let request = v1::ReserveRequest {
             change: Some(self.change.to_wire()),
-            range: self.range,
-            owner: self.owner,
-            comment: self.comment.unwrap_or_default(),
+            range: self.range.clone(),
+            owner: self.owner.unwrap_or(before.owner),
+            comment: self.comment.unwrap_or(before.comment),
             until_wall_ms: self
                 .until
                 .map(|until| until.0)
                 .or(self.lasts.map(from_now))
-                .unwrap_or(0),
+                .unwrap_or(before.until_wall_ms),
         };
         let row = session.patient_client().reserve(request).await?;
-        Ok(Box::new(List::of(row.reservations, row.revision)))
+        Ok(Box::new(
+            same(row.reservations, &self.range).unwrap_or_default(),
+        ))
     }
 }

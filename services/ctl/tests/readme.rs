@@ -70,7 +70,6 @@ fn every_line_of_the_readme_and_its_pages_is_understood() {
 /// Promise: the examples in berthctl's own help are understood too.
 #[test]
 fn every_example_of_the_help_is_understood() {
-    use clap::CommandFactory;
     let mut open = vec![arguments::command()];
     let mut examples = 0;
     while let Some(command) = open.pop() {

@@ -67,7 +67,7 @@ impl Contexts {
         let missing = || {
             Error::with_remedy(
                 format!("there is no context {name:?}"),
-                "see `berthctl context list`",
+                format!("set it, or use one of {:?}", self.contexts.keys()),
             )
         };
         let context = self.contexts.get(name).ok_or_else(missing)?.clone();

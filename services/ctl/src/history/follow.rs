@@ -12,6 +12,7 @@ use crate::session::Session;
 use crate::view::event::{Events, Followed};
 
 const PAUSE: Duration = Duration::from_millis(300);
+const OUTAGE_PAUSE: Duration = Duration::from_secs(2);
 
 /// Until nobody reads any more.
 pub(super) async fn follow(
@@ -61,5 +62,6 @@ async fn next(
             Ok(page) => return Ok(page),
             Err(error) => Error::from(error).unless_passing()?,
         }
+        tokio::time::sleep(OUTAGE_PAUSE).await;
     }
 }

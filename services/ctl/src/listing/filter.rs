@@ -1,9 +1,13 @@
 //! Conditions on a cell, and the order of cells.
 
 use std::cmp::Ordering;
+use std::mem::discriminant;
 use std::net::IpAddr;
 
 use berth_address::parse;
+
+use crate::error::Error;
+use crate::moment::{self, Moment};
 
 /// The longer of two that begin alike comes first.
 const OPERATORS: [&str; 10] = ["==", "!=", "<=", ">=", "=~", "!~", "=", "<", ">", "~"];
@@ -17,12 +21,13 @@ pub struct Filter {
     value: String,
 }
 
-/// A cell as people compare it: 9 before 10, 10.0.0.9 before 10.0.0.10, in any letter case.
+/// A cell as people compare it: 10.0.0.9 before 10.0.0.10, web-9 before web-10, in any letter case.
 #[derive(Debug, PartialEq, PartialOrd)]
 pub enum Key {
-    /// The second part tells apart ids that are too large for the first.
-    Number(f64, i128),
-    Address(IpAddr, u8),
+    Number(f64),
+    Length(std::time::Duration),
+    Time(Moment),
+    Address(IpAddr),
     Text(String),
     Empty,
 }
@@ -30,34 +35,25 @@ pub enum Key {
 impl Key {
     pub fn of(cell: &str) -> Self {
         let number = cell
-            .trim_end_matches(['%', ' '])
             .parse::<f64>()
             .ok()
-            .filter(|number| number.is_finite());
-        let number =
-            number.map(|number| Self::Number(number, cell.parse().unwrap_or(number as i128)));
-        let address = || {
-            parse::address(cell.split([',', '-']).next()?)
+            .filter(|number| number.is_finite())
+            .map(Self::Number);
+        let length = || humantime::parse_duration(cell).ok().map(Self::Length);
+        let time = || {
+            moment::parse(cell)
                 .ok()
-                .map(|at| Self::Address(at, u8::MAX))
+                .filter(|_| cell.find('-') == Some(4))
+                .map(Self::Time)
         };
-        let network = || {
-            parse::network(cell)
-                .ok()
-                .map(|cidr| Self::Address(cidr.addr(), cidr.prefix_len()))
-        };
-        let duration = || {
-            humantime::parse_duration(cell)
-                .ok()
-                .map(|time| Self::Number(time.as_secs_f64(), time.as_secs().into()))
-        };
+        let address = || Some(Self::Address(parse::ranges(cell).ok()?.first()?.first));
         match cell {
             "" => Self::Empty,
             _ => number
+                .or_else(length)
+                .or_else(time)
                 .or_else(address)
-                .or_else(network)
-                .or_else(duration)
-                .unwrap_or_else(|| Self::Text(cell.to_lowercase())),
+                .unwrap_or_else(|| Self::Text(padded(cell))),
         }
     }
 
@@ -72,6 +68,19 @@ impl Key {
     }
 }
 
+fn padded(text: &str) -> String {
+    let letters: Vec<char> = text.to_lowercase().chars().collect();
+    let runs = letters.chunk_by(|one, next| one.is_ascii_digit() == next.is_ascii_digit());
+    runs.map(|run| {
+        format!(
+            "{:0>1$}",
+            String::from_iter(run),
+            if run[0].is_ascii_digit() { 20 } else { 0 }
+        )
+    })
+    .collect()
+}
+
 impl Filter {
     /// Commas separate conditions, as in kubectl's selectors.
     pub fn all(text: &str) -> Result<Vec<Self>, String> {
@@ -80,33 +89,91 @@ impl Filter {
             let (operator, value) = OPERATORS
                 .into_iter()
                 .find_map(|operator| Some((operator, rest.strip_prefix(operator)?)))?;
-            (!value.starts_with(['<', '>'])).then(|| Self {
+            // Quotes say that signs are meant as text.
+            let quoted = value
+                .trim()
+                .strip_prefix(['"', '\''])
+                .and_then(|rest| rest.strip_suffix(['"', '\'']));
+            let plain = Some(value.trim())
+                .filter(|value| !value.contains(SIGNS) && !value.contains(['*', '^', '$', '|']));
+            Some(Self {
                 field: field.trim().into(),
                 operator,
-                value: value.trim().into(),
+                value: quoted.or(plain)?.to_lowercase(),
             })
         };
-        let complain =
-            |part| format!("{part:?} is no condition; write zone=a, 'free<10' or name~web");
+        let complain = |part| {
+            format!(
+                "{part:?} is no condition; write zone=a, 'free<10' or name~web, with commas between them and no patterns"
+            )
+        };
         text.split(',')
             .map(|part| one(part).ok_or_else(|| complain(part)))
             .collect()
     }
 
-    /// A cell that lists several values matches by any of them.
-    pub fn admits(&self, cell: &str) -> bool {
-        let wanted = Key::of(&self.value);
-        let keys = cell.split(',').map(|part| Key::of(part.trim()));
-        let mut alike =
-            keys.filter(|key| std::mem::discriminant(key) == std::mem::discriminant(&wanted));
-        let found = match self.operator {
-            "<" => alike.any(|key| key < wanted),
-            "<=" => alike.any(|key| key <= wanted),
-            ">" => alike.any(|key| key > wanted),
-            ">=" => alike.any(|key| key >= wanted),
-            "~" | "=~" | "!~" => cell.to_lowercase().contains(&self.value.to_lowercase()),
-            _ => alike.any(|key| key == wanted),
+    /// Whether each cell of a column meets it.
+    pub fn verdicts(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
+        if self.operator.contains(['<', '>']) {
+            return self.compared(cells);
+        }
+        let verdict = |cell: &&str| match self.operator.contains('~') {
+            true => cell.to_lowercase().contains(&self.value),
+            false => cell
+                .to_lowercase()
+                .split(',')
+                .any(|part| self.names(part.trim())),
         };
-        found != self.operator.starts_with('!')
+        Ok(cells
+            .iter()
+            .map(verdict)
+            .map(|found| found != self.operator.starts_with('!'))
+            .collect())
+    }
+
+    /// A pod may be named without its namespace, and an address by a range around it.
+    fn names(&self, cell: &str) -> bool {
+        let value = self.value.as_str();
+        if let (Ok([one]), Ok([other])) = (
+            parse::ranges(cell).as_deref(),
+            parse::ranges(value).as_deref(),
+        ) {
+            return one.overlaps(other);
+        }
+        cell == value
+            || cell
+                .strip_suffix(value)
+                .is_some_and(|head| head.ends_with('/'))
+            || cell.strip_suffix(".0") == Some(value)
+            || matches!(
+                (cell, value),
+                ("yes", "true") | ("true", "yes") | ("no", "false") | ("false", "no")
+            )
+    }
+
+    fn compared(&self, cells: &[&str]) -> Result<Vec<bool>, Error> {
+        let keys: Vec<Key> = cells.iter().map(|cell| Key::of(cell)).collect();
+        let wanted = match Key::of(&self.value) {
+            Key::Text(_) if let Ok(time) = moment::parse(&self.value) => Key::Time(time),
+            key => key,
+        };
+        let is_alike = |key: &Key| *key != Key::Empty && discriminant(key) == discriminant(&wanted);
+        if !keys.iter().any(is_alike)
+            && let Some(sample) = cells.iter().find(|cell| !cell.is_empty())
+        {
+            return Err(Error::with_remedy(
+                format!("{} cannot be compared with {:?}", self.field, self.value),
+                format!("write a value like {sample}"),
+            ));
+        }
+        let sign = |key: &Key| match key.order(&wanted, false) {
+            Ordering::Less => '<',
+            Ordering::Equal => '=',
+            Ordering::Greater => '>',
+        };
+        Ok(keys
+            .iter()
+            .map(|key| is_alike(key) && self.operator.contains(sign(key)))
+            .collect())
     }
 }

@@ -37,7 +37,7 @@ impl Sheet {
             .map_or(std::slice::from_ref(&json), Vec::as_slice);
         let fields: Vec<BTreeMap<_, _>> = items
             .iter()
-            .map(|item| flat("", item).into_iter().collect())
+            .map(|item| flat("", item, rows.header.is_empty()).into_iter().collect())
             .collect();
         let mut others: BTreeSet<&String> = fields.iter().flat_map(BTreeMap::keys).collect();
         others.retain(|field| !rows.header.iter().any(|column| is_same(column, field)));
@@ -84,8 +84,13 @@ impl Sheet {
 
     pub fn retain(&mut self, filter: &Filter) -> Result<(), Error> {
         let column = self.column(&filter.field)?;
-        self.lines
-            .retain(|(_, cells)| filter.admits(column.map_or("", |at| &cells[at])));
+        let cells: Vec<&str> = self
+            .lines
+            .iter()
+            .map(|(_, cells)| column.map_or("", |at| &cells[at]))
+            .collect();
+        let mut verdicts = filter.verdicts(&cells)?.into_iter();
+        self.lines.retain(|_| verdicts.next() == Some(true));
         Ok(())
     }
 
@@ -125,15 +130,12 @@ impl Sheet {
 
     pub fn text(self, format: Format, with_header: bool) -> String {
         if format == Format::Name {
-            let named = self
-                .names
+            let mut seen = BTreeSet::new();
+            let names = self
+                .lines
                 .iter()
-                .position(|name| name == "name")
-                .filter(|_| self.columns == 0);
-            let names: Vec<&str> = self
-                .firsts()
-                .filter_map(|(_, cells)| Some(cells.get(named.unwrap_or(0))?.as_str()))
-                .collect();
+                .filter_map(|(_, cells)| Some(cells.first()?.as_str()));
+            let names: Vec<&str> = names.filter(|name| seen.insert(*name)).collect();
             return names.join("\n");
         }
         let width = if format == Format::Table {
@@ -175,8 +177,8 @@ fn is_same(one: &str, other: &str) -> bool {
     letters(one) == letters(other)
 }
 
-/// Nested fields get dotted names. Lists of objects fit no cell.
-fn flat(name: &str, value: &Value) -> Vec<(String, String)> {
+/// Nested fields get dotted names. Lists of objects are left out where a table has their gist.
+fn flat(name: &str, value: &Value, is_whole: bool) -> Vec<(String, String)> {
     let text = |value: &Value| {
         value
             .as_str()
@@ -187,17 +189,17 @@ fn flat(name: &str, value: &Value) -> Vec<(String, String)> {
             let dot = if name.is_empty() { "" } else { "." };
             return fields
                 .iter()
-                .flat_map(|(field, value)| flat(&format!("{name}{dot}{field}"), value))
+                .flat_map(|(field, value)| flat(&format!("{name}{dot}{field}"), value, is_whole))
                 .collect();
         }
-        Value::Array(all) if all.is_empty() || all.iter().any(Value::is_object) => {
+        Value::Array(all) if all.is_empty() || !is_whole && all.iter().any(Value::is_object) => {
             return Vec::new();
         }
         Value::Array(all) => all.iter().map(text).collect::<Vec<_>>().join(","),
         Value::Null => String::new(),
         one => text(one),
     };
-    vec![(name.to_owned(), cell)]
+    vec![(name.to_lowercase(), cell)]
 }
 
 /// RFC 4180. An apostrophe keeps a spreadsheet from running text as a formula, also one that splits at semicolons.

@@ -64,6 +64,7 @@ impl Document for Holder {
         let answer = &self.answer;
         let since_revision = Some(answer.since_revision).filter(|revision| *revision > 0);
         let allocation = answer.allocation.clone().unwrap_or_default();
+        let reservation = answer.reservation.clone().unwrap_or_default();
         let fields = table::fields(&[
             ("state", state_name(answer.state).unwrap_or_default()),
             ("since", moment(answer.since_wall_ms)),
@@ -72,6 +73,8 @@ impl Document for Holder {
                 since_revision.map_or(String::new(), |revision| revision.to_string()),
             ),
             ("vSwitch", answer.vswitch.clone()),
+            ("reserved for", reservation.owner),
+            ("comment", reservation.comment),
             ("claim", answer.claim.clone()),
             (
                 "container",

@@ -140,6 +140,7 @@ impl Admin for StandIn {
             _ => (vec![group(3)], false),
         };
         Ok(Response::new(ListHistoryResponse {
+            next_page_token: String::new(),
             groups,
             more,
             revision: 3,

@@ -440,6 +440,7 @@ pub fn history() -> impl Document {
     };
     Events {
         answer: v1::ListHistoryResponse {
+            next_page_token: String::new(),
             groups: vec![bind, delete],
             more: true,
             revision: 12,
@@ -451,6 +452,7 @@ pub fn history() -> impl Document {
 
 pub fn holder_then() -> impl Document {
     let response = v1::WhoHasResponse {
+        reservation: None,
         address: word("10.0.3.7"),
         vswitch: word("zone-a"),
         state: v1::AddressState::Bound.into(),
@@ -506,6 +508,7 @@ pub fn explanation() -> impl Document {
         "It waits for the old sandbox on worker-2.",
     ];
     let response = v1::ExplainPodResponse {
+        waits_for: None,
         allocations: vec![wire_allocation()],
         claim: Some(wire_claim()),
         findings: findings.map(word).to_vec(),

@@ -62,9 +62,9 @@ fn change(Notes { tags, reservations }: &mut Notes, note: &Note) -> Result<(), R
 
 fn unreserve(all: &mut Vec<Reservation>, range: &AddressRange) -> Result<(), Refusal> {
     let count = all.len();
-    all.retain(|one| !(range.contains(one.range.first) && range.contains(one.range.last)));
+    all.retain(|one| one.range != *range);
     match all.iter().find(|one| one.range.overlaps(range)) {
-        Some(cut) => Err(in_the_way(cut, "lies only partly in this range")),
+        Some(cut) => Err(in_the_way(cut, "is not exactly this range")),
         None if all.len() == count => Err(Refusal::NotFound {
             what: "reservation",
             name: range.to_string(),
@@ -97,8 +97,6 @@ fn in_the_way(reservation: &Reservation, why: &str) -> Refusal {
     let Reservation { range, owner, .. } = reservation;
     invalid(
         "reservation",
-        format!(
-            "{range} of {owner} {why}; see `berthctl reservation list`, and choose another range"
-        ),
+        format!("{range} of {owner} {why}; see `berthctl vswitch show`, and choose another range"),
     )
 }

@@ -9,6 +9,7 @@ use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
+use crate::version::MACHINES;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -60,10 +61,12 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
     let goes = |at: IpAddr| !after.contains(at) || after.excludes(at);
     let warm = warm::given_back(context, before, goes);
     check_use(context, before, &warm, goes)?;
+    // A restore can bring back an exclusion in which a pod lives by now. Release 0.1.0 freed that address with it.
+    let was_excluded = |at| before.excludes(at) && context.ledger.version() >= MACHINES;
     let grown = lived_in(context, &after)
         .into_iter()
         .filter(|change| match change {
-            Change::Address { address, .. } => !before.contains(*address),
+            Change::Address { address, .. } => !before.contains(*address) || was_excluded(*address),
             _ => true,
         });
     let mut changes = warm;

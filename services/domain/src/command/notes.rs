@@ -22,7 +22,7 @@ stored! {
     pub enum Note {
         /// Adds a reservation, or replaces the one of exactly this range.
         Reserve(reservation: Reservation) = 1 hashed 1,
-        /// Ends the reservations that lie in this range.
+        /// Ends the reservation of exactly this range.
         Unreserve(range: AddressRange) = 2 hashed 2,
         /// Ends the reservations that are due at this wall time.
         Lapse(wall_ms: u64) = 3 hashed 3,

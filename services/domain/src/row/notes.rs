@@ -60,6 +60,13 @@ impl VSwitch {
         self.notes.as_ref().map_or(&[], |notes| &notes.reservations)
     }
 
+    /// The reservation that an address lies in.
+    pub fn reservation_of(&self, address: std::net::IpAddr) -> Option<&Reservation> {
+        self.reservations()
+            .iter()
+            .find(|one| one.range.contains(address))
+    }
+
     /// What it excludes apart from its reservations.
     pub fn exclusions(&self) -> Vec<AddressRange> {
         let reserved: Vec<_> = self.reservations().iter().map(|one| one.range).collect();

@@ -30,6 +30,15 @@ const HOT: [&str; 2] = [
     "/berth.v1.Allocator/Allocate",
     "/berth.v1.Allocator/Release",
 ];
+/// Prometheus sees a first refusal only if its series began at zero.
+const ALERTED: [&str; 6] = [
+    "exhausted",
+    "cooling",
+    "node_full",
+    "facts_missing",
+    "disk_low",
+    "recovering",
+];
 /// Methods that there are not share one label: a caller must not be able to make new series.
 const UNKNOWN: &str = "unknown";
 
@@ -55,9 +64,13 @@ impl Calls {
                 };
                 (row.method, hot)
             });
+        let refusals = registry.counter_family("refusals", "Calls refused, by reason", &["reason"]);
+        for reason in ALERTED {
+            refusals.with(&[reason]);
+        }
         Self {
             hot: Arc::new(hot.collect()),
-            refusals: registry.counter_family("refusals", "Calls refused, by reason", &["reason"]),
+            refusals,
             count,
             latency,
         }

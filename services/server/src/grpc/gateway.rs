@@ -82,7 +82,9 @@ impl Gateway {
 /// Whether somebody who has reached one address of this machine reaches a listener at the other.
 fn reaches(called: SocketAddr, listener: IpAddr) -> bool {
     let called = called.ip().to_canonical();
-    called.is_loopback() || listener.is_unspecified() || listener == called
+    called.is_loopback()
+        || listener.is_unspecified() && (listener.is_ipv6() || called.is_ipv4())
+        || listener == called
 }
 
 /// Any web site can point its own name at this server and read it through a visitor's browser (DNS rebinding).

@@ -78,7 +78,18 @@ fn names(change: &Change) -> Option<String> {
         }
         Change::Claim { before, after, .. } => either(before, after)?.name.to_string(),
         Change::Node { before, after, .. } => either(before, after)?.name.to_string(),
-        Change::VSwitch { before, after, .. } => either(before, after)?.name.to_string(),
+        Change::VSwitch { before, after, .. } => {
+            let [old, new] =
+                [before, after].map(|row| row.as_ref().map_or(&[][..], |row| row.reservations()));
+            let changed = old
+                .iter()
+                .chain(new)
+                .filter(|one| old.contains(one) != new.contains(one));
+            let words: String = changed
+                .map(|one| format!(" {} {}", one.owner, one.comment))
+                .collect();
+            format!("{}{words}", either(before, after)?.name)
+        }
         _ => return None,
     })
 }

@@ -83,12 +83,18 @@ impl Health {
             self.certificate.with(&[listener]).set(left.as_secs_f64());
         }
         let (fills, status) = gate
-            .read_stale(|ledger, status| (Fill::all(ledger), status.clone()))
+            .read_stale(|ledger, status| {
+                (
+                    (!ledger.is_recovering()).then(|| Fill::all(ledger)),
+                    status.clone(),
+                )
+            })
             .await?;
         for family in [&self.used, &self.warning, &self.active] {
             family.clear();
         }
-        for fill in fills {
+        // During a recovery nothing counts as free.
+        for fill in fills.unwrap_or_default() {
             let labels = [
                 fill.vswitch.name.as_str(),
                 &fill.subnet.family().to_string(),

@@ -27,7 +27,10 @@ async fn once(gate: &AdmissionGate) -> Result<(), Failure> {
         let due = ledger
             .vswitches()
             .filter(|row| row.reservations().iter().any(|one| one.is_due(now)));
-        due.map(|row| row.name.clone()).collect::<Vec<_>>()
+        // After a restore, an administrator may have to extend a reservation again.
+        due.filter(|_| !ledger.is_recovering())
+            .map(|row| row.name.clone())
+            .collect::<Vec<_>>()
     });
     for name in due.await? {
         let command = Command::NoteVSwitch(NoteVSwitch {

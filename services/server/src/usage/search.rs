@@ -1,9 +1,10 @@
 //! Walks over a frozen ledger: the search box, and who has the most addresses.
 
+use crate::facts::Waiting;
 use crate::history::Words;
 use berth_domain::Ledger;
 use berth_domain::address::parse;
-use berth_domain::id::VSwitchId;
+use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::row::{Allocation, Node, Phase};
 use berth_proto::v1;
 use ipnet::IpNet;
@@ -19,7 +20,12 @@ struct Search<'a> {
 }
 
 /// What the text names: as an address, a network or a MAC if it is one, and as a part of a name.
-pub fn matches(ledger: &Ledger, text: &str, words: &Words) -> v1::ListMatchesResponse {
+pub fn matches(
+    ledger: &Ledger,
+    waiting: Vec<Waiting>,
+    text: &str,
+    words: &Words,
+) -> v1::ListMatchesResponse {
     let mut search = Search {
         ledger,
         answer: Default::default(),
@@ -31,6 +37,21 @@ pub fn matches(ledger: &Ledger, text: &str, words: &Words) -> v1::ListMatchesRes
     }
     search.subnets(words);
     search.names(words);
+    let has_none = |pod: &ClaimName| {
+        pod.pod().is_some_and(|name| {
+            ledger
+                .pod_allocations(&pod.cluster, &pod.namespace, name)
+                .is_empty()
+        })
+    };
+    let waiting = waiting
+        .into_iter()
+        .filter(|one| has_none(&one.pod))
+        .map(|one| (one.pod.to_string(), one.wait.why));
+    search.add(
+        "pod",
+        &mut waiting.filter(|(name, _)| words.are_in(&[name])),
+    );
     v1::ListMatchesResponse {
         revision: ledger.revision().0,
         ..search.answer

@@ -193,11 +193,17 @@ pub fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = 
             .map(move |row| (&**row, fact(row)))
             .take_while(|(_, fact)| !matches!(fact, Some(Lookup::NoSource | Lookup::Missing(_))))
     });
-    looked_up.filter_map(|(row, fact)| matches!(fact, Some(Lookup::Gone(_))).then_some(row))
+    looked_up.filter_map(|(row, fact)| match fact? {
+        Lookup::Gone(_) => Some(row),
+        // A StatefulSet's next pod has the same name.
+        Lookup::Known(fact, _) => Some(row)
+            .filter(|row| !fact.uid.is_empty() && !["", &fact.uid].contains(&row.pod.uid.as_str())),
+        _ => None,
+    })
 }
 
 fn leak(row: &Allocation) -> Trouble {
-    let message = "Kubernetes has no such pod, but it holds an address; if its sandbox is gone, see `berthctl allocation release`";
+    let message = "a pod that Kubernetes no longer has holds an address; if its sandbox is gone, see `berthctl allocation release`";
     Trouble {
         cluster: Some(row.key.cluster.clone()),
         namespace: row.pod.namespace.to_string(),

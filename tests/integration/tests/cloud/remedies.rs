@@ -110,3 +110,42 @@ async fn messages_name_the_remedy() {
     let said = world.refused(1, "more").await;
     assert!(said.contains("berthctl pool set web --vswitch"), "{said}");
 }
+
+/// Promise: a MAC in any spelling leads to its ENI, whose timeline has its own pod and no other.
+#[tokio::test(flavor = "multi_thread")]
+async fn from_a_mac_to_a_timeline() {
+    let world = World::usual(1, TYPE, "exclusive").await;
+    addresses(world.come(pods(1, 2)).await);
+    let eni = world
+        .enis()
+        .await
+        .into_iter()
+        .find(|eni| eni.bound == 1)
+        .expect("an ENI");
+    let text = eni.mac.to_uppercase().replace(':', "-");
+    let found = world
+        .client
+        .list_matches(v1::ListMatchesRequest { text, stale: false })
+        .await
+        .expect("an answer");
+    assert_eq!(
+        Vec::from_iter(found.matches.iter().map(|one| &one.name)),
+        [&eni.id]
+    );
+    let subject = Some(v1::list_history_request::Subject::Eni(eni.id));
+    let page = world
+        .client
+        .list_history(v1::ListHistoryRequest {
+            subject,
+            ..Default::default()
+        })
+        .await
+        .expect("a page");
+    let count = |cause| {
+        page.groups
+            .iter()
+            .filter(|group| group.cause == cause)
+            .count()
+    };
+    assert!(count("bind") == 1 && count("advance-job") > 0, "{page:?}");
+}

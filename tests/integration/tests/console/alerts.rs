@@ -3,11 +3,12 @@
 use crate::clock::Clock;
 use crate::world::*;
 use berth_testkit::certificates::Authority;
+use berth_testkit::process::Member;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -154,6 +155,7 @@ fn is_settled(scrape: &Scrape) -> bool {
         of("commit_index").fold(0.0, f64::max),
     );
     of("is_ready").any(|ready| ready == 1.0)
+        && of("scrape_is_stale").all(|stale| stale == 0.0)
         && of("member_active").sum::<f64>() == running as f64
         && of("matched_index")
             .filter(|matched| *matched >= commit)
@@ -166,17 +168,20 @@ fn expect(query: &str, stage: usize, has_series: bool) -> Value {
     json!({"expr": format!("group({query})"), "eval_time": format!("{}m", MINUTES * (stage + 1) - 1), "exp_samples": samples})
 }
 
-struct SmallDisk(PathBuf);
+/// A disk of a known size under a member, whatever this machine has free.
+struct Disk(PathBuf);
 
-impl SmallDisk {
-    fn under(data: &Path) -> Self {
-        let script = r#"mv "$0" "$0.old" && mkdir "$0" && mount -t tmpfs -o size=1g none "$0" && cp -a "$0.old/." "$0""#;
-        printed(Command::new("sh").args(["-c", script]).arg(data));
-        Self(data.into())
+impl Disk {
+    fn under(member: &mut Member) -> Self {
+        member.kill().expect("killed");
+        let script = r#"mv "$0" "$0.old" && mkdir "$0" && mount -t tmpfs -o size=8g none "$0" && cp -a "$0.old/." "$0""#;
+        printed(Command::new("sh").args(["-c", script]).arg(member.data()));
+        member.restart().expect("started");
+        Self(member.data().into())
     }
 }
 
-impl Drop for SmallDisk {
+impl Drop for Disk {
     fn drop(&mut self) {
         drop(Command::new("umount").arg("--lazy").arg(&self.0).status());
     }
@@ -208,7 +213,11 @@ fn troubles_of_members(world: &mut World, recording: &mut Recording) {
         sum == 2.0
     });
     let members = world.cluster.members();
-    let _disk = SmallDisk::under(members[follower].data());
+    printed(
+        Command::new("mount")
+            .arg("-oremount,size=1g")
+            .arg(members[follower].data()),
+    );
     members[follower].restart().expect("started");
     recording.record(&["DiskShort"], "member_active", |sum| sum == 3.0);
     members[1..]
@@ -233,6 +242,13 @@ fn each_trouble_raises_its_alert() {
             .client_tls(&issue("member/one"), &issue("admin/one")),
         "10.0.3.0/29",
     );
+    let _disks: Vec<Disk> = world
+        .cluster
+        .members()
+        .iter_mut()
+        .map(Disk::under)
+        .collect();
+    world.cluster.wait_until_ready().expect("ready");
     let targets = world
         .cluster
         .members()

@@ -34,6 +34,24 @@ fn filters_order_and_formats() {
         world.ctl("top --filter addresses>9 --no-headers"),
         "shop  10  0  90.9\n"
     );
+    for (filter, count) in [
+        ("bound_at>1h␣ago", 11),
+        ("bound_at<2020-01-01␣13:00", 0),
+        ("pod=relay", 1),
+        ("addresses=10.0.3.0/29", 6),
+        ("static=false", 11),
+    ] {
+        assert_eq!(
+            world
+                .ctl(&format!("allocation list -o name --filter {filter}"))
+                .lines()
+                .count(),
+            count,
+            "{filter}"
+        );
+    }
+    world.refuses("vswitch list --filter free<1k", "write a value like 242");
+    world.refuses("node list --filter name=worker*", "no patterns");
     world.refuses("node list --sort-by zome", "use one of: name");
     world.refuses("node list --filter zone", "no condition");
     world.refuses("vswitch delete pods --filter zone=b", "unexpected argument");

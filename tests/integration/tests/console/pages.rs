@@ -70,12 +70,9 @@ fn every_page_in_a_browser() {
         "reservation set 10.8.128.0/20 --owner storage --comment {MARKUP}"
     ));
     world.add("shop/db-0");
-    until("a pod that waits", || {
-        !world.fails("shop/db-0", "worker-2").is_empty()
-            && world.json("explain shop/db-0")["waits_for"].is_string()
-    });
+    world.keep_asking("shop/db-0", "worker-2");
     let (console, follower) = (
-        Running::start(&mut world.command("console")),
+        Running::start(&mut world.command("console --timeout 1min")),
         (world.leader() + 1) % 3,
     );
     let members = world.cluster.members();

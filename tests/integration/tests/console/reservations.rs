@@ -17,13 +17,14 @@ fn reserved_until_its_end() {
     );
     assert!(world.add("shop/web-0").starts_with("10.0.3.6"));
     world.ctl("vswitch set pods --exclude=");
+    assert!(world.ctl("whohas 10.0.3.3").contains("storage"));
     world.fails("shop/web-1", "worker-1");
     assert!(
         world
             .ctl("check")
             .contains("warning: VSwitch pods: 10.0.3.0/29 is 100 % full")
     );
-    world.ctl("reservation set 10.0.3.2-5 --owner storage --for 8s");
+    world.ctl("reservation set 10.0.3.2-5 --for 8s");
     until("its end", || {
         world.ctl("reservation list -o name").is_empty()
     });
@@ -58,7 +59,7 @@ fn reservations_overlap_nothing() {
             "outside every subnet",
         ),
         ("reservation set 10.0.3.50 --owner web --until 3d", "--for"),
-        ("reservation delete 10.0.3.205", "only partly"),
+        ("reservation delete 10.0.3.192/27", "not exactly"),
         (
             "vswitch set pods --add-exclude 10.0.3.205",
             "of storage would overlap",
@@ -72,7 +73,7 @@ fn reservations_overlap_nothing() {
         before
     );
     for _ in 0..2 {
-        world.ctl("reservation delete 10.0.3.192/27 --request-id once");
+        world.ctl("reservation delete 10.0.3.200-210 --request-id once");
     }
     assert_eq!(world.json("vswitch show pods")["exclusions"], before);
 }

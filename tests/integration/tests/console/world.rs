@@ -134,6 +134,17 @@ impl World {
             .to_string()
     }
 
+    /// As a kubelet does for a pod that waits, so that every new leader hears of it.
+    #[cfg(feature = "console-tests")]
+    pub fn keep_asking(&self, pod: &str, node: &str) {
+        let (client, request) = (self.client.within(Duration::from_secs(2)), add(pod, node));
+        self.runtime.spawn(async move {
+            while client.allocate(request.clone()).await.is_err() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        });
+    }
+
     pub fn del(&self, pod: &str) {
         let v1::AllocateRequest {
             attachment,
@@ -155,7 +166,11 @@ impl World {
 
     /// Its place among the members.
     pub fn leader(&self) -> usize {
-        let name = self.ctl("member list --filter state=leads -o name");
+        let mut name = String::new();
+        until("a leader", || {
+            name = self.ctl("member list --filter state=leads -o name");
+            !name.is_empty()
+        });
         name.trim()
             .trim_start_matches("berth-")
             .parse::<usize>()

@@ -18,9 +18,10 @@ const KUBECTL_PLUGIN: &str = "kubectl-berth";
 const UNITS: [&str; 2] = ["berth-agent.service", "berthd.service"];
 
 /// In `deploy`; of a folder, all files.
-const EXAMPLES: [&str; 4] = [
+const EXAMPLES: [&str; 5] = [
     "conflist.schema.json",
     "conflists",
+    "monitoring",
     "operator.yaml",
     "plan.example.toml",
 ];

@@ -520,3 +520,45 @@ fn what_a_node_does_not_report_has_ended() {
         }
     }
 }
+
+/// Promise (A2): the end of a reservation from a backup does not free an address in which a pod lives by now.
+#[test]
+fn a_restored_reservation_ends_around_a_pod() {
+    use crate::command::{Note, NoteVSwitch};
+    let range = crate::address::AddressRange {
+        first: ip("10.0.0.70"),
+        last: ip("10.0.0.71"),
+    };
+    let owner = name("storage", Reason::new);
+    let reservation = crate::row::Reservation {
+        range,
+        comment: owner.clone(),
+        owner,
+        until_wall_ms: Some(1),
+    };
+    let mut world = restored(|_| {});
+    world.raise(crate::version::MACHINES);
+    let name = world
+        .ledger
+        .vswitch_containing(range.first)
+        .expect("one")
+        .name
+        .clone();
+    let note = |note| {
+        Command::NoteVSwitch(NoteVSwitch {
+            name: name.clone(),
+            note,
+        })
+    };
+    world.done(note(Note::Reserve(reservation)));
+    confirm(&mut world, 0, vec![live("a", "10.0.0.70")]);
+    confirm(&mut world, 1, vec![]);
+    world.done(note(Note::Lapse(1)));
+    world.refused(Command::Bind(world.add("b", "10.0.0.70")));
+    assert_eq!(
+        world.ledger.phase(range.first),
+        crate::row::Phase::Quarantined
+    );
+    // Negative control: its neighbour is free.
+    world.bind(world.add("b", "10.0.0.71"));
+}

@@ -105,12 +105,14 @@ pub(super) async fn who_has(
             ..WhoHas::default()
         },
     };
-    // An address that never changed is what the vSwitch's rule makes it: free, or excluded.
-    let never_used = match vswitch.excludes(address) {
+    // An exclusion makes no event for each of its addresses.
+    let state = match vswitch.excludes(address) {
         true => v1::AddressState::Excluded,
-        false => v1::AddressState::Free,
+        false => then
+            .state
+            .as_ref()
+            .map_or(v1::AddressState::Free, event::state),
     };
-    let state = then.state.as_ref().map_or(never_used, event::state);
     let host = match &then.state {
         Some(AddressState::Answered { by, .. }) => by.to_string(),
         _ => String::new(),
@@ -145,6 +147,9 @@ pub(super) async fn who_has(
         since_revision,
         revision,
         host,
+        reservation: vswitch
+            .reservation_of(address)
+            .map(|one| view::reservation(&vswitch, one)),
     })
 }
 

@@ -158,8 +158,14 @@ pub(super) async fn matches(
             "is empty; give an address, a CIDR, a MAC or a part of a name",
         )
     })?;
+    let facts = service.gate.facts().clone();
     walk(service, request.stale, move |ledger| {
-        Ok(search::matches(ledger, request.text.trim(), &words))
+        Ok(search::matches(
+            ledger,
+            facts.waiting(),
+            request.text.trim(),
+            &words,
+        ))
     })
     .await
 }

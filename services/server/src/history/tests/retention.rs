@@ -52,6 +52,14 @@ fn what_is_kept_has_its_answers() {
             refused.to_string().contains("the history begins at 1970"),
             "{refused}"
         );
+        let overtaken = reader
+            .after(Revision(1), 10)
+            .await
+            .expect_err("a watcher that was too slow");
+        assert!(
+            overtaken.to_string().contains("the oldest revision is"),
+            "{overtaken}"
+        );
         let name = |row: Option<Arc<VSwitch>>| row.map(|row| row.name.to_string());
         // Never touched, touched before the beginning only, and touched again since.
         for address in ["10.0.200.1", "10.0.0.1", "10.0.0.250"] {

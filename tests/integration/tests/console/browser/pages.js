@@ -121,11 +121,11 @@ async function things() {
   await see("since_wall_ms");
   await page.goto(`${members[follower].url}#/eni?name=eni-1`);
   await see("No event matches.");
+  await audit("eni");
   await press("link", "Attention");
   await see("default/shop/cache-0");
 }
 
-// Only the leader that heard the pod's request knows of it, so this comes first.
 async function waiting() {
   await page.goto(`${members[follower].url}#/pod?name=shop/db-0`);
   await see("Waits: Hand-over");

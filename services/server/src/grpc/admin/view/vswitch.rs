@@ -108,7 +108,7 @@ fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {
     taken.collect()
 }
 
-fn reservation(row: &VSwitch, one: &Reservation) -> v1::Reservation {
+pub(in crate::grpc::admin) fn reservation(row: &VSwitch, one: &Reservation) -> v1::Reservation {
     v1::Reservation {
         range: one.range.to_string(),
         vswitch: row.name.to_string(),
