@@ -8,6 +8,7 @@ mod storm;
 
 use std::path::PathBuf;
 
+use berth_client::TlsFiles;
 use berth_loadtest::scenario::Scenario;
 use berth_loadtest::{Error, Plan, System, Watched};
 use clap::{Args, Parser, Subcommand};
@@ -76,6 +77,15 @@ pub struct RunArguments {
     /// The endpoints are etcd's: a create-if-absent transaction of the same size for each ADD
     #[arg(long)]
     etcd: bool,
+    /// For https endpoints: the authority that signed the servers' certificates
+    #[arg(long, value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// The client's certificate; for Berth, an administrator's
+    #[arg(long, value_name = "FILE", requires_all = ["tls_ca", "tls_key"])]
+    tls_cert: Option<PathBuf>,
+    /// Its key
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
     /// Closed loop: so many requests always under way, one round each; '' = none
     #[arg(long, value_name = "N,..", value_parser = numbers)]
     in_flight: Option<Numbers>,
@@ -145,6 +155,15 @@ impl RunArguments {
                 System::Berth(endpoints)
             },
             watched: self.watch.clone(),
+            tls: self.tls(),
+        })
+    }
+
+    fn tls(&self) -> Option<TlsFiles> {
+        Some(TlsFiles {
+            authority: self.tls_ca.clone()?,
+            identity: self.tls_cert.clone().zip(self.tls_key.clone()),
+            server_name: None,
         })
     }
 }

@@ -15,6 +15,10 @@ use arguments::{Arguments, Command};
 use arguments::{FillArguments, HandOverArguments, PluginsArguments, ReadyArguments};
 use arguments::{RunArguments, StormArguments};
 
+/// The load tester shares its cores with what it measures, so it should take little of them.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     // Before anything else has used memory: what it starts is weighed.
     let mut words = std::env::args_os().skip(1).peekable();

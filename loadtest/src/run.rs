@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use berth_client::{Options, TlsFiles};
+
 use crate::book::Book;
 use crate::churn::{self, World};
 use crate::load::{self, Length, Measured};
@@ -26,6 +28,8 @@ pub struct Plan {
     pub system: System,
     /// Whose CPU time and memory are reported; the load tester's own always is.
     pub watched: Vec<Watched>,
+    /// Needed for https endpoints.
+    pub tls: Option<TlsFiles>,
 }
 
 /// Against whom.
@@ -44,16 +48,20 @@ pub fn run(plan: &Plan, said: impl Fn(&Round)) -> Result<Report, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
+    let servers = |endpoints| Options {
+        tls: plan.tls.clone(),
+        ..Options::endpoints(endpoints)
+    };
     runtime.block_on(async {
         match (&plan.scenario, &plan.system) {
             (Scenario::Allocate(story), System::Berth(endpoints)) => {
-                allocate(story, endpoints, &watched, said).await
+                allocate(story, servers(endpoints), &watched, said).await
             }
             (Scenario::Allocate(story), System::Etcd(endpoints)) => {
-                transact(story, endpoints, &watched, said).await
+                transact(story, servers(endpoints), &watched, said).await
             }
             (Scenario::Churn(story), System::Berth(endpoints)) => {
-                churned(story, endpoints, &watched, said).await
+                churned(story, servers(endpoints), &watched, said).await
             }
             (Scenario::Churn(_), System::Etcd(_)) => Err(Error::Scenario {
                 scenario: "churn".to_owned(),
@@ -65,7 +73,7 @@ pub fn run(plan: &Plan, said: impl Fn(&Round)) -> Result<Report, Error> {
 
 async fn allocate(
     story: &Allocate,
-    endpoints: &[String],
+    servers: Options,
     watched: &[Watched],
     said: impl Fn(&Round),
 ) -> Result<Report, Error> {
@@ -78,7 +86,7 @@ async fn allocate(
         seed: story.seed,
         facts: story.pod_facts.then(BerthAdd::pods_known_before),
     };
-    let prepared = Arc::new(setup::prepare(endpoints, wanted).await?);
+    let prepared = Arc::new(setup::prepare_with(servers, wanted).await?);
     let target = BerthAdd::connect(Arc::clone(&prepared)).await?;
     let payload_bytes = target.payload_bytes();
     let rounds = rounds(story, target.clone(), "ADD", watched, said).await?;
@@ -97,11 +105,11 @@ async fn allocate(
 
 async fn transact(
     story: &Allocate,
-    endpoints: &[String],
+    servers: Options,
     watched: &[Watched],
     said: impl Fn(&Round),
 ) -> Result<Report, Error> {
-    let target = EtcdCreate::connect(endpoints, std::process::id().into()).await?;
+    let target = EtcdCreate::connect(servers, std::process::id().into()).await?;
     let report = Report {
         system: "etcd".to_owned(),
         version: target.version().to_owned(),
@@ -187,7 +195,7 @@ fn of_load(
 
 async fn churned(
     story: &Churn,
-    endpoints: &[String],
+    servers: Options,
     watched: &[Watched],
     said: impl Fn(&Round),
 ) -> Result<Report, Error> {
@@ -200,7 +208,7 @@ async fn churned(
         seed: story.seed,
         facts: Some(World::pods_known_before(story)),
     };
-    let prepared = Arc::new(setup::prepare(endpoints, wanted).await?);
+    let prepared = Arc::new(setup::prepare_with(servers, wanted).await?);
     let book = Arc::new(Mutex::new(Book::default()));
     let world = World::new(story, Arc::clone(&prepared), Arc::clone(&book));
     let sample = Sample::take(watched)?;

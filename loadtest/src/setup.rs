@@ -73,7 +73,15 @@ pub(crate) struct Wanted<'a> {
 
 /// Makes what is missing; what is there already is used.
 pub(crate) async fn prepare(endpoints: &[String], wanted: Wanted<'_>) -> Result<Prepared, Error> {
-    let mut options = Options::endpoints(endpoints);
+    prepare_with(Options::endpoints(endpoints), wanted).await
+}
+
+/// As [`prepare`], for servers that may need certificates.
+pub(crate) async fn prepare_with(
+    mut options: Options,
+    wanted: Wanted<'_>,
+) -> Result<Prepared, Error> {
+    let endpoints = &options.endpoints.clone();
     options.deadline = READY_WITHIN;
     let client = Client::new(options).map_err(|source| failed("connect", source))?;
     let (leader, status) = leader(&client, endpoints).await?;

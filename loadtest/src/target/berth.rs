@@ -35,13 +35,13 @@ type Answer = (u64, Option<Vec<String>>);
 impl BerthAdd {
     pub(crate) async fn connect(prepared: Arc<Prepared>) -> Result<Self, Error> {
         let endpoint = &prepared.leader;
-        let channel =
-            Channel::connect(endpoint, None)
-                .await
-                .map_err(|error| Error::Unreachable {
-                    endpoints: endpoint.clone(),
-                    reason: error.to_string(),
-                })?;
+        let pem = prepared.client.certificates().map(|files| files.current());
+        let channel = Channel::connect(endpoint, pem.as_deref())
+            .await
+            .map_err(|error| Error::Unreachable {
+                endpoints: endpoint.clone(),
+                reason: error.to_string(),
+            })?;
         Ok(Self {
             channel,
             prepared,
@@ -137,7 +137,7 @@ fn fact(number: u64) -> Report {
 
 /// 64 hex digits, as container runtimes make them.
 pub(crate) fn container_id(run: u64, number: u64) -> String {
-    let parts: Vec<_> = (0..3).map(|part| mix(run.wrapping_add(part))).collect();
+    let parts = [0, 1, 2].map(|part| mix(run.wrapping_add(part)));
     format!(
         "{:016x}{:016x}{:016x}{number:016x}",
         parts[0], parts[1], parts[2]

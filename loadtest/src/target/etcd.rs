@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_client::Channel;
+use berth_client::{Certificates, Channel, Options, Pem};
 use prost::Message;
 use tokio::time::{Instant, sleep};
 
@@ -38,10 +38,11 @@ struct About {
 // === impl EtcdCreate ===
 
 impl EtcdCreate {
-    pub(crate) async fn connect(endpoints: &[String], run: u64) -> Result<Self, Error> {
+    pub(crate) async fn connect(servers: Options, run: u64) -> Result<Self, Error> {
+        let (endpoints, pem) = (&servers.endpoints, certificates(&servers)?);
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
-            match leader(endpoints).await {
+            match leader(endpoints, pem.as_deref()).await {
                 Ok((channel, version)) => {
                     let members = endpoints.len();
                     let about = Arc::new(About {
@@ -112,11 +113,19 @@ impl Target for EtcdCreate {
     }
 }
 
+fn certificates(servers: &Options) -> Result<Option<Arc<Pem>>, Error> {
+    let read = |files| Certificates::read(files, ["tls-ca", "tls-cert", "tls-key"]);
+    let read = servers.tls.clone().map(read).transpose();
+    Ok(read
+        .map_err(|source| crate::setup::failed("read certificates", source))?
+        .map(|files| files.current()))
+}
+
 /// A connection to whoever leads, and the version it runs.
-async fn leader(endpoints: &[String]) -> Result<(Channel, String), String> {
+async fn leader(endpoints: &[String], pem: Option<&Pem>) -> Result<(Channel, String), String> {
     let mut last = "nobody leads".to_owned();
     for endpoint in endpoints {
-        match status(endpoint).await {
+        match status(endpoint, pem).await {
             Ok((channel, status)) => {
                 let member = status.header.map_or(0, |header| header.member_id);
                 if status.leader != 0 && status.leader == member {
@@ -129,8 +138,8 @@ async fn leader(endpoints: &[String]) -> Result<(Channel, String), String> {
     Err(last)
 }
 
-async fn status(endpoint: &str) -> Result<(Channel, StatusResponse), String> {
-    let channel = Channel::connect(endpoint, None)
+async fn status(endpoint: &str, pem: Option<&Pem>) -> Result<(Channel, StatusResponse), String> {
+    let channel = Channel::connect(endpoint, pem)
         .await
         .map_err(|error| error.to_string())?;
     let answer = MaintenanceClient::new(channel.clone())

@@ -13,6 +13,7 @@ use fake::{Fake, Fault};
 fn load(fault: Fault, scenario: Scenario) -> Report {
     let fake = Fake::start(fault);
     let plan = Plan {
+        tls: None,
         scenario,
         system: System::Berth(vec![fake.endpoint]),
         watched: vec![Watched {

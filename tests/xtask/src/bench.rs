@@ -21,6 +21,7 @@ mod servers;
 mod settings;
 mod steps;
 mod storm;
+mod tls;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -69,6 +70,9 @@ pub struct Arguments {
     /// Leaves etcd out, for a machine without a network
     #[arg(long)]
     without_etcd: bool,
+    /// Compares the systems in clear text; by default clients and replicas of both use mutual TLS
+    #[arg(long)]
+    without_tls: bool,
     /// Where the data of the systems goes while they run: on the disk that is to be measured
     #[arg(long, value_name = "DIRECTORY")]
     data: Option<PathBuf>,
@@ -193,28 +197,36 @@ impl Bench<'_> {
                 idle::measure(self)
             });
         reports.idle = Some(idle?);
+        let tls = self
+            .settings
+            .tls
+            .then(|| tls::Authority::new(self.folder))
+            .transpose()?;
+        (1..=self.settings.rounds).try_for_each(|round| self.round(round, tls.as_ref(), reports))
+    }
+
+    /// Each system has one turn.
+    fn round(&self, round: u32, tls: Option<&tls::Authority>, reports: &mut Reports) -> Result<()> {
         let seconds = self.settings.turn_seconds();
-        for round in 1..=self.settings.rounds {
-            let name = |what: &str| format!("{what}, round {round} of {}", self.settings.rounds);
-            for replicas in [1, 3] {
-                let name = name(&format!("berth, {replicas} replica(s)"));
-                let turn = || {
-                    self.load
-                        .allocate(berth::start(self.programs, replicas, self.data)?)
-                };
-                let report = self.progress.piece(&name, seconds, turn)?;
-                match replicas {
-                    1 => reports.one_replica.push(report),
-                    _ => reports.three_replicas.push(report),
-                }
-            }
-            if let Some(etcd) = self.etcd {
-                let turn = || self.load.transact(etcd.start(self.data)?);
-                let report = self
-                    .progress
-                    .piece(&name("etcd, 3 members"), seconds, turn)?;
-                reports.etcd.push(report);
-            }
+        let name = |what: &str| format!("{what}, round {round} of {}", self.settings.rounds);
+        for (replicas, reports) in [
+            (1, &mut reports.one_replica),
+            (3, &mut reports.three_replicas),
+        ] {
+            let name = name(&format!("berth, {replicas} replica(s)"));
+            let start = || berth::start(self.programs, replicas, self.data, tls);
+            let turn = || self.load.allocate(start()?, tls, &[]);
+            reports.push(self.progress.piece(&name, seconds, turn)?);
+        }
+        if let Some(etcd) = self.etcd {
+            let turn = || {
+                self.load
+                    .allocate(etcd.start(self.data, tls)?, tls, &["--etcd"])
+            };
+            let name = name("etcd, 3 members");
+            reports
+                .etcd
+                .push(self.progress.piece(&name, seconds, turn)?);
         }
         Ok(())
     }
@@ -224,7 +236,7 @@ impl Bench<'_> {
         for replicas in [1, 3] {
             let turn = || {
                 self.load
-                    .churn(berth::start(self.programs, replicas, self.data)?)
+                    .churn(berth::start(self.programs, replicas, self.data, None)?)
             };
             let name = format!("churn, {replicas} replica(s)");
             reports
@@ -237,7 +249,7 @@ impl Bench<'_> {
     fn plugins(&self, reports: &mut Reports) -> Result<()> {
         let seconds = self.settings.plugins_seconds();
         let turn = || {
-            let servers = berth::start(self.programs, 1, self.data)?;
+            let servers = berth::start(self.programs, 1, self.data, None)?;
             self.load.plugins(servers, self.data)
         };
         let name = "berth-cni and host-local as processes";
@@ -317,6 +329,7 @@ fn tell(
     let document = json!({
         "machine": machine.document(),
         "quick": arguments.quick,
+        "tls": settings.tls,
         "durable": { "berth": berth::DURABLE, "etcd": etcd::DURABLE },
         "figures": figures::document(&figures::figures(reports)),
         "one_replica": reports.one_replica,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::servers::{Servers, free_addresses};
+use super::tls::{self, Authority};
 use crate::child;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -13,6 +14,11 @@ use crate::workspace;
 /// What an answer means.
 pub const DURABLE: &str = "an ADD is answered after the log entry that holds it was written and synced \
 (sync_data on sled's file) by a majority of the replicas, and applied";
+
+const TLS_FLAGS: [[&str; 3]; 2] = [
+    ["--tls-client-ca", "--tls-client-cert", "--tls-client-key"],
+    ["--tls-peer-ca", "--tls-peer-cert", "--tls-peer-key"],
+];
 
 /// What the bench runs.
 #[derive(Debug)]
@@ -35,6 +41,7 @@ pub struct Server {
     pub name: String,
     /// Where clients ask.
     pub endpoint: String,
+    peer: String,
     listeners: Vec<SocketAddr>,
     folder: PathBuf,
 }
@@ -73,32 +80,43 @@ pub fn programs(folder: &Path) -> Result<Programs> {
 }
 
 /// Starts a new cluster of one or three; the load tester waits for its leader.
-pub fn start(programs: &Programs, replicas: usize, data: &Path) -> Result<Servers> {
-    if replicas == 1 {
-        return Ok(start_alone(programs, data)?.0);
-    }
-    Ok(start_three(programs, data)?.0)
+pub fn start(
+    programs: &Programs,
+    replicas: usize,
+    data: &Path,
+    tls: Option<&Authority>,
+) -> Result<Servers> {
+    Ok(start_all(programs, replicas, data, tls)?.0)
 }
 
 /// Starts three replicas that can be started again, one by one.
 pub fn start_three(programs: &Programs, data: &Path) -> Result<(Servers, Vec<Server>)> {
-    let mut servers = Servers::new("berth", data)?;
-    let all = all(3, &servers)?;
-    for server in &all {
-        let mut command = server.in_cluster(programs, &all);
-        servers.start(&server.name, server.endpoint.clone(), &mut command)?;
-    }
-    Ok((servers, all))
+    start_all(programs, 3, data, None)
 }
 
 /// Starts one replica that can be started again.
 pub fn start_alone(programs: &Programs, data: &Path) -> Result<(Servers, Server)> {
+    let (servers, mut all) = start_all(programs, 1, data, None)?;
+    Ok((servers, all.remove(0)))
+}
+
+fn start_all(
+    programs: &Programs,
+    replicas: usize,
+    data: &Path,
+    tls: Option<&Authority>,
+) -> Result<(Servers, Vec<Server>)> {
     let mut servers = Servers::new("berth", data)?;
-    let mut all = all(1, &servers)?;
-    let server = all.remove(0);
-    let mut command = server.command(programs);
-    servers.start(&server.name, server.endpoint.clone(), &mut command)?;
-    Ok((servers, server))
+    let all = all(replicas, &servers, tls::scheme(tls))?;
+    for server in &all {
+        let mut command = match replicas {
+            1 => server.command(programs),
+            _ => server.in_cluster(programs, &all),
+        };
+        command.args(tls::arguments(tls, ("member", &server.name), &TLS_FLAGS)?);
+        servers.start(&server.name, server.endpoint.clone(), &mut command)?;
+    }
+    Ok((servers, all))
 }
 
 /// Starts one replica, and says where a second one would be.
@@ -107,19 +125,20 @@ pub fn start_alone_with_room(
     data: &Path,
 ) -> Result<(Servers, Server, Server)> {
     let mut servers = Servers::new("berth", data)?;
-    let mut all = all(2, &servers)?;
+    let mut all = all(2, &servers, "http")?;
     let (second, server) = (all.remove(1), all.remove(0));
     let mut command = server.command(programs);
     servers.start(&server.name, server.endpoint.clone(), &mut command)?;
     Ok((servers, server, second))
 }
 
-fn all(replicas: usize, servers: &Servers) -> Result<Vec<Server>> {
+fn all(replicas: usize, servers: &Servers, scheme: &str) -> Result<Vec<Server>> {
     let addresses = free_addresses(3 * replicas)?;
     let server = |(at, listeners): (usize, &[SocketAddr])| {
         let name = format!("berth-{}", at + 1);
         Server {
-            endpoint: format!("http://{}", listeners[0]),
+            endpoint: format!("{scheme}://{}", listeners[0]),
+            peer: format!("{scheme}://{}", listeners[1]),
             listeners: listeners.to_vec(),
             folder: servers.folder(&name),
             name,
@@ -146,7 +165,7 @@ impl Server {
     /// As a new member beside one that runs.
     pub fn joining(&self, programs: &Programs, beside: &Self) -> Command {
         let mut command = self.any(programs);
-        command.args(["--join", &format!("http://{}", beside.listeners[1])]);
+        command.args(["--join", &beside.peer]);
         command
     }
 
@@ -161,8 +180,8 @@ impl Server {
     pub fn again(&self, programs: &Programs, all: &[Self]) -> Command {
         let mut command = self.any(programs);
         for other in all {
-            let (name, client, peer) = (&other.name, &other.endpoint, other.listeners[1]);
-            let member = format!("name={name},client={client},peer=http://{peer}");
+            let (name, client, peer) = (&other.name, &other.endpoint, &other.peer);
+            let member = format!("name={name},client={client},peer={peer}");
             command.args(["--member", &member]);
         }
         command

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::servers::{Servers, free_addresses};
+use super::tls::{self, Authority};
 use crate::child;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -12,6 +13,14 @@ use crate::interrupt::Interrupt;
 pub const DURABLE: &str = "a transaction is answered after its entry was written and synced (fdatasync of the write-ahead \
 log) by a majority of the members, and applied; the key-value file itself is committed every 100 ms";
 
+const TLS_FLAGS: [[&str; 3]; 2] = [
+    ["--trusted-ca-file", "--cert-file", "--key-file"],
+    [
+        "--peer-trusted-ca-file",
+        "--peer-cert-file",
+        "--peer-key-file",
+    ],
+];
 const MEMBERS: usize = 3;
 /// Its default of 2 GiB would end a long run.
 const QUOTA_BYTES: &str = "8589934592";
@@ -77,35 +86,27 @@ impl Etcd {
     }
 
     /// Starts three members; the load tester waits for their leader.
-    pub fn start(&self, data: &Path) -> Result<Servers> {
+    pub fn start(&self, data: &Path, tls: Option<&Authority>) -> Result<Servers> {
         let mut servers = Servers::new("etcd", data)?;
-        let addresses = free_addresses(2 * MEMBERS)?;
-        let members: Vec<_> = addresses.chunks(2).enumerate().collect();
-        let peer = |at: usize| format!("http://{}", addresses[2 * at + 1]);
-        let cluster = members
-            .iter()
-            .map(|(at, _)| format!("etcd-{}={}", at + 1, peer(*at)));
+        let addresses = free_addresses(3 * MEMBERS)?;
+        let url = |at: usize| format!("{}://{}", tls::scheme(tls), addresses[at]);
+        let cluster = (0..MEMBERS).map(|at| format!("etcd-{}={}", at + 1, url(2 * at + 1)));
         let cluster = cluster.collect::<Vec<_>>().join(",");
-        for (at, own) in members {
-            let (name, client) = (format!("etcd-{}", at + 1), format!("http://{}", own[0]));
+        for at in 0..MEMBERS {
+            let (name, client, peer) = (format!("etcd-{}", at + 1), url(2 * at), url(2 * at + 1));
             let mut command = child::tethered(&self.program);
-            command
-                .args(["--name", &name, "--data-dir"])
-                .arg(servers.folder(&name));
-            command.args([
-                "--listen-client-urls",
-                &client,
-                "--advertise-client-urls",
-                &client,
-            ]);
-            command.args(["--listen-peer-urls", &peer(at)]);
-            command.args(["--initial-advertise-peer-urls", &peer(at)]);
-            command.args([
-                "--initial-cluster",
-                &cluster,
-                "--initial-cluster-state",
-                "new",
-            ]);
+            command.args(["--name", &name, "--initial-cluster", &cluster]);
+            command.arg("--data-dir").arg(servers.folder(&name));
+            command.args(["--listen-client-urls", &client]);
+            command.args(["--advertise-client-urls", &client]);
+            command.args(["--listen-peer-urls", &peer]);
+            command.args(["--initial-advertise-peer-urls", &peer]);
+            if tls.is_some() {
+                command.args(tls::arguments(tls, ("member", &name), &TLS_FLAGS)?);
+                command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
+                // On a TLS port that also serves HTTP, etcd's gRPC goes through a slower server.
+                command.args(["--listen-client-http-urls", &url(2 * MEMBERS + at)]);
+            }
             command.args(["--quota-backend-bytes", QUOTA_BYTES, "--log-level", "error"]);
             servers.start(&name, client, &mut command)?;
         }

@@ -11,6 +11,7 @@ use super::berth;
 use super::progress::Progress;
 use super::servers::Servers;
 use super::settings::Settings;
+use super::tls::{self, Authority};
 use crate::child::{self, Group};
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -61,16 +62,18 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// ADDs; the servers end afterwards.
-    pub fn allocate(&self, mut servers: Servers) -> Result<Value> {
-        self.run(&mut servers, |command| self.allocate_arguments(command))
-    }
-
-    /// etcd's transactions; the servers end afterwards.
-    pub fn transact(&self, mut servers: Servers) -> Result<Value> {
+    /// ADDs, or with `--etcd` in `more` its transactions; the servers end afterwards.
+    pub fn allocate(
+        &self,
+        mut servers: Servers,
+        tls: Option<&Authority>,
+        more: &[&str],
+    ) -> Result<Value> {
+        let flags = [["--tls-ca", "--tls-cert", "--tls-key"]];
+        let tls = tls::arguments(tls, ("admin", "load"), &flags)?;
         self.run(&mut servers, |command| {
             self.allocate_arguments(command);
-            command.arg("--etcd");
+            command.args(more).args(&tls);
         })
     }
 

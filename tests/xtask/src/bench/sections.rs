@@ -81,9 +81,15 @@ fn systems(reports: &Reports, settings: &Settings) -> Vec<Section> {
     sections.push(of_steps("Berth, one replica", &steps(&reports.one_replica)));
     sections.push(of_steps("Berth, three replicas", &three));
     let how = format!(
-        "Medians of {} rounds of {} s each; the systems take turns, and only one runs at a time. CPU is per cent of one core, \
+        "Medians of {} rounds of {} s each, {}; the systems take turns, and only one runs at a time. CPU is per cent of one core, \
          servers by how busy they are; MiB are resident at the end of the step, in the same order.",
-        settings.rounds, settings.seconds
+        settings.rounds,
+        settings.seconds,
+        if settings.tls {
+            "with mutual TLS for clients and between replicas"
+        } else {
+            "without TLS"
+        }
     );
     let mut durable = format!("Durable: Berth: {}.", berth::DURABLE);
     if !etcd.is_empty() {

@@ -64,6 +64,8 @@ pub struct Settings {
     /// Looked at for snapshots.
     pub windows: u32,
     pub etcd: bool,
+    /// Whether the systems are compared with mutual TLS.
+    pub tls: bool,
     /// Pods that go to another node, in each way; with one only the quick ways.
     pub moves: u32,
 }
@@ -118,6 +120,7 @@ impl Settings {
             churn_seconds,
             live: arguments.live.unwrap_or(base.live),
             etcd: !arguments.without_etcd,
+            tls: !arguments.without_tls,
             ..base
         }
     }
@@ -138,6 +141,7 @@ impl Settings {
             failovers: FAILOVERS_JUDGED,
             windows: 14,
             etcd: true,
+            tls: true,
             moves: 5,
         }
     }
