@@ -19,6 +19,7 @@ use berth_domain::id::Endpoint;
 use berth_telemetry as telemetry;
 use listener::Listener;
 use running::Running;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::{Signals, hangups};
 use std::io;
 use std::net::SocketAddr;
@@ -86,6 +87,7 @@ pub fn run(flags: &Flags) -> Result<(), Error> {
     // First of all: what sled's own threads only log must stop this replica.
     berth_store::background::install()?;
     let _telemetry = telemetry::init(telemetry_options(&config))?;
+    raise_open_files();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -94,6 +96,15 @@ pub fn run(flags: &Flags) -> Result<(), Error> {
     let _inside = runtime.enter();
     let local = LocalSet::new();
     local.block_on(&runtime, serve(&config))
+}
+
+/// Every node keeps a connection, and the usual soft limit is 1,024.
+fn raise_open_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        tracing::warn!(%error, "the limit of open files stays as it is");
+    }
 }
 
 fn telemetry_options(config: &Config) -> telemetry::Options {

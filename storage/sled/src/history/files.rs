@@ -2,7 +2,6 @@
 
 use crate::Error;
 use crate::checksum::{frame, unframe};
-use crate::database::sync_directory;
 use crate::encoding::{Input, put_sized};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -70,12 +69,14 @@ impl Files {
 
     /// Makes a whole file appear at once, durably.
     pub(super) fn create(&self, volume: u64, extension: &str, bytes: &[u8]) -> Result<File, Error> {
+        // First, so that a lack of descriptors changes nothing.
+        let folder = File::open(&self.path).map_err(Error::io("open", &self.path))?;
         let draft = self.path.join("draft");
         let mut file = File::create(&draft).map_err(Error::io("create", &draft))?;
         file.write_all(bytes).map_err(Error::io("write", &draft))?;
         file.sync_all().map_err(Error::io("sync", &draft))?;
         fs::rename(&draft, self.name(volume, extension)).map_err(Error::io("rename", &draft))?;
-        sync_directory(&self.path)?;
+        folder.sync_all().map_err(Error::io("sync", &self.path))?;
         Ok(file)
     }
 

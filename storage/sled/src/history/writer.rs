@@ -8,6 +8,7 @@ use super::volume::Volume;
 use super::{HistoryReader, KEY_BYTES_MAX, Record, Through};
 use crate::database::Witness;
 use crate::{DatabaseOptions, Error};
+use rustix::io::Errno;
 use std::any::Any;
 use std::sync::Arc;
 
@@ -164,10 +165,10 @@ impl HistoryWriter {
         if self.volume.blocks.len() >= self.options.volume_blocks
             || self.volume.end.offset >= VOLUME_BYTES_MAX
         {
-            self.begin_volume()?;
+            or_later(self.begin_volume())?;
         }
         match &mut self.legacy {
-            Some(legacy) => legacy.follow(&HistoryReader::new(self.shared.clone())),
+            Some(legacy) => or_later(legacy.follow(&HistoryReader::new(self.shared.clone()))),
             None => Ok(()),
         }
     }
@@ -192,6 +193,22 @@ impl HistoryWriter {
     ) -> Result<R, Error> {
         self.shared.check()?;
         step(self).map_err(|error| self.shared.poison(error))
+    }
+}
+
+/// A commit needs no new descriptor. What follows it does, and can wait for the next commit if there is none.
+fn or_later(done: Result<(), Error>) -> Result<(), Error> {
+    match done {
+        Err(Error::Io { source, .. })
+            if matches!(
+                Errno::from_io_error(&source),
+                Some(Errno::MFILE | Errno::NFILE)
+            ) =>
+        {
+            tracing::warn!(%source, "the history cannot open a file; raise the limit of open files");
+            Ok(())
+        }
+        done => done,
     }
 }
 
