@@ -13,12 +13,13 @@
 
 mod ballast;
 mod filesystem;
+mod histories;
 mod identity;
 mod lock;
 mod note;
 
 use crate::database::{DatabaseOptions, sync_directory};
-use crate::history::{self, HistoryReader, HistoryWriter};
+use crate::history;
 use crate::upgrade::DIRECTORY;
 use crate::{Error, SledLog};
 pub use filesystem::Space;
@@ -279,36 +280,6 @@ impl Directory {
         let log = SledLog::open(&self.path.join(LOG), self.options.database)?;
         let log = log.belonging_to(self.identity.store)?;
         Ok(log.keeping(self.lock.clone()))
-    }
-
-    /// Opens the history. Once per directory at a time.
-    ///
-    /// # Errors
-    /// `Damaged`, also if another store's was copied here, or the disk's own.
-    pub fn history(&self) -> Result<(HistoryWriter, HistoryReader), Error> {
-        let (store, options) = (self.identity.store, self.options.database);
-        let path = self.path.join(HISTORY);
-        let has_legacy = Identity::read(&self.path)?.is_some_and(|(form, _)| form < FORMAT);
-        if has_legacy && !path.exists() {
-            self.add_history()?;
-        }
-        let (mut writer, reader) = history::open_for(store, &path, options)?;
-        match has_legacy {
-            true => writer.adopt(store, &self.path.join(LEGACY), options)?,
-            // A crash may have cut its removal short.
-            false => remove_part(&self.path, LEGACY)?,
-        }
-        Ok((writer.keeping(self.lock.clone()), reader))
-    }
-
-    /// Makes an empty history appear at once. The draft's witness has its final name already.
-    fn add_history(&self) -> Result<(), Error> {
-        let path = self.path.join(HISTORY);
-        let draft = path.with_extension("new");
-        history::create_for(self.identity.store, &draft)?;
-        sync_directory(&self.path)?;
-        fs::rename(&draft, path).map_err(Error::io("rename", &draft))?;
-        sync_directory(&self.path)
     }
 
     /// How much room there is, and whether it is too little to take new work.

@@ -12,6 +12,7 @@ mod legacy;
 mod open;
 mod reader;
 mod retention;
+mod source;
 mod state;
 mod volume;
 mod writer;
@@ -23,6 +24,7 @@ use uuid::Uuid;
 
 pub(crate) use open::{create_for, open_for};
 pub use reader::HistoryReader;
+pub use source::HistorySource;
 pub use writer::HistoryWriter;
 
 /// The longest posting key.

@@ -4,7 +4,7 @@
 //! log of every member that could have been elected after it, and its caller may have been told. An entry that nobody was
 //! told of takes effect as well; its caller was told nothing, which allows both.
 
-use super::begin::{self, Begun, GROUPS_PER_COMMIT, Order, anew};
+use super::begin::{self, Begun, Order, anew};
 use super::{Error, Plan};
 use crate::codec::hex;
 use crate::history::{Progress, record};
@@ -16,7 +16,7 @@ use berth_domain::row::RecoveryKind;
 use berth_raft::log_store::{Loaded, LogStore};
 use berth_raft::state_machine::StateMachine;
 use berth_store::directory::{Directory, Identity, Options};
-use berth_store::history::{HistoryReader, HistoryWriter, Query, Record, Through};
+use berth_store::history::{HistorySource, HistoryWriter, Record, Through};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -57,7 +57,9 @@ struct Old {
     with_facts: BTreeSet<ClusterName>,
     /// What the log says beyond the durable history.
     tail: Vec<EventGroup>,
-    reader: HistoryReader,
+    reader: HistorySource,
+    /// Keeps it locked.
+    _directory: Directory,
 }
 
 /// What a member's directory knows. No replica may run on it.
@@ -68,7 +70,7 @@ pub fn survivor(directory: &Path, options: Options) -> Result<Survivor, Error> {
     Ok(read(directory, options)?.survivor)
 }
 
-/// What a forced recovery would leave waiting for whom. It writes nothing but a copy of a history of release 0.1.0.
+/// What a forced recovery would leave waiting for whom.
 ///
 /// # Errors
 /// As [`survivor`].
@@ -138,14 +140,14 @@ fn read(path: &Path, options: Options) -> Result<Old, Error> {
     if loaded.is_empty() {
         return Err(Error::Nothing { path: path.into() });
     }
-    let history = directory.history()?;
-    let through = history.1.through();
+    let history = directory.history_source()?;
+    let through = history.through();
     let Replayed {
         machine,
         tail,
         snapshot_revision,
     } = replayed(&log, &loaded, cluster, through)?;
-    let gaps = history.1.gaps();
+    let gaps = history.gaps();
     let mut missing: Vec<(u64, u64)> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
     if snapshot_revision > through.revision {
         // A snapshot came from the leader, and its history had not begun to follow.
@@ -157,7 +159,8 @@ fn read(path: &Path, options: Options) -> Result<Old, Error> {
         with_facts: machine.with_facts().clone(),
         ledger,
         tail,
-        reader: history.1,
+        reader: history,
+        _directory: directory,
     })
 }
 
@@ -237,33 +240,17 @@ impl Survivor {
 
 /// The old history as it is, from its floor on; what lies before something that is missing is left out.
 fn copy(
-    reader: &HistoryReader,
+    reader: &HistorySource,
     missing: &[(u64, u64)],
     history: &mut HistoryWriter,
 ) -> Result<(), Error> {
     let behind = missing.iter().map(|(_, last)| last + 1).max();
     let first = behind.unwrap_or(1).max(reader.floor());
-    let last = reader.through().revision;
     begin::leave_out(history, first)?;
-    let mut next = first;
-    while next <= last {
-        let page = reader.range(&Query {
-            first_revision: next,
-            order: berth_store::history::Order::OldestFirst,
-            limit: GROUPS_PER_COMMIT,
-            ..Query::default()
-        })?;
-        for record in page.records {
-            // Indexes are the old log's.
-            begin::put(history, Record { index: 0, ..record })?;
-        }
-        history.commit()?;
-        next = match page.next {
-            Some(next) => next,
-            None => break,
-        };
-    }
-    Ok(())
+    // Indexes are the old log's.
+    reader.read(first, |record| {
+        begin::put(history, Record { index: 0, ..record })
+    })
 }
 
 impl fmt::Display for Survivor {

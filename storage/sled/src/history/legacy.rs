@@ -8,6 +8,7 @@ mod format;
 mod tests;
 
 use super::block::BLOCK_BYTES;
+use super::head::Head;
 use super::{HistoryReader, HistoryWriter, Order, Query, Record, Through};
 use crate::database::Database;
 use crate::{DatabaseOptions, Error};
@@ -37,15 +38,7 @@ impl HistoryWriter {
         path: &Path,
         options: DatabaseOptions,
     ) -> Result<(), Error> {
-        let database = Database::open(path, options)?;
-        database.belong_to(store)?;
-        let head = LegacyHead::read(&database)?;
-        let mut legacy = Legacy {
-            database,
-            head,
-            open: Vec::new(),
-            open_bytes: 0,
-        };
+        let mut legacy = Legacy::open(store, path, options)?;
         if legacy.head.common.through.revision > self.head.through.revision {
             tracing::info!(path = %path.display(), "copying the history into its new format");
             legacy.copy_to(self)?;
@@ -72,13 +65,55 @@ impl HistoryWriter {
 }
 
 impl Legacy {
+    pub(super) fn open(store: Uuid, path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
+        let database = Database::open(path, options)?;
+        database.belong_to(store)?;
+        Ok(Self {
+            head: LegacyHead::read(&database)?,
+            database,
+            open: Vec::new(),
+            open_bytes: 0,
+        })
+    }
+
+    /// Its head, if no segment is missing.
+    pub(super) fn checked_head(&self) -> Result<Head, Error> {
+        self.segments().map(|_| self.head.common.clone())
+    }
+
+    /// Hands over every record from revision `first` on.
+    pub(super) fn read<E: From<Error>>(
+        &self,
+        first: u64,
+        mut take: impl FnMut(Record) -> Result<(), E>,
+    ) -> Result<(), E> {
+        for segment in self
+            .segments()?
+            .iter()
+            .filter(|segment| segment.last >= first)
+        {
+            let records = segment.read(&self.database)?.into_iter();
+            records
+                .filter(|record| record.revision >= first)
+                .try_for_each(&mut take)?;
+        }
+        Ok(())
+    }
+
+    fn segments(&self) -> Result<Vec<Segment>, Error> {
+        let segments = Segment::list(&self.database)?;
+        let stored = segments.iter().map(|segment| (segment.first, segment.last));
+        self.head
+            .common
+            .check_coverage(stored)
+            .map_err(|what| self.database.damaged(what))?;
+        Ok(segments)
+    }
+
     /// Every commit on the way is a valid history, so a copy that a crash cut short goes on where it was.
     fn copy_to(&self, writer: &mut HistoryWriter) -> Result<(), Error> {
         let head = &self.head.common;
-        let segments = Segment::list(&self.database)?;
-        let stored = segments.iter().map(|segment| (segment.first, segment.last));
-        head.check_coverage(stored)
-            .map_err(|what| self.database.damaged(what))?;
+        let segments = self.segments()?;
         if head.floor > writer.head.through.revision + 1 {
             writer.head.through.revision = head.floor - 1;
             writer.head.raise_floor(head.floor);

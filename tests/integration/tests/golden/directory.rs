@@ -133,6 +133,32 @@ fn the_directory_of_every_release_comes_to_the_same() {
     }
 }
 
+/// Promise: a recovery reads a release's whole history, and makes no copy of it in the directory that it reads.
+#[test]
+fn a_recovery_reads_the_history_of_every_release_in_place() {
+    let options = StoreOptions {
+        ballast_bytes: 0,
+        ..StoreOptions::default()
+    };
+    for release in releases() {
+        let (_folder, path) = unpacked(&release);
+        berthd::offline::survivor(&path, options).expect("inspected");
+        let directory = Directory::open(&path, options).expect("it opens");
+        let records = || {
+            let (source, mut all) = (directory.history_source().expect("it opens"), Vec::new());
+            let read = source.read(1, |record| {
+                all.push(record);
+                Ok::<_, berth_store::Error>(())
+            });
+            read.map(|()| all).expect("read")
+        };
+        let in_place = records();
+        assert!(!in_place.is_empty() && !path.join("events").exists());
+        drop(directory.history().expect("converted"));
+        assert!(path.join("events").exists() && records() == in_place);
+    }
+}
+
 /// The addresses that pods have.
 pub async fn held(client: &Client) -> BTreeSet<String> {
     let request = ListAllocationsRequest {

@@ -1,5 +1,4 @@
 use super::*;
-use crate::history::head::Head;
 use crate::history::{Gap, Void, create, open};
 use std::ops::RangeInclusive;
 
