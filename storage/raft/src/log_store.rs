@@ -139,4 +139,9 @@ pub trait LogStore: Send + 'static {
 
     /// One chunk of the installed snapshot that ends at `index`; an error if it is not there any more.
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, Error>;
+
+    /// One short step of upkeep, which changes nothing that can be read. Called once a second, and soon again after `true`.
+    fn tidy(&mut self) -> Result<bool, Error> {
+        Ok(false)
+    }
 }

@@ -3,14 +3,19 @@
 //! Durable means that [`Database::commit`] returned: sled's `flush()`, then `sync_data()` on a descriptor of our own.
 //! After one error every later call fails.
 
+mod options;
 mod parts;
+mod shrink;
 mod witness;
 
 use crate::checksum::{frame, unframe};
 use crate::{Error, background};
+pub use options::DatabaseOptions;
 pub(crate) use parts::{PAYLOAD_BYTES_MAX, part_key};
+use rustix::fs::{FallocateFlags, fallocate};
 use sled::{Batch, Db, IVec, Mode};
 use std::fs::{self, File};
+use std::io::{Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -48,20 +53,6 @@ const OWNER_KEY: [u8; 2] = [HEAD_KEY[0], PADDING_RECORDS - 1];
 const KIND_HEAD: u8 = b'h';
 const KIND_PADDING: u8 = b'p';
 
-/// How a database is opened.
-#[derive(Clone, Copy, Debug)]
-pub struct DatabaseOptions {
-    /// sled's own choice between throughput and space; measured in `OVERVIEW.md`.
-    pub(crate) mode: Mode,
-    /// A volume of the history is full with so many blocks.
-    pub(crate) volume_blocks: usize,
-    /// Only for the tests that show what is lost without it.
-    pub(crate) barrier: bool,
-    /// Only for the test that shows what comes of a failed sync that nobody heeds.
-    #[cfg(feature = "planted")]
-    pub(crate) heeds_sync_errors: bool,
-}
-
 /// An open database and what watches it.
 #[derive(Debug)]
 pub(crate) struct Database {
@@ -75,71 +66,10 @@ pub(crate) struct Database {
     witness: Witness,
     options: DatabaseOptions,
     first_error: OnceLock<String>,
-}
-
-// === impl DatabaseOptions ===
-
-impl Default for DatabaseOptions {
-    fn default() -> Self {
-        Self {
-            mode: Mode::HighThroughput,
-            volume_blocks: 1024,
-            barrier: true,
-            #[cfg(feature = "planted")]
-            heeds_sync_errors: true,
-        }
-    }
-}
-
-impl DatabaseOptions {
-    /// Prefers a smaller file over speed.
-    pub fn low_space() -> Self {
-        Self {
-            mode: Mode::LowSpace,
-            ..Self::default()
-        }
-    }
-
-    /// A store that loses acknowledged data at a power cut: the negative control of the power-cut test.
-    #[cfg(any(feature = "root-tests", feature = "planted"))]
-    pub fn broken_without_barrier() -> Self {
-        Self {
-            barrier: false,
-            ..Self::default()
-        }
-    }
-
-    /// A store that goes on when its disk has failed to sync: the negative control of the failing disk.
-    #[cfg(feature = "planted")]
-    pub fn broken_heedless() -> Self {
-        Self {
-            heeds_sync_errors: false,
-            ..Self::default()
-        }
-    }
-
-    /// With history volumes of so many blocks, so that a test fills many.
-    pub fn with_volume_blocks(self, volume_blocks: usize) -> Self {
-        Self {
-            volume_blocks,
-            ..self
-        }
-    }
-
-    /// Makes what was written to a file of the store at `path` durable.
-    pub(crate) fn sync(&self, file: &File, path: &Path) -> Result<(), Error> {
-        match self.barrier.then(|| file.sync_data()) {
-            Some(Err(error)) if self.heeds_sync_errors() => Err(Error::io("sync", path)(error)),
-            _ => Ok(()),
-        }
-    }
-
-    fn heeds_sync_errors(&self) -> bool {
-        #[cfg(feature = "planted")]
-        return self.heeds_sync_errors;
-        #[cfg(not(feature = "planted"))]
-        true
-    }
+    /// Gets every write too.
+    draft: Option<Box<shrink::Draft>>,
+    /// The bytes of the file and of its records after the last attempt to shrink it.
+    shrunk: (u64, u64),
 }
 
 // === impl Database ===
@@ -181,6 +111,8 @@ impl Database {
             witness,
             options,
             first_error: OnceLock::new(),
+            draft: None,
+            shrunk: (0, 0),
         })
     }
 
@@ -222,6 +154,9 @@ impl Database {
     pub(crate) fn apply(&self, mut batch: Batch, head: &[u8]) -> Result<(), Error> {
         batch.insert(&HEAD_KEY, frame(KIND_HEAD, &HEAD_KEY, head));
         self.guarded(|| {
+            if let Some(draft) = &self.draft {
+                draft.database.apply(batch.clone(), head)?;
+            }
             self.db
                 .apply_batch(batch)
                 .map_err(Error::sled("apply a batch to", &self.path))
@@ -242,6 +177,9 @@ impl Database {
     /// Adds one framed value. Not yet durable.
     pub(crate) fn insert(&self, key: &[u8], value: Vec<u8>) -> Result<(), Error> {
         self.guarded(|| {
+            if let Some(draft) = &self.draft {
+                draft.database.insert(key, value.clone())?;
+            }
             let inserted = self.db.insert(key, value);
             inserted
                 .map(drop)
@@ -252,16 +190,38 @@ impl Database {
     /// Makes everything applied so far durable, then notes `sequence` as acknowledged.
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {
-            self.db.flush().map_err(Error::sled("flush", &self.path))?;
-            self.options.sync(&self.file, &self.path)?;
-            let changed = changed_at(&self.blobs, &self.path)?;
-            if changed != self.blobs_changed {
-                return Err(
-                    self.damaged("sled put a page outside its file, where it is never synced")
-                );
-            }
+            self.sync()?;
             self.witness.note(sequence)
         })
+    }
+
+    fn sync(&self) -> Result<(), Error> {
+        self.db.flush().map_err(Error::sled("flush", &self.path))?;
+        self.reserve_segment()?;
+        self.options.sync(&self.file, &self.path)?;
+        if changed_at(&self.blobs, &self.path)? != self.blobs_changed {
+            return Err(self.damaged("sled put a page outside its file, where it is never synced"));
+        }
+        Ok(())
+    }
+
+    /// Extends the file to the end of its last segment: syncing a file that has grown costs a second write of the disk.
+    fn reserve_segment(&self) -> Result<(), Error> {
+        let bytes = self.file_bytes()?;
+        let rest = bytes.next_multiple_of(SEGMENT_BYTES as u64) - bytes;
+        if rest > 0
+            && let Err(error) = fallocate(&self.file, FallocateFlags::empty(), bytes, rest)
+        {
+            tracing::trace!(%error, "the file grows with each write");
+        }
+        Ok(())
+    }
+
+    /// Not by `stat`, after which the kernel gives the next write a new time stamp.
+    fn file_bytes(&self) -> Result<u64, Error> {
+        (&self.file)
+            .seek(SeekFrom::End(0))
+            .map_err(Error::io("inspect", &self.path))
     }
 
     /// Adds a payload of any size as consecutive values, and returns in how many.
@@ -379,7 +339,10 @@ fn remove_unfinished_snapshots(path: &Path) -> Result<(), Error> {
 /// Opened after sled's own, and shown to be the same file.
 fn open_own_descriptor(path: &Path) -> Result<File, Error> {
     let file_path = path.join("db");
-    let file = File::open(&file_path).map_err(Error::io("open", &file_path))?;
+    let file = File::options()
+        .write(true)
+        .open(&file_path)
+        .map_err(Error::io("open", &file_path))?;
     let opened = file.metadata().map_err(Error::io("inspect", &file_path))?;
     let named = fs::metadata(&file_path).map_err(Error::io("inspect", &file_path))?;
     if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {

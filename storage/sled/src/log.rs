@@ -27,6 +27,9 @@ use uuid::Uuid;
 /// Removals per write. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
 
+/// With more writes than this between two calls of [`LogStore::tidy`], the log is under load.
+const QUIET_WRITES: u64 = 50;
+
 /// A replica's log on sled. See [`LogStore`] for the promises; every error is final.
 #[derive(Debug)]
 pub struct SledLog {
@@ -36,6 +39,10 @@ pub struct SledLog {
     staging: Staging,
     /// Keys that the head no longer refers to; each group goes at once.
     garbage: VecDeque<Vec<IVec>>,
+    /// The size of the installed snapshot.
+    snapshot_bytes: usize,
+    /// The last write before [`LogStore::tidy`] was last called.
+    tidied_at: u64,
     loaded: bool,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -53,12 +60,16 @@ impl SledLog {
     /// # Errors
     /// `Damaged`, or sled's own.
     pub fn open(path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
+        let database = Database::open(path, options)?;
+        database.remove_leftover()?;
         Ok(Self {
-            database: Database::open(path, options)?,
+            database,
             head: Head::default(),
             tail: Tail::default(),
             staging: Staging::default(),
             garbage: VecDeque::new(),
+            snapshot_bytes: 0,
+            tidied_at: 0,
             loaded: false,
             _lock: None,
         })
@@ -170,11 +181,41 @@ impl SledLog {
         let Some(installed) = &self.head.snapshot else {
             return;
         };
+        self.snapshot_bytes = self.staging.bytes(installed.index);
         let mut keys = self.staging.settle(installed);
         if let Some(old) = &before.snapshot {
             keys.extend(snapshot::keys(before.snapshot_generation, old));
         }
         self.garbage.extend(keys.into_iter().map(|key| vec![key]));
+    }
+
+    /// Once a load is over: removes the garbage, then gives the file's spare room back.
+    fn tidy_step(&mut self) -> Result<bool, Error> {
+        let before = std::mem::replace(&mut self.tidied_at, self.head.sequence);
+        if self.database.is_shrinking() {
+            return self.database.shrink();
+        }
+        if !self.loaded || self.head.sequence > before + QUIET_WRITES {
+            return Ok(false);
+        }
+        if !self.garbage.is_empty() {
+            self.write_together(self.head.next(None), &Batch::default())?;
+            return Ok(true);
+        }
+        Ok(self.database.is_worth_shrinking(self.record_bytes())? && self.begin_shrinking()?)
+    }
+
+    /// Begins to rewrite the file, whatever its size; [`LogStore::tidy`] goes on with it. False if no copy can be made.
+    ///
+    /// # Errors
+    /// The disk's own.
+    pub fn begin_shrinking(&mut self) -> Result<bool, Error> {
+        self.database.begin_shrinking(self.record_bytes())
+    }
+
+    fn record_bytes(&self) -> u64 {
+        let log_bytes: usize = self.tail.chunks.values().map(|chunk| chunk.bytes).sum();
+        (log_bytes + self.snapshot_bytes) as u64
     }
 
     /// Remembers the first failure and says what was being done.
@@ -212,6 +253,11 @@ impl LogStore for SledLog {
     ) -> Result<(), log_store::Error> {
         let result = snapshot::stage(self, index, number, chunk);
         self.finish("staging a snapshot chunk", result)
+    }
+
+    fn tidy(&mut self) -> Result<bool, log_store::Error> {
+        let result = self.tidy_step();
+        self.finish("shrinking the log", result)
     }
 
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, log_store::Error> {

@@ -38,6 +38,10 @@ impl<S: LogStore> LogStore for Closing<S> {
         self.store.stage_chunk(index, number, chunk)
     }
 
+    fn tidy(&mut self) -> Result<bool, Error> {
+        self.store.tidy()
+    }
+
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, Error> {
         self.store.read_chunk(index, number)
     }

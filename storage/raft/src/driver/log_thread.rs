@@ -11,7 +11,7 @@ use std::io;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The disk and what waits for it.
 pub(crate) struct Disk<M: StateMachine, S> {
@@ -49,6 +49,10 @@ pub(crate) enum Slow {
 
 /// Chunks that may wait to be staged; the thread that makes them waits meanwhile.
 const SLOW_MAX: usize = 8;
+
+/// How often the store is offered time for its upkeep, and the pause between two steps of it.
+const TIDY_EVERY: Duration = Duration::from_secs(1);
+const TIDY_PAUSE: Duration = Duration::from_millis(2);
 
 /// The driver stops, so does the snapshot.
 pub(crate) struct Closed;
@@ -119,15 +123,17 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     }
 
     fn run(&self) {
-        while let Some(work) = self.next() {
+        let mut tidy_at = Instant::now() + TIDY_EVERY;
+        while let Some(work) = self.next(tidy_at) {
             match work {
                 Work::Urgent(all) => self.do_urgent(all),
                 Work::Slow(slow) => self.do_slow(slow),
+                Work::Tidy => tidy_at = self.tidy(),
             }
         }
     }
 
-    fn next(&self) -> Option<Work> {
+    fn next(&self, tidy_at: Instant) -> Option<Work> {
         let mut queue = self.queue();
         queue.is_busy = false;
         loop {
@@ -142,11 +148,28 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                 self.changed.notify_all();
                 return Some(Work::Slow(slow));
             }
-            queue = self
+            let Some(left) = tidy_at.checked_duration_since(Instant::now()) else {
+                return Some(Work::Tidy);
+            };
+            (queue, _) = self
                 .changed
-                .wait(queue)
+                .wait_timeout(queue, left)
                 .unwrap_or_else(PoisonError::into_inner);
         }
+    }
+
+    /// Returns when the next step is due.
+    fn tidy(&self) -> Instant {
+        let tidied = self
+            .store
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .tidy();
+        let has_more = tidied.unwrap_or_else(|error| {
+            self.tell(Inside::StoreFailed(error));
+            false
+        });
+        Instant::now() + if has_more { TIDY_PAUSE } else { TIDY_EVERY }
     }
 
     fn do_urgent(&self, mut all: VecDeque<Urgent>) {
@@ -213,6 +236,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
 enum Work {
     Urgent(VecDeque<Urgent>),
     Slow(Slow),
+    Tidy,
 }
 
 /// Takes the batches right behind the first one that can share its write.

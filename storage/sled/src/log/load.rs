@@ -21,7 +21,7 @@ pub(super) fn load(log: &mut SledLog) -> Result<Loaded, Error> {
     log.tail = tail;
     log.garbage = log.tail.compact(log.head.truncated_index).into();
     if let Some(meta) = &log.head.snapshot {
-        check_snapshot(log, meta)?;
+        log.snapshot_bytes = check_snapshot(log, meta)?;
     }
     let stored = log
         .database
@@ -47,7 +47,7 @@ fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry
     let mut entries: Vec<Entry> = Vec::new();
     let mut expected: Option<(u64, u32)> = None;
     for (first, parts) in parts {
-        let payload = database
+        let payload: bytes::Bytes = database
             .parts(chunk::KIND, &chunk::key(first), parts)?
             .into();
         let decoded = chunk::decode(&payload).filter(|read| {
@@ -65,7 +65,15 @@ fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry
         }
         // What lies wholly below the floor waits for its removal; a snapshot may have cut the chain there.
         expected = (last > head.truncated_index).then_some((last + 1, link));
-        tail.chunks.insert(first, Chunk { last, parts, link });
+        tail.chunks.insert(
+            first,
+            Chunk {
+                last,
+                parts,
+                link,
+                bytes: payload.len(),
+            },
+        );
         if read.sequence > head.sequence {
             head.sequence = read.sequence;
             head.hard_state = read.hard_state;
@@ -120,11 +128,13 @@ fn check_ends(
     }
 }
 
-/// Every chunk of the installed snapshot is there and together they match.
-fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<(), Error> {
-    let mut checksum = 0;
+/// Every chunk of the installed snapshot is there and together they match. Returns their size.
+fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<usize, Error> {
+    let (mut checksum, mut bytes) = (0, 0);
     for number in 0..meta.chunks {
-        checksum = crc32c::crc32c_append(checksum, &snapshot::stored(log, number)?);
+        let chunk = snapshot::stored(log, number)?;
+        checksum = crc32c::crc32c_append(checksum, &chunk);
+        bytes += chunk.len();
     }
     if checksum != meta.crc {
         return Err(log.database.damaged(format!(
@@ -132,5 +142,5 @@ fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<(), Error> {
             meta.index
         )));
     }
-    Ok(())
+    Ok(bytes)
 }

@@ -29,6 +29,8 @@ struct Staged {
     generation: u64,
     /// Each chunk's checksum and length by its number.
     chunks: BTreeMap<u32, (u32, usize)>,
+    /// How many chunks came in order, and their checksum. Combining thousands of checksums would hold the log up.
+    in_order: (u32, u32),
 }
 
 /// Stores one chunk. Nothing points to it until a write installs its snapshot.
@@ -46,6 +48,12 @@ pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) ->
     let key = key(staged.generation, number);
     let checked = (crc32c::crc32c(chunk), chunk.len());
     staged.chunks.insert(number, checked);
+    if number < staged.in_order.0 {
+        staged.in_order = (0, 0);
+    }
+    if number == staged.in_order.0 {
+        staged.in_order = (number + 1, crc32c::crc32c_append(staged.in_order.1, chunk));
+    }
     log.database.insert(&key, frame(KIND, &key, chunk))
 }
 
@@ -155,6 +163,7 @@ impl Staging {
             Staged {
                 generation,
                 chunks: BTreeMap::new(),
+                in_order: (0, 0),
             }
         })
     }
@@ -167,8 +176,9 @@ impl Staging {
                 "a snapshot at {index} that was never staged"
             )));
         };
-        let mut whole = 0;
-        for number in 0..meta.chunks {
+        let in_order = Some(staged.in_order).filter(|(count, _)| *count <= meta.chunks);
+        let (known, mut whole) = in_order.unwrap_or_default();
+        for number in known..meta.chunks {
             let Some((checksum, length)) = staged.chunks.get(&number) else {
                 return Err(Error::misuse(format!(
                     "a snapshot at {} whose chunk {number} of {} was never staged",
@@ -184,6 +194,16 @@ impl Staging {
             )));
         }
         Ok(staged.generation)
+    }
+
+    /// The size of a staged snapshot.
+    pub(super) fn bytes(&self, index: u64) -> usize {
+        let chunks = self
+            .snapshots
+            .get(&index)
+            .into_iter()
+            .flat_map(|staged| staged.chunks.values());
+        chunks.map(|(_, length)| length).sum()
     }
 
     /// After an installation: names the keys of older stagings, and of superfluous chunks of the installed one.

@@ -15,6 +15,7 @@ pub(super) struct Chunk {
     pub(super) last: u64,
     pub(super) parts: u16,
     pub(super) link: u32,
+    pub(super) bytes: usize,
 }
 
 /// Every stored chunk by its first index.
@@ -152,6 +153,7 @@ impl<'a> Change<'a> {
             last: last.index,
             parts,
             link: head.link,
+            bytes: payload.len(),
         };
         self.added.push((first.index, added));
         Ok(())
@@ -201,6 +203,7 @@ pub(super) fn alone(head: &mut Head, entries: &[Entry]) -> Result<Option<(Vec<u8
         last: last.index,
         parts: 1,
         link: head.link,
+        bytes: payload.len(),
     };
     Ok(Some((payload, added)))
 }

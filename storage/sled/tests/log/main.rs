@@ -5,6 +5,7 @@
 mod differential;
 mod kill;
 mod rules;
+mod shrink;
 
 use berth_raft::log_store::{Entry, SnapshotMeta};
 use berth_store::{DatabaseOptions, SledLog};

@@ -46,6 +46,9 @@ pub fn run(disk: &RecordingDisk, barrier: Barrier) {
         last = batch.entries.last().unwrap().index;
         log.write(&batch).unwrap();
         disk.acknowledge(Acknowledged::Log { term });
+        // Some cuts fall into a rewrite of the log's file, and many behind it.
+        assert!(term != WRITES / 2 || log.begin_shrinking().unwrap());
+        log.tidy().unwrap();
         let revision = history.through().revision + 1;
         history
             .append((revision..revision + term % 9 + 1).map(record).collect())
