@@ -73,7 +73,7 @@ impl Pods {
     fn bind(&self, sequence: u64, address: u64) -> Command {
         let pod = scrambled(sequence);
         Command::Bind(Bind {
-            key: key(sequence),
+            key: key(sequence).into(),
             node: self.nodes[(pod % NODES) as usize],
             boot: BootId::new("3f1c9c2e-8a52-4e4b-9a43-6a2d8f0f6a10").expect("boot"),
             invoked_at_ms: sequence,

@@ -197,6 +197,10 @@ impl<T: Value> Field for Vec<T> {
     fn read(number: u32, from: &mut Input<'_>) -> Result<Self, Error> {
         let mut values = Self::new();
         while let Some(raw) = from.take(number)? {
+            // Most lists have one item, and a million rows keep theirs.
+            if values.is_empty() {
+                values.reserve_exact(1);
+            }
             match T::IS_NUMBER {
                 true => raw.numbers(|number| {
                     values.push(T::read_value(Raw::Number(number))?);

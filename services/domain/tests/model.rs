@@ -192,7 +192,7 @@ proptest! {
         prop_assert_eq!(end, (ledger.revision(), ledger.chain()));
         invariant::replays(&start, &history, &ledger).expect("H2");
 
-        let restored = Ledger::from_records(ledger.records()).expect("its own records");
+        let restored = Ledger::from_records(ledger.compact_records()).expect("its own records");
         invariant::same_apply(&restored, &ledger).expect("A18");
         prop_assert_eq!(invariant::check_all(&restored), []);
         let (second, again) = run(&steps, false);
@@ -211,7 +211,7 @@ proptest! {
             let (header, proposal) = generator.next(raw, &model);
             model.apply(&header, &proposal, next(&ledger, &proposal.command));
             if place == at {
-                other = Some(Ledger::from_records(ledger.records()).expect("its own records"));
+                other = Some(Ledger::from_records(ledger.compact_records()).expect("its own records"));
             }
             let applied = ledger.apply(&header, vec![proposal.clone()]);
             if let Some(other) = &mut other {

@@ -87,16 +87,12 @@ impl Iterator for SnapshotChunks {
         while chunk.len() < CHUNK_BYTES_ABOUT
             && let Some(record) = self.records.next()
         {
-            let one = Chunk {
-                records: vec![record],
-                ..Chunk::default()
-            };
-            let bytes = one.to_bytes();
-            if !chunk.is_empty() && chunk.len() + bytes.len() > CHUNK_BYTES_MAX {
-                self.next = bytes;
+            let before = chunk.len();
+            Chunk::append(&mut chunk, &record);
+            if before > 0 && chunk.len() > CHUNK_BYTES_MAX {
+                self.next = chunk.split_off(before);
                 break;
             }
-            chunk.extend(bytes);
         }
         (!chunk.is_empty()).then_some(chunk)
     }

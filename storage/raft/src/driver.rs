@@ -18,10 +18,11 @@ mod snapshot_thread;
 
 use crate::log_store::LogStore;
 use crate::options::Options;
+use crate::replica::output::Output;
 use crate::start::{self, Start};
 use crate::state_machine::StateMachine;
 use crate::transport::Transport;
-use event::Sink;
+use event::{Event, Sink};
 use handle::{Handle, Shared};
 use source::SnapshotSource;
 use std::io;
@@ -79,9 +80,10 @@ pub fn run<M: StateMachine, S: LogStore>(
         machine,
         transport,
         source,
-        sink,
+        mut sink,
     } = parts;
-    let replica = start::open(&mut store, &start, machine, options.clone())?;
+    let replayed = &mut |outputs: &mut _| pass_on(outputs, &mut sink);
+    let replica = start::open_with(&mut store, &start, machine, options.clone(), replayed)?;
     let (store, closed) = closing::Closing::new(store);
     let (sender, inbox) = sync_channel(INBOX_MAX);
     let shared = Arc::new(Shared::default());
@@ -112,6 +114,22 @@ pub fn run<M: StateMachine, S: LogStore>(
         store: closed,
     };
     Ok((Handle::new(sender, shared), running))
+}
+
+/// Tells the embedder of an entry that was just replayed. Changes of the membership follow with the first turn.
+fn pass_on<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
+    match outputs.pop() {
+        Some(Output::Applied {
+            index,
+            term,
+            effect,
+        }) => sink(vec![Event::Applied {
+            index,
+            term,
+            effect,
+        }]),
+        other => outputs.extend(other),
+    }
 }
 
 // === impl Running ===

@@ -127,7 +127,12 @@ pub enum Fatal {
 
 impl<M: StateMachine> Replica<M> {
     /// `machine` holds the state of `loaded.snapshot`; what is known committed behind it is replayed here.
-    pub(crate) fn new(options: Options, loaded: Loaded, machine: M) -> Result<Self, start::Error> {
+    pub(crate) fn new(
+        options: Options,
+        loaded: Loaded,
+        machine: M,
+        replayed: start::Replayed<'_, M>,
+    ) -> Result<Self, start::Error> {
         let snapshot = loaded.snapshot.clone().unwrap_or_default();
         let stored_membership = loaded.membership.clone();
         let last_index = loaded.truncated_index + loaded.entries.len() as u64;
@@ -162,7 +167,10 @@ impl<M: StateMachine> Replica<M> {
             is_removed: false,
             options,
         };
-        replica.replay(initial, stored_membership)?;
+        replica
+            .replay(replayed)
+            .map_err(|fatal| start::Error::Replay(Box::new(fatal)))?;
+        replica.resume(initial, stored_membership)?;
         Ok(replica)
     }
 
@@ -229,14 +237,18 @@ impl<M: StateMachine> Replica<M> {
 
     /// Applies what was known committed before the restart, before anything else can happen: acting on an older
     /// membership than the one this replica already acted on could elect two leaders.
-    fn replay(&mut self, initial: Membership, stored: Membership) -> Result<(), start::Error> {
-        let mut seen = vec![initial];
-        let fatal = |fatal| start::Error::Replay(Box::new(fatal));
-        self.work().map_err(fatal)?;
+    fn replay(&mut self, replayed: start::Replayed<'_, M>) -> Result<(), Fatal> {
+        self.process_readies()?;
         while self.is_unfinished() {
-            self.apply_committed().map_err(fatal)?;
-            self.work().map_err(fatal)?;
+            self.apply_each(&mut |replica| replayed(&mut replica.outbox))?;
+            self.process_readies()?;
         }
+        Ok(())
+    }
+
+    /// Checks the replay against the stored membership, and takes up its role.
+    fn resume(&mut self, initial: Membership, stored: Membership) -> Result<(), start::Error> {
+        let mut seen = vec![initial];
         for output in &self.outbox {
             if let Output::MembershipChanged { membership, .. } = output {
                 seen.push(membership.clone());

@@ -4,6 +4,7 @@ use crate::log_store::{
     Batch, HardState, InstallSnapshot, Loaded, LogStore, Membership, SnapshotMeta,
 };
 use crate::options::{ELECTION_TICKS_MIN, Options};
+use crate::replica::output::Output;
 use crate::replica::{Fatal, Replica};
 use crate::state_machine::StateMachine;
 use crate::{log_store, state_machine};
@@ -86,8 +87,22 @@ pub const BOOTSTRAP_TERM: u64 = 5;
 pub fn open<M: StateMachine, S: LogStore>(
     store: &mut S,
     start: &Start,
+    machine: M,
+    options: Options,
+) -> Result<Replica<M>, Error> {
+    open_with(store, start, machine, options, &mut |_| {})
+}
+
+/// Sees the outputs after each replayed entry, and may take what was applied.
+pub(crate) type Replayed<'a, M> = &'a mut dyn FnMut(&mut Vec<Output<M>>);
+
+/// As [`open`]. The effects of a long log take more memory than the log, so `replayed` can pass them on as they come.
+pub(crate) fn open_with<M: StateMachine, S: LogStore>(
+    store: &mut S,
+    start: &Start,
     mut machine: M,
     options: Options,
+    replayed: Replayed<'_, M>,
 ) -> Result<Replica<M>, Error> {
     check_options(&options)?;
     let mut loaded = store.load()?;
@@ -113,7 +128,7 @@ pub fn open<M: StateMachine, S: LogStore>(
             }
         }
     }
-    Replica::new(options, loaded, machine)
+    Replica::new(options, loaded, machine, replayed)
 }
 
 fn check_options(options: &Options) -> Result<(), Error> {

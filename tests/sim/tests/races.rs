@@ -303,7 +303,7 @@ fn r9_half_a_pair() {
         let mut key = script.key(seen);
         key.container = ContainerId::new("half").expect("a name");
         script.propose(Command::Bind(Bind {
-            key,
+            key: key.into(),
             node: row.node,
             boot: row.boot.clone(),
             invoked_at_ms: row.invoked_at_ms + 1,

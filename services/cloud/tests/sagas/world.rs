@@ -347,7 +347,7 @@ impl World {
             interface: name("eth0", InterfaceName::new),
         };
         Bind {
-            key,
+            key: key.into(),
             node: eni.node,
             boot: name("boot", BootId::new),
             invoked_at_ms: self.now_ms,

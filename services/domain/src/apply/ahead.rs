@@ -46,7 +46,7 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
         });
     }
     let allocation = Arc::new(Allocation {
-        key: Arc::new(command.key.clone()),
+        key: command.key.clone(),
         generation: Generation(context.revision.0),
         invoked_at_ms: command.invoked_at_ms,
         parameters: command.parameters,

@@ -7,7 +7,7 @@ mod earlier;
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, ahead, given, invalid, recovering, session};
 use crate::command::{Bind, BindClaim, BindLent};
-use crate::id::{AttachmentKey, ClaimName, Generation};
+use crate::id::{ClaimName, Generation};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, BOUND_AHEAD, Change};
@@ -83,7 +83,7 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
     let places = addresses::check(context, command, vswitch, (&wanted, lending))?;
     addresses::check_room(command, node, &places, &ended)?;
 
-    let mut allocation = allocation(context, command, &wanted, &ended);
+    let mut allocation = allocation(context, command, &wanted);
     if let Lending::Given { wall_ms } = lending {
         // The ledger's time says when it was heard, this one when it was.
         allocation.bound_wall_ms = wall_ms.min(context.wall_ms);
@@ -171,21 +171,9 @@ fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
     }
 }
 
-fn allocation(
-    context: &Context,
-    command: &Bind,
-    wanted: &Wanted,
-    ended: &[Arc<Allocation>],
-) -> Allocation {
-    let known = ended
-        .iter()
-        .map(|before| &before.key)
-        .find(|key| ***key == command.key);
-    let key: Arc<AttachmentKey> = known
-        .cloned()
-        .unwrap_or_else(|| Arc::new(command.key.clone()));
+fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation {
     Allocation {
-        key,
+        key: command.key.clone(),
         generation: Generation(context.revision.0),
         node: command.node,
         boot: command.boot.clone(),
@@ -222,7 +210,7 @@ fn end(
             ending::end(context, changes, &Arc::new(dynamic), ending);
         }
     }
-    if *before.key != command.key {
+    if before.key != command.key {
         changes.push(ending::row_removed(before));
         // Its ADD, if it is still under way, comes too late.
         let (boot, invoked_at_ms) = match before.node == command.node {

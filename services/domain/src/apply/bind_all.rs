@@ -19,7 +19,7 @@ pub(super) fn decide(proposal: &Proposal, command: &BindAll) -> Decided {
     }
     let binds = command.binds.iter();
     let interfaces: Vec<Interface> = binds
-        .map(|bind| (&bind.key, &bind.pod, &bind.boot))
+        .map(|bind| (&*bind.key, &bind.pod, &bind.boot))
         .collect();
     check_interfaces(&interfaces)?;
     let mut nodes = command.binds.iter().map(|bind| bind.node);

@@ -170,7 +170,7 @@ impl World {
     /// A dynamic ADD on worker-1, in boot-1, invoked now, of a pod of its own.
     pub(crate) fn add(&self, container: &str, address: &str) -> Bind {
         Bind {
-            key: key(container),
+            key: key(container).into(),
             node: self.nodes[0],
             boot: name("boot-1", BootId::new),
             invoked_at_ms: self.now_ms,

@@ -4,6 +4,7 @@ use crate::id::*;
 use crate::row::Policy;
 use crate::stored::stored;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 stored! {
     /// See [`Command::Bind`]. A repeat answers with what the first made, and a later call of it counts for what a DEL may
@@ -12,7 +13,7 @@ stored! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Bind {
         /// Whose.
-        pub key: AttachmentKey = 1,
+        pub key: Arc<AttachmentKey> = 1,
         /// Where.
         pub node: NodeId = 2,
         /// In which boot.

@@ -104,7 +104,7 @@ pub fn given_to_its_own(was: &Ledger, bind: &Bind, group: &EventGroup) -> Result
         else {
             continue;
         };
-        if !matches!(&claim.state, ClaimState::Bound { key, .. } if **key == bind.key) {
+        if !matches!(&claim.state, ClaimState::Bound { key, .. } if *key == bind.key) {
             continue;
         }
         let says_why = match (&claim.name.identity, &bind.claim) {

@@ -8,7 +8,6 @@ use super::Ledger;
 use crate::command::{Command, Proposal};
 use crate::event::EventGroup;
 use crate::outcome::{Answer, Outcome, Refusal};
-use std::sync::Arc;
 
 // === impl Ledger ===
 
@@ -34,7 +33,7 @@ impl Ledger {
         let (before, made) = (self.clone(), groups.len());
         let mut bound = Vec::with_capacity(all.binds.len());
         for bind in all.binds {
-            let key = Arc::new(bind.key.clone());
+            let key = bind.key.clone();
             let (answer, group) = self.apply_one(Proposal {
                 principal: principal.clone(),
                 request_id: request_id.clone(),

@@ -1,5 +1,6 @@
 //! The ledger as plain rows in a fixed order, for snapshots and digests, and back.
 
+mod compact;
 mod digest;
 mod restore;
 mod upgrade;
@@ -71,6 +72,7 @@ pub struct Records {
     /// The slots of the allocations that are still to come.
     slots: std::vec::IntoIter<u32>,
     part: Part,
+    is_compact: bool,
 }
 
 /// In this order; within a kind by what names the row, but allocations by generation, tombstones by expiry.
@@ -159,10 +161,10 @@ impl Records {
             }
             Part::Allocations => {
                 self.slots = slots_by_generation(ledger).into_iter();
-                allocations(ledger, &mut self.slots)
+                allocations(ledger, &mut self.slots, self.is_compact)
             }
-            Part::MoreAllocations => allocations(ledger, &mut self.slots),
-            Part::Addresses { from } => addresses(ledger, from),
+            Part::MoreAllocations => allocations(ledger, &mut self.slots, self.is_compact),
+            Part::Addresses { from } => addresses(ledger, from, self.is_compact),
             Part::Tombstones if planted::has(Planted::SnapshotWithoutRequests) => {
                 (tombstones(ledger), Part::Recovery)
             }
@@ -202,23 +204,36 @@ fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
     rows.iter().map(|(_, slot)| *slot).collect()
 }
 
-fn allocations(ledger: &Ledger, slots: &mut std::vec::IntoIter<u32>) -> (Vec<Record>, Part) {
-    let rows = slots
-        .take(STRIDE)
-        .filter_map(|slot| ledger.attachments.at(slot)?.allocation());
-    let rows = rows.cloned().map(Record::Allocation).collect();
+fn allocations(
+    ledger: &Ledger,
+    slots: &mut std::vec::IntoIter<u32>,
+    is_compact: bool,
+) -> (Vec<Record>, Part) {
+    let record = |slot| {
+        let row = ledger.attachments.at(slot)?.allocation()?.clone();
+        Some(
+            match is_compact && ledger.stands_for_addresses(slot, &row) {
+                true => Record::Bound(row),
+                false => Record::Allocation(row),
+            },
+        )
+    };
+    let rows = slots.take(STRIDE).filter_map(record).collect();
     match slots.len() {
         0 => (rows, Part::Addresses { from: 0 }),
         _ => (rows, Part::MoreAllocations),
     }
 }
 
-fn addresses(ledger: &Ledger, from: u128) -> (Vec<Record>, Part) {
+fn addresses(ledger: &Ledger, from: u128, is_compact: bool) -> (Vec<Record>, Part) {
     let places = ledger.addresses.span((from, u128::MAX)).take(STRIDE);
     let mut last = None;
     let mut rows = Vec::with_capacity(STRIDE);
     for (number, place) in places {
         last = Some(number);
+        if is_compact && ledger.is_implied(number, place) {
+            continue;
+        }
         let vswitch = ledger.vswitches.containing(number);
         if let (Some(vswitch), Some(state)) = (vswitch, ledger.state_of(place)) {
             let address = address(number);
@@ -275,6 +290,13 @@ impl Chunk {
         stored::to_bytes(self)
     }
 
+    /// Adds a record to the bytes of a chunk.
+    pub fn append(bytes: &mut Vec<u8>, record: &Record) {
+        let mut to = stored::Output::after(std::mem::take(bytes));
+        to.one(1, record);
+        *bytes = to.into_bytes();
+    }
+
     /// From what a snapshot held.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, stored::Error> {
         stored::from_bytes(bytes, "a snapshot's chunk")
@@ -311,6 +333,7 @@ impl Ledger {
             waiting: Vec::new().into_iter(),
             slots: Vec::new().into_iter(),
             part: Part::Header,
+            is_compact: false,
         }
     }
 }

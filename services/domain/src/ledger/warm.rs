@@ -61,7 +61,7 @@ impl Ledger {
         let mut places = Vec::new();
         for record in records {
             match record {
-                Record::Allocation(row) => {
+                Record::Allocation(row) | Record::Bound(row) => {
                     keys.push(&*row.key);
                     places.push(Place::of(row));
                 }
@@ -130,7 +130,7 @@ impl Ledger {
 fn key(proposal: &Proposal) -> Option<&AttachmentKey> {
     match &proposal.command {
         Command::Release(release) => Some(&release.key),
-        other => other.decided_bind().map(|bind| &bind.key),
+        other => other.decided_bind().map(|bind| &*bind.key),
     }
 }
 

@@ -78,15 +78,17 @@ macro_rules! kinds {
                 } = 4 hashed 6,
                 /// The cluster's own row; once, from state version 2 on.
                 Cluster(row: Cluster) = 10 hashed 9,
+                /// An allocation that also stands for the records of its addresses; from state version 5 on.
+                Bound(row: Arc<Allocation>) = 31 hashed 31,
                 $($(#[$doc])* $kind(row: $row) = $record hashed $recorded,)*
             }
         }
 
         impl Change {
-            /// The change that brings a record's row into a ledger without it; none = a header, which is no row.
+            /// The change that brings a record's row into a ledger without it; none = it is not one row.
             pub(crate) fn of_record(record: Record) -> Option<Self> {
                 Some(match record {
-                    Record::Header(_) => return None,
+                    Record::Header(_) | Record::Bound(_) => return None,
                     Record::Address {
                         vswitch,
                         address,

@@ -348,7 +348,7 @@ impl World {
         let own = || name(&format!("pod-{}", self.bound), PodName::new);
         let (node, eni, vswitch, addresses) = place;
         Bind {
-            key: key(self.bound),
+            key: key(self.bound).into(),
             node,
             boot: name("boot", BootId::new),
             invoked_at_ms: self.now_ms,

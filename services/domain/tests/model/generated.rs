@@ -293,7 +293,7 @@ impl Generator {
         let pod = b % 5;
         let node = some_node(c, model);
         let mut bind = Bind {
-            key: key(d),
+            key: key(d).into(),
             node,
             boot: boot(node, e, model),
             invoked_at_ms: if f < 180 {

@@ -255,7 +255,7 @@ impl Model {
             (claim.holder, claim.release) = (Some(live.key.clone()), None);
         }
         let bind = Bind {
-            key: live.key.clone(),
+            key: live.key.clone().into(),
             node: NodeId(node),
             boot: live.boot.clone(),
             invoked_at_ms: live.invoked_at_ms,

@@ -267,7 +267,7 @@ fn register_node(words: &Words) -> RegisterNode {
 fn bind(words: &Words, now_ms: u64, ledger: &Ledger) -> Bind {
     let pod = words.text("pod", words.plain[1]);
     Bind {
-        key: key(words.plain[1]),
+        key: key(words.plain[1]).into(),
         node: node(words.text("node", "worker-1"), ledger),
         boot: name(words.text("boot", "boot-1"), BootId::new),
         invoked_at_ms: words.number("invoked", now_ms),

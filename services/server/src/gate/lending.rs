@@ -124,7 +124,7 @@ impl AdmissionGate {
             ..
         } = given.request;
         let bind = Bind {
-            key,
+            key: key.into(),
             node,
             boot,
             invoked_at_ms,

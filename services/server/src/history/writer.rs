@@ -185,9 +185,12 @@ impl Work {
     fn take(&mut self, message: Message) -> Result<(), Error> {
         match message {
             Message::Applied { index, groups } => {
-                let records: Vec<Record> =
-                    groups.iter().map(|group| record(index, group)).collect();
-                self.uncommitted += records.len();
+                // Of those that a replay makes again only the last is compared: its chain covers the others.
+                let through = self.store.through().revision;
+                let stored = groups.partition_point(|group| group.revision.0 <= through);
+                let needed = groups[stored.saturating_sub(1)..].iter();
+                let records = needed.map(|group| record(index, group)).collect();
+                self.uncommitted += groups.len();
                 self.store.append(records)?;
                 self.store.reach(index);
                 self.since.get_or_insert_with(Instant::now);

@@ -3,7 +3,7 @@
 use crate::term::Uses;
 use berth_domain::id::AttachmentKey;
 use berth_domain::row::Allocation;
-use std::collections::HashMap;
+use foldhash::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
 

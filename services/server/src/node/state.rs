@@ -34,8 +34,9 @@ use berth_domain::command::Proposal;
 use berth_domain::id::*;
 use berth_domain::row::{self, Allocation, Eni, Node, VSwitch};
 use boots::Boots;
+use foldhash::HashMap;
 use lending::Lending;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use together::Together;
@@ -294,7 +295,7 @@ impl NodeState {
             supply: Supply::new(snapshot.enis, snapshot.jobs),
             node: snapshot.node,
             allocations: Allocations::new(snapshot.allocations),
-            lanes: HashMap::new(),
+            lanes: HashMap::default(),
             together: BTreeMap::new(),
             cleared: Vec::new(),
             wanted: BTreeMap::new(),

@@ -133,7 +133,7 @@ impl Add {
     pub fn bind(&self, node: NodeId, choice: &Choice) -> Bind {
         let request = &self.request;
         Bind {
-            key: (*self.key).clone(),
+            key: self.key.clone(),
             node,
             boot: request.boot.clone(),
             invoked_at_ms: request.invoked_at_ms,

@@ -216,7 +216,7 @@ impl StateMachine for LedgerMachine {
                 true => codec::compress_chunk(chunk),
                 false => chunk,
             };
-            SnapshotChunks::new(image.ledger.records())
+            SnapshotChunks::new(image.ledger.compact_records())
                 .enumerate()
                 .map(stored)
                 .chain(encode_clusters(&image.with_facts))

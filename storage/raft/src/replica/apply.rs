@@ -14,6 +14,11 @@ use raft::prelude::ConfState;
 impl<M: StateMachine> Replica<M> {
     /// Everything that is known committed.
     pub(super) fn apply_committed(&mut self) -> Result<(), Fatal> {
+        self.apply_each(&mut |_| {})
+    }
+
+    /// The same, with a call after each entry.
+    pub(super) fn apply_each(&mut self, after: &mut dyn FnMut(&mut Self)) -> Result<(), Fatal> {
         while let Some(entry) = self.committed.pop_front() {
             match entry.get_entry_type() {
                 EntryType::EntryNormal => self.apply_normal(&entry)?,
@@ -23,6 +28,7 @@ impl<M: StateMachine> Replica<M> {
             }
             self.applied = entry.index;
             self.applied_term = entry.term;
+            after(self);
             if self.is_removed {
                 return Ok(());
             }

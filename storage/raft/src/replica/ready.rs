@@ -18,15 +18,20 @@ impl<M: StateMachine> Replica<M> {
     /// somebody waits: an entry takes a millisecond to apply, which the other members and the disk can use.
     pub(super) fn work(&mut self) -> Result<(), Fatal> {
         loop {
-            while !self.is_removed && self.node.has_ready() {
-                self.process_ready()?;
-                self.settle_election_timeout();
-            }
+            self.process_readies()?;
             if !self.is_unfinished() || self.outbox.iter().any(Output::is_awaited) {
                 return Ok(());
             }
             self.apply_committed()?;
         }
+    }
+
+    pub(super) fn process_readies(&mut self) -> Result<(), Fatal> {
+        while !self.is_removed && self.node.has_ready() {
+            self.process_ready()?;
+            self.settle_election_timeout();
+        }
+        Ok(())
     }
 
     fn process_ready(&mut self) -> Result<(), Fatal> {

@@ -114,7 +114,7 @@ fn node(text: &str, warm_target: u32, eni_slots: u32) -> RegisterNode {
 fn bind(container: &str, node: NodeId, addresses: &[&str], claim: BindClaim) -> Bind {
     let dual = addresses.len() > 1;
     Bind {
-        key: key(container),
+        key: key(container).into(),
         node,
         boot: name("boot-1", BootId::new),
         invoked_at_ms: 100,

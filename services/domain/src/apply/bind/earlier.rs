@@ -75,8 +75,8 @@ pub(super) fn of_pod(
         network,
         interface,
         ..
-    } = &command.key;
-    if command.pod.uid.as_str().is_empty() {
+    } = &*command.key;
+    if command.pod.uid.as_bytes().is_empty() {
         return Ok(());
     }
     let before = ended.len();
@@ -84,13 +84,13 @@ pub(super) fn of_pod(
         let same_place = other.node == command.node
             && other.key.network == *network
             && other.key.interface == *interface;
-        if !same_place || *other.key == command.key {
+        if !same_place || other.key == command.key {
             continue;
         }
         if other.boot == command.boot && other.invoked_at_ms > command.invoked_at_ms {
             // The newer sandbox is bound already: this ADD is the older one's, late.
             return Err(Refusal::Tombstone {
-                key: Arc::new(command.key.clone()),
+                key: command.key.clone(),
             });
         }
         ended.push(other.clone());

@@ -1,6 +1,6 @@
 //! A ledger out of records. A damaged snapshot must not make one that only looks whole.
 
-use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade};
+use super::{Record, SnapshotHeader, UPGRADES, Upgrade, compact, upgrade};
 use crate::id::NodeId;
 use crate::ledger::{Error, Ledger, warm};
 use crate::row::{AddressState, Change};
@@ -60,6 +60,10 @@ impl Ledger {
     }
 
     fn install_record(&mut self, record: Record) -> Result<(), Error> {
+        if let Record::Bound(row) = record {
+            self.install_record(Record::Allocation(row.clone()))?;
+            return compact::addresses(&row).try_for_each(|record| self.install_record(record));
+        }
         self.check_names(&record)?;
         let mut change = Change::of_record(record).ok_or(Error::Header)?;
         if let Change::Recovery {

@@ -278,7 +278,7 @@ fn bind() -> impl Strategy<Value = Bind> {
     ];
     let session = option::of((1..=u64::MAX).prop_map(SessionEpoch));
     (allocation(), claim, session).prop_map(|(row, claim, session)| Bind {
-        key: (*row.key).clone(),
+        key: row.key.clone(),
         node: row.node,
         boot: row.boot,
         invoked_at_ms: row.invoked_at_ms,
@@ -700,7 +700,7 @@ pub fn ledger(binds: u32) -> Ledger {
         let request = add(&format!("c{number}"), "n1");
         let address = IpAddr::from([10, 0, (number / 200) as u8, (number % 200 + 1) as u8]);
         let bind = Bind {
-            key: request.key.clone(),
+            key: request.key.clone().into(),
             node: NodeId(2),
             boot: request.boot.clone(),
             invoked_at_ms: request.invoked_at_ms,

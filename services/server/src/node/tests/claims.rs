@@ -194,7 +194,7 @@ fn the_end_of_a_session_is_waited_for() {
     let request = add_pod("c1", "n2", "db-0");
     let claim = play.ledger.claim_named(&claim_name("db-0")).expect("made");
     let bind = Bind {
-        key: request.key.clone(),
+        key: request.key.clone().into(),
         node: NodeId(3),
         boot: request.boot.clone(),
         invoked_at_ms: 1,

@@ -168,7 +168,7 @@ fn bound_on_n2(play: &mut Play, pod: PodIdentity) {
     let key = key("c2");
     let claim = ClaimName::of_pod(key.cluster.clone(), pod.namespace.clone(), pod.name.clone());
     let bind = Bind {
-        key,
+        key: key.into(),
         node,
         boot: add("c2", "n2").boot,
         invoked_at_ms: 1,

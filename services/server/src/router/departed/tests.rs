@@ -80,7 +80,7 @@ impl World {
         let request = add("c1", "n1");
         let vswitch = world.ledger.vswitches().next().expect("one").id;
         world.apply(Command::Bind(Bind {
-            key: request.key,
+            key: request.key.into(),
             node: world.node(),
             boot: boot("boot-1"),
             invoked_at_ms: 1,

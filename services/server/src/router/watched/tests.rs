@@ -68,7 +68,7 @@ impl World {
         let (key, pod) = (add.key.clone(), add.pod.clone());
         let node = world.ledger.nodes().next().expect("one").id;
         world.apply(Command::Bind(Bind {
-            key: key.clone(),
+            key: key.clone().into(),
             node,
             boot: add.boot.clone(),
             invoked_at_ms: 1,

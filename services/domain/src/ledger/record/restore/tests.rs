@@ -4,7 +4,8 @@ use crate::command::{Command, Stock};
 use crate::id::*;
 use crate::invariant;
 use crate::ledger::{Error, Record, STATE_VERSION};
-use crate::row::Policy;
+use crate::row::{Change, Policy};
+use crate::version::{MACHINES, STATIC};
 
 /// Every kind of record.
 fn world() -> World {
@@ -40,6 +41,30 @@ fn there_and_back() {
     assert_eq!(restored.next_due_ms(), world.ledger.next_due_ms());
     assert_eq!(invariant::check_all(&restored), []);
     assert!(restored.tombstone(&key("b")).is_some() && restored.allocation(&key("b")).is_some());
+}
+
+/// Promise: compact records make the same ledger, also one that needs a repair; an older cluster gets none of them.
+#[test]
+fn compact_records_make_the_same_ledger() {
+    let World {
+        mut ledger,
+        vswitch,
+        ..
+    } = world();
+    let saved = |ledger: &Ledger| {
+        let restored = Ledger::from_records(ledger.compact_records()).expect("its own records");
+        assert!(restored.records().eq(ledger.records()));
+        ledger.records().count() - ledger.compact_records().count()
+    };
+    ledger.cluster_row.version = STATIC;
+    assert_eq!(saved(&ledger), 0);
+    ledger.cluster_row.version = MACHINES;
+    assert_eq!(saved(&ledger), 2);
+    let bound = ledger.address_state(ip("10.0.0.5"));
+    ledger.install(&[Change::address(vswitch, ip("10.0.0.8"), None, bound)]);
+    assert_eq!(saved(&ledger), 2, "its allocation does not name it");
+    ledger.install(&[Change::address(vswitch, ip("10.0.0.5"), None, None)]);
+    assert_eq!(saved(&ledger), 1, "an allocation lacks its address");
 }
 
 /// Promise: records of a frozen ledger are of that moment, whatever is applied while they are read.

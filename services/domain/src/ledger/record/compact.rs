@@ -1,0 +1,53 @@
+//! Snapshots without the records of bound addresses, which only repeat their allocations and would be half of all records.
+
+use super::{Record, Records};
+use crate::address::{address, number};
+use crate::ledger::Ledger;
+use crate::ledger::addresses::Place;
+use crate::row::{AddressState, Allocation};
+use crate::version::MACHINES;
+
+// === impl Ledger ===
+
+impl Ledger {
+    /// As [`Ledger::records`], with [`Record::Bound`] wherever it says the same, if every member can read that.
+    pub fn compact_records(&self) -> Records {
+        Records {
+            is_compact: self.version() >= MACHINES,
+            ..self.records()
+        }
+    }
+
+    /// Whether the rows of its addresses are what [`addresses`] makes. A ledger that needs a repair has others.
+    pub(super) fn stands_for_addresses(&self, at: u32, row: &Allocation) -> bool {
+        row.addresses.iter().map(|address| number(*address)).all(|number| {
+            let place = self.addresses.get(number);
+            matches!(place, Some(Place::Bound { node, slot }) if (*node, *slot) == (row.node, at))
+                && self.vswitches.containing(number) == Some(row.vswitch)
+        })
+    }
+
+    /// Whether an allocation stands for this address.
+    pub(super) fn is_implied(&self, number: u128, place: &Place) -> bool {
+        let Place::Bound { slot, .. } = place else {
+            return false;
+        };
+        let row = self.attachments.at(*slot).and_then(|row| row.allocation());
+        row.is_some_and(|row| {
+            row.addresses.contains(&address(number)) && self.stands_for_addresses(*slot, row)
+        })
+    }
+}
+
+/// The records that were left out for an allocation.
+pub(super) fn addresses(row: &Allocation) -> impl Iterator<Item = Record> {
+    row.addresses.iter().map(|at| Record::Address {
+        vswitch: row.vswitch,
+        address: address(number(*at)),
+        state: AddressState::Bound {
+            node: row.node,
+            key: row.key.clone(),
+            generation: row.generation,
+        },
+    })
+}
