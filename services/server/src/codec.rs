@@ -12,8 +12,8 @@ use berth_domain::ledger::{Chunk, Record, Records};
 use berth_raft::state_machine::CHUNK_BYTES_MAX;
 use std::collections::BTreeSet;
 
-/// A chunk is closed at this size: small enough that a lost one is cheap, large enough that few are needed.
-const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 2;
+/// A chunk is closed at this size: sled caches by number, and rewrites sixteen at once while the log waits.
+const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 4;
 
 /// Field 2, with a length: where a chunk of clusters begins. Records are field 1.
 const CLUSTERS_TAG: u8 = 2 << 3 | 2;

@@ -22,7 +22,7 @@ pub struct Options {
     /// How many entries stay in the log behind the newest snapshot, for members that are a little late.
     pub keep_entries: u64,
     /// A snapshot is also taken once the entries applied since the last one take this many bytes: the whole log behind
-    /// it is in memory and is replayed at a restart. Up to three quarters more, depending on the member.
+    /// it is in memory and is replayed at a restart. Up to three eighths more, depending on the member.
     pub snapshot_every_bytes: u64,
     /// Of the entries that stay behind the newest snapshot, how many bytes at most.
     pub keep_bytes: u64,
@@ -119,7 +119,7 @@ pub const APPLY_BYTES_MAX: u64 = 4 * 1024 * 1024;
 // === impl Options ===
 
 impl Options {
-    /// Defaults: 100 ms ticks, elections after 1 to 2 s, a snapshot every 50,000 entries or 128 MiB.
+    /// Defaults: 100 ms ticks, elections after 1 to 2 s, a snapshot every 50,000 entries or 64 MiB.
     pub fn new(member: u64, boot: [u8; 16], seed: u64) -> Self {
         Options {
             member,
@@ -130,7 +130,7 @@ impl Options {
             heartbeat_ticks: 2,
             snapshot_every_entries: 50_000,
             keep_entries: 10_000,
-            snapshot_every_bytes: 128 * 1024 * 1024,
+            snapshot_every_bytes: 64 * 1024 * 1024,
             keep_bytes: 16 * 1024 * 1024,
             promote_lag_entries: 1_000,
             snapshot_patience_ticks: 50,

@@ -225,6 +225,15 @@ impl<M: StateMachine> Replica<M> {
         !self.committed.is_empty() && !self.is_removed
     }
 
+    /// In how many ticks the next one matters: a leader has nothing to do between its heartbeats.
+    pub(crate) fn restful_ticks(&self) -> usize {
+        let elapsed = self.node.raft.heartbeat_elapsed();
+        match self.is_raft_leader() {
+            true => self.options.heartbeat_ticks.saturating_sub(elapsed),
+            false => 1,
+        }
+    }
+
     /// The machine, as of [`Replica::applied`].
     pub fn machine(&self) -> &M {
         &self.machine

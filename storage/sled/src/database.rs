@@ -35,7 +35,7 @@ const SEGMENT_BYTES: usize = 8 << 20;
 const CACHE_BYTES: u64 = 8 << 20;
 
 /// The background thread only cleans segments; durability never waits for it.
-const FLUSH_EVERY_MS: u64 = 500;
+const FLUSH_EVERY_MS: u64 = 1_000;
 
 /// How long the lock of a database that this process has just closed may linger.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -27,8 +27,8 @@ use uuid::Uuid;
 /// Removals per write. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
 
-/// With more writes than this between two calls of [`LogStore::tidy`], the log is under load.
-const QUIET_WRITES: u64 = 50;
+/// With more new entries than this between two calls of [`LogStore::tidy`], the log is under load: about 50 commands.
+const QUIET_BYTES: usize = 16 * 1024;
 
 /// A replica's log on sled. See [`LogStore`] for the promises; every error is final.
 #[derive(Debug)]
@@ -41,8 +41,8 @@ pub struct SledLog {
     garbage: VecDeque<Vec<IVec>>,
     /// The size of the installed snapshot.
     snapshot_bytes: usize,
-    /// The last write before [`LogStore::tidy`] was last called.
-    tidied_at: u64,
+    /// The size of the entries since [`LogStore::tidy`] was last called.
+    appended_bytes: usize,
     loaded: bool,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -69,7 +69,7 @@ impl SledLog {
             staging: Staging::default(),
             garbage: VecDeque::new(),
             snapshot_bytes: 0,
-            tidied_at: 0,
+            appended_bytes: 0,
             loaded: false,
             _lock: None,
         })
@@ -99,6 +99,8 @@ impl SledLog {
         if !self.loaded {
             return Err(Error::misuse("a batch before the log was loaded"));
         }
+        let sizes = batch.entries.iter().map(|entry| entry.data.len());
+        self.appended_bytes = sizes.fold(self.appended_bytes, usize::saturating_add);
         let head = self.head.next(batch.hard_state);
         if !self.write_alone(&head, batch)? {
             self.write_together(head, batch)?;
@@ -191,11 +193,11 @@ impl SledLog {
 
     /// Once a load is over: removes the garbage, then gives the file's spare room back.
     fn tidy_step(&mut self) -> Result<bool, Error> {
-        let before = std::mem::replace(&mut self.tidied_at, self.head.sequence);
+        let appended_bytes = std::mem::take(&mut self.appended_bytes);
         if self.database.is_shrinking() {
             return self.database.shrink();
         }
-        if !self.loaded || self.head.sequence > before + QUIET_WRITES {
+        if !self.loaded || appended_bytes > QUIET_BYTES {
             return Ok(false);
         }
         if !self.garbage.is_empty() {

@@ -46,6 +46,17 @@ pub(super) fn uid_hash(cluster: &ClusterName, uid: &PodUid) -> u64 {
     hash(&[cluster.as_bytes(), uid.as_bytes()])
 }
 
+// === impl Ledger ===
+
+impl super::Ledger {
+    /// All allocations as they lie in memory, which is the fastest way to count them. The order differs between replicas.
+    pub fn allocations_unordered(&self) -> impl Iterator<Item = &Arc<Allocation>> {
+        self.attachments
+            .iter()
+            .filter_map(|(_, row)| row.allocation())
+    }
+}
+
 // === impl Attachment ===
 
 impl Attachment {

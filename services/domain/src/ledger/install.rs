@@ -29,7 +29,9 @@ impl Ledger {
             } => {
                 self.install_address(*vswitch, number(*address), after.as_ref());
             }
-            Change::Allocation { key, after, .. } => self.install_allocation(key, after.as_ref()),
+            Change::Allocation { key, after, .. } => {
+                self.install_allocation(key, after.as_ref());
+            }
             Change::Claim { id, after, .. } => self.claims.set(*id, after.clone()),
             Change::Node { id, after, .. } => self.install_node(*id, after.clone()),
             Change::VSwitch { id, after, .. } => self.install_vswitch(*id, after.as_ref()),
@@ -85,6 +87,19 @@ impl Ledger {
                 _ => None,
             })
         });
+        self.install_place(vswitch, number, place);
+    }
+
+    /// An allocation of a snapshot, with its addresses.
+    pub(super) fn install_bound(&mut self, row: &Arc<Allocation>) {
+        let (node, slot) = (row.node, self.install_allocation(&row.key, Some(row)));
+        for address in &row.addresses {
+            let place = slot.map(|slot| Place::Bound { node, slot });
+            self.install_place(row.vswitch, number(*address), place);
+        }
+    }
+
+    fn install_place(&mut self, vswitch: VSwitchId, number: u128, place: Option<Place>) {
         let after = place.as_ref().map_or(Phase::NeverUsed, Place::phase);
         let after_node = place.as_ref().and_then(Place::node);
         let before = self.addresses.set(number, place);
@@ -100,7 +115,11 @@ impl Ledger {
         }
     }
 
-    fn install_allocation(&mut self, key: &Arc<AttachmentKey>, after: Option<&Arc<Allocation>>) {
+    fn install_allocation(
+        &mut self,
+        key: &Arc<AttachmentKey>,
+        after: Option<&Arc<Allocation>>,
+    ) -> Option<u32> {
         let (slot, before) = self.attachments.set_allocation(key, after.cloned());
         if let Some(before) = before {
             self.nodes.forget_allocation(before.node, before.generation);
@@ -109,6 +128,7 @@ impl Ledger {
             self.nodes
                 .know_allocation(after.node, after.generation, slot);
         }
+        slot
     }
 
     fn install_node(&mut self, id: NodeId, after: Option<Arc<crate::row::Node>>) {

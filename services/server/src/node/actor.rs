@@ -12,6 +12,7 @@ use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
 use berth_domain::choose::Families;
 use berth_domain::id::{ClaimId, NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// One node's attachments, on the leader.
@@ -37,6 +38,11 @@ pub struct NodeActor {
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
 /// A scheduler binds many pods in a moment; a kubelet takes longer to call for them.
 const GATHER_MS: u64 = 20;
+
+thread_local! {
+    /// An empty list that all nodes use in turn: a new one takes kilobytes of cold memory, three times per ADD.
+    static SPARE: Cell<Vec<Out>> = const { Cell::new(Vec::new()) };
+}
 
 /// Applied changes of this node, in order.
 #[derive(Debug)]
@@ -139,7 +145,7 @@ impl NodeActor {
         let Some(state) = &mut self.state else {
             return;
         };
-        let mut out = Vec::new();
+        let mut out = SPARE.take();
         let view = self.term.view.borrow();
         let has_cloud = self.term.makes_enis.get();
         let (troubles, free) = (self.term.troubles.borrow(), self.term.free.borrow());
@@ -159,9 +165,10 @@ impl NodeActor {
         work(state, world, &mut out);
         state.come_together(world, &mut out);
         drop((view, troubles, free));
-        for out in out {
+        for out in out.drain(..) {
             self.perform(out, context);
         }
+        SPARE.set(out);
     }
 
     fn perform(&mut self, out: Out, context: &mut Context<Self>) {

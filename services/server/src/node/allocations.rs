@@ -3,11 +3,12 @@
 use crate::term::Uses;
 use berth_domain::id::AttachmentKey;
 use berth_domain::row::Allocation;
-use foldhash::HashMap;
+use foldhash::fast::RandomState;
+use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-type Rows = HashMap<Arc<AttachmentKey>, Arc<Allocation>>;
+type Rows = HashMap<Arc<AttachmentKey>, Arc<Allocation>, RandomState>;
 
 /// Reads like a map by attachment.
 #[derive(Debug, Default)]

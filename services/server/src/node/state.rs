@@ -34,9 +34,9 @@ use berth_domain::command::Proposal;
 use berth_domain::id::*;
 use berth_domain::row::{self, Allocation, Eni, Node, VSwitch};
 use boots::Boots;
-use foldhash::HashMap;
+use foldhash::fast::RandomState;
 use lending::Lending;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use together::Together;
@@ -201,7 +201,7 @@ pub enum Tag {
 pub struct NodeState {
     node: Arc<Node>,
     allocations: Allocations,
-    lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>>,
+    lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>, RandomState>,
     /// ADDs that are bound together, by the number of their pact.
     together: BTreeMap<u64, Together>,
     /// Lanes that such ADDs were taken out of.

@@ -20,8 +20,8 @@ pub(super) type ReleasingAll = Result<Vec<Released>, Failure>;
 /// One thing to do for one attachment.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// An ADD.
-    Add(Add),
+    /// An ADD. Boxed, because it leaves its lane and comes back at every step.
+    Add(Box<Add>),
     /// A DEL.
     Del(Del),
 }

@@ -34,7 +34,8 @@ pub async fn watch(gate: AdmissionGate, book: Book) {
     let mut decision = Decision::default();
     loop {
         look.tick().await;
-        if !gate.role().leads() || planted::has(Planted::BearSlowDisk) {
+        let own = book.own().sync_micros;
+        if own < SLOW_MICROS || !gate.role().leads() || planted::has(Planted::BearSlowDisk) {
             decision.slow_since = None;
             continue;
         }
@@ -44,7 +45,6 @@ pub async fn watch(gate: AdmissionGate, book: Book) {
         else {
             continue;
         };
-        let own = book.own().sync_micros;
         let others = voters.into_iter().filter_map(|voter| {
             let member = MemberId(voter);
             Some((member, book.of(member)?.sync_micros))

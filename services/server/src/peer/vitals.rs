@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// Often enough that a stuck disk is seen within a few heartbeats; one look is a short closure on the raft thread.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_EVERY: Duration = Duration::from_millis(400);
 /// What a member said longer ago says nothing of it now. Heartbeats carry vitals ten times in this time.
 const FRESH_FOR: Duration = Duration::from_secs(3);
 

@@ -226,8 +226,8 @@ impl Evidence {
         // Nearly every row is cleared without it, and it takes the lock that ADDs need.
         let lost = LazyCell::new(|| self.without_pod(node, held, row));
         // A pod from a file on its node has a hash in place of a uid, and lives on without its object.
-        let uid = row.pod.uid.as_str();
-        let is_hash = uid.len() == 32 && uid.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let uid = row.pod.uid.as_bytes();
+        let is_hash = uid.len() == 32 && uid.iter().all(u8::is_ascii_hexdigit);
         let has_uid = !uid.is_empty() && !is_hash;
         let has_ended = || lost.is_some() && self.facts.has_ended(&row.key.cluster, &row.pod);
         let name = &node.name;

@@ -19,6 +19,9 @@ use tracing::debug;
 /// What the other side may send ahead, on one stream and on all together.
 const WINDOW_BYTES: u32 = 1 << 20;
 
+/// A usual raft entry fits one frame; the sender makes a system call for each.
+const FRAME_BYTES: u32 = 128 << 10;
+
 /// What the two ports differ in.
 #[derive(Clone, Copy)]
 pub struct Limits {
@@ -129,6 +132,7 @@ impl Limits {
         builder
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES)
             .max_concurrent_streams(self.streams)
             .max_header_list_size(HEADER_BYTES_MAX)
             .max_pending_accept_reset_streams(RESET_STREAMS_MAX)

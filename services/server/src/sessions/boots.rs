@@ -33,7 +33,7 @@ struct Heard {
 impl Boots {
     /// A runtime on this node has asked for something in this boot, so long after its kernel's start.
     pub fn hear(&mut self, node: NodeId, (boot, uptime_ms): (&BootId, u64), now_ms: u64) {
-        if boot.as_str().is_empty() {
+        if boot.as_bytes().is_empty() {
             return;
         }
         let started_ms = signed(now_ms).saturating_sub(signed(uptime_ms));

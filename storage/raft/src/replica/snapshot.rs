@@ -84,11 +84,11 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Each member has a border of its own, up to three quarters higher: replicas that share a machine or a disk array, and
+    /// Each member has a border of its own, up to three eighths higher: replicas that share a machine or a disk array, and
     /// all have the same log, do not take theirs at once.
     fn snapshot_bytes(&self) -> u64 {
         let every = self.options.snapshot_every_bytes;
-        every + every / 4 * (self.options.member % 4)
+        every + every / 8 * (self.options.member % 4)
     }
 
     pub(super) fn snapshot_taken(&mut self, meta: SnapshotMeta) {

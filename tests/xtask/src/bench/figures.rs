@@ -241,10 +241,18 @@ fn of_footprint(reports: &Reports) -> Vec<Figure> {
     let peak = figure(what, &filled["resident_peak_bytes"], live, ALLOCATION_BYTES);
     let what = "history: bytes per event";
     let history = figure(what, &filled["history_bytes"], live, EVENT_BYTES);
-    [resident, cpu, peak, history]
-        .into_iter()
-        .flatten()
-        .collect()
+    let what = "peak memory after a restart: bytes per allocation";
+    let start = &restart["starts"][0]["resident_peak_bytes"];
+    [
+        resident,
+        cpu,
+        peak,
+        figure(what, start, live, ALLOCATION_BYTES),
+        history,
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 fn of_plugins(report: Option<&Value>) -> Vec<Figure> {

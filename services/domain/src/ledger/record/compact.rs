@@ -1,16 +1,16 @@
 //! Snapshots without the records of bound addresses, which only repeat their allocations and would be half of all records.
 
-use super::{Record, Records};
+use super::Records;
 use crate::address::{address, number};
 use crate::ledger::Ledger;
 use crate::ledger::addresses::Place;
-use crate::row::{AddressState, Allocation};
+use crate::row::Allocation;
 use crate::version::MACHINES;
 
 // === impl Ledger ===
 
 impl Ledger {
-    /// As [`Ledger::records`], with [`Record::Bound`] wherever it says the same, if every member can read that.
+    /// As [`Ledger::records`], with [`super::Record::Bound`] wherever it says the same, if every member can read that.
     pub fn compact_records(&self) -> Records {
         Records {
             is_compact: self.version() >= MACHINES,
@@ -18,7 +18,7 @@ impl Ledger {
         }
     }
 
-    /// Whether the rows of its addresses are what [`addresses`] makes. A ledger that needs a repair has others.
+    /// Whether the rows of its addresses say just that they are bound to it. A ledger that needs a repair has others.
     pub(super) fn stands_for_addresses(&self, at: u32, row: &Allocation) -> bool {
         row.addresses.iter().map(|address| number(*address)).all(|number| {
             let place = self.addresses.get(number);
@@ -37,17 +37,4 @@ impl Ledger {
             row.addresses.contains(&address(number)) && self.stands_for_addresses(*slot, row)
         })
     }
-}
-
-/// The records that were left out for an allocation.
-pub(super) fn addresses(row: &Allocation) -> impl Iterator<Item = Record> {
-    row.addresses.iter().map(|at| Record::Address {
-        vswitch: row.vswitch,
-        address: address(number(*at)),
-        state: AddressState::Bound {
-            node: row.node,
-            key: row.key.clone(),
-            generation: row.generation,
-        },
-    })
 }

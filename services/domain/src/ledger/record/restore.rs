@@ -1,9 +1,10 @@
 //! A ledger out of records. A damaged snapshot must not make one that only looks whole.
 
-use super::{Record, SnapshotHeader, UPGRADES, Upgrade, compact, upgrade};
+use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade};
+use crate::address::{address, number};
 use crate::id::NodeId;
 use crate::ledger::{Error, Ledger, warm};
-use crate::row::{AddressState, Change};
+use crate::row::{AddressState, Allocation, Change};
 use crate::version::BASE;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -60,11 +61,11 @@ impl Ledger {
     }
 
     fn install_record(&mut self, record: Record) -> Result<(), Error> {
-        if let Record::Bound(row) = record {
-            self.install_record(Record::Allocation(row.clone()))?;
-            return compact::addresses(&row).try_for_each(|record| self.install_record(record));
-        }
         self.check_names(&record)?;
+        if let Record::Bound(row) = &record {
+            self.install_bound(row);
+            return Ok(());
+        }
         let mut change = Change::of_record(record).ok_or(Error::Header)?;
         if let Change::Recovery {
             after: Some(row), ..
@@ -78,6 +79,12 @@ impl Ledger {
         }
         self.install(&[change]);
         Ok(())
+    }
+
+    fn has_place_for(&self, row: &Allocation) -> bool {
+        let vswitch = self.node(row.node).and(self.vswitch(row.vswitch));
+        let mut addresses = row.addresses.iter().map(|at| address(number(*at)));
+        vswitch.is_some_and(|vswitch| addresses.all(|at| vswitch.contains(at)))
     }
 
     /// A damaged snapshot must not make a ledger that only looks whole.
@@ -100,6 +107,7 @@ impl Ledger {
                 &row.key,
                 known_node(row.node) && self.vswitch(row.vswitch).is_some(),
             ),
+            Record::Bound(row) => ("allocation", &row.key, self.has_place_for(row)),
             Record::Address {
                 vswitch,
                 address,

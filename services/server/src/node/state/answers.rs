@@ -99,11 +99,11 @@ impl NodeState {
     /// The ADD again if the ledger refused what was chosen and another choice may do.
     fn add_committed(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         committed: Committed,
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         let Phase::Proposed { choice, .. } = std::mem::replace(&mut add.phase, Phase::New) else {
             return Some(add);
         };
@@ -150,11 +150,11 @@ impl NodeState {
 
     fn add_refused(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         (choice, refusal): (Choice, Refusal),
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         let vswitch = choice.vswitch;
         self.put_back(choice, out);
         let is_asked_for = matches!(&refusal, Refusal::Taken { address } if add.request.requested.contains(address));
@@ -306,7 +306,7 @@ impl NodeState {
         }
     }
 
-    fn take_asking(&mut self, key: &Arc<AttachmentKey>) -> Option<(Add, Plan, usize)> {
+    fn take_asking(&mut self, key: &Arc<AttachmentKey>) -> Option<(Box<Add>, Plan, usize)> {
         let Some(Work::Add(mut add)) = self.lanes.get_mut(key)?.pop_front() else {
             return None; // the caller has just seen an ADD there
         };
@@ -322,7 +322,7 @@ impl NodeState {
         }
     }
 
-    pub(super) fn put_front(&mut self, key: &Arc<AttachmentKey>, add: Add) {
+    pub(super) fn put_front(&mut self, key: &Arc<AttachmentKey>, add: Box<Add>) {
         let lane = self.lanes.entry(Arc::clone(key)).or_default();
         lane.push_front(Work::Add(add));
     }

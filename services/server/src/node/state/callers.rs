@@ -31,7 +31,7 @@ impl NodeState {
         let parameters = request.parameters();
         let add = self.taken_in(request, parameters, &caller.span, world);
         let callers = vec![caller.reply];
-        self.enqueue_add(Add { callers, ..add }, world, out);
+        self.enqueue_add(Box::new(Add { callers, ..add }), world, out);
     }
 
     /// In which boot its node is now; an error if this one is over.
@@ -56,7 +56,7 @@ impl NodeState {
     pub(super) fn check_machine(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
         // A caller that names no boot is believed.
         let session = world.view.session(self.node.id);
-        let session = session.filter(|_| !boot.as_str().is_empty());
+        let session = session.filter(|_| !boot.as_bytes().is_empty());
         let session = session.filter(|row| row.expired.is_none() && row.boot != *boot);
         match session.filter(|row| world.sessions.speaks(row.epoch)) {
             None => Ok(()),
@@ -99,7 +99,7 @@ impl NodeState {
     }
 
     /// Into the lane of its attachment.
-    pub(super) fn enqueue_add(&mut self, add: Add, world: World<'_>, out: &mut Vec<Out>) {
+    pub(super) fn enqueue_add(&mut self, add: Box<Add>, world: World<'_>, out: &mut Vec<Out>) {
         let key = Arc::clone(&add.key);
         let lane = self.lanes.entry(Arc::clone(&key)).or_default();
         if let Some(Work::Add(last)) = lane.back_mut()

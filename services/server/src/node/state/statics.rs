@@ -46,11 +46,11 @@ impl NodeState {
     /// The next step towards its pod's node; the ADD waits for the claim's next change. None if it was answered.
     pub(super) fn bring_claim(
         &mut self,
-        add: Add,
+        add: Box<Add>,
         (claim, from): (Arc<Claim>, Option<OnEni>),
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         let failure = match &from {
             Some(from) => match self.with_its_eni(&claim, from.node, world) {
                 Some(eni) => self.take_in(&claim, With::Own(eni, None), world, out),
@@ -73,11 +73,11 @@ impl NodeState {
     /// Until the claim changes; none if the ADD was answered.
     fn await_claim(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         (claim, failure): (&Claim, Failure),
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         if matches!(failure, Failure::Refused(_)) || world.now_ms >= add.give_up_at_ms {
             add.answer(Err(failure));
             return None;
@@ -92,11 +92,11 @@ impl NodeState {
     /// Off the ENI of a pod that is deleted, and whose node has not said so.
     pub(super) fn take_over(
         &mut self,
-        add: Add,
+        add: Box<Add>,
         (claim, at, generation): (Arc<Claim>, NodeId, Generation),
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         if let Some(eni) = self.with_its_eni(&claim, at, world) {
             let failure = self.take_in(&claim, With::Own(eni, Some(generation)), world, out);
             return self.await_claim(add, (&claim, failure), world, out);

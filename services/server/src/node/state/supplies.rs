@@ -29,11 +29,11 @@ impl NodeState {
     /// Warm addresses on ENIs, or it waits for some until its deadline.
     pub(super) fn find_on_enis(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         plan: Plan,
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         let is_static = plan.claim != BindClaim::None;
         let (enis, firsts) = self.barred_for(plan.own.as_deref(), is_static, world);
         let barred = Barred {

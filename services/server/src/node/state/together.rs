@@ -55,11 +55,11 @@ impl NodeState {
             request.offered.clear();
             let parameters = request.parameters();
             let add = self.taken_in(request, parameters, &caller.span, world);
-            let add = Add {
+            let add = Box::new(Add {
                 callers: vec![reply],
                 pact: Some(Arc::clone(&pact)),
                 ..add
-            };
+            });
             self.enqueue_add(add, world, out);
         }
     }
@@ -99,13 +99,13 @@ impl NodeState {
         Arc::make_mut(&mut add.request).offered.clear();
         for request in others {
             let other = self.taken_in(request, BOUND_AHEAD, &add.span, world);
-            let other = Add {
+            let other = Box::new(Add {
                 pact: Some(Arc::clone(&pact)),
                 give_up_at_ms: add.give_up_at_ms,
                 until_ms: add.until_ms,
                 came_at_ms: add.came_at_ms,
                 ..other
-            };
+            });
             self.enqueue_add(other, world, out);
         }
         Ok(())
@@ -131,7 +131,12 @@ impl NodeState {
     }
 
     /// One of them has a choice, and waits for the others.
-    pub(super) fn ready(&mut self, mut add: Add, choice: Choice, out: &mut Vec<Out>) -> Add {
+    pub(super) fn ready(
+        &mut self,
+        mut add: Box<Add>,
+        choice: Choice,
+        out: &mut Vec<Out>,
+    ) -> Box<Add> {
         let number = add.pact.as_ref().map(|pact| pact.number);
         let together = number.and_then(|number| self.together.get_mut(&number));
         let mut members = together.into_iter().flat_map(|all| &mut all.members);
@@ -284,7 +289,7 @@ impl NodeState {
                 let phase = std::mem::replace(&mut add.phase, Phase::Ready);
                 let add = match phase {
                     Phase::Proposed { choice, .. } => self.ready(add, choice, out),
-                    phase => Add { phase, ..add },
+                    phase => Box::new(Add { phase, ..*add }),
                 };
                 self.put_front(key, add);
             }

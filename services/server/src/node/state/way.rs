@@ -45,10 +45,10 @@ impl NodeState {
     /// The next step of an ADD; none if it was answered.
     pub(super) fn proceed(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         world: World<'_>,
         out: &mut Vec<Out>,
-    ) -> Option<Add> {
+    ) -> Option<Box<Add>> {
         if matches!(
             add.phase,
             Phase::Asking { .. } | Phase::Ready | Phase::Proposed { .. }
@@ -115,11 +115,11 @@ impl NodeState {
     /// Looks for addresses of one candidate: what is asked for, then warm ones, then the VSwitchActor's.
     pub(super) fn find(
         &mut self,
-        mut add: Add,
+        mut add: Box<Add>,
         plan: Plan,
         candidate: usize,
         out: &mut Vec<Out>,
-    ) -> Add {
+    ) -> Box<Add> {
         let vswitch = Arc::clone(&plan.candidates[candidate]);
         let families = without(Families::of(&vswitch), &plan.requested);
         if families.iter().next().is_none() {
@@ -144,7 +144,12 @@ impl NodeState {
         add
     }
 
-    pub(super) fn propose_bind(&mut self, mut add: Add, choice: Choice, out: &mut Vec<Out>) -> Add {
+    pub(super) fn propose_bind(
+        &mut self,
+        mut add: Box<Add>,
+        choice: Choice,
+        out: &mut Vec<Out>,
+    ) -> Box<Add> {
         spans::found(&add.span, choice.found.word());
         if add.pact.is_some() {
             return self.ready(add, choice, out);
@@ -268,11 +273,11 @@ impl NodeState {
 
 /// Until that time at the latest.
 fn park(
-    mut add: Add,
+    mut add: Box<Add>,
     (until_ms, failure): (Option<u64>, Failure),
     world: World<'_>,
     out: &mut Vec<Out>,
-) -> Add {
+) -> Box<Add> {
     let wake_at_ms = until_ms.map_or(add.give_up_at_ms, |until_ms| {
         until_ms.min(add.give_up_at_ms)
     });

@@ -15,9 +15,9 @@ impl Uses {
     /// As the ledger has it.
     pub fn of(ledger: &Ledger) -> Self {
         let mut uses = Self::default();
-        let rows = ledger.nodes();
-        let rows = rows.flat_map(|node| ledger.node_allocations(node.id));
-        rows.for_each(|row| uses.come(row));
+        let rows = ledger.allocations_unordered();
+        rows.filter(|row| ledger.node(row.node).is_some())
+            .for_each(|row| uses.come(row));
         uses
     }
 

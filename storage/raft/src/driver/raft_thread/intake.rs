@@ -1,6 +1,6 @@
 //! What comes in: the inbox, the shared slots, the log thread's reports.
 
-use super::{AVERAGE_PARTS, DRAIN_MAX, RaftThread, store_failed};
+use super::{AVERAGE_PARTS, DRAIN_MAX, RaftThread, TICK_BURST_MAX, store_failed};
 use crate::driver::event::{Event, Stopped};
 use crate::driver::handle::Command;
 use crate::driver::inside::Inside;
@@ -15,9 +15,10 @@ use std::sync::mpsc::RecvTimeoutError;
 
 impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     pub(super) fn drain(&mut self) -> Result<usize, Stopped> {
+        let ticks = (self.replica.restful_ticks() as u32).clamp(1, TICK_BURST_MAX);
         let first = match self
             .inbox
-            .recv_timeout(self.clock.until_next(self.options.tick))
+            .recv_timeout(self.clock.until_next(self.options.tick * ticks))
         {
             Ok(command) => command,
             Err(RecvTimeoutError::Timeout) => return Ok(0),

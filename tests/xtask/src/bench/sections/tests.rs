@@ -72,6 +72,7 @@ fn reports() -> Reports {
 
 fn settings() -> Settings {
     Settings {
+        tls: true,
         parts: ALL.to_vec(),
         rounds: 3,
         in_flight: "256".to_owned(),
