@@ -89,7 +89,7 @@ fn variant(refusal: &Refusal) -> &'static str {
 /// The bind that made a group.
 fn bind_of<'a>(command: &'a Command, group: &EventGroup) -> Option<&'a Bind> {
     let made = |bind: &&Bind| {
-        let is_its = |change: &Change| matches!(change, Change::Allocation { key, after: Some(_), .. } if **key == bind.key);
+        let is_its = |change: &Change| matches!(change, Change::Allocation { key, after: Some(_), .. } if *key == bind.key);
         group.changes.iter().any(is_its)
     };
     match command {

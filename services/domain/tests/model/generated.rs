@@ -219,7 +219,7 @@ impl Generator {
             let bind = &sandbox.bind;
             return Some(live_as(
                 boot(node, 0, model),
-                bind.key.clone(),
+                (*bind.key).clone(),
                 bind.pod.name.as_str(),
                 bind.addresses.clone(),
             ));
@@ -351,7 +351,8 @@ impl Generator {
         for place in 1..=1 + d % 3 {
             let mut bind = first.clone();
             let interface = format!("net{place}");
-            bind.key.interface = name(&interface, InterfaceName::new);
+            std::sync::Arc::make_mut(&mut bind.key).interface =
+                name(&interface, InterfaceName::new);
             let byte = g.wrapping_add(place.wrapping_mul(1 + a % 8));
             bind.vswitch = some_vswitch(a.wrapping_add(place), model);
             bind.addresses = chosen(bind.vswitch.0, byte, Some(bind.node), model);
@@ -382,7 +383,7 @@ impl Generator {
         let sandbox = live
             .get(usize::from(a) % live.len().max(1))
             .filter(|_| b < 200);
-        let key = sandbox.map_or_else(|| key(a), |sandbox| sandbox.bind.key.clone());
+        let key = sandbox.map_or_else(|| key(a), |sandbox| (*sandbox.bind.key).clone());
         let node = sandbox.map_or(NodeId(1), |sandbox| sandbox.bind.node);
         let epoch = model.sessions.get(&node.0).map_or(0, |row| row.epoch);
         let session = SessionEpoch(epoch + u64::from(d % 8 == 0));

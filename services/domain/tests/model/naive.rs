@@ -441,7 +441,7 @@ impl Model {
             };
             match (old.bind.node == bind.node, old.bind.boot == bind.boot) {
                 (true, true) if is_same => {
-                    let others = self.strays.iter().filter(|((key, _), _)| *key != bind.key);
+                    let others = self.strays.iter().filter(|((key, _), _)| *key != *bind.key);
                     let used = |at: &IpAddr| {
                         others
                             .clone()
@@ -454,8 +454,8 @@ impl Model {
                     old.bind.parameters = asked_by(&old.bind, bind);
                     return Ok(Said::Bound(false, old.bind.addresses.clone()));
                 }
-                (true, false) => ended.push(bind.key.clone()),
-                (true, true) if given => ended.push(bind.key.clone()),
+                (true, false) => ended.push((*bind.key).clone()),
+                (true, true) if given => ended.push((*bind.key).clone()),
                 _ => return Err("ParametersChanged"),
             }
         }
@@ -472,7 +472,7 @@ impl Model {
             let old = &was.sandboxes[key].bind;
             if old.node != bind.node {
                 self.bury(key, &old.boot, old.invoked_at_ms);
-            } else if *key != bind.key {
+            } else if *key != *bind.key {
                 self.bury(key, &bind.boot, bind.invoked_at_ms);
             }
         }
@@ -483,14 +483,15 @@ impl Model {
             generation: next,
             claim,
         };
-        self.sandboxes.insert(bind.key.clone(), sandbox);
+        self.sandboxes.insert((*bind.key).clone(), sandbox);
         for address in &bind.addresses {
             let here = match was.places.get(address) {
                 Some(Place::Idle(_) | Place::Lent(..)) => true,
                 Some(Place::Bound(key)) => was.sandboxes[key].bind.node == bind.node,
                 _ => false,
             };
-            self.places.insert(*address, Place::Bound(bind.key.clone()));
+            self.places
+                .insert(*address, Place::Bound((*bind.key).clone()));
             if capacity > 0 && !here && self.standing(bind.node.0, address.is_ipv4()) > capacity {
                 return Err("NodeFull");
             }
@@ -502,7 +503,7 @@ impl Model {
     fn older_sandboxes(&self, bind: &Bind) -> Result<Vec<AttachmentKey>, &'static str> {
         let mut older = Vec::new();
         for (key, other) in &self.sandboxes {
-            let same = *key != bind.key
+            let same = *key != *bind.key
                 && key.cluster == bind.key.cluster
                 && key.network == bind.key.network
                 && key.interface == bind.key.interface
@@ -562,7 +563,7 @@ impl Model {
             (Some(id), _) => {
                 self.leave(id, bind.vswitch.0);
                 let claim = self.claims.get_mut(&id).expect("checked");
-                (claim.holder, claim.release) = (Some(bind.key.clone()), None);
+                (claim.holder, claim.release) = (Some((*bind.key).clone()), None);
                 (claim.vswitch, claim.addresses) = (bind.vswitch.0, bind.addresses.clone());
                 Ok(Some(id))
             }
@@ -572,7 +573,7 @@ impl Model {
                     vswitch: bind.vswitch.0,
                     addresses: bind.addresses.clone(),
                     policy,
-                    holder: Some(bind.key.clone()),
+                    holder: Some((*bind.key).clone()),
                     settled: 0,
                     release: None,
                 };

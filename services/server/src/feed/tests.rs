@@ -73,7 +73,7 @@ fn a_move_is_heard_by_both() {
     };
     let bind = Command::Bind(Bind {
         parameters: request.parameters(),
-        key: request.key,
+        key: request.key.into(),
         node: NodeId(2),
         boot: request.boot,
         invoked_at_ms: 10,

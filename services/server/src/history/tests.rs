@@ -97,7 +97,7 @@ fn bind(container: &str, number: u32) -> Command {
     let request = add(container, "n1");
     Command::Bind(berth_domain::command::Bind {
         parameters: request.parameters(),
-        key: request.key,
+        key: request.key.into(),
         node: NodeId(2),
         boot: request.boot,
         invoked_at_ms: 10,

@@ -203,7 +203,7 @@ fn bind(node: NodeId, container: &str, address: IpAddr) -> Command {
     let request = add(container, "any");
     Command::Bind(Bind {
         parameters: request.parameters(),
-        key: request.key,
+        key: request.key.into(),
         node,
         boot: request.boot,
         invoked_at_ms: request.invoked_at_ms,

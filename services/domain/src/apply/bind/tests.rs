@@ -101,7 +101,7 @@ fn a_newer_sandbox_supersedes() {
     older.addresses = vec![ip("10.0.0.7")];
     assert!(is_tombstone(&world.refused(Command::Bind(older.clone()))));
     // The same when it comes for the first time.
-    older.key = key("c");
+    older.key = key("c").into();
     assert!(is_tombstone(&world.refused(Command::Bind(older))));
     assert!(
         !world.release(world.del("a")),
@@ -117,11 +117,11 @@ fn only_the_same_place_is_superseded() {
     let first = world.add("a", "10.0.0.5");
     world.bind(first.clone());
     let mut second = first.clone();
-    second.key.interface = name("net1", InterfaceName::new);
+    std::sync::Arc::make_mut(&mut second.key).interface = name("net1", InterfaceName::new);
     second.addresses = vec![ip("10.0.0.6")];
     world.bind(second);
     let mut third = first;
-    third.key = key("b");
+    third.key = key("b").into();
     third.node = world.nodes[1];
     third.addresses = vec![ip("10.0.0.7")];
     world.bind(third);
@@ -368,7 +368,7 @@ fn a_bind_makes_its_claim() {
     };
     let bound = world.bind(bind.clone());
     assert_eq!(bound.claim, Some(ClaimId(bound.generation.0)));
-    bind.key = key("b");
+    bind.key = key("b").into();
     bind.pod.uid = name("another", PodUid::new);
     bind.addresses = vec![ip("10.0.0.10")];
     assert_eq!(

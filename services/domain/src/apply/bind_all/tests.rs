@@ -17,7 +17,7 @@ fn interfaces(world: &World, container: &str, addresses: &[&str]) -> Vec<Bind> {
     let bind = |(place, address): (usize, &&str)| {
         let mut bind = world.add(container, address);
         if place > 0 {
-            bind.key = beside(container, place);
+            bind.key = beside(container, place).into();
             bind.parameters = BOUND_AHEAD;
         }
         bind
@@ -72,7 +72,7 @@ fn one_that_is_refused_refuses_all() {
         world.bind(world.add("other", addresses[refused]));
         let (before, chain) = (world.ledger.digest(), world.ledger.chain());
         let binds = interfaces(&world, "a", &addresses);
-        let key = Arc::new(binds[refused].key.clone());
+        let key = binds[refused].key.clone();
         let taken = Refusal::Taken {
             address: ip(addresses[refused]),
         };
@@ -101,7 +101,7 @@ fn they_count_together() {
 
     world.claim("10.0.0.9", Policy::Never);
     let mut binds = vec![world.add_static("a", "10.0.0.9"); 2];
-    binds[1].key = beside("a", 1);
+    binds[1].key = beside("a", 1).into();
     let why = refused(&mut world, binds);
     assert!(matches!(why, Refusal::HeldByLiveHolder { .. }), "{why}");
 
@@ -191,10 +191,9 @@ fn a_list_that_makes_no_sense() {
     let many = interfaces(&world, "a", &many);
     let good = many[..2].to_vec();
     let mut twice = good.clone();
-    (twice[1].key.interface, twice[1].key.network) = (
-        twice[0].key.interface.clone(),
-        name("storage", NetworkName::new),
-    );
+    let interface = twice[0].key.interface.clone();
+    let second = Arc::make_mut(&mut twice[1].key);
+    (second.interface, second.network) = (interface, name("storage", NetworkName::new));
     let strangers = vec![good[0].clone(), world.add("b", "10.0.0.9")];
     for (binds, reason) in [
         (Vec::new(), "has 0 entries, 1 to 16 are allowed"),

@@ -123,7 +123,7 @@ fn clusters_with_facts_are_remembered() {
         let request = add(container, "n1");
         let bind = Bind {
             parameters: request.parameters(),
-            key: request.key,
+            key: request.key.into(),
             node: berth_domain::id::NodeId(2),
             boot: request.boot,
             invoked_at_ms: 1,

@@ -223,7 +223,7 @@ fn after_a_restore_it_is_where_its_pod_is() {
         let world = &mut own.cloud.world;
         let bind = world.add("b", AT);
         let live = Live {
-            key: bind.key.clone(),
+            key: (*bind.key).clone(),
             boot: bind.boot.clone(),
             invoked_at_ms: bind.invoked_at_ms,
             pod: PodIdentity {
