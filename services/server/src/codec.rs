@@ -12,8 +12,8 @@ use berth_domain::ledger::{Chunk, Record, Records};
 use berth_raft::state_machine::CHUNK_BYTES_MAX;
 use std::collections::BTreeSet;
 
-/// A chunk is closed at this size: small enough that a lost one is cheap, large enough that few are needed.
-const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 2;
+/// A chunk is closed at this size: sled caches by number, and rewrites sixteen at once while the log waits.
+const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 4;
 
 /// Field 2, with a length: where a chunk of clusters begins. Records are field 1.
 const CLUSTERS_TAG: u8 = 2 << 3 | 2;
@@ -87,16 +87,12 @@ impl Iterator for SnapshotChunks {
         while chunk.len() < CHUNK_BYTES_ABOUT
             && let Some(record) = self.records.next()
         {
-            let one = Chunk {
-                records: vec![record],
-                ..Chunk::default()
-            };
-            let bytes = one.to_bytes();
-            if !chunk.is_empty() && chunk.len() + bytes.len() > CHUNK_BYTES_MAX {
-                self.next = bytes;
+            let before = chunk.len();
+            Chunk::append(&mut chunk, &record);
+            if before > 0 && chunk.len() > CHUNK_BYTES_MAX {
+                self.next = chunk.split_off(before);
                 break;
             }
-            chunk.extend(bytes);
         }
         (!chunk.is_empty()).then_some(chunk)
     }

@@ -34,6 +34,7 @@ use berth_domain::command::Proposal;
 use berth_domain::id::*;
 use berth_domain::row::{self, Allocation, Eni, Node, VSwitch};
 use boots::Boots;
+use foldhash::fast::RandomState;
 use lending::Lending;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::IpAddr;
@@ -200,7 +201,7 @@ pub enum Tag {
 pub struct NodeState {
     node: Arc<Node>,
     allocations: Allocations,
-    lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>>,
+    lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>, RandomState>,
     /// ADDs that are bound together, by the number of their pact.
     together: BTreeMap<u64, Together>,
     /// Lanes that such ADDs were taken out of.
@@ -294,7 +295,7 @@ impl NodeState {
             supply: Supply::new(snapshot.enis, snapshot.jobs),
             node: snapshot.node,
             allocations: Allocations::new(snapshot.allocations),
-            lanes: HashMap::new(),
+            lanes: HashMap::default(),
             together: BTreeMap::new(),
             cleared: Vec::new(),
             wanted: BTreeMap::new(),

@@ -20,8 +20,8 @@ pub(super) type ReleasingAll = Result<Vec<Released>, Failure>;
 /// One thing to do for one attachment.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// An ADD.
-    Add(Add),
+    /// An ADD. Boxed, because it leaves its lane and comes back at every step.
+    Add(Box<Add>),
     /// A DEL.
     Del(Del),
 }
@@ -133,7 +133,7 @@ impl Add {
     pub fn bind(&self, node: NodeId, choice: &Choice) -> Bind {
         let request = &self.request;
         Bind {
-            key: (*self.key).clone(),
+            key: self.key.clone(),
             node,
             boot: request.boot.clone(),
             invoked_at_ms: request.invoked_at_ms,
