@@ -51,7 +51,7 @@ pub enum Command {
     Run(RunArguments),
     /// Makes many allocations, as fast as the cluster makes them, and leaves them there
     Fill(FillArguments),
-    /// Makes a long history, and measures questions to it and the ADDs beside them
+    /// Measures questions to a long history, and the ADDs beside them
     History(HistoryArguments),
     /// Changes the leader under a few callers, by request or by killing it, and times how long they wait
     HandOver(HandOverArguments),

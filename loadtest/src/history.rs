@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::Error;
 use crate::load::{self, Length, Measured};
 use crate::recorder::Latency;
-use crate::setup::{self, Prepared, Wanted, failed};
+use crate::setup::{self, Prepared, Wanted};
 use crate::target::{Target, request};
 use queries::Asker;
 
@@ -24,7 +24,6 @@ const SUBNETS: u64 = 16;
 const PODS_PER_NODE: u64 = 180;
 const IN_FLIGHT: u32 = 512;
 const ADDS_PER_S: u32 = 2_000;
-const ROUNDS: usize = 3;
 const ROUND: Length = Length {
     warm_up: Duration::from_millis(500),
     measured: Duration::from_secs(3),
@@ -47,33 +46,26 @@ pub struct Report {
     pub latencies: BTreeMap<&'static str, Latency>,
 }
 
-/// Replaces pods until the history has so many events, then asks.
-pub fn measure(endpoints: &[String], events: u64) -> Result<Report, Error> {
+/// Asks a server whose history of so many events `berth-long-history` has written.
+pub fn measure(endpoints: &[String], events: u64, turns: usize) -> Result<Report, Error> {
     runtime()?.block_on(async {
-        let live = events * 9 / 100;
         let pods = Pods {
-            prepared: Arc::new(prepare(endpoints, live).await?),
+            prepared: Arc::new(prepare(endpoints, events * 9 / 100).await?),
             adds: true,
-            dels_behind: Some(live),
         };
         let next = Rc::new(Cell::new(0));
-        while let missing @ 1.. = events.saturating_sub(pods.revision().await?) {
-            checked(
-                load::counted(pods.clone(), IN_FLIGHT, missing / 2 + 1, Rc::clone(&next)).await,
-            )?;
-        }
         let asker = Asker::new(&pods.prepared, events).await?;
         let index_seconds = asker.index().await?.as_secs_f64();
         let mut latencies = asker.each_kind().await?;
         let mut rounds = BESIDE.map(|_| Vec::new());
-        for turn in 0..ROUNDS * BESIDE.len() {
+        for turn in 0..turns * BESIDE.len() {
             let (_, clients, pause_ms) = BESIDE[turn % BESIDE.len()];
             rounds[turn % BESIDE.len()]
                 .push(pods.beside(&asker, (clients, pause_ms), &next).await?);
         }
         for ((name, ..), mut all) in BESIDE.into_iter().zip(rounds) {
             all.sort_by_key(|round| round.p99_us);
-            latencies.insert(name, all.swap_remove(ROUNDS / 2));
+            latencies.insert(name, all.swap_remove(turns / 2));
         }
         Ok(Report {
             events,
@@ -113,62 +105,39 @@ fn checked(measured: Measured) -> Result<Latency, Error> {
     }
 }
 
-/// Each step starts a pod, ends the one so many steps before it, or both.
+/// Each step starts a pod, or ends it.
 #[derive(Clone)]
 struct Pods {
     prepared: Arc<Prepared>,
     adds: bool,
-    dels_behind: Option<u64>,
 }
 
 impl Target for Pods {
     async fn perform(&self, number: u64) -> Result<(), String> {
-        let client = &self.prepared.client;
-        if let Some(old) = self
-            .dels_behind
-            .and_then(|behind| number.checked_sub(behind))
-        {
-            let v1::AllocateRequest {
-                attachment,
-                node,
-                boot_id,
-                invoked_at_ms,
-                ..
-            } = request(&self.prepared, old);
-            let del = v1::ReleaseRequest {
-                attachment,
-                node,
-                boot_id,
-                invoked_at_ms: invoked_at_ms + 1,
-                ..Default::default()
-            };
-            client
-                .release(del)
-                .await
-                .map_err(|error| error.to_string())?;
-        }
+        let (client, add) = (&self.prepared.client, request(&self.prepared, number));
         if self.adds {
-            client
-                .allocate(request(&self.prepared, number))
+            return client
+                .allocate(add)
                 .await
-                .map_err(|error| error.to_string())?;
+                .map(drop)
+                .map_err(|error| error.to_string());
         }
-        Ok(())
+        let del = v1::ReleaseRequest {
+            attachment: add.attachment,
+            node: add.node,
+            boot_id: add.boot_id,
+            invoked_at_ms: add.invoked_at_ms + 1,
+            ..Default::default()
+        };
+        client
+            .release(del)
+            .await
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 }
 
 impl Pods {
-    async fn revision(&self) -> Result<u64, Error> {
-        let status = self
-            .prepared
-            .client
-            .cluster_status(Default::default())
-            .await;
-        Ok(status
-            .map_err(|source| failed("ask for the revision", source))?
-            .revision)
-    }
-
     /// One round of ADDs, whose pods end afterwards. The askers have their own thread, so that they delay no ADD in this process.
     async fn beside(
         &self,
@@ -180,24 +149,13 @@ impl Pods {
         let (asker, seen) = (asker.clone(), Arc::clone(&done));
         let asking =
             std::thread::spawn(move || runtime()?.block_on(asker.until(clients, first, &seen)));
-        let adds = load::open(
-            Self {
-                dels_behind: None,
-                ..self.clone()
-            },
-            ADDS_PER_S,
-            ROUND,
-            Rc::clone(next),
-            || (),
-        )
-        .await;
+        let adds = load::open(self.clone(), ADDS_PER_S, ROUND, Rc::clone(next), || ()).await;
         done.store(true, Ordering::Relaxed);
         asking
             .join()
             .map_err(|_| std::io::Error::other("the asking thread died"))??;
         let dels = Self {
             adds: false,
-            dels_behind: Some(0),
             ..self.clone()
         };
         checked(

@@ -62,7 +62,11 @@ fn handed_over(arguments: &HandOverArguments) -> Result<ExitCode, Error> {
 }
 
 fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
-    let report = history::measure(&arguments.endpoints, arguments.events)?;
+    let report = history::measure(
+        &arguments.endpoints,
+        arguments.events,
+        arguments.rounds.into(),
+    )?;
     write(&report, arguments.json.as_deref())?;
     let lines = report
         .latencies

@@ -18,7 +18,7 @@ use crate::setup::{self, Prepared, failed};
 use crate::target::{Target, request};
 use crate::{Error, load};
 
-/// The history is written in minutes, and stands for a week.
+/// Of the history.
 const DAYS: u64 = 7;
 
 #[derive(Clone, Copy)]
@@ -141,11 +141,7 @@ impl Asker {
             }
             Question::Pod => {
                 self.events(
-                    Subject::Pod(format!(
-                        "{}/{}",
-                        setup::NAMESPACE,
-                        add.pod.unwrap_or_default().name
-                    )),
+                    Subject::Pod(format!("{}/week-{}", setup::NAMESPACE, random % self.pods)),
                     0,
                     0,
                 )

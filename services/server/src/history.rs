@@ -26,7 +26,7 @@ pub use retention::Retention;
 pub use walk::Walk;
 pub use who_has::WhoHas;
 pub use words::Words;
-pub(crate) use writer::record;
+pub use writer::record;
 pub use writer::{Fetched, Reports, Source, Writer};
 
 use crate::codec;

@@ -1,6 +1,7 @@
 //! Reading and writing the few shapes that records are made of. A short or overlong input is `None`, never a panic.
 
 /// What is left to read.
+#[derive(Clone)]
 pub(crate) struct Input<'a> {
     rest: &'a [u8],
 }

@@ -124,6 +124,10 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-testkit",
         ],
     ),
+    (
+        "berth-long-history",
+        &["berth-domain", "berth-raft", "berth-store", "berthd"],
+    ),
     ("berth-tidy", &[]),
     ("xtask", &[]),
 ];

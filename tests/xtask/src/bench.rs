@@ -8,6 +8,7 @@ mod catch_up;
 mod etcd;
 mod failover;
 mod figures;
+mod history;
 mod idle;
 mod load;
 mod machine;
@@ -40,7 +41,7 @@ use settings::{Part, Settings};
 /// The bench chore's command line.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Everything, but so short that it shows little more than that it works: under four minutes
+    /// Everything, but so short that it shows little more than that it works: under five minutes
     #[arg(long)]
     quick: bool,
     /// Only these parts
@@ -102,6 +103,7 @@ struct Reports {
     storm: Option<Value>,
     moves: Option<Value>,
     paths: Option<Value>,
+    history: Option<Value>,
 }
 
 /// Everything that a part needs.
@@ -184,6 +186,7 @@ impl Bench<'_> {
                         turn,
                     )?);
                 }
+                Part::History => self.history(&mut reports)?,
                 Part::Moves => self.moves(&mut reports)?,
             }
         }
@@ -295,6 +298,12 @@ impl Bench<'_> {
         Ok(())
     }
 
+    fn history(&self, reports: &mut Reports) -> Result<()> {
+        let (seconds, turn) = (history::seconds(self.settings), || history::measure(self));
+        reports.history = Some(self.progress.piece("a week of history", seconds, turn)?);
+        Ok(())
+    }
+
     fn storm(&self, reports: &mut Reports) -> Result<()> {
         let seconds = self.settings.storm_seconds();
         let turn = || storm::measure(self);
@@ -345,6 +354,7 @@ fn tell(
         "storm": reports.storm,
         "moves": reports.moves,
         "paths": reports.paths,
+        "history": reports.history,
     });
     write(&path, &format!("{document:#}\n"))?;
     println!("Everything that was measured: {}", path.display());

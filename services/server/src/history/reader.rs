@@ -371,9 +371,15 @@ fn find_under(
     bounds: &history::Query,
 ) -> Result<(Vec<Record>, bool), Failure> {
     let mut found: BTreeMap<u64, Record> = BTreeMap::new();
-    let mut more = false;
+    let (mut more, mut bounds) = (false, *bounds);
     for key in keys {
-        let page = store.by_key(&key, bounds).map_err(unreadable)?;
+        let page = store.by_key(&key, &bounds).map_err(unreadable)?;
+        // Nothing beyond a full page counts, so the other keys need fewer volumes.
+        match (page.next, bounds.order) {
+            (Some(next), Order::OldestFirst) => bounds.last_revision = next - 1,
+            (Some(next), Order::NewestFirst) => bounds.first_revision = next + 1,
+            (None, _) => {}
+        }
         more |= page.next.is_some();
         found.extend(
             page.records
@@ -381,6 +387,7 @@ fn find_under(
                 .map(|record| (record.revision, record)),
         );
     }
+    found.retain(|revision, _| (bounds.first_revision..=bounds.last_revision).contains(revision));
     let mut records: Vec<Record> = found.into_values().collect();
     if bounds.order == Order::NewestFirst {
         records.reverse();

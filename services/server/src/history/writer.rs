@@ -301,7 +301,7 @@ impl Work {
 }
 
 /// A group as the store keeps it. `index` is the raft index that made it here; 0 = it came from elsewhere.
-pub(crate) fn record(index: u64, group: &EventGroup) -> Record {
+pub fn record(index: u64, group: &EventGroup) -> Record {
     let Chain(chain) = group.chain;
     Record {
         revision: group.revision.0,

@@ -293,8 +293,10 @@ impl VSwitchState {
                     after: Some(row), ..
                 } => self.row = Arc::clone(row),
                 Change::Address { address, .. } => {
-                    self.promised.values_mut().for_each(|promised| {
+                    // Nodes without promises go, or every change would visit every node.
+                    self.promised.retain(|_, promised| {
                         promised.remove(address);
+                        !promised.is_empty()
                     })
                 }
                 _ => {}

@@ -37,6 +37,8 @@ pub(super) struct Previous([u64; 3]);
 pub(super) struct Decoder {
     plain: Vec<u8>,
     previous: Previous,
+    /// Also of the records that were left out.
+    revisions: Vec<u64>,
 }
 
 impl Block {
@@ -58,19 +60,17 @@ impl Block {
         self.wall_max_ms = self.wall_max_ms.max(record.wall_ms);
     }
 
-    pub(super) fn read(&self, files: &Files) -> Result<Vec<Record>, Error> {
+    /// All its records, or only those with a key.
+    pub(super) fn read(&self, files: &Files, key: Option<&[u8]>) -> Result<Vec<Record>, Error> {
         let unreadable = || files.unreadable(self.start.volume, BLOCKS);
         let bytes = files.read(BLOCKS, self.start, self.end)?;
         let (mut decoder, mut records) = (Decoder::default(), Vec::new());
         for frame in files.frames(&bytes, self.start) {
             if matches!(frame.kind, KIND_FIRST | KIND_MORE) {
-                records.extend(decoder.decode(frame.payload).ok_or_else(unreadable)?);
+                records.extend(decoder.decode(frame.payload, key).ok_or_else(unreadable)?);
             }
         }
-        let is_whole = records
-            .iter()
-            .map(|record| record.revision)
-            .eq(self.first..=self.last);
+        let is_whole = decoder.revisions.into_iter().eq(self.first..=self.last);
         is_whole.then_some(records).ok_or_else(unreadable)
     }
 
@@ -120,38 +120,53 @@ impl Previous {
         }
     }
 
-    fn decode(&mut self, input: &mut Input<'_>, plain: &Bytes) -> Option<Record> {
+    /// The inner none: it lacks the key, and is not worth allocating.
+    fn decode(
+        &mut self,
+        input: &mut Input<'_>,
+        plain: &Bytes,
+        key: Option<&[u8]>,
+    ) -> Option<Option<Record>> {
         for number in &mut self.0 {
             *number = number.wrapping_add(input.varint()?);
         }
         let [revision, index, wall_ms] = self.0;
-        let keys = (0..input.length()?).map(|_| input.sized().map(<[u8]>::to_vec));
-        let keys = keys.collect::<Option<_>>()?;
+        let (count, mut is_wanted) = (input.length()?, key.is_none());
+        let mut keys = input.clone();
+        for _ in 0..count {
+            is_wanted |= Some(input.sized()?) == key;
+        }
         let is_apart = input.u8()? != 0;
-        let body = plain.slice_ref(input.sized()?);
+        let body = input.sized()?;
         let chain = match is_apart {
             true => input.digest()?,
             false => *body.last_chunk()?,
         };
-        Some(Record {
-            revision,
-            index,
-            wall_ms,
-            chain,
-            keys,
-            body,
-        })
+        Some(is_wanted.then(|| {
+            Record {
+                revision,
+                index,
+                wall_ms,
+                chain,
+                keys: (0..count)
+                    .filter_map(|_| keys.sized().map(<[u8]>::to_vec))
+                    .collect(),
+                // A slice would keep a whole block in memory for each record of a page.
+                body: key.map_or_else(|| plain.slice_ref(body), |_| Bytes::copy_from_slice(body)),
+            }
+        }))
     }
 }
 
 impl Decoder {
     /// The records of the block's next frame.
-    pub(super) fn decode(&mut self, payload: &[u8]) -> Option<Vec<Record>> {
+    pub(super) fn decode(&mut self, payload: &[u8], key: Option<&[u8]>) -> Option<Vec<Record>> {
         let plain = Bytes::from(decompress_size_prepended_with_dict(payload, &self.plain).ok()?);
         self.plain.extend_from_slice(&plain);
         let (mut input, mut records) = (Input::new(&plain), Vec::new());
         while !input.is_empty() {
-            records.push(self.previous.decode(&mut input, &plain)?);
+            records.extend(self.previous.decode(&mut input, &plain, key)?);
+            self.revisions.push(self.previous.0[0]);
         }
         Some(records)
     }

@@ -6,11 +6,14 @@ use super::block::Block;
 use super::files::{Files, INDEX, Position};
 use crate::Error;
 use crate::encoding::{Input, put_u64s, put_varint};
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
 
 const KIND_PAGE: u8 = b'p';
 const KIND_SUMMARY: u8 = b's';
 /// About 1 KiB. A lookup reads one page of each volume.
 const PAGE_POSTINGS: usize = 256;
+const RECENT_LOOKUPS: usize = 16;
 const TRAILER_BYTES: u64 = 8;
 
 /// A key's hash in the upper half, a block's number within its volume in the lower.
@@ -25,6 +28,10 @@ pub(super) struct Index {
     firsts: Vec<u64>,
     /// The lowest and highest revision of the volume.
     pub(super) revisions: (u64, u64),
+    /// Likewise its wall times.
+    pub(super) wall_ms: (u64, u64),
+    /// The last lookups. Some keys are asked for with every query, and are in hardly any volume.
+    recent: Mutex<VecDeque<(u64, Vec<u64>)>>,
     /// The first hash of each page.
     fences: Vec<u64>,
     /// Where each page begins, and the last one ends.
@@ -107,8 +114,12 @@ impl Index {
         let firsts: Vec<u64> = blocks.iter().map(|block| block.first).collect();
         let lowest = firsts.iter().copied().min().unwrap_or(0);
         let highest = blocks.iter().map(|block| block.last).max().unwrap_or(0);
+        let earliest = blocks.iter().map(|block| block.wall_min_ms).min();
+        let latest = blocks.iter().map(|block| block.wall_max_ms).max();
         Self {
             volume,
+            wall_ms: (earliest.unwrap_or(0), latest.unwrap_or(0)),
+            recent: Mutex::default(),
             firsts,
             revisions: (lowest, highest),
             fences,
@@ -116,8 +127,21 @@ impl Index {
         }
     }
 
-    /// Adds the first revisions of the blocks that may have a key with this hash.
-    pub(super) fn find(&self, files: &Files, hash: u64, found: &mut Vec<u64>) -> Result<(), Error> {
+    /// The first revisions of the blocks that may have a key with this hash.
+    pub(super) fn find(&self, files: &Files, hash: u64) -> Result<Vec<u64>, Error> {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = recent.iter().position(|(asked, _)| *asked == hash);
+        let found = match known.and_then(|at| recent.remove(at)) {
+            Some((_, found)) => found,
+            None => self.read(files, hash)?,
+        };
+        recent.truncate(RECENT_LOOKUPS - 1);
+        recent.push_front((hash, found.clone()));
+        Ok(found)
+    }
+
+    fn read(&self, files: &Files, hash: u64) -> Result<Vec<u64>, Error> {
+        let mut found = Vec::new();
         let first = self
             .fences
             .partition_point(|fence| *fence < hash)
@@ -129,10 +153,10 @@ impl Index {
             };
             let bytes = files.read(INDEX, start, self.offsets[page + 1])?;
             let frame = files.frames(&bytes, start).next();
-            let searched = frame.and_then(|frame| self.search(frame.payload, hash, found));
+            let searched = frame.and_then(|frame| self.search(frame.payload, hash, &mut found));
             searched.ok_or_else(|| files.unreadable(self.volume, INDEX))?;
         }
-        Ok(())
+        Ok(found)
     }
 
     fn search(&self, page: &[u8], wanted: u64, found: &mut Vec<u64>) -> Option<()> {

@@ -1,11 +1,12 @@
 //! Queries, from any thread.
 
 use super::block::Block;
-use super::index::hash;
+use super::index::{Index, hash};
 use super::state::Shared;
 use super::{Gap, Order, PAGE_BYTES_MAX, PAGE_RECORDS_MAX, Page, Query, Record, Through, Void};
 use crate::Error;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Blocks taken per look at the shared state.
@@ -49,18 +50,28 @@ impl HistoryReader {
     /// # Errors
     /// `Damaged`, or the disk's own.
     pub fn by_key(&self, key: &[u8], query: &Query) -> Result<Page, Error> {
-        let found = self.candidates(key, query)?;
-        let has_key = |record: &Record| {
-            record
-                .keys
-                .binary_search_by(|have| have[..].cmp(key))
-                .is_ok()
-        };
+        let hash = hash(key);
+        let (mut found, indexes) = self.candidates(hash, query);
         let mut collector = Collector::new(query);
-        match query.order {
-            Order::OldestFirst => self.fill(found.iter(), query, &mut collector, has_key)?,
-            Order::NewestFirst => self.fill(found.iter().rev(), query, &mut collector, has_key)?,
-        };
+        // A volume is searched only if the blocks that come before all of its own have not filled the page.
+        for index in indexes.iter().map(Some).chain([None]) {
+            let later = index.map(|index| found.split_off(&query.rank_of(index)));
+            let due = std::mem::replace(&mut found, later.unwrap_or_default());
+            if self.fill(
+                self.blocks(due, query).iter(),
+                query,
+                &mut collector,
+                Some(key),
+            )? {
+                break;
+            }
+            if let Some(index) = index {
+                let firsts = self
+                    .shared
+                    .read_kept(index.revisions.1, |files| index.find(files, hash))?;
+                found.extend(firsts.into_iter().map(|first| query.rank(first)));
+            }
+        }
         Ok(collector.page)
     }
 
@@ -73,7 +84,7 @@ impl HistoryReader {
         let mut rest = *query;
         loop {
             let found = self.next_blocks(&rest);
-            let full = self.fill(found.iter(), &rest, &mut collector, |_| true)?;
+            let full = self.fill(found.iter(), &rest, &mut collector, None)?;
             match found.last() {
                 Some(last) if !full => rest.go_past(last),
                 _ => return Ok(collector.page),
@@ -112,35 +123,30 @@ impl HistoryReader {
             .map(|record| record.revision))
     }
 
-    /// Blocks that may hold the key, oldest first.
-    fn candidates(&self, key: &[u8], query: &Query) -> Result<Vec<Block>, Error> {
-        let hash = hash(key);
+    /// The ranks of the newest volume's blocks that may hold a key, and the other volumes within bounds, in the query's order.
+    fn candidates(&self, hash: u64, query: &Query) -> (BTreeSet<u64>, Vec<Arc<Index>>) {
         // Both under one lock, because a volume may get its index at any moment.
         let state = self.shared.state();
         let newest = state
             .postings
             .iter()
             .filter(|posting| posting.hash() == hash);
-        let mut firsts: Vec<u64> = newest
-            .map(|posting| state.firsts[posting.block()])
-            .collect();
-        let indexes = state.indexes.clone();
-        drop(state);
-        for index in indexes {
-            let (lowest, highest) = index.revisions;
-            if lowest <= query.last_revision && highest >= query.first_revision {
-                self.shared
-                    .read_kept(highest, |files| index.find(files, hash, &mut firsts))?;
-            }
-        }
-        firsts.sort_unstable();
-        firsts.dedup();
+        let newest = newest.map(|posting| query.rank(state.firsts[posting.block()]));
+        let mut indexes = state.indexes.clone();
+        indexes.retain(|index| query.overlaps(index.revisions, index.wall_ms));
+        indexes.sort_by_key(|index| query.rank_of(index));
+        (newest.collect(), indexes)
+    }
+
+    fn blocks(&self, ranks: BTreeSet<u64>, query: &Query) -> Vec<Block> {
         let state = self.shared.state();
-        let blocks = firsts.iter().filter_map(|first| state.blocks.get(first));
-        Ok(blocks
+        let blocks = ranks
+            .into_iter()
+            .filter_map(|rank| state.blocks.get(&query.rank(rank)));
+        blocks
             .filter(|block| query.may_touch(block))
             .copied()
-            .collect())
+            .collect()
     }
 
     /// The next blocks within bounds, in the query's order.
@@ -168,18 +174,24 @@ impl HistoryReader {
         blocks: impl Iterator<Item = &'a Block>,
         query: &Query,
         collector: &mut Collector,
-        keep: impl Fn(&Record) -> bool,
+        key: Option<&[u8]>,
     ) -> Result<bool, Error> {
         let floor = self.floor();
         for block in blocks {
-            let records = self.shared.records(block)?;
+            let records = match key {
+                None => self.shared.records(block)?,
+                Some(_) => self
+                    .shared
+                    .read_kept(block.last, |files| block.read(files, key))?
+                    .into(),
+            };
             let count = records.len();
             for position in 0..count {
                 let record = match query.order {
                     Order::OldestFirst => &records[position],
                     Order::NewestFirst => &records[count - 1 - position],
                 };
-                let wanted = record.revision >= floor && query.admits(record) && keep(record);
+                let wanted = record.revision >= floor && query.admits(record);
                 if wanted && collector.add(record, query, floor) {
                     return Ok(true);
                 }
@@ -227,11 +239,32 @@ impl Collector {
 // === impl Query ===
 
 impl Query {
+    /// Ranks rise in the query's order. The rank of a rank is its revision.
+    fn rank(&self, revision: u64) -> u64 {
+        match self.order {
+            Order::OldestFirst => revision,
+            Order::NewestFirst => !revision,
+        }
+    }
+
+    /// Where a volume begins. Fetched revisions make volumes overlap.
+    fn rank_of(&self, index: &Index) -> u64 {
+        self.rank(index.revisions.0)
+            .min(self.rank(index.revisions.1))
+    }
+
+    fn overlaps(&self, revisions: (u64, u64), wall_ms: (u64, u64)) -> bool {
+        revisions.0 <= self.last_revision
+            && revisions.1 >= self.first_revision
+            && wall_ms.0 <= self.last_wall_ms
+            && wall_ms.1 >= self.first_wall_ms
+    }
+
     fn may_touch(&self, block: &Block) -> bool {
-        block.first <= self.last_revision
-            && block.last >= self.first_revision
-            && block.wall_min_ms <= self.last_wall_ms
-            && block.wall_max_ms >= self.first_wall_ms
+        self.overlaps(
+            (block.first, block.last),
+            (block.wall_min_ms, block.wall_max_ms),
+        )
     }
 
     fn admits(&self, record: &Record) -> bool {

@@ -61,7 +61,7 @@ impl Shared {
             return Ok(records.clone());
         }
         let records: Arc<[Record]> = self
-            .read_kept(block.last, |files| block.read(files))?
+            .read_kept(block.last, |files| block.read(files, None))?
             .into();
         let mut cache = cache();
         cache.truncate(CACHE_BLOCKS - 1);

@@ -77,7 +77,7 @@ impl Volume {
             if frame.kind == KIND_FIRST {
                 decoder = Decoder::default();
             }
-            let records = decoder.decode(frame.payload)?;
+            let records = decoder.decode(frame.payload, None)?;
             if frame.kind == KIND_FIRST {
                 self.blocks.push(Block::new(records.first()?, frame.start));
             }

@@ -53,7 +53,12 @@ pub fn build(interrupt: &Interrupt) -> Result<Programs> {
     cargo.args(["build", "--locked", "--release", "--bins"]);
     cargo.args(["--package", "berthd", "--package", "berth-cni"]);
     cargo.args(["--package", "berth-loadtest", "--package", "berthctl"]);
-    cargo.args(["--package", "berth-agent"]);
+    cargo.args([
+        "--package",
+        "berth-agent",
+        "--package",
+        "berth-long-history",
+    ]);
     cargo.args(["--package", "berth-domain", "--example", "apply_speed"]);
     let status = cargo
         .status()
@@ -98,6 +103,23 @@ pub fn start_three(programs: &Programs, data: &Path) -> Result<(Servers, Vec<Ser
 pub fn start_alone(programs: &Programs, data: &Path) -> Result<(Servers, Server)> {
     let (servers, mut all) = start_all(programs, 1, data, None)?;
     Ok((servers, all.remove(0)))
+}
+
+/// Starts one replica on a data directory that `write` makes.
+pub fn start_on(
+    programs: &Programs,
+    data: &Path,
+    write: impl FnOnce(&Path) -> Result<()>,
+) -> Result<(Servers, Server)> {
+    let mut servers = Servers::new("berth", data)?;
+    let server = all(1, &servers, "http")?.remove(0);
+    write(&server.folder)?;
+    servers.start(
+        &server.name,
+        server.endpoint.clone(),
+        &mut server.any(programs),
+    )?;
+    Ok((servers, server))
 }
 
 fn start_all(

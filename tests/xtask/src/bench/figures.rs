@@ -119,6 +119,7 @@ pub fn figures(reports: &Reports) -> Vec<Figure> {
     figures.extend(reports.catch_up.as_ref().into_iter().flat_map(of_catch_up));
     figures.extend(reports.storm.as_ref().into_iter().flat_map(of_storm));
     figures.extend(reports.moves.as_ref().into_iter().flat_map(of_moves));
+    figures.extend(reports.history.iter().flat_map(super::history::figures));
     figures.extend(
         reports
             .paths
@@ -177,7 +178,7 @@ pub fn plugins(report: Option<&Value>) -> impl Iterator<Item = (&str, &Value)> {
     })
 }
 
-fn at_least(what: impl Into<String>, value: f64, least: f64) -> Figure {
+pub(super) fn at_least(what: impl Into<String>, value: f64, least: f64) -> Figure {
     let (what, wanted) = (what.into(), format!("at least {least}"));
     Figure {
         what,
@@ -187,7 +188,7 @@ fn at_least(what: impl Into<String>, value: f64, least: f64) -> Figure {
     }
 }
 
-fn at_most(what: impl Into<String>, value: f64, most: f64) -> Figure {
+pub(super) fn at_most(what: impl Into<String>, value: f64, most: f64) -> Figure {
     let (what, wanted) = (what.into(), format!("at most {most}"));
     Figure {
         what,

@@ -173,7 +173,7 @@ impl<'a> Load<'a> {
         running.report(servers)
     }
 
-    fn start(&self, verb: &str, say: impl FnOnce(&mut Command)) -> Result<Running<'a>> {
+    pub(super) fn start(&self, verb: &str, say: impl FnOnce(&mut Command)) -> Result<Running<'a>> {
         let report = self.folder.join(format!("{verb}.json"));
         if report.exists() {
             std::fs::remove_file(&report)

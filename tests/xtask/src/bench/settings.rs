@@ -28,10 +28,12 @@ pub enum Part {
     Moves,
     /// berth-cni as the main plugin, beside ptp and bridge; needs root
     Paths,
+    /// Questions to ten million events, and the map in a browser
+    History,
 }
 
 /// All parts.
-pub const ALL: [Part; 10] = [
+pub const ALL: [Part; 11] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -42,6 +44,7 @@ pub const ALL: [Part; 10] = [
     Part::Storm,
     Part::Moves,
     Part::Paths,
+    Part::History,
 ];
 
 /// The numbers of a run.
@@ -240,6 +243,7 @@ impl Settings {
             Part::CatchUp => self.catch_up_seconds(),
             Part::Storm => self.storm_seconds(),
             Part::Paths => super::paths::SECONDS,
+            Part::History => super::history::seconds(self),
             Part::Moves => self.moves_seconds(),
         };
         self.parts.iter().map(of).sum()
@@ -278,13 +282,13 @@ mod tests {
         assert_eq!((quick.rounds, quick.seconds, quick.live), (2, 2, 100_000));
     }
 
-    /// Promise: a quick run has every part and is foreseen to take less than three and a half minutes; a whole one takes longer (the
+    /// Promise: a quick run has every part and is foreseen to take less than five minutes; a whole one takes longer (the
     /// negative control).
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
         assert_eq!(quick.parts, ALL);
-        assert!(quick.all_seconds() < 240, "{}", quick.all_seconds());
+        assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }
 

@@ -63,6 +63,7 @@ fn reports() -> Reports {
         storm: None,
         moves: None,
         paths: None,
+        history: None,
         failover: Some(json!({
             "killed": [{ "cycles": [{ "wait_ms": 850.0 }], "failed": {}, "duplicates": 0 }],
             "asked": { "cycles": [{ "wait_ms": 20.0 }], "failed": {}, "duplicates": 0 },
