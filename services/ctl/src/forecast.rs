@@ -15,7 +15,7 @@ Examples:
   berthctl forecast
   berthctl forecast zone-a
   berthctl forecast zone-a --add 500 --prefix 22
-  berthctl forecast --filter 'days-left<30'
+  berthctl forecast --sort-by days-left
 
 Growth is measured over the last four weeks, between equal hours of the week or day. The range is that of fast and slow growth.";
 

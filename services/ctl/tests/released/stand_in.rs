@@ -62,8 +62,9 @@ impl StandIn {
         let read = to_bytes(request.into_body(), usize::MAX).await;
         read.expect("a request");
         let (service, method) = path.split_once('/').expect("a method");
-        let service = self.wire.get_service_by_name(service).expect("a service");
-        let method = service.methods().find(|known| known.name() == method);
+        let service = self.wire.get_service_by_name(service);
+        let method =
+            service.and_then(|service| service.methods().find(|known| known.name() == method));
         let message = method.map(|method| self.message(&method.output()).encode_to_vec());
         let status = if message.is_some() { "0" } else { "12" };
         let data = message.map(|message| {
