@@ -185,11 +185,13 @@ impl Work {
     fn take(&mut self, message: Message) -> Result<(), Error> {
         match message {
             Message::Applied { index, groups } => {
-                // Of those that a replay makes again only the last is compared: its chain covers the others.
+                // Of what a replay makes again the store compares only the chain.
                 let through = self.store.through().revision;
-                let stored = groups.partition_point(|group| group.revision.0 <= through);
-                let needed = groups[stored.saturating_sub(1)..].iter();
-                let records = needed.map(|group| record(index, group)).collect();
+                let needed = |group: &EventGroup| match group.revision.0 <= through {
+                    true => bare(index, group),
+                    false => record(index, group),
+                };
+                let records = groups.iter().map(needed).collect();
                 self.uncommitted += groups.len();
                 self.store.append(records)?;
                 self.store.reach(index);
@@ -302,14 +304,23 @@ impl Work {
 
 /// A group as the store keeps it. `index` is the raft index that made it here; 0 = it came from elsewhere.
 pub(crate) fn record(index: u64, group: &EventGroup) -> Record {
+    Record {
+        keys: posting::keys(group),
+        body: encode_group(group).into(),
+        ..bare(index, group)
+    }
+}
+
+/// Without keys and body.
+fn bare(index: u64, group: &EventGroup) -> Record {
     let Chain(chain) = group.chain;
     Record {
         revision: group.revision.0,
         index,
         wall_ms: group.wall_time_ms,
         chain,
-        keys: posting::keys(group),
-        body: encode_group(group).into(),
+        keys: Vec::new(),
+        body: Bytes::new(),
     }
 }
 
