@@ -60,8 +60,9 @@ impl SledLog {
     /// # Errors
     /// `Damaged`, or sled's own.
     pub fn open(path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
+        // First, because sled needs room to open.
+        Database::remove_leftover(path)?;
         let database = Database::open(path, options)?;
-        database.remove_leftover()?;
         Ok(Self {
             database,
             head: Head::default(),
@@ -202,6 +203,8 @@ impl SledLog {
         }
         if !self.garbage.is_empty() {
             self.write_together(self.head.next(None), &Batch::default())?;
+            // Removals move acknowledged neighbours, and sled may reuse their old place before the new one is synced.
+            self.database.commit(self.head.sequence)?;
             return Ok(true);
         }
         Ok(self.database.is_worth_shrinking(self.record_bytes())? && self.begin_shrinking()?)

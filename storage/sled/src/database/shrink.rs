@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// sled needs this much beside twice its records.
 const SPARE_BYTES: u64 = 5 * SEGMENT_BYTES as u64;
+/// A copy leaves half of the free room, and half of this is the default watermark.
+const FREE_BYTES_MIN: u64 = 512 << 20;
 /// A write waits for one step at most.
 const STEP_RECORDS: usize = 16;
 
@@ -22,6 +24,8 @@ pub(super) struct Draft {
     pub(super) database: Database,
     /// Every key up to this one is copied.
     copied: IVec,
+    /// On the disk, when it began.
+    free_bytes: u64,
 }
 
 // === impl Database ===
@@ -37,11 +41,7 @@ impl Database {
         let (file_before, records_before) = self.shrunk;
         let has_changed =
             bytes > file_before + file_before / 2 || record_bytes < records_before / 2;
-        let has_room = || {
-            fstatvfs(&self.file).is_ok_and(|disk| {
-                disk.f_bavail.saturating_mul(disk.f_frsize) > 4 * (record_bytes + SPARE_BYTES)
-            })
-        };
+        let has_room = || self.free_bytes() > 4 * (record_bytes + SPARE_BYTES) + FREE_BYTES_MIN;
         Ok(bytes > 2 * record_bytes + SPARE_BYTES && has_changed && has_room())
     }
 
@@ -61,6 +61,12 @@ impl Database {
         let Some(mut draft) = self.draft.take() else {
             return Ok(false);
         };
+        // A full disk under the copy would stop the log too.
+        if self.free_bytes() < draft.free_bytes / 2 {
+            drop(draft);
+            self.discard();
+            return Ok(false);
+        }
         match draft.copy_from(self)? {
             true => self.draft = Some(draft),
             false => self.replace_by(draft.database)?,
@@ -69,24 +75,25 @@ impl Database {
     }
 
     /// Removes an unfinished copy, or the database that a copy has replaced.
-    pub(crate) fn remove_leftover(&self) -> Result<(), Error> {
-        let path = self.draft_path();
+    pub(crate) fn remove_leftover(beside: &Path) -> Result<(), Error> {
+        let path = draft_path(beside);
         if !path.exists() {
             return Ok(());
         }
         // A process may have been killed between the swap and its sync.
-        sync_directory(&self.parent())?;
+        sync_directory(&parent(beside))?;
         fs::remove_dir_all(&path).map_err(Error::io("remove", &path))
     }
 
     /// The draft shares the witness, and notes nothing in it until it has taken over.
     fn open_draft(&self) -> Result<Draft, Error> {
-        self.remove_leftover()?;
-        let path = self.draft_path();
+        Self::remove_leftover(&self.path)?;
+        let path = draft_path(&self.path);
         fs::create_dir(&path).map_err(Error::io("create", &path))?;
         Ok(Draft {
             database: Self::open(&path, self.options)?,
             copied: IVec::default(),
+            free_bytes: self.free_bytes(),
         })
     }
 
@@ -113,7 +120,7 @@ impl Database {
     fn swap_with(&self, path: &Path) -> Result<File, Error> {
         self.sync()?;
         sync_tree(&self.path)?;
-        let parent = File::open(self.parent()).map_err(Error::io("open the folder of", path))?;
+        let parent = File::open(parent(path)).map_err(Error::io("open the folder of", path))?;
         renameat_with(CWD, &self.path, CWD, path, RenameFlags::EXCHANGE)
             .map_err(|error| Error::io("replace", path)(error.into()))?;
         Ok(parent)
@@ -125,18 +132,22 @@ impl Database {
     }
 
     fn discard(&self) {
-        if let Err(error) = self.remove_leftover() {
+        if let Err(error) = Self::remove_leftover(&self.path) {
             tracing::warn!(?error, "a spare copy of the log stays until the next start");
         }
     }
 
-    fn draft_path(&self) -> PathBuf {
-        self.path.with_extension("new")
+    fn free_bytes(&self) -> u64 {
+        fstatvfs(&self.file).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
     }
+}
 
-    fn parent(&self) -> PathBuf {
-        self.path.with_file_name(".")
-    }
+fn draft_path(database: &Path) -> PathBuf {
+    database.with_extension("new")
+}
+
+fn parent(database: &Path) -> PathBuf {
+    database.with_file_name(".")
 }
 
 // === impl Draft ===
