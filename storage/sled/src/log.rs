@@ -30,6 +30,9 @@ const REMOVALS_PER_WRITE: usize = 16;
 /// With more new entries than this between two calls of [`LogStore::tidy`], the log is under load: about 50 commands.
 const QUIET_BYTES: usize = 16 * 1024;
 
+/// After so many quiet calls a load is over. A rewrite must not begin between two bursts, because it slows the second.
+const QUIET_CALLS: u32 = 30;
+
 /// A replica's log on sled. See [`LogStore`] for the promises; every error is final.
 #[derive(Debug)]
 pub struct SledLog {
@@ -43,6 +46,8 @@ pub struct SledLog {
     snapshot_bytes: usize,
     /// The size of the entries since [`LogStore::tidy`] was last called.
     appended_bytes: usize,
+    /// Calls of it in a row that found neither load nor garbage.
+    quiet_calls: u32,
     loaded: bool,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -70,6 +75,7 @@ impl SledLog {
             garbage: VecDeque::new(),
             snapshot_bytes: 0,
             appended_bytes: 0,
+            quiet_calls: 0,
             loaded: false,
             _lock: None,
         })
@@ -198,13 +204,17 @@ impl SledLog {
             return self.database.shrink();
         }
         if !self.loaded || appended_bytes > QUIET_BYTES {
+            self.quiet_calls = 0;
             return Ok(false);
         }
         if !self.garbage.is_empty() {
             self.write_together(self.head.next(None), &Batch::default())?;
             return Ok(true);
         }
-        Ok(self.database.is_worth_shrinking(self.record_bytes())? && self.begin_shrinking()?)
+        self.quiet_calls = (self.quiet_calls + 1) % QUIET_CALLS;
+        Ok(self.quiet_calls == 0
+            && self.database.is_worth_shrinking(self.record_bytes())?
+            && self.begin_shrinking()?)
     }
 
     /// Begins to rewrite the file, whatever its size; [`LogStore::tidy`] goes on with it. False if no copy can be made.

@@ -49,7 +49,9 @@ fn the_file_shrinks_after_a_load() {
     install(&mut log, 1, 800);
     install(&mut log, 2, 3);
     assert!(mebibytes() > 40, "{}", mebibytes());
-    while log.tidy().unwrap() {}
+    for _second in 0..30 {
+        while log.tidy().unwrap() {}
+    }
     assert!(mebibytes() <= 40, "{}", mebibytes());
     assert!(!path.with_extension("new").exists());
     drop(log);
