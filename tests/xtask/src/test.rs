@@ -121,7 +121,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     thread::scope(|scope| {
         let beside = scope.spawn(|| beside(full, builds, wanted));
         if tests {
-            stages.add(side_by_side::run(&programs)?);
+            stages.add(side_by_side::run(&programs, full)?);
         }
         let beside = beside
             .join()

@@ -21,6 +21,8 @@ use crate::workspace;
 const QUIET_FOR: Duration = Duration::from_secs(2);
 /// How many tests of one program run at once, for each core: they wait for servers, clouds and clocks most of their time.
 const THREADS_PER_CORE: usize = 2;
+/// Its tests wait for the simulated cloud nearly all the time. Where nothing longer runs beside it, more of them wait at once.
+const PATIENT: (&str, usize) = ("tests/integration cloud", 2);
 /// In which Linux tells processes their times, whatever its own clock is.
 const TICKS_PER_S: u64 = 100;
 /// How many of the slowest are named.
@@ -39,7 +41,7 @@ struct Ran {
 }
 
 /// Runs them all, whatever fails.
-pub fn run(programs: &[Program]) -> Result<Stage> {
+pub fn run(programs: &[Program], full: bool) -> Result<Stage> {
     println!("\n=== tests: {} programs, side by side", programs.len());
     let begun = Instant::now();
     let built = workspace::target()?.join("debug");
@@ -52,6 +54,12 @@ pub fn run(programs: &[Program]) -> Result<Stage> {
     thread::scope(|scope| {
         let work = || -> Result<()> {
             while let Some(program) = next() {
+                let threads = threads
+                    * if !full && program.name == PATIENT.0 {
+                        PATIENT.1
+                    } else {
+                        1
+                    };
                 let one = Ran::of(&program.name, program.command(&built, threads))?;
                 one.show()?;
                 lock(&ran).push(one);
