@@ -88,6 +88,10 @@ struct Started {
     asked_at_ms: u64,
 }
 
+struct FirstVersionSettled {
+    number: u64,
+}
+
 struct Located {
     number: u64,
     request: Request,
@@ -202,8 +206,11 @@ impl Router {
             clock,
             version: start.view.version(),
         });
-        if seen == Revision::default() && start.view.version() < self.first_version {
-            versions::begin(self.first_version, &self.journal);
+        let is_new = seen == Revision::default() && start.view.version() < self.first_version;
+        if is_new {
+            let address = context.address();
+            let then = move || address.deliver(FirstVersionSettled { number });
+            versions::begin(self.first_version, &self.journal, then);
         }
         self.facts.lead(start.with_facts);
         self.sessions.lead();
@@ -234,6 +241,7 @@ impl Router {
             cloud: None,
             mailboxes: self.mailboxes,
             housekeeping: Housekeeping::new(start.next_due_ms),
+            awaits_first_version: is_new,
         };
         for row in rows {
             leading.start_vswitch(row, &self.spawner);
@@ -276,8 +284,10 @@ impl Router {
     }
 
     fn announce(&self) {
+        let serves =
+            matches!(&self.stage, Stage::Leading(leading) if !leading.awaits_first_version);
         let role = Role {
-            ready: self.role.ready && matches!(self.stage, Stage::Leading(_)),
+            ready: self.role.ready && serves,
             ..self.role
         };
         self.announced
@@ -452,6 +462,17 @@ impl Handler<Turn> for Router {
         self.apply(effects);
         if !settled.is_empty() {
             self.journal.deliver(Settle(settled));
+        }
+    }
+}
+
+impl Handler<FirstVersionSettled> for Router {
+    fn handle(&mut self, settled: FirstVersionSettled, _: &mut Context<Self>) {
+        if let Some(leading) = self.leading()
+            && leading.term.number == settled.number
+        {
+            leading.awaits_first_version = false;
+            self.announce();
         }
     }
 }

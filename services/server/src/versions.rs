@@ -250,15 +250,18 @@ pub struct Seen {
 
 /// The first command of a new cluster, ahead of every other, so that all of them may be of that version. There is nothing to
 /// go back to, so nobody is waited for: a member that was set up with an older program stops before it and says so.
-pub fn begin(at: ClusterVersion, journal: &Address<Journal>) {
+pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce() + Send + 'static) {
     journal.deliver(Propose {
         proposal: raise(at, "the cluster is new"),
         span: Span::none(),
         until_ms: None,
-        reply: Reply::call(move |answer| match answer {
-            Ok(Ok(_)) => info!(version = %at, "a new cluster begins"),
-            // The next leader of an empty ledger tries again.
-            outcome => info!(?outcome, "the first cluster version is not set yet"),
+        reply: Reply::call(move |answer| {
+            match answer {
+                Ok(Ok(_)) => info!(version = %at, "a new cluster begins"),
+                // The next leader of an empty ledger tries again.
+                outcome => info!(?outcome, "the first cluster version is not set yet"),
+            }
+            then();
         }),
     });
 }

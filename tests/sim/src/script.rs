@@ -33,6 +33,7 @@ impl Script {
         let world = World::new(1, plan.replicas.clone(), cluster)?;
         let mut script = Self { world };
         script.until("nodes and networks", |cluster| cluster.is_furnished())?;
+        script.until("sessions", |cluster| cluster.fleet.agents_are_ready())?;
         race(&mut script)?;
         settle(&mut script.world, plan)
     }

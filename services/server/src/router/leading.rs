@@ -29,6 +29,8 @@ pub(super) struct Leading {
     pub cloud: Option<Address<CloudActor>>,
     pub mailboxes: Mailboxes,
     pub housekeeping: Housekeeping,
+    /// A new cluster admits nobody before its first command is applied: the journal would refuse commands as too new.
+    pub awaits_first_version: bool,
 }
 
 /// How many messages the actors of a term may have waiting; more are refused as busy.

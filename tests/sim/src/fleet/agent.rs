@@ -50,6 +50,12 @@ impl Agent {
 // === impl Fleet ===
 
 impl Fleet {
+    /// Whether every agent, if there are any, has a session and has said that it fences.
+    pub fn agents_are_ready(&self) -> bool {
+        let is_ready = |agent: &Agent| agent.session.is_some() && agent.has_said;
+        self.sessions.is_none() || self.machines.iter().all(|machine| is_ready(&machine.agent))
+    }
+
     /// The kernels' timers, and what agents send.
     pub(super) fn agents_moment(&mut self, wishes: &mut Vec<Wish>) {
         if self.sessions.is_none() {

@@ -203,3 +203,15 @@ fn repair() -> berth_domain::command::Proposal {
         address: ip("10.0.0.1"),
     }))
 }
+
+/// Promise: a new cluster is at its first version as soon as its leader says that it serves, so no first command is too new.
+#[test]
+fn a_new_cluster_serves_at_its_first_version() {
+    run(async {
+        let cluster = Cluster::begin_at(3, applies().highest).await;
+        let (_, gate) = cluster.leader().await;
+        assert_eq!(gate.versions().current(), applies().highest);
+        drop(gate);
+        cluster.shutdown().await;
+    });
+}
