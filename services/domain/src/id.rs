@@ -1,12 +1,14 @@
 //! Every identifier, each its own type, so that one cannot be given where another is meant.
 
 mod claim;
+mod shared;
 mod text;
 
 pub use claim::{ClaimIdentity, ClaimName, ClaimTemplateName, PodInterface};
 
 use crate::event::Writer;
 use crate::stored::{self, Output, Raw, Value, stored};
+use shared::Shared;
 use std::fmt;
 use std::sync::LazyLock;
 use text::Text;
@@ -134,12 +136,13 @@ impl std::str::FromStr for EthernetAddress {
     }
 }
 
-// After the limit: how many bytes stand in place. What is usual fits: a container id of 64 digits, a uuid of 36.
+// After the limit: how it is kept. What is usual stands in place: a container id of 64 digits, a uuid of 36. What a million
+// allocations repeat is shared.
 macro_rules! name {
-    ($(#[$doc:meta])* $name:ident, $what:literal, $limit:literal, $in_place:literal, $allowed:expr, $empty:literal) => {
+    ($(#[$doc:meta])* $name:ident, $what:literal, $limit:literal, $text:ty, $allowed:expr, $empty:literal) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Text<$in_place>);
+        pub struct $name($text);
         impl $name {
             /// Its limit in bytes.
             pub const LIMIT: usize = $limit;
@@ -148,12 +151,12 @@ macro_rules! name {
                 Self::usual(text.as_bytes()).map_or_else(|| Self::checked(text), Ok)
             }
 
-            /// A short, valid name in ASCII. It uses a table, because branches on an id's random digits are slow.
+            /// A valid name in ASCII that needs no new memory. It uses a table, because branches on an id's random digits are slow.
             fn usual(bytes: &[u8]) -> Option<Self> {
                 static ALLOWED: LazyLock<[bool; 256]> = LazyLock::new(|| $allowed.ascii());
                 let allowed = &*ALLOWED;
                 let fits = (1..=$limit).contains(&bytes.len()) && bytes.iter().all(|byte| allowed[usize::from(*byte)]);
-                fits.then_some(bytes).and_then(Text::short).map(Self)
+                fits.then_some(bytes).and_then(<$text>::ready).map(Self)
             }
 
             fn checked(text: &str) -> Result<Self, Error> {
@@ -167,7 +170,7 @@ macro_rules! name {
                 let allowed: Characters = $allowed;
                 match text.chars().find(|c| !(allowed.contain)(*c)) {
                     Some(c) => Err(refuse(format!("has the character {c:?}, allowed are {}", allowed.words))),
-                    None => Ok(Self(Text::new(text))),
+                    None => Ok(Self(<$text>::new(text))),
                 }
             }
             /// The text.
@@ -245,131 +248,131 @@ const WORDS: Characters = Characters {
 
 name!(
     /// A Kubernetes cluster's name.
-    ClusterName, "cluster", 63, 22, PLAIN, false
+    ClusterName, "cluster", 63, Shared, PLAIN, false
 );
 name!(
     /// A CNI network's name (CNI spec 1.1 §1: alphanumeric, then `_ . -`).
-    NetworkName, "network", 63, 22, PLAIN, false
+    NetworkName, "network", 63, Shared, PLAIN, false
 );
 name!(
     /// CNI_CONTAINERID: the sandbox.
-    ContainerId, "container id", 128, 70, PLAIN, false
+    ContainerId, "container id", 128, Text<70>, PLAIN, false
 );
 name!(
     /// CNI_IFNAME: no slash, colon or white space.
-    InterfaceName, "interface", 15, 22, INTERFACE, false
+    InterfaceName, "interface", 15, Shared, INTERFACE, false
 );
 name!(
     /// A Kubernetes namespace; empty where the runtime names none.
-    Namespace, "namespace", 63, 22, PLAIN, true
+    Namespace, "namespace", 63, Shared, PLAIN, true
 );
 name!(
     /// A pod's name; empty where the runtime names none.
-    PodName, "pod name", 253, 22, PLAIN, true
+    PodName, "pod name", 253, Text<22>, PLAIN, true
 );
 name!(
     /// What makes pods, by its kind and name: "Deployment/web".
-    WorkloadName, "workload", 317, 30, LABEL, false
+    WorkloadName, "workload", 317, Text<30>, LABEL, false
 );
 name!(
     /// A claim template's name within its namespace.
-    TemplateName, "claim template", 253, 22, PLAIN, false
+    TemplateName, "claim template", 253, Text<22>, PLAIN, false
 );
 name!(
     /// What pods ask for a free claim by.
-    ClaimKey, "claim key", 63, 22, PLAIN, false
+    ClaimKey, "claim key", 63, Text<22>, PLAIN, false
 );
 name!(
     /// A pod's uid; empty where the runtime names none.
-    PodUid, "pod uid", 64, 38, PLAIN, true
+    PodUid, "pod uid", 64, Text<38>, PLAIN, true
 );
 name!(
     /// A node's name: an attribute, never its identity.
-    NodeName, "node name", 253, 30, PLAIN, false
+    NodeName, "node name", 253, Text<30>, PLAIN, false
 );
 name!(
     /// An instance id, else a machine id: what makes a node this node.
-    NodeIdentity, "node identity", 128, 30, GRAPHIC, false
+    NodeIdentity, "node identity", 128, Text<30>, GRAPHIC, false
 );
 name!(
     /// A zone; empty where there are none.
-    Zone, "zone", 63, 22, PLAIN, true
+    Zone, "zone", 63, Text<22>, PLAIN, true
 );
 name!(
     /// A vSwitch's name.
-    VSwitchName, "vswitch name", 63, 30, PLAIN, false
+    VSwitchName, "vswitch name", 63, Text<30>, PLAIN, false
 );
 name!(
     /// A vSwitch, as the cloud names it.
-    CloudVSwitchId, "cloud vswitch", 64, 30, PLAIN, false
+    CloudVSwitchId, "cloud vswitch", 64, Text<30>, PLAIN, false
 );
 name!(
     /// A cloud's instance type; empty where there is none.
-    InstanceType, "instance type", 63, 22, PLAIN, true
+    InstanceType, "instance type", 63, Text<22>, PLAIN, true
 );
 name!(
     /// A pool of nodes that are alike.
-    NodePoolName, "node pool", 63, 22, PLAIN, false
+    NodePoolName, "node pool", 63, Text<22>, PLAIN, false
 );
 name!(
     /// A PodNetworking, as Kubernetes names objects.
-    PodNetworkingName, "PodNetworking", 253, 22, PLAIN, false
+    PodNetworkingName, "PodNetworking", 253, Text<22>, PLAIN, false
 );
 name!(
     /// The key of a Kubernetes label, with its prefix if it has one.
-    LabelKey, "label key", 317, 30, LABEL, false
+    LabelKey, "label key", 317, Text<30>, LABEL, false
 );
 name!(
     /// The value of a Kubernetes label.
-    LabelValue, "label value", 63, 22, PLAIN, true
+    LabelValue, "label value", 63, Text<22>, PLAIN, true
 );
 name!(
     /// An elastic network interface's id, as the cloud names it.
-    EniId, "eni", 64, 30, PLAIN, false
+    EniId, "eni", 64, Shared, PLAIN, false
 );
 name!(
     /// A hardware address, as the cloud writes it.
-    MacAddress, "mac address", 17, 22, HARDWARE, false
+    MacAddress, "mac address", 17, Text<22>, HARDWARE, false
 );
 name!(
     /// A security group, as the cloud names it.
-    SecurityGroup, "security group", 64, 30, PLAIN, false
+    SecurityGroup, "security group", 64, Text<30>, PLAIN, false
 );
 name!(
     /// The key of a tag in the cloud.
-    TagKey, "tag key", 64, 30, GRAPHIC, false
+    TagKey, "tag key", 64, Text<30>, GRAPHIC, false
 );
 name!(
     /// The value of a tag in the cloud.
-    TagValue, "tag value", 128, 30, GRAPHIC, false
+    TagValue, "tag value", 128, Text<30>, GRAPHIC, false
 );
 name!(
     /// The kernel's boot id.
-    BootId, "boot id", 64, 38, PLAIN, true
+    BootId, "boot id", 64, Shared, PLAIN, true
 );
 name!(
     /// A caller's own id of a request; empty = none.
-    RequestId, "request id", 64, 38, GRAPHIC, true
+    RequestId, "request id", 64, Text<38>, GRAPHIC, true
 );
 name!(
     /// Who asks: "local", "node/worker-1", "member/3".
-    Principal, "principal", 256, 30, GRAPHIC, false
+    Principal, "principal", 256, Text<30>, GRAPHIC, false
 );
 name!(
     /// Who has an address in the cloud, as far as that says: "ENI eni-1 on machine i-1".
-    Owner, "owner", 128, 22, WORDS, false
+    Owner, "owner", 128, Text<22>, WORDS, false
 );
 name!(
     /// Why, in the caller's words; empty = not said.
-    Reason, "reason", 256, 22, WORDS, true
+    Reason, "reason", 256, Text<22>, WORDS, true
 );
 name!(
     /// Where a server listens: "http://127.0.0.1:7400".
-    Endpoint, "endpoint", 256, 38, GRAPHIC, true
+    Endpoint, "endpoint", 256, Text<38>, GRAPHIC, true
 );
 name!(
     /// A Berth cluster: made once at bootstrap, registered in the ledger.
-    ClusterId, "cluster id", 64, 38, PLAIN, false
+    ClusterId, "cluster id", 64, Text<38>, PLAIN, false
 );
 
 // === impl NodeName ===

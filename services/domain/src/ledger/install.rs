@@ -14,6 +14,26 @@ use std::sync::Arc;
 impl Ledger {
     /// Installs changes in order. An allocation stands before the addresses that name it as bound.
     pub(crate) fn install(&mut self, changes: &[Change]) {
+        // A bind, whose address needs no search for its allocation.
+        if let [
+            Change::Allocation {
+                key,
+                after: Some(row),
+                ..
+            },
+            Change::Address {
+                vswitch,
+                address,
+                after: Some(AddressState::Bound { node, key: of, .. }),
+                ..
+            },
+        ] = changes
+            && Arc::ptr_eq(key, of)
+        {
+            let slot = self.install_allocation(key, Some(row));
+            let place = slot.map(|slot| Place::Bound { node: *node, slot });
+            return self.install_place(*vswitch, number(*address), place);
+        }
         for change in changes {
             self.install_one(change);
         }

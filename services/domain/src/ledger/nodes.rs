@@ -5,7 +5,8 @@ use super::sorted::Sorted;
 use crate::address::{Family, address};
 use crate::id::{Generation, NodeId, NodeIdentity, NodeName};
 use crate::row::{NO_NODE, Node, Phase};
-use std::collections::BTreeMap;
+use foldhash::fast::FixedState;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// A node rarely has more than 256 pods: a few chunks.
@@ -50,6 +51,8 @@ pub(crate) struct Entry {
 pub(crate) struct Nodes {
     rows: Slab<Arc<Entry>>,
     by_id: Sorted<NodeId, u32>,
+    /// The same without an order, so never iterated. A bind looks its node up eight times.
+    slots: Arc<HashMap<NodeId, u32, FixedState>>,
     by_name: Arc<BTreeMap<NodeName, NodeId>>,
     /// Those that an older release registered with capitals, by their names in small letters.
     by_small_name: Arc<BTreeMap<NodeName, NodeId>>,
@@ -95,7 +98,7 @@ impl Nodes {
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&Entry> {
-        self.rows.get(*self.by_id.get(&id)?).map(|entry| &**entry)
+        self.rows.get(*self.slots.get(&id)?).map(|entry| &**entry)
     }
 
     /// One that has just this name, else the one that was registered with capitals.
@@ -115,7 +118,7 @@ impl Nodes {
     }
 
     fn entry_mut(&mut self, id: NodeId) -> Option<&mut Entry> {
-        self.rows.get_mut(*self.by_id.get(&id)?).map(Arc::make_mut)
+        self.rows.get_mut(*self.slots.get(&id)?).map(Arc::make_mut)
     }
 
     /// Makes a node known, changes it, or forgets it.
@@ -129,6 +132,7 @@ impl Nodes {
         }
         let Some(row) = after else {
             if let Some(slot) = self.by_id.remove(&id) {
+                Arc::make_mut(&mut self.slots).remove(&id);
                 self.rows.remove(slot);
             }
             return;
@@ -147,7 +151,9 @@ impl Nodes {
                     allocations: Sorted::default(),
                     standing: Sorted::default(),
                 };
-                self.by_id.insert(id, self.rows.insert(Arc::new(entry)));
+                let slot = self.rows.insert(Arc::new(entry));
+                self.by_id.insert(id, slot);
+                Arc::make_mut(&mut self.slots).insert(id, slot);
             }
         }
     }

@@ -34,13 +34,13 @@ fn number(from: &mut &[u8]) -> Result<u64, Error> {
     }
 }
 
+#[inline]
 fn long_number(from: &mut &[u8]) -> Result<u64, Error> {
     let mut number = 0;
-    for place in 0..10 {
-        let (byte, rest) = from.split_first().ok_or(Error::Message)?;
-        *from = rest;
+    for (place, byte) in from.iter().take(10).enumerate() {
         number |= u64::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
+            *from = &from[place + 1..];
             // The tenth byte has room for one bit.
             let fits = place < 9 || *byte <= 1;
             return fits.then_some(number).ok_or(Error::Message);
@@ -179,7 +179,25 @@ impl<'a> Input<'a> {
     }
 
     /// The field with this number, or the next one with it; none = there is none. They stand in the order of their numbers.
+    #[inline]
     pub(crate) fn take(&mut self, wanted: u32) -> Result<Option<Raw<'a>>, Error> {
+        // Nearly always the next field is the wanted one or a later one, and its tag and length are a byte each.
+        let (raw, length) = match *self.rest {
+            _ if wanted < self.last => return self.search(wanted),
+            [] => (None, 0),
+            [tag @ ..0x80, ..] if u32::from(tag >> 3) > wanted => (None, 0),
+            [tag @ ..0x80, bytes @ ..0x80, ref rest @ ..] if u32::from(tag) == wanted << 3 | 2 => {
+                let bytes = rest.get(..usize::from(bytes)).ok_or(Error::Message)?;
+                (Some(Raw::Bytes(bytes)), 2 + bytes.len())
+            }
+            _ => return self.search(wanted),
+        };
+        (self.rest, self.last) = (&self.rest[length..], wanted);
+        self.taken += length;
+        Ok(raw)
+    }
+
+    fn search(&mut self, wanted: u32) -> Result<Option<Raw<'a>>, Error> {
         if wanted < self.last {
             self.rest = self.all;
         }

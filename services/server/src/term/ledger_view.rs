@@ -19,10 +19,12 @@ use berth_domain::row::{
 use berth_domain::version::ClusterVersion;
 use places::Places;
 use promises::SlotPromises;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 pub use uses::Uses;
+
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -101,11 +103,12 @@ impl LedgerView {
         for row in ledger.claims() {
             view.observe_claim(row.id, None, Some(row));
         }
-        let nodes = ledger.nodes();
-        let binds = nodes.flat_map(|node| ledger.node_allocations(node.id));
-        binds.for_each(|row| view.observe_bind(row));
+        let rows = ledger.allocations_unordered();
+        for row in rows.filter(|row| ledger.node(row.node).is_some()) {
+            view.observe_bind(row);
+            view.uses.come(row);
+        }
         view.places = Places::of(ledger);
-        view.uses = Uses::of(ledger);
         view.recovery = ledger.recovery().filter(|row| row.is_open()).cloned();
         let formers = ledger.recovery().into_iter().flat_map(|row| row.formers());
         view.formers = formers.cloned().collect();

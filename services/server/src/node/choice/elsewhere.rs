@@ -29,7 +29,7 @@ pub(super) fn decide(
     }
     let known = match known(add, node, Some(&claim.name), world) {
         Ok(known) => known,
-        Err(parked) => return Err(pinned_too(parked, &pinned)),
+        Err(parked) => return Err(Box::new(pinned_too(*parked, &pinned))),
     };
     let Some(fact) = &known.fact else {
         return Err(refuse(pinned));
@@ -49,21 +49,21 @@ pub(super) fn decide(
 }
 
 /// Who waits for what the pod says hears why that matters.
-fn pinned_too(parked: Box<Decision>, pinned: &Refusal) -> Box<Decision> {
-    match *parked {
+fn pinned_too(parked: Decision, pinned: &Refusal) -> Decision {
+    match parked {
         Decision::Park {
             until_ms,
             claim,
             failure: Failure::FactsMissing { cluster, reason },
-        } => Box::new(Decision::Park {
+        } => Decision::Park {
             until_ms,
             claim,
             failure: Failure::FactsMissing {
                 cluster,
                 reason: format!("{reason}, and {pinned}"),
             },
-        }),
-        other => Box::new(other),
+        },
+        other => other,
     }
 }
 

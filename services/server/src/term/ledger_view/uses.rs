@@ -1,36 +1,30 @@
 //! How many pods each network has in each vSwitch: what a network uses, no row says.
 
-use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, ClusterName, NetworkName, VSwitchId};
 use berth_domain::row::{Allocation, Change};
 use std::collections::BTreeMap;
 
-/// See the module.
+/// See the module. A list, because each node has one and it is short.
 #[derive(Clone, Debug, Default)]
-pub struct Uses(BTreeMap<(ClusterName, NetworkName), BTreeMap<VSwitchId, u64>>);
+pub struct Uses(Vec<(Use, u64)>);
+
+type Use = (VSwitchId, ClusterName, NetworkName);
 
 // === impl Uses ===
 
 impl Uses {
-    /// As the ledger has it.
-    pub fn of(ledger: &Ledger) -> Self {
-        let mut uses = Self::default();
-        let rows = ledger.allocations_unordered();
-        rows.filter(|row| ledger.node(row.node).is_some())
-            .for_each(|row| uses.come(row));
-        uses
-    }
-
     /// By the vSwitches of a network; empty = it has no pods.
     pub fn of_network(&self, key: &AttachmentKey) -> BTreeMap<VSwitchId, u64> {
-        let found = self.0.get(&(key.cluster.clone(), key.network.clone()));
-        found.cloned().unwrap_or_default()
+        let own = self.0.iter().filter(|((_, cluster, network), _)| {
+            *cluster == key.cluster && *network == key.network
+        });
+        own.map(|((id, ..), count)| (*id, *count)).collect()
     }
 
     /// Of all networks together.
     pub fn of_all(&self) -> BTreeMap<VSwitchId, u64> {
         let mut all = BTreeMap::new();
-        for (id, count) in self.0.values().flatten() {
+        for ((id, ..), count) in &self.0 {
             *all.entry(*id).or_default() += count;
         }
         all
@@ -46,23 +40,33 @@ impl Uses {
 
     /// Counts one more.
     pub fn come(&mut self, row: &Allocation) {
-        let network = (row.key.cluster.clone(), row.key.network.clone());
-        let counts = self.0.entry(network).or_default();
-        *counts.entry(row.vswitch).or_default() += 1;
+        match self.find(row) {
+            Ok(place) => self.0[place].1 += 1,
+            Err(place) => {
+                let used = (
+                    row.vswitch,
+                    row.key.cluster.clone(),
+                    row.key.network.clone(),
+                );
+                self.0.insert(place, (used, 1));
+            }
+        }
     }
 
     /// Counts one less.
     pub fn go(&mut self, row: &Allocation) {
-        let network = (row.key.cluster.clone(), row.key.network.clone());
-        let Some(counts) = self.0.get_mut(&network) else {
-            return;
-        };
-        if let Some(count) = counts.get_mut(&row.vswitch) {
-            *count = count.saturating_sub(1);
+        let Ok(place) = self.find(row) else { return };
+        self.0[place].1 -= 1;
+        if self.0[place].1 == 0 {
+            self.0.remove(place);
         }
-        counts.retain(|_, count| *count > 0);
-        if counts.is_empty() {
-            self.0.remove(&network);
-        }
+    }
+
+    fn find(&self, row: &Allocation) -> Result<usize, usize> {
+        let wanted = (row.vswitch, &row.key.cluster, &row.key.network);
+        self.0
+            .binary_search_by_key(&wanted, |((id, cluster, network), _)| {
+                (*id, cluster, network)
+            })
     }
 }
