@@ -21,10 +21,11 @@ pub struct Options {
     pub snapshot_every_entries: u64,
     /// How many entries stay in the log behind the newest snapshot, for members that are a little late.
     pub keep_entries: u64,
-    /// A snapshot is also taken once the entries applied since the last one take this many bytes: the whole log behind
-    /// it is in memory and is replayed at a restart. Up to three eighths more, depending on the member.
+    /// A snapshot is also taken once the entries applied since the last one take this many bytes: a restart replays the
+    /// whole log behind it. Up to three eighths more, depending on the member.
     pub snapshot_every_bytes: u64,
-    /// Of the entries that stay behind the newest snapshot, how many bytes at most.
+    /// Of the entries that stay behind the newest snapshot, how many bytes at most. So many bytes of applied entries stay
+    /// in memory, too.
     pub keep_bytes: u64,
     /// A learner may be promoted when it lacks at most this many entries.
     pub promote_lag_entries: u64,

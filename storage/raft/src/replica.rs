@@ -250,6 +250,7 @@ impl<M: StateMachine> Replica<M> {
         self.process_readies()?;
         while self.is_unfinished() {
             self.apply_each(&mut |replica| replayed(&mut replica.outbox))?;
+            self.evict();
             self.process_readies()?;
         }
         Ok(())
@@ -285,6 +286,7 @@ impl<M: StateMachine> Replica<M> {
         self.ticks += 1;
         self.tick_election();
         self.write_idle();
+        self.evict();
         self.supervise_joint();
     }
 

@@ -58,6 +58,8 @@ pub struct Status {
     pub persisted_index: u64,
     /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
+    /// The next one is being taken.
+    pub is_taking_snapshot: bool,
     /// What the embedder said is durable elsewhere; the log is kept from here on.
     pub durable_elsewhere: u64,
     /// Batches handed to the disk and not durable yet.

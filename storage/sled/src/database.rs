@@ -187,6 +187,25 @@ impl Database {
         })
     }
 
+    /// Removes keys, all or none. Not yet durable.
+    pub(crate) fn remove(&self, keys: &[IVec]) -> Result<(), Error> {
+        self.guarded(|| {
+            if let Some(draft) = &self.draft {
+                draft.database.remove(keys)?;
+            }
+            // A batch costs sled a second write of the disk.
+            let removed = match keys {
+                [key] => self.db.remove(key).map(drop),
+                _ => {
+                    let mut batch = Batch::default();
+                    keys.iter().for_each(|key| batch.remove(key));
+                    self.db.apply_batch(batch)
+                }
+            };
+            removed.map_err(Error::sled("remove from", &self.path))
+        })
+    }
+
     /// Makes everything applied so far durable, then notes `sequence` as acknowledged.
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {

@@ -24,8 +24,10 @@ use std::sync::Arc;
 use tail::Tail;
 use uuid::Uuid;
 
-/// Removals per write. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
+/// Removals per write, at most. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
+/// A small write has so many, and one more for each KiB. That clears what one snapshot leaves before the next is taken.
+const REMOVALS_MIN: usize = 2;
 
 /// With more new entries than this between two calls of [`LogStore::tidy`], the log is under load: about 50 commands.
 const QUIET_BYTES: usize = 16 * 1024;
@@ -42,6 +44,8 @@ pub struct SledLog {
     staging: Staging,
     /// Keys that the head no longer refers to; each group goes at once.
     garbage: VecDeque<Vec<IVec>>,
+    /// Some of it was there before the installed snapshot.
+    is_garbage_old: bool,
     /// The size of the installed snapshot.
     snapshot_bytes: usize,
     /// The size of the entries since [`LogStore::tidy`] was last called.
@@ -74,6 +78,7 @@ impl SledLog {
             tail: Tail::default(),
             staging: Staging::default(),
             garbage: VecDeque::new(),
+            is_garbage_old: false,
             snapshot_bytes: 0,
             appended_bytes: 0,
             quiet_calls: 0,
@@ -107,12 +112,17 @@ impl SledLog {
             return Err(Error::misuse("a batch before the log was loaded"));
         }
         let sizes = batch.entries.iter().map(|entry| entry.data.len());
-        self.appended_bytes = sizes.fold(self.appended_bytes, usize::saturating_add);
+        let bytes: usize = sizes.sum();
+        self.appended_bytes = self.appended_bytes.saturating_add(bytes);
         let head = self.head.next(batch.hard_state);
         if !self.write_alone(&head, batch)? {
             self.write_together(head, batch)?;
         }
         if batch.must_sync {
+            self.remove_garbage(match self.is_garbage_old {
+                true => REMOVALS_PER_WRITE,
+                false => REMOVALS_PER_WRITE.min(REMOVALS_MIN + bytes / 1024),
+            })?;
             self.database.commit(self.head.sequence)?;
         }
         Ok(())
@@ -120,10 +130,8 @@ impl SledLog {
 
     /// A chunk behind the last one, or a new hard state, is one value: no batch is needed. False if there is more to do.
     fn write_alone(&mut self, head: &Head, batch: &Batch) -> Result<bool, Error> {
-        let is_more = batch.snapshot.is_some()
-            || batch.membership.is_some()
-            || batch.compact_to.is_some()
-            || self.garbage.len() >= REMOVALS_PER_WRITE;
+        let is_more =
+            batch.snapshot.is_some() || batch.membership.is_some() || batch.compact_to.is_some();
         if is_more {
             return Ok(false);
         }
@@ -163,7 +171,6 @@ impl SledLog {
             head.compact_to(floor)?;
         }
         let tail = tail.finish();
-        self.remove_garbage(&mut changes);
         self.database.apply(changes, &head.encode())?;
         tail.take_effect(&mut self.tail);
         self.garbage.extend(self.tail.compact(head.truncated_index));
@@ -174,15 +181,18 @@ impl SledLog {
         Ok(())
     }
 
-    /// Adds a bounded number of removals to a batch.
-    fn remove_garbage(&mut self, changes: &mut sled::Batch) {
+    /// Removes about so many keys. A commit must follow: removals move acknowledged neighbours, and sled may reuse their old
+    /// place before the new one is synced.
+    fn remove_garbage(&mut self, count: usize) -> Result<(), Error> {
         let mut removed = 0;
-        while removed < REMOVALS_PER_WRITE
+        while removed < count
             && let Some(keys) = self.garbage.pop_front()
         {
             removed += keys.len();
-            keys.into_iter().for_each(|key| changes.remove(key));
+            self.database.remove(&keys)?;
         }
+        self.is_garbage_old &= !self.garbage.is_empty();
+        Ok(())
     }
 
     /// What an installation leaves behind becomes garbage.
@@ -191,6 +201,7 @@ impl SledLog {
             return;
         };
         self.snapshot_bytes = self.staging.bytes(installed.index);
+        self.is_garbage_old = self.garbage.len() > REMOVALS_PER_WRITE;
         let mut keys = self.staging.settle(installed);
         if let Some(old) = &before.snapshot {
             keys.extend(snapshot::keys(before.snapshot_generation, old));
@@ -209,8 +220,7 @@ impl SledLog {
             return Ok(false);
         }
         if !self.garbage.is_empty() {
-            self.write_together(self.head.next(None), &Batch::default())?;
-            // Removals move acknowledged neighbours, and sled may reuse their old place before the new one is synced.
+            self.remove_garbage(REMOVALS_PER_WRITE)?;
             self.database.commit(self.head.sequence)?;
             return Ok(true);
         }

@@ -200,6 +200,7 @@ impl Gauges {
                     .as_ref()
                     .map_or(0, |snapshot| snapshot.index),
             ),
+            ("is_taking_snapshot", status.is_taking_snapshot.into()),
             ("proposals_dropped", status.proposals_dropped),
             ("messages_refused", status.messages_refused),
         ] {

@@ -8,6 +8,7 @@ use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -19,6 +20,8 @@ pub(crate) struct Disk<M: StateMachine, S> {
     queue: Mutex<Queue>,
     changed: Condvar,
     raft: SyncSender<Command<M>>,
+    /// Set by the raft thread, for the one that encodes.
+    pub(super) is_snapshot_urgent: AtomicBool,
 }
 
 #[derive(Default)]
@@ -66,6 +69,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
             queue: Mutex::default(),
             changed: Condvar::new(),
             raft,
+            is_snapshot_urgent: AtomicBool::new(false),
         }
     }
 

@@ -13,12 +13,15 @@ use crate::log_store::{Error, LogStore, SnapshotMeta};
 use crate::replica::output::Freeze;
 use crate::state_machine::{CHUNK_BYTES_MAX, StateMachine};
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::Builder;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Added to the thread's nice value, which on Linux is each thread's own.
 const NICE: i32 = 10;
+/// After each chunk. Every sync of the log also writes the chunks before it, and a low priority does not make them fewer.
+const PAUSE: Duration = Duration::from_micros(400);
 
 #[derive(Debug, thiserror::Error)]
 #[error("chunk {number} has {bytes} bytes, more than {CHUNK_BYTES_MAX}")]
@@ -60,6 +63,13 @@ fn stage<M: StateMachine, S: LogStore>(disk: &Weak<Disk<M, S>>, slow: Slow) -> R
     disk.upgrade().ok_or(Closed)?.stage(slow)
 }
 
+fn pause<M: StateMachine, S>(disk: &Weak<Disk<M, S>>) {
+    let has_time = |disk: Arc<Disk<M, S>>| !disk.is_snapshot_urgent.load(Ordering::Relaxed);
+    if disk.upgrade().is_some_and(has_time) {
+        std::thread::sleep(PAUSE);
+    }
+}
+
 fn encode<M: StateMachine, S: LogStore>(
     disk: &Weak<Disk<M, S>>,
     freeze: Freeze<M>,
@@ -92,6 +102,7 @@ fn encode<M: StateMachine, S: LogStore>(
             chunk: chunk.into(),
         };
         stage(disk, chunk)?;
+        pause(disk);
         chunks += 1;
     }
     let meta = SnapshotMeta {

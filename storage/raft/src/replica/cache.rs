@@ -2,6 +2,7 @@
 
 use super::convert;
 use crate::log_store::{Loaded, Membership, SnapshotMeta};
+use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
 use std::cell::Cell;
@@ -14,6 +15,8 @@ pub(crate) struct LogCache {
     truncated_index: u64,
     truncated_term: u64,
     entries: VecDeque<Entry>,
+    /// Entries up to and with this one have only their index and term here; their data is on the disk, for a restart.
+    evicted_index: u64,
     /// What all entries up to and with each one take, counted from the store's opening on.
     bytes_through: VecDeque<u64>,
     /// The same up to the beginning of the log.
@@ -44,6 +47,7 @@ impl LogCache {
             truncated_index: loaded.truncated_index,
             truncated_term: loaded.truncated_term,
             entries: VecDeque::new(),
+            evicted_index: 0,
             bytes_through: VecDeque::new(),
             bytes_before: 0,
             snapshot: loaded.snapshot,
@@ -141,15 +145,34 @@ impl LogCache {
         Some((index, term))
     }
 
+    /// Frees the data of the entries up to and with `index`, which must be applied. Whoever needs them gets a snapshot.
+    pub(crate) fn evict(&mut self, index: u64) {
+        let position = |index: u64| (index - self.truncated_index) as usize;
+        let floor = self.floor();
+        if index > floor {
+            let evicted = self.entries.range_mut(position(floor)..position(index));
+            // `clear_data` would keep the buffer.
+            evicted.for_each(|entry| entry.data = Bytes::new());
+            self.evicted_index = index;
+        }
+    }
+
+    /// Whole entries begin behind this index.
+    pub(crate) fn floor(&self) -> u64 {
+        self.truncated_index.max(self.evicted_index)
+    }
+
     pub(crate) fn entry(&self, index: u64) -> Option<&Entry> {
         let position = index.checked_sub(self.truncated_index + 1)?;
         self.entries.get(position as usize)
     }
 
-    /// Every entry, for comparing logs.
+    /// Every whole entry, for comparing logs.
     #[cfg(feature = "testkit")]
     pub(crate) fn all(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter()
+        self.entries
+            .iter()
+            .filter(|entry| entry.index > self.evicted_index)
     }
 }
 
@@ -168,7 +191,7 @@ impl raft::Storage for LogCache {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        if low <= self.truncated_index {
+        if low <= self.floor() {
             return Err(Error::Store(StorageError::Compacted));
         }
         let limit_bytes = max_size.into().unwrap_or(u64::MAX);
@@ -208,7 +231,8 @@ impl raft::Storage for LogCache {
         Ok(self.last())
     }
 
-    /// Only one that knows the receiver: raft ignores a snapshot whose membership lacks it (raft-rs issue 472).
+    /// Only one that whole entries follow, and that knows the receiver: raft ignores a snapshot whose membership lacks it
+    /// (raft-rs issue 472).
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
             // raft asks again, and gets the new one.
@@ -216,7 +240,8 @@ impl raft::Storage for LogCache {
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
             Some(meta)
-                if meta.index >= request_index && convert::takes_part(&meta.membership, to) =>
+                if meta.index >= request_index.max(self.evicted_index)
+                    && convert::takes_part(&meta.membership, to) =>
             {
                 Ok(convert::snapshot_to_raft(meta))
             }

@@ -19,6 +19,17 @@ impl<M: StateMachine> Replica<M> {
         self.node.mut_store().compact(target)
     }
 
+    /// Frees applied entries but for the last `keep_bytes`, long before a snapshot lets the disk forget them. A leader keeps what any
+    /// member lacks, so the snapshot that it takes for one stays of use.
+    pub(super) fn evict(&mut self) {
+        let (raft, cache) = (&self.node.raft, self.node.store());
+        let old = cache.first_within(raft.raft_log.applied, self.options.keep_bytes);
+        let members = raft.prs().iter().filter(|_| self.is_raft_leader());
+        let matched = members.map(|(_, progress)| progress.matched);
+        let index = matched.fold(old.min(raft.raft_log.applied), u64::min);
+        self.node.mut_store().evict(index);
+    }
+
     /// Never beyond the newest durable snapshot, nor beyond what the embedder has durable elsewhere, and never what
     /// a member needs right after the snapshot it is fetching.
     fn compact_target(&self) -> u64 {

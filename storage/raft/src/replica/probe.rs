@@ -111,7 +111,12 @@ pub enum MessageKind {
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Index, term and checksum of every entry in the log, durable or not.
+    /// The entries in memory begin behind this index.
+    pub fn log_floor(&self) -> u64 {
+        self.node.store().floor()
+    }
+
+    /// Index, term and checksum of each of them, durable or not.
     pub fn log_marks(&self) -> Vec<EntryMark> {
         self.node
             .store()

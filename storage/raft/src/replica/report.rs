@@ -52,6 +52,7 @@ impl<M: StateMachine> Replica<M> {
             last_index: raft.raft_log.last_index(),
             persisted_index: self.writes.persisted_index,
             snapshot: self.node.store().snapshot_meta().cloned(),
+            is_taking_snapshot: self.is_taking_snapshot(),
             durable_elsewhere: self.durable_elsewhere,
             batches_in_flight: self.writes.in_flight(),
             proposals_dropped: self.proposals.dropped,

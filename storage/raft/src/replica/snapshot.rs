@@ -18,6 +18,8 @@ use std::collections::BTreeMap;
 pub(crate) struct Snapshots {
     /// The index of the image being encoded, or staged and not yet written.
     taking: Option<u64>,
+    /// A member waits for that one.
+    is_needed: bool,
     /// Staged, but somebody may be fetching the one whose place it takes.
     taken: Option<SnapshotMeta>,
     /// Somebody needs one that knows a newer membership.
@@ -62,10 +64,13 @@ impl<M: StateMachine> Replica<M> {
             .snapshot_meta()
             .map_or(0, |meta| meta.index);
         let since_bytes = self.node.store().bytes_between(newest, self.applied);
+        let is_needed =
+            newest < self.snapshots.membership_index || self.node.store().take_snapshot_wanted();
         let is_due = self.applied - newest.min(self.applied) >= self.options.snapshot_every_entries
             || since_bytes >= self.snapshot_bytes()
-            || newest < self.snapshots.membership_index
-            || self.node.store().take_snapshot_wanted();
+            || is_needed;
+        self.snapshots.is_needed =
+            is_needed || self.snapshots.is_needed && self.is_taking_snapshot();
         // A new snapshot replaces the chunks a member may be reading just now.
         // And one of an index that is just being written would be staged into the first one's place.
         let is_free = self.snapshots.taking.is_none()
@@ -82,6 +87,18 @@ impl<M: StateMachine> Replica<M> {
                 membership: self.membership.clone(),
             }));
         }
+    }
+
+    pub(super) fn is_taking_snapshot(&self) -> bool {
+        self.snapshots.taking.is_some()
+    }
+
+    /// Whether the snapshot that is being taken must not pause: a member waits for it, or the log grows fast meanwhile.
+    pub fn is_snapshot_urgent(&self) -> bool {
+        self.snapshots.taking.is_some_and(|index| {
+            let since_bytes = self.node.store().bytes_between(index, self.applied);
+            self.snapshots.is_needed || since_bytes >= self.options.snapshot_every_bytes / 8
+        })
     }
 
     /// Each member has a border of its own, up to three eighths higher: replicas that share a machine or a disk array, and

@@ -60,6 +60,8 @@ pub struct Hand {
     last_change: u64,
     /// What every embedder has durable outside the log when its member starts.
     pub durable_elsewhere: u64,
+    /// Changes the options of each member that starts.
+    pub tune: fn(&mut Options),
 }
 
 /// More letters than any script needs to come to rest.
@@ -87,6 +89,7 @@ impl Hand {
             next_number: 0,
             last_change: 0,
             durable_elsewhere: u64::MAX,
+            tune: |_| {},
         };
         for member in voters {
             let start = Start::Bootstrap {
@@ -126,6 +129,7 @@ impl Hand {
         options.snapshot_every_entries = 4;
         options.keep_entries = 1;
         options.mutant = mutant;
+        (self.tune)(&mut options);
         let replica = start::open(&mut store, start, Counter::default(), options).unwrap();
         let member_of = Member {
             replica,

@@ -5,7 +5,7 @@ use berth_raft::counter::Counter;
 use berth_raft::log_store::{Membership, SnapshotMeta};
 use berth_raft::memory::Memory;
 use berth_raft::options::{Mutant, Options};
-use berth_raft::replica::input::Input;
+use berth_raft::replica::input::{Change, Input};
 use berth_raft::replica::output::Output;
 use berth_raft::replica::{MessageKind, Replica};
 use berth_raft::start::{self, BOOTSTRAP_INDEX, Start};
@@ -98,6 +98,58 @@ fn the_log_is_kept_for_what_is_not_durable_elsewhere() {
     let status = hand.members[&1].replica.status();
     assert!(status.snapshot.unwrap().index > 40);
     assert_eq!(status.first_index, BOOTSTRAP_INDEX + 10);
+}
+
+#[test]
+fn a_snapshot_hurries_only_if_it_must() {
+    // Promise: a routine snapshot may take its time (the control), until the log grows beside it or a member needs one.
+    let mut hand = Hand::of(&[1, 2, 3], None);
+    hand.tune = |options| options.snapshot_every_bytes = 4_000;
+    hand.restart(1, None);
+    hand.elect(1, &[3]);
+    let is_urgent = |hand: &Hand| hand.members[&1].replica.is_snapshot_urgent();
+    let propose = |hand: &mut Hand, count| {
+        for _ in 0..count {
+            hand.propose(1);
+            hand.settle(|letter| letter.to == 3);
+        }
+    };
+    hand.node_mut(1).slow_encoder = true;
+    propose(&mut hand, 6);
+    assert!(hand.members[&1].replica.status().is_taking_snapshot && !is_urgent(&hand));
+    propose(&mut hand, 20);
+    assert!(is_urgent(&hand));
+
+    hand.encode(1);
+    hand.node_mut(1).slow_encoder = true;
+    propose(&mut hand, 1);
+    assert!(!is_urgent(&hand));
+    hand.change(1, Change::AddLearner { member: 4 });
+    hand.settle(|letter| letter.to >= 3);
+    assert!(is_urgent(&hand));
+}
+
+#[test]
+fn applied_entries_leave_the_memory() {
+    // Promise: a replica frees applied entries without a snapshot, and a leader keeps those that a member lacks (the control).
+    // A new leader that has freed them takes a snapshot for that member, and a restart still replays them all.
+    let mut hand = Hand::of(&[1, 2, 3], None);
+    hand.tune = |options| (options.snapshot_every_entries, options.keep_bytes) = (1_000, 100);
+    (1..=3).for_each(|member| hand.restart(member, None));
+    hand.elect(1, &[]);
+    for _ in 0..20 {
+        hand.propose(1);
+        hand.settle(|letter| letter.to == 3);
+    }
+    hand.pass(3, |letter| letter.to == 3);
+    let in_memory = |hand: &Hand, member: u64| hand.members[&member].replica.log_marks().len();
+    assert!(in_memory(&hand, 1) >= 20 && in_memory(&hand, 2) <= 3);
+
+    hand.pass(100, |letter| letter.to == 1 || letter.from == 1);
+    assert_eq!(hand.members[&3].fetches, 1);
+    assert_eq!([hand.count(2), hand.count(3)], [20, 20]);
+    hand.restart(1, None);
+    assert_eq!(hand.count(1), 20);
 }
 
 /// Member 3 needs a snapshot, and its first fetch is lost without a word to the leader.

@@ -214,21 +214,23 @@ fn compaction_removes_what_it_gave_up_a_little_at_a_time() {
         ..Batch::default()
     })
     .unwrap();
+    let synced = Batch {
+        must_sync: true,
+        ..Batch::default()
+    };
     for _ in 0..3 {
-        log.write(&Batch::default()).unwrap();
+        log.write(&synced).unwrap();
     }
     drop(log);
     let stored = stored_chunks(&path);
     assert!((201..300).contains(&stored), "{stored} left");
     let mut log = open(&path);
     assert_eq!(log.load().unwrap().entries.len(), 10);
-    for _ in 0..30 {
-        log.write(&Batch::default()).unwrap();
+    for _ in 0..145 {
+        log.write(&synced).unwrap();
     }
     drop(log);
-    // A handful is not worth a write of its own.
-    let stored = stored_chunks(&path);
-    assert!((10..26).contains(&stored), "{stored} left");
+    assert_eq!(stored_chunks(&path), 10);
 }
 
 fn stored_chunks(path: &Path) -> usize {

@@ -204,7 +204,7 @@ impl World {
         let Some(life) = self.nodes.get(&member).and_then(|node| node.life.as_ref()) else {
             return Ok(());
         };
-        let floor = life.replica.status().first_index - 1;
+        let floor = life.replica.log_floor();
         self.checker
             .leader_complete(role.term, floor, &life.replica.log_marks())
     }

@@ -35,7 +35,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
         let latency = report["rounds"][0]["latency"].as_object();
         let latency = latency.and_then(|kinds| kinds.values().next());
         let p99_us = latency.and_then(|latency| latency["p99_us"].as_f64());
-        let taken = after.index > before.index;
+        let has_ended = after.index > before.index;
+        let taken = has_ended || before.is_running || after.is_running;
         bench.progress.say(&format!(
             "  window {number} of {}: p99 {:.2} ms{}",
             bench.settings.windows,
@@ -44,7 +45,8 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
         ));
         windows.push(json!({
             "p99_us": p99_us,
-            "snapshot_seconds": taken.then_some(after.seconds),
+            "has_snapshot": taken,
+            "snapshot_seconds": has_ended.then_some(after.seconds),
             "correctness": report["correctness"],
         }));
     }
@@ -114,6 +116,8 @@ fn members(bench: &Bench<'_>, endpoint: &str) -> Result<Value> {
 struct Snapshots {
     index: f64,
     seconds: f64,
+    /// The next one.
+    is_running: bool,
 }
 
 // === impl Snapshots ===
@@ -135,6 +139,7 @@ impl Snapshots {
         Ok(Self {
             index: line("berth_raft{number=\"snapshot_index\"}")?,
             seconds: line("berth_raft_snapshot_seconds")?,
+            is_running: line("berth_raft{number=\"is_taking_snapshot\"}")? > 0.0,
         })
     }
 }
@@ -166,8 +171,6 @@ pub struct Beside {
     pub calm_ms: f64,
     /// p99 of windows with one, ms.
     pub beside_ms: f64,
-    /// The longest snapshot.
-    pub snapshot_seconds: f64,
 }
 
 /// None if no window, or every one, had a snapshot in it.
@@ -175,20 +178,16 @@ pub fn beside(report: &Value) -> Option<Beside> {
     let windows = report["windows"].as_array()?;
     let (with, without): (Vec<&Value>, Vec<&Value>) = windows
         .iter()
-        .partition(|window| window["snapshot_seconds"].is_f64());
+        .partition(|window| window["has_snapshot"] == true);
     let p99 = |windows: &[&Value]| {
         let all = windows
             .iter()
             .filter_map(|window| window["p99_us"].as_f64());
         median(all.collect()) / 1_000.0
     };
-    let longest = with
-        .iter()
-        .filter_map(|window| window["snapshot_seconds"].as_f64());
     let found = Beside {
         calm_ms: p99(&without),
         beside_ms: p99(&with),
-        snapshot_seconds: longest.fold(0.0, f64::max),
     };
     (!with.is_empty() && !without.is_empty()).then_some(found)
 }
@@ -200,10 +199,15 @@ pub fn section(report: &Value) -> Section {
     let mut rows: Vec<Vec<String>> = windows
         .map(|(window, number_of)| {
             let snapshot = window["snapshot_seconds"].as_f64();
+            let unfinished = if window["has_snapshot"] == true {
+                "runs"
+            } else {
+                "-"
+            };
             vec![
                 format!("window {number_of}"),
                 format!("{:.2}", number(&window["p99_us"]) / 1_000.0),
-                snapshot.map_or("-".to_owned(), |seconds| format!("{seconds:.2}")),
+                snapshot.map_or(unfinished.to_owned(), |seconds| format!("{seconds:.2}")),
                 "-".to_owned(),
             ]
         })
@@ -244,7 +248,7 @@ mod tests {
             .iter()
             .map(|seconds| {
                 let p99_us = if seconds.is_some() { 9_000.0 } else { 6_000.0 };
-                json!({ "p99_us": p99_us, "snapshot_seconds": seconds, "correctness": { "holds": holds } })
+                json!({ "p99_us": p99_us, "has_snapshot": seconds.is_some(), "correctness": { "holds": holds } })
             })
             .collect();
         json!({
@@ -258,10 +262,7 @@ mod tests {
     fn windows_are_told_apart() {
         let found = beside(&report(&[None, Some(1.5), None, Some(1.2)], true));
         let found = found.expect("both kinds are there");
-        assert_eq!(
-            (found.calm_ms, found.beside_ms, found.snapshot_seconds),
-            (6.0, 9.0, 1.5)
-        );
+        assert_eq!((found.calm_ms, found.beside_ms), (6.0, 9.0));
         assert_eq!(beside(&report(&[None, None], true)), None);
         assert_eq!(beside(&report(&[Some(1.0)], true)), None);
     }

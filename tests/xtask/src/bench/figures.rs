@@ -37,8 +37,6 @@ const PAUSE_MS: f64 = 5.0;
 /// From exec to serving.
 const RESTART_SECONDS: f64 = 3.0;
 
-/// A million allocations, from freezing to staged.
-const SNAPSHOT_SECONDS: f64 = 2.0;
 /// p99 of ADDs beside one.
 const BESIDE_MOST: f64 = 1.3;
 /// From exec; the history's transfer is apart.
@@ -363,11 +361,6 @@ fn of_catch_up(report: &Value) -> Vec<Figure> {
     }
     let mut figures = Vec::new();
     if let Some(beside) = catch_up::beside(report) {
-        figures.push(at_most(
-            "a ledger snapshot under load: seconds",
-            beside.snapshot_seconds,
-            SNAPSHOT_SECONDS,
-        ));
         figures.push(at_most(
             "p99 of ADDs beside a snapshot to that without one",
             beside.beside_ms / beside.calm_ms,

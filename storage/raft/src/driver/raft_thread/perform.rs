@@ -8,6 +8,7 @@ use crate::replica::input::Input;
 use crate::replica::output::Output;
 use crate::state_machine::StateMachine;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 // === impl RaftThread ===
 
@@ -16,6 +17,10 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     pub(super) fn work(&mut self, commands: usize) -> Result<(), Stopped> {
         loop {
             let outputs = self.replica.outputs().map_err(Stopped::Fatal)?;
+            let is_urgent = self.replica.is_snapshot_urgent();
+            self.disk
+                .is_snapshot_urgent
+                .store(is_urgent, Ordering::Relaxed);
             if outputs.is_empty() {
                 return Ok(());
             }
