@@ -98,31 +98,40 @@ impl AdmissionGate {
     }
 
     /// ADD. Answered before the caller's deadline.
-    pub async fn allocate(&self, request: Allocate) -> Result<Allocated, Failure> {
+    pub fn allocate(
+        &self,
+        request: impl Into<Arc<Allocate>>,
+    ) -> impl Future<Output = Result<Allocated, Failure>> {
+        self.allocate_shared(request.into())
+    }
+
+    /// A request has half a kilobyte, which every future and message on its way would copy.
+    async fn allocate_shared(&self, request: Arc<Allocate>) -> Result<Allocated, Failure> {
         let _admitted = self.admit(Effort::Allocate, request.deadline_ms)?;
         if let Some(plugin) = &request.plugin {
             self.parts
                 .sessions
                 .note_plugin(&request.key, plugin.is_gateway);
         }
-        let (cluster, pod) = (request.key.cluster.clone(), request.pod.clone());
         let allocated = match request.requested.is_empty() {
-            true => self.allocate_once(request).await,
+            true => self.allocate_once(Arc::clone(&request)).await,
             // Rare, and so large that every ADD's future would pay for its copies.
-            false => Box::pin(self.allocate_requested(request)).await,
+            false => Box::pin(self.allocate_requested(&request)).await,
         };
         if let Err(failure) = &allocated {
-            self.parts.facts.note_refusal(&cluster, &pod, failure);
+            self.parts
+                .facts
+                .note_refusal(&request.key.cluster, &request.pod, failure);
         }
         allocated
     }
 
-    async fn allocate_requested(&self, request: Allocate) -> Result<Allocated, Failure> {
+    async fn allocate_requested(&self, request: &Allocate) -> Result<Allocated, Failure> {
         let ask = |deadline_ms| {
-            self.allocate_once(Allocate {
+            self.allocate_once(Arc::new(Allocate {
                 deadline_ms,
                 ..request.clone()
-            })
+            }))
         };
         self.taking_back(&request.requested, request.deadline_ms, ask)
             .await
@@ -133,8 +142,10 @@ impl AdmissionGate {
         self.parts.sessions.has_bridge(cluster, network)
     }
 
-    /// Not `async`: that would keep copies of the request in every call's future.
-    fn allocate_once(&self, request: Allocate) -> impl Future<Output = Result<Allocated, Failure>> {
+    fn allocate_once(
+        &self,
+        request: Arc<Allocate>,
+    ) -> impl Future<Output = Result<Allocated, Failure>> {
         let deadline_ms = request.deadline_ms;
         let span = Span::current();
         let (reply, waiting) = berth_actors::Reply::new();

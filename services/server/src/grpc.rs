@@ -22,6 +22,7 @@ mod checks;
 mod event;
 mod facts;
 mod peer;
+mod queries;
 mod recovery;
 mod sessions;
 
@@ -33,6 +34,7 @@ pub use calls::Calls;
 pub use checks::ChecksService;
 pub use facts::FactsService;
 pub use peer::PeerService;
+pub use queries::Queries;
 pub use recovery::RecoveryService;
 pub use sessions::SessionsService;
 

@@ -42,7 +42,7 @@ pub enum Request {
     /// An ADD.
     Add {
         /// What is asked.
-        request: Allocate,
+        request: Arc<Allocate>,
         /// Who is told.
         caller: Caller<Allocating>,
     },

@@ -81,7 +81,7 @@ pub enum Error {
     Stopped(String),
 }
 
-/// Runs until a signal or a fault. Everything but the replica's own threads shares this one.
+/// Runs until a signal or a fault. Everything but the replica's and the queries' own threads shares this one.
 pub fn run(flags: &Flags) -> Result<(), Error> {
     let config = flags.load()?;
     // First of all: what sled's own threads only log must stop this replica.

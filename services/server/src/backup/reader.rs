@@ -91,10 +91,10 @@ pub fn read<E: From<Error>>(
     })
 }
 
-type State = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
+type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
 
 /// The header, the ledger, and the first frame behind it.
-fn state(reading: &mut Reading<BufReader<File>>) -> Result<State, Error> {
+fn state(reading: &mut Reading<BufReader<File>>) -> Result<Beginning, Error> {
     let first = reading.next()?;
     if first.kind != Kind::Header {
         return Err(out_of_order(&first));

@@ -114,6 +114,7 @@ pub struct CloudState {
     /// Its ids before restores: ENIs of those times are its own too.
     formers: Vec<ClusterId>,
     clock: LedgerClock,
+    /// This and the next four maps come by the mailbox, in step with the jobs; the term's view may be a turn ahead.
     /// Also of nodes that are gone: their ENIs are still on them.
     instances: BTreeMap<NodeId, InstanceId>,
     vswitches: BTreeMap<VSwitchId, CloudVSwitchId>,

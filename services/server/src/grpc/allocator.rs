@@ -16,6 +16,7 @@ use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::*;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 mod check;
@@ -37,20 +38,33 @@ impl AllocatorService {
         Self { gate }
     }
 
-    /// ADD.
-    pub(super) async fn add(
+    /// ADD. Not `async`, so that the future does not keep the message.
+    pub(super) fn add(
+        self,
+        caller: &Caller,
+        request: AllocateRequest,
+    ) -> impl Future<Output = Result<AllocateResponse, Status>> + use<> {
+        let request = self.checked(caller, request).map_err(Status::from);
+        async move {
+            let request = request?;
+            let failure = match self.gate.allocate(Arc::clone(&request)).await {
+                Ok(allocated) => return Ok(encode::allocated(&allocated)),
+                Err(failure) => failure,
+            };
+            let explained = Box::pin(self.explained(failure, request.requested.clone()));
+            Err(explained.await.into())
+        }
+    }
+
+    fn checked(
         &self,
         caller: &Caller,
         request: AllocateRequest,
-    ) -> Result<AllocateResponse, Status> {
-        let request = allocate(caller, request).map_err(Failure::from)?;
+    ) -> Result<Arc<request::Allocate>, Failure> {
+        let request = Arc::new(allocate(caller, request)?);
         own_node(caller, &request.node)?;
         pod_of_node(caller, &request, self.gate.facts())?;
-        let requested = request.requested.clone();
-        match self.gate.allocate(request).await {
-            Ok(allocated) => Ok(encode::allocated(&allocated)),
-            Err(failure) => Err(Box::pin(self.explained(failure, requested)).await.into()),
-        }
+        Ok(request)
     }
 
     /// DEL.
@@ -96,7 +110,7 @@ impl Allocator for AllocatorService {
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
         let (caller, request) = super::taken(request)?;
-        self.add(&caller, request).await.map(Response::new)
+        self.clone().add(&caller, request).await.map(Response::new)
     }
 
     async fn allocate_all(

@@ -5,7 +5,7 @@
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
 use super::principal::Caller;
-use super::{AllocatorService, Calls, status, trace};
+use super::{AllocatorService, Calls, Queries, status, trace};
 use crate::spans;
 use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message, send_body};
 use berth_proto::v1::RefusalCode;
@@ -37,6 +37,8 @@ pub struct Entry {
     pub routes: Routes,
     /// Only on the clients' listener.
     pub allocator: Option<AllocatorService>,
+    /// Likewise.
+    pub queries: Option<Queries>,
 }
 
 /// A call that was let in.
@@ -88,16 +90,19 @@ impl Call {
         let is_plain = !request.headers().contains_key("grpc-encoding");
         match (self.row.method, self.entry.allocator.clone()) {
             (ALLOCATE, Some(allocator)) if is_plain => {
-                let add = |message| async move { allocator.add(&caller, message).await };
+                let add = move |message| allocator.add(&caller, message);
                 tokio::spawn(self.unary(request.into_body(), add))
             }
             (RELEASE, Some(allocator)) if is_plain => {
                 let del = |message| async move { allocator.del(&caller, message).await };
                 tokio::spawn(self.unary(request.into_body(), del))
             }
-            _ => {
+            (method, _) => {
                 request.extensions_mut().insert(caller);
-                tokio::spawn(self.routed(request))
+                match self.entry.queries.clone() {
+                    Some(queries) if Queries::answer(method) => queries.spawn(self.routed(request)),
+                    _ => tokio::spawn(self.routed(request)),
+                }
             }
         };
     }
@@ -112,10 +117,11 @@ impl Call {
         F: Future<Output = Result<S, Status>>,
     {
         let work = pin!(async {
-            let message = read_message(&mut body, MESSAGE_BYTES_MAX).await?;
-            let message =
-                message.ok_or_else(|| Status::internal("the call has no message; send one"))?;
-            Ok(encode(&handle(message).await?))
+            let answer = match read_message(&mut body, MESSAGE_BYTES_MAX).await? {
+                Some(message) => handle(message),
+                None => return Err(Status::internal("the call has no message; send one")),
+            };
+            Ok(encode(&answer.await?))
         });
         let message = self.run(work).await?;
         let mut response = Response::new(());

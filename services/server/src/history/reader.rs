@@ -409,7 +409,7 @@ fn group(revision: u64, body: &[u8]) -> Result<EventGroup, Failure> {
         .map_err(|error| unavailable(format!("event group {revision} cannot be read: {error}")))
 }
 
-/// Reading the disk blocks; the door's thread must not.
+/// Reading the disk blocks; the thread that serves calls must not.
 pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

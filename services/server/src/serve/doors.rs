@@ -8,7 +8,7 @@ use crate::grpc::entry::Entry;
 use crate::grpc::limits::*;
 use crate::grpc::principal::Caller;
 use crate::grpc::{
-    AdminService, AllocatorService, Calls, ChecksService, FactsService, PeerService,
+    AdminService, AllocatorService, Calls, ChecksService, FactsService, PeerService, Queries,
     RecoveryService, SessionsService,
 };
 use crate::peer::{self, Myself, Replica};
@@ -61,7 +61,7 @@ impl Door {
     pub async fn clients(
         self,
         gate: AdmissionGate,
-        routes: Routes,
+        (routes, queries): (Routes, Queries),
         health: HealthServer<impl Health>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), Error> {
@@ -86,6 +86,7 @@ impl Door {
             calls: self.calls,
             routes: routes.prepare(),
             allocator: Some(direct),
+            queries: Some(queries),
         };
         let listener = (self.listener, acceptor(self.certificates)?);
         connections::serve(listener, limits, entry, shutdown).await;
@@ -110,6 +111,7 @@ impl Door {
             calls: self.calls,
             routes: Routes::new(PeerService::server(myself, replica)).prepare(),
             allocator: None,
+            queries: None,
         };
         let listener = (self.listener, acceptor(self.certificates)?);
         connections::serve(listener, limits, entry, shutdown).await;

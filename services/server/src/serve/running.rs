@@ -9,7 +9,7 @@ use crate::config::{CloudName, Config};
 use crate::engine::{Engine, EngineOptions, Registered};
 use crate::gate::Raiser;
 use crate::grpc::gateway::Gateway;
-use crate::grpc::{AdminService, Calls};
+use crate::grpc::{AdminService, Calls, Queries};
 use crate::metrics::{self, Gauges, Health};
 use crate::peer::{
     Announcement, Book, Links, Membership, Myself, PeerDoor, PeerHistories, PeerSnapshots,
@@ -40,6 +40,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// See the module.
 pub(super) struct Running {
     engine: Engine,
+    queries: Queries,
     myself: Myself,
     replica: Arc<dyn Replica>,
     membership: Arc<Membership>,
@@ -106,6 +107,7 @@ impl Running {
         let (membership, replica) = doors_of(&engine, &registry, &myself, &book, &disagreed);
         let mut running = Self {
             engine,
+            queries: Queries::start().map_err(|source| super::system("thread", source))?,
             myself,
             replica,
             membership,
@@ -251,7 +253,7 @@ impl Running {
         };
         let clients = self.serve(clients.clients(
             self.engine.gate(),
-            gateway.routes.clone(),
+            (gateway.routes.clone(), self.queries.clone()),
             health,
             self.closed(),
         ));
@@ -261,9 +263,8 @@ impl Running {
         let scrapes = metrics::router(metrics, (gauges, self.engine.gate()), move || {
             health::reaches_a_leader(&role.borrow())
         });
-        let scrapes = scrapes.merge(berth_console::router(Arc::new(move |request| {
-            gateway.session(request)
-        })));
+        let console = berth_console::router(Arc::new(move |request| gateway.session(request)));
+        let scrapes = scrapes.merge(self.queries.behind(console));
         let scrapes = doors::scrapes((bound.metrics, secure), scrapes, self.closed());
         let scrapes = self.serve(scrapes);
         self.doors = vec![clients, scrapes];

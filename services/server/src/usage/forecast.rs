@@ -48,12 +48,16 @@ pub fn forecast(
     if !asked.vswitch.is_empty() {
         let first = first_hour.saturating_add_signed(asked.utc_offset_hours.into()) as usize;
         forecast.growth_by_hour = means(whole_hours, first, DAY_HOURS);
-        // 1970 began on a Thursday.
-        let week = means(whole_hours, first + 3 * DAY_HOURS, WEEK_HOURS);
-        forecast.growth_by_weekday = week.chunks(DAY_HOURS).map(|day| day.iter().sum()).collect();
+        forecast.growth_by_weekday = by_weekday(whole_hours, first);
         forecast.used_by_hour = levels;
     }
     forecast
+}
+
+/// Monday first. `first` counts hours since 1970, which began on a Thursday.
+fn by_weekday(growth: &[f64], first: usize) -> Vec<f64> {
+    let week = means(growth, first + 3 * DAY_HOURS, WEEK_HOURS);
+    week.chunks(DAY_HOURS).map(|day| day.iter().sum()).collect()
 }
 
 fn present(fill: &Fill) -> v1::Forecast {
@@ -218,5 +222,11 @@ mod tests {
     #[test]
     fn hours_keep_their_place() {
         assert_eq!(means(&[1.0, 2.0, 3.0, 5.0], 5, 3), [2.0, 3.0, 3.0]);
+        // 2024-01-02 was a Tuesday; this is its last hour and the next day's first.
+        let first = 1_704_236_400 / 3_600;
+        assert_eq!(
+            by_weekday(&[4.0, 9.0], first),
+            [0.0, 4.0, 9.0, 0.0, 0.0, 0.0, 0.0]
+        );
     }
 }

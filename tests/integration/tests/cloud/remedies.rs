@@ -10,6 +10,27 @@ fn pods(node: usize, count: usize) -> impl Iterator<Item = (usize, String)> {
     (0..count).map(move |n| (node, format!("pod-{node}-{n}")))
 }
 
+/// Waits until the pod's refusal has these words, and `explain` too. Its first tries may only hear that the cloud is being asked.
+async fn is_told(world: &World, (node, pod): (usize, &str), words: &str) {
+    let asked = World::add(node, pod).pod.expect("a pod");
+    let request = v1::ExplainPodRequest {
+        cluster: "default".into(),
+        namespace: asked.namespace,
+        pod: asked.name,
+        stale: false,
+    };
+    let both = async || {
+        let refusal = world.refused(node, pod).await;
+        let explained = world
+            .client
+            .explain_pod(request.clone())
+            .await
+            .expect("an answer");
+        refusal.contains(words) && explained.findings.concat().contains(words)
+    };
+    world.until(words, both).await;
+}
+
 /// Promise: at the account's ENI quota, another node's unused ENI makes room for a pod, and ENIs with pods stay.
 #[tokio::test(flavor = "multi_thread")]
 async fn unused_enis_make_room() {
@@ -18,8 +39,7 @@ async fn unused_enis_make_room() {
     let world = World::start(setup).await;
     world.furnish(2, TYPE, "exclusive").await;
     addresses(world.come(pods(1, 2)).await);
-    let said = world.refused(2, "early").await;
-    assert!(said.contains("raise the account's quota"), "{said}");
+    is_told(&world, (2, "early"), "raise the account's quota").await;
     world
         .client
         .release(World::del(1, "pod-1-0"))
@@ -48,8 +68,7 @@ async fn a_full_exclusive_node_replaces_a_pod() {
         .await
         .expect("released");
     addresses(world.come(pods(1, 6)).await);
-    let said = world.refused(1, "seventh").await;
-    assert!(said.contains("still cool"), "{said}");
+    is_told(&world, (1, "seventh"), "still cool").await;
     world
         .client
         .release(World::del(1, "pod-1-0"))
@@ -91,14 +110,7 @@ async fn the_cloud_checks_a_new_node() {
 async fn messages_name_the_remedy() {
     let world = World::usual(2, TYPE, "shared").await;
     world.cloud.with(|cloud| cloud.release_instance("i-2"));
-    world
-        .until("it names node remove", async || {
-            world
-                .refused(2, "lost")
-                .await
-                .contains("berthctl node remove")
-        })
-        .await;
+    is_told(&world, (2, "lost"), "berthctl node remove").await;
     let world = World::usual(1, TYPE, "shared").await;
     let small = v1::SetVSwitchRequest {
         name: "pods".into(),
@@ -107,8 +119,7 @@ async fn messages_name_the_remedy() {
     };
     world.client.set_vswitch(small).await.expect("set");
     addresses(world.come(pods(1, 1)).await);
-    let said = world.refused(1, "more").await;
-    assert!(said.contains("berthctl pool set web --vswitch"), "{said}");
+    is_told(&world, (1, "more"), "berthctl pool set web --vswitch").await;
 }
 
 /// Promise: a MAC in any spelling leads to its ENI, whose timeline has its own pod and no other.

@@ -187,6 +187,14 @@ impl Drop for Disk {
     }
 }
 
+/// `berthctl check` names the trouble too, whatever its exit status says of the cluster.
+fn check_warns(world: &World, reason: &str) {
+    until(reason, || {
+        let output = world.command("check -o json").output().expect("it runs");
+        String::from_utf8_lossy(&output.stdout).contains(reason)
+    });
+}
+
 fn troubles_of_pods(world: &World, recording: &mut Recording) {
     world.ctl("claim create shop/db-0 --vswitch pods");
     world.add("shop/db-0");
@@ -212,6 +220,7 @@ fn troubles_of_members(world: &mut World, recording: &mut Recording) {
     recording.record(&["MemberSilent", "MemberBehind"], "member_active", |sum| {
         sum == 2.0
     });
+    check_warns(world, "MemberSilent");
     let members = world.cluster.members();
     printed(
         Command::new("mount")
@@ -264,6 +273,7 @@ fn each_trouble_raises_its_alert() {
     recording.record(&["CertificateExpiring"], "certificate_left", |sum| {
         sum < 1e6
     });
+    check_warns(&world, "CertificateExpiring");
     clock.set(1);
     recording.record(&["ClockWrong"], TIME, |sum| sum > 3_000.0);
     let (operator, file) = (issue("operator/one"), folder.path().join("input"));
@@ -278,6 +288,7 @@ fn each_trouble_raises_its_alert() {
         .env("BERTH_TLS_KEY", operator.key);
     let _facts = Running::start(report.stdin(fs::File::open(&file).expect("the facts")));
     recording.record(&["AddressesLeaked"], "allocations_leaked", |sum| sum > 0.0);
+    check_warns(&world, "AddressLeaked");
     troubles_of_members(&mut world, &mut recording);
     let test = json!({"interval": "1m", "input_series": recording.series(), "promql_expr_test": recording.expectations()});
     fs::write(

@@ -38,6 +38,33 @@ fn the_served_files_are_the_sources() {
     assert!((50..300).contains(&series), "{series}");
 }
 
+/// Promise: a gRPC token beyond the history's end is refused, and a time in the future is named.
+#[test]
+fn what_lies_ahead_is_named() {
+    let world = World::new("10.0.3.0/24");
+    let page = |token: &str| {
+        let request = berth_proto::v1::ListHistoryRequest {
+            page_token: token.into(),
+            ..Default::default()
+        };
+        world.runtime.block_on(world.client.list_history(request))
+    };
+    assert!(page("1").is_ok(), "the control");
+    let said = page("999999").expect_err("too far").to_string();
+    assert!(said.contains("not from this cluster"), "{said}");
+    for (since, is_named) in [("2099-01-01T00:00:00Z", true), ("1h␣ago", false)] {
+        let output = world
+            .command(&format!("history --since {since}"))
+            .output()
+            .expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr).contains("in the future"),
+            is_named
+        );
+    }
+}
+
 /// Promise: pages give each event once, also in a search for words, and another cluster refuses their tokens.
 #[test]
 fn pages_belong_to_their_cluster() {

@@ -34,6 +34,12 @@ fn filters_order_and_formats() {
         world.ctl("top --filter addresses>9 --no-headers"),
         "shop  10  0  90.9\n"
     );
+    assert!(
+        world
+            .ctl("top vswitches --no-headers")
+            .starts_with("pods  11 ")
+    );
+    assert!(world.ctl("top nodes --no-headers").starts_with("worker-"));
     for (filter, count) in [
         ("bound_at>1h␣ago", 11),
         ("bound_at<2020-01-01␣13:00", 0),
@@ -121,15 +127,10 @@ fn contexts_and_completion() {
         ("--context other explain sh", "shop/"),
         ("--context other explain shop/", "shop/web-0"),
     ] {
-        assert_eq!(
-            printed(
-                world
-                    .command(&format!("-- berthctl {typed}"))
-                    .env("BERTH_COMPLETE", "fish")
-            )
-            .trim(),
-            offered
-        );
+        // Completion offers nothing if the server takes over two seconds.
+        let mut complete = world.command(&format!("-- berthctl {typed}"));
+        complete.env("BERTH_COMPLETE", "fish");
+        until(offered, || printed(&mut complete).trim() == offered);
     }
     world.ctl("context delete other");
     world.refuses("node list --context other", "no context");

@@ -36,6 +36,11 @@ pub(super) async fn list(
             (ledger.revision(), node.map(|node| node.id))
         })
         .await?;
+    // A replica that answers by itself may be behind the one that made the token.
+    if query.after > revision && !request.page_token.is_empty() && !request.stale {
+        let why = "is not from this cluster; begin again without it";
+        return Err(decode::invalid("page_token", why).into());
+    }
     if let Subject::Node(_, now) = &mut query.subject {
         *now = id;
     }
@@ -188,7 +193,7 @@ async fn written(
     let gone = service.gate.history().node_names(gone).await?;
     let gone = gone.into_iter().map(|(id, name)| (id, name.to_string()));
     names.nodes.extend(gone);
-    // A page takes milliseconds to put into words, and this thread answers the pods.
+    // A page takes milliseconds to put into words, and this thread serves all queries.
     blocking(move || {
         Ok(groups
             .iter()

@@ -190,7 +190,24 @@ pub(super) async fn warnings(
     _caller: &Caller,
     request: v1::ListWarningsRequest,
 ) -> Result<v1::ListWarningsResponse, Failure> {
-    let _turn = service.walking.lock().await;
+    // In a task of its own, so that an abandoned call keeps its turn until its walks have ended.
+    let (service, turn) = (
+        service.clone(),
+        Arc::clone(&service.walking).lock_owned().await,
+    );
+    let listed = tokio::spawn(async move {
+        let _turn = turn;
+        list_warnings(&service, request).await
+    });
+    listed.await.map_err(|error| Failure::Unavailable {
+        reason: format!("listing the warnings failed: {error}; try again"),
+    })?
+}
+
+async fn list_warnings(
+    service: &AdminService,
+    request: v1::ListWarningsRequest,
+) -> Result<v1::ListWarningsResponse, Failure> {
     let troubles = match troubles::list(&service.gate, None).await {
         Err(_) if request.stale => None,
         troubles => Some(troubles?),

@@ -60,6 +60,7 @@ async fn send(
         calls,
         routes,
         allocator: None,
+        queries: None,
     });
     let (near, far) = tokio::io::duplex(4096);
     tokio::spawn(async move {

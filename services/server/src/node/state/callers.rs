@@ -20,7 +20,7 @@ impl NodeState {
     /// An ADD.
     pub fn on_add(
         &mut self,
-        request: Allocate,
+        request: Arc<Allocate>,
         caller: Caller<Allocating>,
         world: World<'_>,
         out: &mut Vec<Out>,
@@ -72,7 +72,7 @@ impl NodeState {
     /// An ADD that nobody waits for yet.
     pub(super) fn taken_in(
         &self,
-        request: Allocate,
+        request: Arc<Allocate>,
         parameters: [u8; 16],
         span: &Span,
         world: World<'_>,
@@ -89,7 +89,7 @@ impl NodeState {
             until_ms: until_ms(request.deadline_ms, world),
             came_at_ms: world.now_ms,
             key: self.shared_key(&request.key),
-            request: Arc::new(request),
+            request,
             span: spans::add(span, &self.node.name),
             callers: Vec::new(),
             refused: 0,

@@ -78,6 +78,9 @@ impl NodeState {
         world: World<'_>,
         out: &mut Vec<Out>,
     ) -> Option<Box<Add>> {
+        world
+            .facts
+            .note_wait(&add.key.cluster, &add.request.pod, &failure);
         if matches!(failure, Failure::Refused(_)) || world.now_ms >= add.give_up_at_ms {
             add.answer(Err(failure));
             return None;

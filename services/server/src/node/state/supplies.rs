@@ -55,6 +55,9 @@ impl NodeState {
             (Some(_), Some(_), None) => self.unsaid(),
             _ => self.why_none(&plan, world),
         };
+        world
+            .facts
+            .note_wait(&add.key.cluster, &add.request.pod, &failure);
         if world.now_ms >= add.give_up_at_ms {
             add.answer(Err(failure));
             return None;

@@ -54,7 +54,7 @@ impl NodeState {
             // What an agent offers is bound by a command of its own.
             request.offered.clear();
             let parameters = request.parameters();
-            let add = self.taken_in(request, parameters, &caller.span, world);
+            let add = self.taken_in(Arc::new(request), parameters, &caller.span, world);
             let add = Box::new(Add {
                 callers: vec![reply],
                 pact: Some(Arc::clone(&pact)),
@@ -98,7 +98,7 @@ impl NodeState {
         add.pact = Some(Arc::clone(&pact));
         Arc::make_mut(&mut add.request).offered.clear();
         for request in others {
-            let other = self.taken_in(request, BOUND_AHEAD, &add.span, world);
+            let other = self.taken_in(Arc::new(request), BOUND_AHEAD, &add.span, world);
             let other = Box::new(Add {
                 pact: Some(Arc::clone(&pact)),
                 give_up_at_ms: add.give_up_at_ms,

@@ -116,7 +116,7 @@ impl Play {
 
     pub fn add(&mut self, request: Allocate) -> Waiting<Allocating> {
         let (reply, waiting) = Reply::new();
-        self.play(|state, world, out| state.on_add(request, caller(reply), world, out));
+        self.play(|state, world, out| state.on_add(request.into(), caller(reply), world, out));
         waiting
     }
 

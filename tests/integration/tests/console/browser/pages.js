@@ -51,6 +51,11 @@ async function subnets() {
   await see("team=<b>shop</b>");
   assert.match(await page.locator("tbody tr").first().innerText(), /^pods.*48 %.*warning at 40 %.*in 1\d days/s);
   await audit("subnets");
+  const isAtSubnet = () => page.evaluate(() => document.activeElement.matches("tbody a"));
+  for (let tabs = 0; !(await isAtSubnet()); tabs++) {
+    assert.ok(tabs < 30, "Tab reaches the first subnet");
+    await page.keyboard.press("Tab");
+  }
   // Negative control: axe finds a button without a name.
   await page.evaluate(() => void document.querySelector("main").append(document.createElement("button")));
   assert.equal((await findings(["button-name"])).length, 1);
@@ -166,11 +171,9 @@ async function failover() {
   process.kill(members[leader].pid, "SIGKILL");
   const [url, token] = signedIn.split("#token=");
   const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
-  await fetch(`${url}api/berth.v1.Usage/SetTags`, {
-    method: "POST",
-    headers,
-    body: '{"vswitch": "pods", "set": {"after": "failover"}}',
-  });
+  const call = { method: "POST", headers, body: '{"vswitch": "pods", "set": {"after": "failover"}}' };
+  // The outcome of a call that meets the election is unknown.
+  for (let tries = 1; !(await fetch(`${url}api/berth.v1.Usage/SetTags`, call)).ok; tries++) assert.ok(tries < 10);
   await see("after=failover");
   await audit("history");
   await press("link", "Cluster");

@@ -1,0 +1,123 @@
+//! The threads that answer questions about the past and the address space. They give way to those that answer pods.
+
+use axum::extract::Request;
+use axum::middleware::{Next, from_fn};
+use axum::response::IntoResponse;
+use http::StatusCode;
+use std::io;
+use std::sync::Arc;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::{JoinHandle, JoinSet};
+
+/// Added to their nice value.
+const NICE: i32 = 10;
+/// One extends the index of maps, one walks a ledger, and two read pages. More questions wait, which bounds their memory.
+const READERS: usize = 4;
+
+/// The threads end when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Queries {
+    runtime: Handle,
+    _alive: Arc<oneshot::Sender<()>>,
+}
+
+impl Queries {
+    /// Starts the first thread. It starts the readers, which inherit its priority.
+    pub fn start() -> io::Result<Self> {
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(READERS)
+            .thread_name("query-reader")
+            .build()?;
+        let (alive, dropped) = oneshot::channel();
+        let queries = Self {
+            runtime: runtime.handle().clone(),
+            _alive: Arc::new(alive),
+        };
+        let run = move || {
+            if let Err(error) = rustix::process::nice(NICE) {
+                tracing::debug!(%error, "the queries' threads keep their priority");
+            }
+            drop(runtime.block_on(dropped));
+        };
+        std::thread::Builder::new()
+            .name("queries".into())
+            .spawn(run)?;
+        Ok(queries)
+    }
+
+    /// Whether they answer this method: "/berth.v1.Admin/WhoHas".
+    pub fn answer(method: &str) -> bool {
+        let history = ["ListHistory", "WhoHas", "WatchHistory"];
+        let usage = [
+            "GetAddressMap",
+            "ListForecasts",
+            "ListConsumers",
+            "ListMatches",
+        ];
+        match method.rsplit_once('/') {
+            Some(("/berth.v1.Admin", name)) => history.contains(&name),
+            Some(("/berth.v1.Usage", name)) => usage.contains(&name),
+            _ => false,
+        }
+    }
+
+    /// Runs a task there, and whatever it spawns.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        self.runtime.spawn(task)
+    }
+
+    /// Moves the queries of the HTTP API there, with their JSON.
+    pub fn behind(&self, console: axum::Router) -> axum::Router {
+        let runtime = self.runtime.clone();
+        console.layer(from_fn(move |request: Request, next: Next| {
+            let runtime = runtime.clone();
+            async move {
+                if !request
+                    .uri()
+                    .path()
+                    .strip_prefix("/api")
+                    .is_some_and(Self::answer)
+                {
+                    return next.run(request).await;
+                }
+                // A set, because it ends the task if the caller goes away.
+                let mut task = JoinSet::new();
+                task.spawn_on(next.run(request), &runtime);
+                let answer = task.join_next().await.and_then(Result::ok);
+                answer.unwrap_or_else(|| StatusCode::SERVICE_UNAVAILABLE.into_response())
+            }
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grpc::authorisation::{Role, TABLE};
+
+    /// Promise: a query and its readers run below the priority of the thread that answers pods.
+    #[tokio::test]
+    async fn queries_give_way() {
+        let nice = || rustix::process::nice(0).expect("a nice value");
+        let (own, queries) = (nice(), Queries::start().expect("threads"));
+        let both = queries.spawn(async move {
+            let reader = tokio::task::spawn_blocking(nice);
+            [nice(), reader.await.expect("a reader")]
+        });
+        assert_eq!(both.await.expect("an answer"), [(own + NICE).min(19); 2]);
+        assert_eq!(nice(), own);
+    }
+
+    /// Promise: each query is a method that only reads, so nothing that a pod waits for gives way.
+    #[test]
+    fn only_reads_give_way() {
+        let queries = || TABLE.iter().filter(|row| Queries::answer(row.method));
+        assert_eq!(queries().count(), 7);
+        assert!(queries().all(|row| row.allows(Role::Observer) && !row.allows(Role::Node)));
+    }
+}
