@@ -58,8 +58,9 @@ impl EniConfig {
     }
 
     fn take_all(&mut self, keys: &Map<String, Value>) -> Result<(), String> {
-        keys.iter()
-            .try_for_each(|(key, value)| self.take(key, value))
+        keys.iter().try_for_each(|(key, value)| {
+            self.take(key, keys::merged(key, keys).as_ref().unwrap_or(value))
+        })
     }
 
     fn take(&mut self, key: &str, value: &Value) -> Result<(), String> {
@@ -153,6 +154,19 @@ mod tests {
             assert!(report.contains(part), "{part}: {report}");
         }
         assert!(!report.contains("s3cret"), "{report}");
+    }
+
+    /// Promise: keys that Terway adds up give one command, so running the report's commands loses no security group.
+    #[test]
+    fn lists_of_two_keys_are_merged() {
+        let config =
+            read(r#"{"security_group": "sg-b", "Security_Groups": ["sg-a", "sg-b", "sg-c"]}"#);
+        let report = config.expect("it is read").report;
+        let command = "POOL --security-group sg-a --security-group sg-b --security-group sg-c";
+        assert!(
+            report.len() == 2 && report.iter().all(|line| line.ends_with(command)),
+            "{report:?}"
+        );
     }
 
     /// Promise: a value that the agent would apply and cannot read is refused by its key.

@@ -28,3 +28,21 @@ fn a_mistake_is_named() {
         assert!(said.contains(word), "{option}: {said}");
     }
 }
+
+/// Promise: `--explain` reports on Terway's ConfigMap as Kubernetes mounts it, and starts no agent.
+#[test]
+fn a_mounted_eni_config_is_explained() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let keys = r#"{"max_pool_size": 5, "service_cidr": "172.16.0.0/16"}"#;
+    std::fs::write(folder.path().join("eni_conf"), keys).expect("a file");
+    let output = agent(&[
+        "--eni-config",
+        &folder.path().to_string_lossy(),
+        "--explain",
+    ]);
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout).trim_end(),
+        "max_pool_size: run: berthctl pool set POOL --max-idle 5\nservice_cidr: applied as node_cidrs 172.16.0.0/16"
+    );
+}

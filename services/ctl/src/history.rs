@@ -3,6 +3,7 @@
 mod follow;
 
 use berth_address::parse;
+use berth_client::output::note;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 use clap::Args;
@@ -23,6 +24,9 @@ Examples:
   berthctl history --limit 20 --follow
   berthctl history --words 'firewall rule'
   berthctl history --all -o json > history.json";
+
+/// With so many events `--all` has taken about 100 MB of memory.
+const MANY_EVENTS: usize = 100_000;
 
 /// What happened, oldest first: all of it, or to one address, pod, node, claim or vSwitch
 #[derive(Debug, Args)]
@@ -113,6 +117,11 @@ impl History {
         if self.words.is_some() || self.subject.eni.is_some() {
             session.check_release("ignore --words and --eni").await?;
         }
+        if !self.follow && self.since.is_some_and(|since| since > Moment::now()) {
+            note(
+                "berthctl: --since is in the future; choose an earlier time, or wait with --follow",
+            );
+        }
         let answer = match self.all {
             true => everything(session, self.request()).await?,
             false => self.newest(session).await?,
@@ -169,7 +178,13 @@ async fn everything(
     loop {
         let mut page = session.client().list_history(request.clone()).await?;
         let goes_on = advance(&mut request, &page);
+        let was_few = groups.len() < MANY_EVENTS;
         groups.append(&mut page.groups);
+        if goes_on && was_few && groups.len() >= MANY_EVENTS {
+            note(&format!(
+                "berthctl: more than {MANY_EVENTS} events match, and --all reads them into memory first; narrow them with --since, --until or a subject"
+            ));
+        }
         if !goes_on {
             return Ok(v1::ListHistoryResponse {
                 groups,

@@ -19,7 +19,7 @@ pub mod login;
 pub mod member;
 pub mod node;
 pub mod plan;
-pub mod policy;
+pub mod pod_networking;
 pub mod pool;
 pub mod preflight;
 pub mod raft;

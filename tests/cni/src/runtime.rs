@@ -1,5 +1,5 @@
 //! A real containerd, spoken to through CRI as the kubelet speaks to it. Its root, state and images are in a temporary
-//! folder; its pods' network is made by Debian's bridge plugin with `berth-cni`.
+//! folder; its pods' network is made by `berth-cni`, alone or under Debian's bridge plugin.
 
 mod config;
 mod cri;
@@ -18,32 +18,38 @@ use berth_testkit::shell::try_run;
 pub use cri::{Cri, Pod, messages};
 
 /// A containerd on a node. Its pods are stopped and removed when it goes.
-pub struct Containerd<'a> {
+pub struct Containerd {
     /// To speak to it.
     pub cri: Cri,
     /// The network configuration that it uses, to change it.
     network: Value,
     child: Child,
     folder: TempDir,
-    node: &'a Node,
 }
 
 // === impl Containerd ===
 
-impl<'a> Containerd<'a> {
+impl Containerd {
     /// Starts it inside the calling thread's network namespace, and waits until it has a network for pods.
-    pub fn start(node: &'a Node) -> Self {
+    pub fn start(node: &Node) -> Self {
+        let bridge =
+            json!({ "type": "bridge", "bridge": "berth0", "isGateway": true, "ipam": node.ipam() });
+        Self::with(node.plugins.path(), &bridge)
+    }
+
+    /// The same with this main plugin, from this folder.
+    pub fn with(plugins: &Path, plugin: &Value) -> Self {
         let folder = TempDir::with_prefix("berth-containerd-").expect("a folder");
         fs::create_dir(folder.path().join("net.d")).expect("a folder");
         fs::write(
             folder.path().join("config.toml"),
-            config::text(folder.path(), node),
+            config::text(folder.path(), plugins),
         )
         .expect("a file");
         let network = json!({
             "cniVersion": "1.0.0",
             "name": "pods",
-            "plugins": [{ "type": "bridge", "bridge": "berth0", "isGateway": true, "ipam": node.ipam() }],
+            "plugins": [plugin],
         });
         let child = spawn(folder.path());
         let cri = Cri::new(&folder.path().join("containerd.sock"));
@@ -52,7 +58,6 @@ impl<'a> Containerd<'a> {
             network,
             child,
             folder,
-            node,
         };
         containerd.write_network();
         containerd.wait_until_ready();
@@ -87,7 +92,7 @@ impl<'a> Containerd<'a> {
     }
 }
 
-impl Drop for Containerd<'_> {
+impl Drop for Containerd {
     fn drop(&mut self) {
         // A sandbox that outlives containerd keeps its processes and mounts: so they go first, whatever the test did.
         self.cri.remove_all();
@@ -96,10 +101,6 @@ impl Drop for Containerd<'_> {
             eprintln!("containerd: {error}");
         }
         unmount_below(self.folder.path());
-        let left = self.node.admin.allocations();
-        if !left.is_empty() && !std::thread::panicking() {
-            eprintln!("containerd left {} allocations", left.len());
-        }
     }
 }
 

@@ -12,7 +12,7 @@ const CIDR: &str = "203.0.113.0/24";
 const GATEWAY: &str = "203.0.113.1";
 
 /// The sandbox's addresses, which are those that Berth gave it.
-fn address(node: &Node, containerd: &Containerd<'_>, id: &str) -> String {
+fn address(node: &Node, containerd: &Containerd, id: &str) -> String {
     let reported = containerd.cri.addresses(id).expect("a status");
     assert_eq!(node.admin.addresses_of(id), reported);
     reported[0].clone()

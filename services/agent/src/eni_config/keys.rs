@@ -1,8 +1,10 @@
 //! Terway's keys, one by one.
 
+use std::collections::BTreeSet;
+
 use berth_address::parse;
 use berth_proto::v1::{LinkOptions, PodRoute};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// (key, the flag of `berthctl pool set` that takes its values)
 const POOL_FLAGS: &[(&str, &str)] = &[
@@ -90,6 +92,18 @@ const IGNORED: &[(&str, &str)] = &[
     ),
     ("debug", "use --log-filter debug"),
 ];
+
+/// The values of all keys that share this key's flag. A second `pool set` would replace the list of the first.
+pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
+    let flag = |key: &str| {
+        let is_meant = |(known, _): &&(&str, &str)| key.trim().eq_ignore_ascii_case(known);
+        POOL_FLAGS.iter().find(is_meant).map(|(_, flag)| *flag)
+    };
+    let own = flag(key)?;
+    let alike = keys.iter().filter(|(other, _)| flag(other) == Some(own));
+    let all: BTreeSet<String> = alike.flat_map(|(_, value)| words(value)).collect();
+    Some(Value::from_iter(all))
+}
 
 /// What the key became.
 pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {

@@ -7,7 +7,7 @@ use crate::allocation::pod::PodName;
 use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
-use crate::view::policy;
+use crate::view::pod_networking;
 
 /// Which rule applies to a pod, and why each other does not
 #[derive(Debug, Args)]
@@ -32,6 +32,6 @@ impl Match {
             pod: self.pod.name,
         };
         let answer = session.client().match_pod(request).await?;
-        Ok(Box::new(policy::Match { pod, answer }))
+        Ok(Box::new(pod_networking::Match { pod, answer }))
     }
 }

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::mask;
 use crate::output::Document;
 use crate::session::Session;
-use crate::view::policy::Tried;
+use crate::view::pod_networking::Tried;
 
 /// The label that Kubernetes gives every namespace.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";

@@ -1,5 +1,6 @@
 //! `berthctl pool set`
 
+use berth_client::output::note;
 use berth_proto::v1;
 use clap::Args;
 use std::time::Duration;
@@ -155,8 +156,16 @@ impl Set {
             name: request.name.clone(),
             stale: false,
         });
-        if known.await.is_ok() {
+        if let Ok(known) = known.await {
             session.check_masks().await?;
+            let becomes_exclusive =
+                self.mode == Some(Mode::Exclusive) && known.mode != request.mode;
+            if becomes_exclusive && self.max_idle.is_none() && known.max_idle > MAX_IDLE_EXCLUSIVE {
+                note(&format!(
+                    "berthctl: each node of this pool may now keep {} unused ENIs; say --max-idle {MAX_IDLE_EXCLUSIVE} to spare the account's quota",
+                    known.max_idle
+                ));
+            }
         }
         let made = session.client().set_node_pool(request).await?;
         Ok(Box::new(made))

@@ -9,7 +9,7 @@ use berthctl::view::event::Events;
 use berthctl::view::explanation::Explanation;
 use berthctl::view::holder::Holder;
 use berthctl::view::plan::Findings;
-use berthctl::view::policy::{Match, Tried};
+use berthctl::view::pod_networking::{Match, Tried};
 use berthctl::view::raft::RaftStatus;
 use berthctl::view::version::Versions;
 use berthctl::view::{Item, List};

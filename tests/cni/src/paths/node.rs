@@ -12,6 +12,7 @@ use super::packets::PORT;
 use crate::agent::Agent;
 use crate::chain::{Network, Pod, addresses_in, plugins};
 use crate::plugin::Answer;
+use crate::runtime::Containerd;
 
 /// Node-local DNS listens here.
 pub const LOCAL_DNS: &str = "169.254.20.10";
@@ -101,6 +102,13 @@ impl Node {
         }
         self.namespace
             .inside(|| call(&mut Network::new(self.plugins.path(), config)))
+    }
+
+    /// A real runtime on this node, with `berth-cni` as its main plugin.
+    pub fn containerd(&self) -> Containerd {
+        let plugin = json!({"type": "berth-cni", "ipam": {"socket": self.agent.socket()}});
+        self.namespace
+            .inside(|| Containerd::with(self.plugins.path(), &plugin))
     }
 
     /// A new pod in the usual network.

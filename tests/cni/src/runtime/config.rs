@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use super::image;
-use crate::chain::Node;
 
 /// For containerd 1.6, as root without CAP_SYS_RESOURCE, without systemd.
-pub(super) fn text(folder: &Path, node: &Node) -> String {
+pub(super) fn text(folder: &Path, plugins: &Path) -> String {
     let at = folder.display();
-    let plugins = node.plugins.path().display();
+    let plugins = plugins.display();
     let image = image::NAME;
     format!(
         r#"version = 2

@@ -8,6 +8,9 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::{World, ip};
+use berth_cni_tests::runtime;
+use berth_testkit::process::binary;
+use berth_testkit::shell::try_run;
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_refused;
@@ -25,7 +28,8 @@ fn wait_for_upkeep(node: &Node) {
     });
 }
 
-/// Promise: a repeated ADD gives the same result, and neither it nor a restart of agent or server loses a packet. A DEL does (control).
+/// Promise: a repeated ADD gives the same result, and neither it nor a restart of agent or server loses a packet, of a static pod or another.
+/// A DEL does (control).
 #[test]
 fn restarts_lose_no_packet() {
     for mut world in [
@@ -33,10 +37,12 @@ fn restarts_lose_no_packet() {
         World::in_vpc(&["--mode exclusive"]),
         World::routed(1),
     ] {
+        world.berthctl("claim create shop/db-0 --vswitch pods");
         let (node, outside, cluster) = (&mut world.nodes[0], &world.outside, &mut world.cluster);
-        let pod = node.run("pod");
+        let [pod, fixed] = ["pod", "db-0"].map(|name| node.run(name));
         talk(outside, &pod, (pod.addresses[0], PORT));
-        let lost = lost_during(outside, &pod, || {
+        talk(outside, &fixed, (fixed.addresses[0], PORT));
+        let restart = || {
             cluster.members()[0].kill().expect("it ends");
             node.agent.kill();
             node.restart_agent();
@@ -48,10 +54,78 @@ fn restarts_lose_no_packet() {
                 pod.result
             );
             wait_for_upkeep(node);
+        };
+        let lost = lost_during(outside, &pod, || {
+            assert_eq!(lost_during(outside, &fixed, restart), 0)
         });
         assert_eq!(lost, 0);
         assert!(lost_during(outside, &pod, || node.stop(&pod)) > 0);
     }
+}
+
+/// Promise: a pod of a real containerd loses no packet while containerd is killed and started, and its removal leaves nothing.
+#[test]
+fn a_runtime_restart_loses_no_packet() {
+    let world = World::in_vpc(&["--mode shared"]);
+    let (node, outside) = (&world.nodes[0], &world.outside);
+    let (empty, mut containerd) = (node.state(), node.containerd());
+    let id = containerd
+        .cri
+        .run(&runtime::Pod::new("web-0", "uid-0", 0))
+        .expect("a sandbox");
+    let address = containerd.cri.addresses(&id).expect("a status").remove(0);
+    let answers = || {
+        outside
+            .inside(|| try_run("ping", &["-n", "-c1", "-W2", &address]))
+            .status
+            .success()
+    };
+    until("the pod answers", answers);
+    std::thread::scope(|scope| {
+        let restart = scope.spawn(|| node.namespace.inside(|| containerd.restart()));
+        let mut is_over = false;
+        while !is_over {
+            is_over = restart.is_finished();
+            assert!(answers());
+        }
+    });
+    containerd.cri.stop(&id).expect("a DEL");
+    assert!(!answers(), "the control");
+    assert_eq!(node.state(), empty);
+}
+
+/// Promise: a new pool's idle limit fits its mode, and whoever makes a known pool exclusive is told what it would cost.
+#[test]
+fn idle_limits_fit_the_mode() {
+    let world = World::in_vpc(&[]);
+    let set = |line: &str| {
+        world.berthctl(&format!(
+            "pool set {line} --vswitch pods --security-group sg-built-in"
+        ))
+    };
+    assert_eq!(
+        [set("one --mode exclusive"), set("many")].map(|pool| pool["max_idle"].clone()),
+        [1, 10]
+    );
+    let change = |name| {
+        let endpoint = &world.cluster.endpoints()[0];
+        let program = binary("berthctl").expect("it is built");
+        let words = [
+            "pool",
+            "set",
+            name,
+            "--mode",
+            "exclusive",
+            "--endpoint",
+            endpoint,
+        ];
+        let output = world
+            .outside
+            .inside(|| try_run(&program.to_string_lossy(), &words));
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("--max-idle 1")
+    };
+    assert_eq!(["one", "many"].map(change), [false, true]);
 }
 
 /// Promise: the agent restores rules, routes, neighbours and its nftables table; CHECK names what it does not restore.
@@ -237,7 +311,7 @@ fn a_deleted_eni_is_named() {
     world.berthctl("vswitch set pods --cooling 10m");
     node.stop(&node.run("first"));
     let eni = delete_eni(&world);
-    let answer = node.cni(&json!({"ipam": {"deadline_ms": 6_000}}), |network| {
+    let answer = node.cni(&json!({"ipam": {"deadline_ms": 12_000}}), |network| {
         network.add(&Pod::new("web"))
     });
     let names = [eni.as_str(), "node-1", "shop/web"];

@@ -91,6 +91,12 @@ pub fn second_interface_answers(world: &World, node: &Node, pod: &Running) {
     talk(&world.outside, pod, (pod.addresses[0], PORT));
 }
 
+pub fn local_dns_answers(node: &Node, pod: &Running) {
+    ip(&node.namespace, &format!("addr add {LOCAL_DNS} dev lo"));
+    let dns: IpAddr = LOCAL_DNS.parse().expect("an address");
+    talk(pod, &node.namespace, (dns, PORT));
+}
+
 fn the_path_works(world: &World) {
     let node = &world.nodes[0];
     let (pod, near, far) = (node.run("pod"), node.run("near"), world.nodes[1].run("far"));
@@ -99,12 +105,7 @@ fn the_path_works(world: &World) {
     everybody_answers(world, node, &ipv6_only(node, "six"), &[&near, &far]);
     host_port_answers(world, node, &pod);
     second_interface_answers(world, node, &pod);
-    ip(&node.namespace, &format!("addr add {LOCAL_DNS} dev lo"));
-    talk(
-        &pod,
-        &node.namespace,
-        (LOCAL_DNS.parse::<IpAddr>().expect("an address"), PORT),
-    );
+    local_dns_answers(node, &pod);
     // A pod on the host's network.
     talk(
         &world.outside,
@@ -163,9 +164,16 @@ fn bandwidth_and_mtu() {
     ip(&node.namespace, "link set eth1 mtu 1400");
     let pod = node.run("pod");
     assert!(ip(&pod, "link show eth0").contains("mtu 1400"));
+    is_limited(&world, &pod);
+    let routed = World::routed(1);
+    is_limited(&routed, &routed.nodes[0].run("pod"));
+}
+
+fn is_limited(world: &World, pod: &Running) {
+    let node = &world.nodes[0];
     let limit = json!({"type": "bandwidth", "prevResult": pod.result, "ingressRate": 400_000, "ingressBurst": 40_000});
     succeeded(node.cni(&limit, |network| network.add(&pod.pod)));
-    let (mut client, mut server) = connect(&world.outside, &pod, (pod.addresses[0], PORT));
+    let (mut client, mut server) = connect(&world.outside, pod, (pod.addresses[0], PORT));
     let begun = Instant::now();
     client.write_all(&[0; 30_000]).expect("sent");
     server.read_exact(&mut [0; 30_000]).expect("received");

@@ -7,7 +7,7 @@ use berth_cni_tests::virtual_machine;
 use serde_json::Value;
 
 use crate::bad_input::assert_nothing_made;
-use crate::reach::{everybody_answers, ipv6_only, second_interface_answers};
+use crate::reach::{everybody_answers, ipv6_only, local_dns_answers, second_interface_answers};
 
 /// Promise: a kernel without VLAN or ipvlan is named. With them such pods talk to everybody whom their security groups admit.
 #[test]
@@ -63,6 +63,8 @@ fn trunk_and_ipvlan() {
 
     second_interface_answers(&world, trunking, &member);
     second_interface_answers(&world, accelerated, &ipvlan);
+    local_dns_answers(trunking, &member);
+    local_dns_answers(accelerated, &ipvlan);
 
     let db = trunking.run("db");
     talk(&member, &db, (db.addresses[0], PORT));

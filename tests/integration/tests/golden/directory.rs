@@ -172,12 +172,14 @@ pub async fn held(client: &Client) -> BTreeSet<String> {
 }
 
 /// Promise: this server starts on what a release left, has all of its allocations, and gives a new pod an address that
-/// nobody has.
+/// nobody has. Once the cluster version has risen, it removes the release's own history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
     for release in releases() {
         let (folder, path) = unpacked(&release);
-        let setup = Setup::default().on(&path);
+        let setup = Setup::default()
+            .on(&path)
+            .flag("--cluster-version-hold-off-s", "3600");
         let started = move || Cluster::start_with(1, &setup).expect("it starts");
         let mut cluster = tokio::task::spawn_blocking(started)
             .await
@@ -203,5 +205,19 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
         assert!(!new.is_empty() && new.is_disjoint(&before), "nobody had it");
         assert_eq!(after.len(), before.len() + new.len());
         assert!(after.is_superset(&before), "nobody lost one");
+        let legacy = cluster.members()[0].data().join("history");
+        let raise = SetClusterVersionRequest {
+            to: berth_domain::version::MACHINES.0,
+            ..SetClusterVersionRequest::default()
+        };
+        assert!(legacy.exists(), "the control");
+        client.set_cluster_version(raise).await.expect("raised");
+        let removed = async {
+            while legacy.exists() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let timely = tokio::time::timeout(Duration::from_secs(60), removed).await;
+        timely.expect("the old history is removed");
     }
 }

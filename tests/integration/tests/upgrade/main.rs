@@ -1,10 +1,13 @@
 //! Three real servers go from one version to the next and back, one by one, under load.
 //!
 //! The next version is `berthd-planted`, told to apply one cluster version more than this release.
+//! To go from the last release to this one, put that `berthd` into a folder, and this one beside it as `berthd-planted`:
+//! `BERTH_BIN_DIR=FOLDER cargo test -p berth-integration --test upgrade -- --nocapture`
 
 mod load;
 
 use berth_client::{Client, Options};
+use berth_domain::version::applies;
 use berth_proto::v1::*;
 use berth_testkit::process::{Cluster, Setup};
 use load::Load;
@@ -12,8 +15,6 @@ use std::time::Duration;
 
 /// Long enough that a look of the leader falls between the last restart and the raise.
 const HOLD_OFF_S: &str = "3";
-const NOW: u32 = 5;
-const NEXT: u32 = 6;
 const PROGRAM: &str = "berthd";
 const NEXT_PROGRAM: &str = "berthd-planted";
 /// A raise comes a few seconds after the last restart; a busy machine takes longer.
@@ -134,8 +135,10 @@ async fn one_by_one_and_back() {
     let mut cluster = start.await.expect("no panic").expect("it starts");
     let endpoints = cluster.endpoints();
     let client = client(&endpoints);
+    let now = version(&endpoints[0]).await.highest_version;
+    let next = now + 1;
     // A cluster that nothing was done with yet does not wait.
-    risen(&endpoints, NOW).await;
+    risen(&endpoints, now).await;
     world(&client).await;
     let load = Load::begin(&endpoints);
 
@@ -145,16 +148,16 @@ async fn one_by_one_and_back() {
         // The leader may be of either version; only the newer one knows of a next version.
         assert_eq!(
             versions(&endpoints).await,
-            [NOW; 3],
+            [now; 3],
             "one of the older version is there"
         );
     }
     // With a newer one at the lead, it says for whom it waits.
-    lead_by_a_newer_one(&client, &endpoints).await;
-    waits_for(&endpoints, &format!("applies {NOW} at most, not {NEXT}")).await;
+    lead_by_a_newer_one(&client, &endpoints, next).await;
+    waits_for(&endpoints, &format!("applies {now} at most, not {next}")).await;
     load.progress().await;
     let early = SetClusterVersionRequest {
-        to: NEXT,
+        to: next,
         ..SetClusterVersionRequest::default()
     };
     let refused = client
@@ -172,15 +175,15 @@ async fn one_by_one_and_back() {
     for at in [1, 0] {
         cluster = swap(cluster, at, PROGRAM).await;
         load.progress().await;
-        assert_eq!(versions(&endpoints).await, [NOW; 3]);
+        assert_eq!(versions(&endpoints).await, [now; 3]);
     }
     // And now all the way.
     for at in [0, 1, 2] {
-        assert_eq!(versions(&endpoints).await, [NOW; 3]);
+        assert_eq!(versions(&endpoints).await, [now; 3]);
         cluster = swap(cluster, at, NEXT_PROGRAM).await;
         load.progress().await;
     }
-    risen(&endpoints, NEXT).await;
+    risen(&endpoints, next).await;
     load.progress().await;
 
     let done = load.end().await;
@@ -192,10 +195,13 @@ async fn one_by_one_and_back() {
     );
     println!("{} requests, 0 failed", done.requests);
     done.check(&client).await;
-    rehearsed_after_the_rise(&client).await;
+    // Only the rehearsed version writes a command by itself.
+    if next > applies().highest.0 {
+        rehearsed_after_the_rise(&client).await;
+    }
 
     let lowered = SetClusterVersionRequest {
-        to: NOW,
+        to: now,
         ..SetClusterVersionRequest::default()
     };
     let refused = client
@@ -205,17 +211,17 @@ async fn one_by_one_and_back() {
     assert!(
         refused
             .to_string()
-            .contains(&format!("does not go back to {NOW}")),
+            .contains(&format!("does not go back to {now}")),
         "{refused}"
     );
-    the_older_one_is_turned_away(cluster).await;
+    the_older_one_is_turned_away(cluster, now, next).await;
 }
 
-async fn lead_by_a_newer_one(client: &Client, endpoints: &[String]) {
+async fn lead_by_a_newer_one(client: &Client, endpoints: &[String], next: u32) {
     for _ in 0..20 {
         for endpoint in endpoints {
             let view = version(endpoint).await;
-            if view.leader_id == view.member_id && view.highest_version == NEXT {
+            if view.leader_id == view.member_id && view.highest_version == next {
                 return;
             }
         }
@@ -260,7 +266,7 @@ async fn rehearsed_after_the_rise(client: &Client) {
         .expect("the newer command is used");
 }
 
-async fn the_older_one_is_turned_away(mut cluster: Cluster) {
+async fn the_older_one_is_turned_away(mut cluster: Cluster, now: u32, next: u32) {
     let turned_away = tokio::task::spawn_blocking(move || {
         let member = &mut cluster.members()[1];
         member.stop().expect("stopped");
@@ -270,7 +276,7 @@ async fn the_older_one_is_turned_away(mut cluster: Cluster) {
     let said = turned_away.await.expect("no panic");
     assert!(
         said.contains(&format!(
-            "cluster version {NEXT}, and this program applies 1 to {NOW}"
+            "cluster version {next}, and this program applies 1 to {now}"
         )),
         "{said}"
     );
