@@ -25,7 +25,7 @@ Examples:
   berthctl history --words 'firewall rule'
   berthctl history --all -o json > history.json";
 
-/// With so many events `--all` has taken about 100 MB of memory.
+/// From here on `--all` says that it keeps everything in memory.
 const MANY_EVENTS: usize = 100_000;
 
 /// What happened, oldest first: all of it, or to one address, pod, node, claim or vSwitch

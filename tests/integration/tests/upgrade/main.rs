@@ -274,14 +274,11 @@ async fn the_older_one_is_turned_away(mut cluster: Cluster, now: u32, next: u32)
         member.wait_for_end().expect("it ended")
     });
     let said = turned_away.await.expect("no panic");
-    assert!(
-        said.contains(&format!(
-            "cluster version {next}, and this program applies 1 to {now}"
-        )),
-        "{said}"
-    );
-    assert!(
-        said.contains("start the program that the other members run"),
-        "{said}"
-    );
+    let by_version = said.contains(&format!(
+        "cluster version {next}, and this program applies 1 to {now}"
+    )) && said.contains("start the program that the other members run");
+    // The first release stops earlier: it does not know the form of the directory.
+    let by_form = said.contains("has form 2; this program reads 1")
+        && said.contains("start the program that wrote it");
+    assert!(by_version || by_form, "{said}");
 }
