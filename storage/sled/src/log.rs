@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 /// Removals per write, at most. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
-/// A small write has so many, and one more for each KiB. That clears what one snapshot leaves before the next is taken.
+/// A synced write removes this many keys, and one more per KiB. That clears what one snapshot leaves before the next is taken.
 const REMOVALS_MIN: usize = 2;
 
 /// With more new entries than this between two calls of [`LogStore::tidy`], the log is under load: about 50 commands.

@@ -37,7 +37,7 @@ pub struct Entry {
     pub routes: Routes,
     /// Only on the clients' listener.
     pub allocator: Option<AllocatorService>,
-    /// Likewise.
+    /// The low-priority threads; only on the clients' listener.
     pub queries: Option<Queries>,
 }
 

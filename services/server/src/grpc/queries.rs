@@ -47,7 +47,7 @@ impl Queries {
         Ok(queries)
     }
 
-    /// Whether they answer this method: "/berth.v1.Admin/WhoHas".
+    /// Whether the query threads serve this method: "/berth.v1.Admin/WhoHas".
     pub fn answer(method: &str) -> bool {
         let history = ["ListHistory", "WhoHas", "WatchHistory"];
         let usage = [
@@ -71,7 +71,7 @@ impl Queries {
         self.runtime.spawn(task)
     }
 
-    /// Moves the queries of the HTTP API there, with their JSON.
+    /// Runs the HTTP API's queries on the query threads, including their JSON encoding.
     pub fn behind(&self, console: axum::Router) -> axum::Router {
         let runtime = self.runtime.clone();
         console.layer(from_fn(move |request: Request, next: Next| {

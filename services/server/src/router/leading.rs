@@ -29,7 +29,7 @@ pub(super) struct Leading {
     pub cloud: Option<Address<CloudActor>>,
     pub mailboxes: Mailboxes,
     pub housekeeping: Housekeeping,
-    /// A new cluster admits nobody before its first command is applied: the journal would refuse commands as too new.
+    /// A new cluster's leader is not ready until the journal has answered the first raise: it would refuse commands as too new.
     pub awaits_first_version: bool,
 }
 
