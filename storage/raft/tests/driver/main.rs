@@ -30,6 +30,7 @@ type Members = Arc<Mutex<BTreeMap<u64, Handle<Counter>>>>;
 
 /// Nothing here takes long; a test that waits so long has found something.
 const PATIENCE: Duration = Duration::from_secs(20);
+const SNAPSHOT_EVERY_ENTRIES: u64 = 20;
 
 struct Calls {
     me: u64,
@@ -88,8 +89,9 @@ struct Member {
 
 fn options(member: u64) -> Options {
     let mut options = Options::new(member, [member as u8; 16], 7);
-    options.tick = Duration::from_millis(5);
-    options.snapshot_every_entries = 20;
+    // The tests keep the leader that they found, so a busy machine must not cause an election.
+    options.tick = Duration::from_millis(100);
+    options.snapshot_every_entries = SNAPSHOT_EVERY_ENTRIES;
     options.keep_entries = 5;
     options
 }
@@ -216,6 +218,15 @@ fn put(member: &Member, value: u64) {
     });
 }
 
+/// Snapshots have a thread of their own. Waits until no more is due, and the log has lost its beginning.
+fn finish_snapshots(member: &Member) {
+    until("the last snapshot", || {
+        let status = status(&member.handle).1;
+        let is_recent = status.applied < status.snapshot?.index + SNAPSHOT_EVERY_ENTRIES;
+        (is_recent && !status.is_taking_snapshot && status.first_index > 10).then_some(())
+    });
+}
+
 /// A cluster that has added member 4, which needs a snapshot.
 fn with_a_learner_to_come(registry: &Members) -> Vec<Member> {
     let members = three(registry);
@@ -228,6 +239,7 @@ fn with_a_learner_to_come(registry: &Members) -> Vec<Member> {
     let add = Change::AddLearner { member: 4 };
     members[lead].handle.change_membership(add, done).unwrap();
     assert!(receiver.recv_timeout(PATIENCE).unwrap());
+    finish_snapshots(&members[lead]);
     members
 }
 
@@ -263,12 +275,8 @@ fn three_members_commit_read_and_stop() {
             (status(&member.handle).0.count == 100).then_some(())
         });
     }
-    let status = status(&members[lead].handle).1;
-    assert_eq!(status.members.len(), 3);
-    assert!(
-        status.snapshot.unwrap().index > 20,
-        "snapshots were taken on the way"
-    );
+    assert_eq!(status(&members[lead].handle).1.members.len(), 3);
+    finish_snapshots(&members[lead]);
     shut_down(members);
 }
 
