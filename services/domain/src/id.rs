@@ -156,7 +156,7 @@ macro_rules! name {
                 static ALLOWED: LazyLock<[bool; 256]> = LazyLock::new(|| $allowed.ascii());
                 let allowed = &*ALLOWED;
                 let fits = (1..=$limit).contains(&bytes.len()) && bytes.iter().all(|byte| allowed[usize::from(*byte)]);
-                fits.then_some(bytes).and_then(<$text>::ready).map(Self)
+                fits.then_some(bytes).and_then(<$text>::without_allocating).map(Self)
             }
 
             fn checked(text: &str) -> Result<Self, Error> {

@@ -30,12 +30,12 @@ thread_local! {
 
 impl Shared {
     pub(super) fn new(text: &str) -> Self {
-        Self::ready(text.as_bytes())
+        Self::without_allocating(text.as_bytes())
             .unwrap_or_else(|| KNOWN.with_borrow_mut(|known| known.add(text)))
     }
 
     /// None if this thread has no such text yet.
-    pub(super) fn ready(text: &[u8]) -> Option<Self> {
+    pub(super) fn without_allocating(text: &[u8]) -> Option<Self> {
         KNOWN.with_borrow(|known| known.texts.get(text).cloned())
     }
 

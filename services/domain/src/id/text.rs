@@ -16,11 +16,11 @@ pub(super) enum Text<const N: usize> {
 
 impl<const N: usize> Text<N> {
     pub(super) fn new(text: &str) -> Self {
-        Self::ready(text.as_bytes()).unwrap_or_else(|| Self::Long(text.into()))
+        Self::without_allocating(text.as_bytes()).unwrap_or_else(|| Self::Long(text.into()))
     }
 
     /// Of bytes that are known to be a text; none if they do not fit in place.
-    pub(super) fn ready(text: &[u8]) -> Option<Self> {
+    pub(super) fn without_allocating(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; N];
         bytes.get_mut(..text.len())?.copy_from_slice(text);
         Some(Self::Short {

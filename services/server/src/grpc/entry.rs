@@ -100,7 +100,9 @@ impl Call {
             (method, _) => {
                 request.extensions_mut().insert(caller);
                 match self.entry.queries.clone() {
-                    Some(queries) if Queries::answer(method) => queries.spawn(self.routed(request)),
+                    Some(queries) if Queries::is_query(method) => {
+                        queries.spawn(self.routed(request))
+                    }
                     _ => tokio::spawn(self.routed(request)),
                 }
             }

@@ -48,7 +48,7 @@ impl Queries {
     }
 
     /// Whether the query threads serve this method: "/berth.v1.Admin/WhoHas".
-    pub fn answer(method: &str) -> bool {
+    pub fn is_query(method: &str) -> bool {
         let history = ["ListHistory", "WhoHas", "WatchHistory"];
         let usage = [
             "GetAddressMap",
@@ -81,7 +81,7 @@ impl Queries {
                     .uri()
                     .path()
                     .strip_prefix("/api")
-                    .is_some_and(Self::answer)
+                    .is_some_and(Self::is_query)
                 {
                     return next.run(request).await;
                 }
@@ -116,7 +116,7 @@ mod tests {
     /// Promise: each query is a method that only reads, so nothing that a pod waits for gives way.
     #[test]
     fn only_reads_give_way() {
-        let queries = || TABLE.iter().filter(|row| Queries::answer(row.method));
+        let queries = || TABLE.iter().filter(|row| Queries::is_query(row.method));
         assert_eq!(queries().count(), 7);
         assert!(queries().all(|row| row.allows(Role::Observer) && !row.allows(Role::Node)));
     }
