@@ -363,7 +363,7 @@ pub struct AllocateRequest {
     #[prost(message, optional, boxed, tag = "170")]
     pub link: ::core::option::Option<::prost::alloc::boxed::Box<LinkOptions>>,
 }
-/// What a conflist says where berth-cni is the main plugin.
+/// What a conflist says about the pod's interface.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LinkOptions {
@@ -388,6 +388,9 @@ pub struct LinkOptions {
     /// Packets that leave the pods' subnets get the node's address. Only for routed pods.
     #[prost(bool, tag = "7")]
     pub masquerade: bool,
+    /// Another plugin makes the interface. The agent only adds a trunk member's VLAN beside it, and nothing for other pods.
+    #[prost(bool, tag = "8")]
+    pub vlan_only: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

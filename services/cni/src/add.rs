@@ -1,6 +1,7 @@
 //! ADD: the attachment gets its addresses, the same ones however often it asks.
 
 use berth_client::Client;
+use berth_proto::v1::AllocateResponse;
 use serde_json::Value;
 
 use crate::error::{Code, Error};
@@ -23,7 +24,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
         };
         return result::with_link(request, &*response.link.ok_or_else(old)?);
     }
-    check_way(response.vlan_id)?;
+    check_vlan(&response)?;
     result::success(
         request.config.version,
         &response.addresses,
@@ -31,28 +32,31 @@ pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
     )
 }
 
-/// An address plugin has no place for a VLAN id in its result, so nobody would set one up: such a pod would start, and reach nobody.
-fn check_way(vlan_id: u32) -> Result<(), Error> {
-    match vlan_id {
-        0 => Ok(()),
-        vlan_id => Err(Error::new(
-            Code::BadConfig,
-            format!(
-                "the pod has an ENI for itself, VLAN {vlan_id} of its node's trunk, and an IPAM plugin cannot set that up: make berth-cni the main plugin, with \"type\": \"berth-cni\" in the conflist"
-            ),
-        )),
+/// Without its VLAN a trunk member's pod would start, and bypass its security groups or reach nobody.
+fn check_vlan(response: &AllocateResponse) -> Result<(), Error> {
+    if response.vlan_id == 0 || response.link.is_some() {
+        return Ok(());
     }
+    let message = format!(
+        "the pod has an ENI for itself, VLAN {} of its node's trunk, and only the node's agent can set that up: run berth-agent of this release, and leave ipam.endpoints out",
+        response.vlan_id
+    );
+    Err(Error::new(Code::BadConfig, message))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::check_way;
+    use super::{AllocateResponse, check_vlan};
 
-    /// Promise: a pod whose packets would go nowhere is told why, and does not start.
+    /// Promise: a pod whose VLAN nobody has made is told why, and does not start.
     #[test]
     fn a_vlan_is_no_success() {
-        assert!(check_way(0).is_ok());
-        let said = check_way(3).expect_err("it cannot be set up").to_string();
+        let mut response = AllocateResponse::default();
+        assert!(check_vlan(&response).is_ok());
+        response.vlan_id = 3;
+        let said = check_vlan(&response).expect_err("no link").to_string();
         assert!(said.contains("VLAN 3"), "{said}");
+        response.link = Some(Box::default());
+        assert!(check_vlan(&response).is_ok());
     }
 }

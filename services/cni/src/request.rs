@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use berth_address::parse;
-use berth_proto::v1::{AllocateRequest, AttachmentKey, PodIdentity};
+use berth_proto::v1::{AllocateRequest, AttachmentKey, LinkOptions, PodIdentity};
 
 use crate::arguments::Arguments;
-use crate::config::{Above, Config, Requested};
+use crate::config::{Above, Config, Requested, Server};
 use crate::environment::{Environment, Started, Verb};
 use crate::error::{Code, Error};
 
@@ -103,10 +103,20 @@ impl Request {
             requested_addresses: self.addresses.iter().map(IpAddr::to_string).collect(),
             annotations: self.config.annotations.clone(),
             main_plugin: self.config.above.as_ref().map(Above::to_wire),
-            link: self.config.link.clone().map(Box::new),
+            link: self.link().map(Box::new),
             // How long it may take, the client says; the session is the agent's.
             ..AllocateRequest::default()
         })
+    }
+
+    /// An IPAM result has no place for a VLAN id, so the agent makes a trunk member's VLAN under any main plugin.
+    fn link(&self) -> Option<LinkOptions> {
+        let has_agent = matches!(self.config.ipam.server, Server::Socket(_));
+        let vlan_only = has_agent.then(|| LinkOptions {
+            vlan_only: true,
+            ..LinkOptions::default()
+        });
+        self.config.link.clone().or(vlan_only)
     }
 }
 

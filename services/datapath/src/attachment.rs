@@ -104,6 +104,9 @@ pub struct Request {
     pub uplink: Option<String>,
     /// Packets that leave the pods' subnets get the node's address.
     pub masquerade: bool,
+    /// Another plugin makes the owner's interface, and the pod gets its trunk member's VLAN beside that.
+    #[serde(default)]
+    pub vlan_only: bool,
 }
 
 /// A request that the node has accepted.
@@ -226,6 +229,14 @@ impl Request {
         self.addresses.iter().map(|one| one.address.addr())
     }
 
+    /// The name of the pod's interface.
+    pub(crate) fn interface(&self) -> String {
+        match self.mode {
+            Mode::Trunk { vlan, .. } if self.vlan_only => format!("vlan{vlan}"),
+            _ => self.owner.interface.clone(),
+        }
+    }
+
     /// The MAC of the pod's interface.
     pub fn mac(&self) -> Mac {
         self.mode.direct().unwrap_or_else(|| self.owner.pod_mac())
@@ -245,7 +256,7 @@ impl Request {
     pub(crate) fn veth(&self) -> Option<Veth> {
         let (prefix, pod_name) = match self.mode.direct() {
             None => (MAIN_PREFIX, self.owner.interface.as_str()),
-            Some(_) if self.owner.is_first() => (SIDE_PREFIX, SIDE_LINK),
+            Some(_) if self.owner.is_first() && !self.vlan_only => (SIDE_PREFIX, SIDE_LINK),
             Some(_) => return None,
         };
         let node_mac = self.owner.node_mac();

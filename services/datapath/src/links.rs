@@ -77,7 +77,7 @@ fn stack(
 
 pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     if let Some(link) = pod.link(&attachment.passing_name())? {
-        pod.rename(&link, &attachment.request.owner.interface, attachment.mtu)?;
+        pod.rename(&link, &attachment.request.interface(), attachment.mtu)?;
     }
     wanted(pod, attachment)?
         .iter()
@@ -90,7 +90,7 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
         pod.link(name)?
             .ok_or_else(|| Error::Broken(vec![format!("the pod lacks link {name}")]))
     };
-    let own = find(&attachment.request.owner.interface)?;
+    let own = find(&attachment.request.interface())?;
     let veth = attachment
         .request
         .veth()

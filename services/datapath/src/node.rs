@@ -122,7 +122,7 @@ impl Node {
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
-        let pod = survey::sandbox(&request.netns, &[&request.owner.interface, &side])?;
+        let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
         let attachment = survey::accept(kernel, request, eni.as_ref(), &pod)?;
         // First, so that a DEL after a crash finds what was begun.
         self.remember(attachment.clone())?;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use crate::attachment::{Address, Attachment, Mode};
+use crate::attachment::{Address, Attachment, Mode, Request};
 use crate::kernel::{Item, Link, MAIN, Selector};
 
 /// Priorities of rules; the first and the last are Terway's.
@@ -155,7 +155,12 @@ pub fn subnet(subnet: IpNet, uplink: &Link) -> Item {
 pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items {
     let request = &attachment.request;
     let is_first = request.owner.is_first();
-    let usual = if is_first { METRIC } else { METRIC + own.index };
+    let usual = METRIC
+        + if is_first && !request.vlan_only {
+            0
+        } else {
+            own.index
+        };
     let mut items = Items::new();
     for address in &request.addresses {
         let (ip, hop) = (address.address.addr(), request.next_hop(address));
@@ -179,7 +184,9 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
             } else {
                 route.metric
             };
-            via(&mut items, route.to, hop, own.index, (MAIN, metric));
+            for to in destinations(request, route.to, address) {
+                via(&mut items, to, hop, own.index, (MAIN, metric));
+            }
         }
         if !is_first {
             by_source(&mut items, ip, hop, own.index);
@@ -189,6 +196,15 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         }
     }
     items
+}
+
+/// Another main plugin adds routes to the same destination and to the subnet later. Their halves are more specific, so they win.
+fn destinations(request: &Request, to: IpNet, address: &Address) -> Vec<IpNet> {
+    if !request.vlan_only {
+        return vec![to];
+    }
+    let halves = |whole: IpNet| whole.subnets(whole.prefix_len() + 1).into_iter().flatten();
+    halves(to).chain(halves(address.address.trunc())).collect()
 }
 
 fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Link) {

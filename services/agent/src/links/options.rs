@@ -26,6 +26,9 @@ impl Asked {
         given: &AllocateResponse,
     ) -> Result<Request, Error> {
         let options = &self.options;
+        // The main plugin sets up every address that it gets, and has routes and an MTU of its own.
+        let none = LinkOptions::default();
+        let defaults = if options.vlan_only { &none } else { defaults };
         let stack = if options.ip_stack.is_empty() {
             &defaults.ip_stack
         } else {
@@ -52,6 +55,7 @@ impl Asked {
                 .find(|mtu| *mtu != 0),
             uplink: Some(options.uplink.clone()).filter(|name| !name.is_empty()),
             masquerade: options.masquerade,
+            vlan_only: options.vlan_only,
         })
     }
 

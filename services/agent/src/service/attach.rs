@@ -1,9 +1,9 @@
-//! ADD of the main plugin: the pod gets its addresses, and then its link. If the link fails, new addresses go back.
+//! ADD: the pod gets its addresses, and then the link that the plugin asks for. If the link fails, new addresses go back.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use berth_datapath::{Attachment, Error, Mode, Request};
+use berth_datapath::{Attachment, Error, Mode, Node, Request};
 use berth_proto::v1::{
     AllocateRequest, AllocateResponse, AttachmentKey, Refusal, RefusalCode, ReleaseRequest,
 };
@@ -32,16 +32,9 @@ pub(super) async fn run(
     let Some(options) = request.link.take() else {
         return allocate::run(call, key, request).await;
     };
-    let (owner, network, netns) = (
-        links::owner(&key),
-        key.network.clone(),
-        call.sandbox.clone(),
-    );
-    call.agent
-        .links
-        .with(move |node| node.admit(&owner, &network, &netns))
-        .await
-        .map_err(of_link)?;
+    if !options.vlan_only {
+        admit(&call, &key).await?;
+    }
     let pod = request.pod.as_ref().filter(|pod| !pod.name.is_empty());
     let asked = Asked {
         pod: pod.map_or_else(
@@ -54,6 +47,9 @@ pub(super) async fn run(
         options: *options,
     };
     let mut response = allocate::run(call.clone(), key, request).await?;
+    if asked.options.vlan_only && response.vlan_id == 0 {
+        return Ok(response);
+    }
     let attached = match asked.request(&call.agent.links.defaults, &response) {
         Ok(request) => attach(&call, &asked.key, request).await,
         Err(error) => Err(of_link(error)),
@@ -70,6 +66,12 @@ pub(super) async fn run(
     response.link = Some(Box::new(options::made(&attachment)));
     announce(attachment);
     Ok(response)
+}
+
+async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
+    let (owner, network, netns) = (links::owner(key), key.network.clone(), call.sandbox.clone());
+    let admit = move |node: &mut Node| node.admit(&owner, &network, &netns);
+    call.agent.links.with(admit).await.map_err(of_link)
 }
 
 async fn attach(call: &Call, key: &Key, request: Request) -> Result<Attachment, Box<Refusal>> {

@@ -51,6 +51,7 @@ pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
             .collect::<Result<_, _>>()?,
         ip_stack: one_of(top, "ip_stack", &STACKS)?,
         masquerade: top.truth("ipMasq")?.unwrap_or(false),
+        vlan_only: false,
     })
 }
 

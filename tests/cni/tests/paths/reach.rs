@@ -63,7 +63,7 @@ pub fn ipv6_only(node: &Node, name: &str) -> Running {
     pod
 }
 
-fn host_port_answers(world: &World, node: &Node, pod: &Running) {
+pub fn host_port_answers(world: &World, node: &Node, pod: &Running) {
     let mappings = json!([{"hostPort": 8000, "containerPort": PORT, "protocol": "tcp"}]);
     let portmap = json!({"type": "portmap", "prevResult": pod.result, "runtimeConfig": {"portMappings": mappings}});
     succeeded(node.cni(&portmap, |network| network.add(&pod.pod)));

@@ -1,13 +1,17 @@
 //! Trunk members and ipvlan, under Debian's kernel. One test, because each would boot a machine.
 
+use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
+use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, talk};
-use berth_cni_tests::paths::{World, demo, ip};
+use berth_cni_tests::paths::{World, addresses, demo, ip};
 use berth_cni_tests::virtual_machine;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::bad_input::assert_nothing_made;
-use crate::reach::{everybody_answers, ipv6_only, local_dns_answers, second_interface_answers};
+use crate::reach::{
+    everybody_answers, host_port_answers, ipv6_only, local_dns_answers, second_interface_answers,
+};
 
 /// Promise: a kernel without VLAN or ipvlan is named. With them such pods talk to everybody whom their security groups admit.
 #[test]
@@ -25,6 +29,7 @@ fn trunk_and_ipvlan() {
     for (pod, groups) in [
         ("early", "sg-db"),
         ("db", "sg-db"),
+        ("under-ptp", "sg-db"),
         ("member6", "sg-db --security-group sg-built-in"),
     ] {
         world.berthctl(&format!(
@@ -63,6 +68,8 @@ fn trunk_and_ipvlan() {
 
     second_interface_answers(&world, trunking, &member);
     second_interface_answers(&world, accelerated, &ipvlan);
+    host_port_answers(&world, trunking, &member);
+    host_port_answers(&world, accelerated, &ipvlan);
     local_dns_answers(trunking, &member);
     local_dns_answers(accelerated, &ipvlan);
 
@@ -74,6 +81,7 @@ fn trunk_and_ipvlan() {
         "its groups hold on its own node too"
     );
     assert!(is_cut_off(&world.outside, &db, db.addresses[1]));
+    member_works_under_ptp(&world, trunking, &db);
 
     for (node, pod, kind) in [
         (trunking, &member, "vlan protocol"),
@@ -87,4 +95,30 @@ fn trunk_and_ipvlan() {
             "only the loopback is left"
         );
     }
+}
+
+/// As an IPAM plugin. The pod and `db` are in the same security group, which admits nobody else.
+fn member_works_under_ptp(world: &World, node: &Node, db: &Running) {
+    let routes = json!([{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]);
+    let ptp = json!({"type": "ptp", "ipam": {"type": "berth-cni", "routes": routes}});
+    let pod = node.run_with(Pod::new("under-ptp"), &ptp);
+    assert_eq!(pod.addresses.len(), 2);
+    for (&own, &other) in pod.addresses.iter().zip(&db.addresses) {
+        assert_eq!(talk(&pod, db, (other, PORT)), own);
+        talk(db, &pod, (own, PORT));
+        // Its source is ptp's gateway address, which IPv6 uses only after duplicate address detection.
+        until("the kubelet's probe arrives", || {
+            !is_cut_off(&node.namespace, &pod, own)
+        });
+    }
+    assert!(is_cut_off(
+        &pod,
+        &world.outside,
+        addresses(&world.outside)[0]
+    ));
+    node.cni(&ptp, |network| {
+        succeeded(network.check(&pod.pod, &pod.result));
+        succeeded(network.del(&pod.pod, &pod.path(), None));
+    });
+    assert_eq!(ip(&pod, "-brief link").lines().count(), 1);
 }
