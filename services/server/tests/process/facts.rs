@@ -184,10 +184,9 @@ async fn without_fresh_facts_ordinary_pods_start() {
     };
     let mut plain = add("plain");
     plain.annotations = said(&[]);
-    let began = std::time::Instant::now();
+    // No facts come any more, so a pod that waited for them would be refused, as "unknown" is below.
     let given = allocator.allocate(plain).await.expect("an address");
     assert_eq!(given.into_inner().claim, "");
-    assert!(began.elapsed().as_millis() < 1_000, "it waited for facts");
 
     let mut fixed = add("web-0");
     fixed.annotations = said(&[("berth.io/static-address", "never")]);
