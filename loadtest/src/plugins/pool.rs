@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::series::Subject;
 use crate::Error;
 use crate::load;
-use crate::setup::{self, Prepared, Wanted};
+use crate::setup::{self, Node, Prepared, Wanted};
 use crate::target::BerthAdd;
 
 /// 16,384 addresses: "10,000 in use" is not full.
@@ -36,7 +36,8 @@ const DEADLINE_MS: u64 = 10_000;
 /// A vSwitch, and what is bound of it.
 pub(crate) struct Pool {
     prepared: Arc<Prepared>,
-    target: BerthAdd,
+    /// The plugin sends this machine's boot id, and the fill another one. On the same node each would end the other's boot.
+    plugin_nodes: Vec<Node>,
     next: Rc<Cell<u64>>,
     size: u64,
     in_use: u64,
@@ -56,17 +57,16 @@ impl Pool {
         let wanted = Wanted {
             prefix: PREFIX,
             cidrs: &[CIDR.to_owned()],
-            nodes: NODES,
+            nodes: 2 * NODES,
             warm_target: 0,
             cooling_ms: COOLING_MS,
             seed: 1,
             facts: None,
         };
-        let prepared = Arc::new(setup::prepare(endpoints, wanted).await?);
-        let target = BerthAdd::connect(Arc::clone(&prepared)).await?;
+        let mut prepared = setup::prepare(endpoints, wanted).await?;
         let mut pool = Self {
-            prepared,
-            target,
+            plugin_nodes: prepared.nodes.split_off(NODES as usize),
+            prepared: Arc::new(prepared),
             next: Rc::default(),
             size: 0,
             in_use: 0,
@@ -88,8 +88,9 @@ impl Pool {
     /// Binds until so many are in use; there is no way back.
     pub(crate) async fn fill(&mut self, in_use: u64) -> Result<(), Error> {
         let more = in_use.saturating_sub(self.in_use);
-        let (target, next) = (self.target.clone(), Rc::clone(&self.next));
-        let filled = load::counted(target, IN_FLIGHT, more, next).await;
+        // Nothing answers the server's pings during a turn, so an earlier connection may be closed.
+        let target = BerthAdd::connect(Arc::clone(&self.prepared)).await?;
+        let filled = load::counted(target, IN_FLIGHT, more, Rc::clone(&self.next)).await;
         if let Some((reason, count)) = filled.recorder.failures().into_iter().next() {
             let reason = format!("{count} of {more} ADDs failed while it was filled: {reason}");
             return Err(self.unusable(reason));
@@ -116,7 +117,7 @@ impl Pool {
 
     /// The plugin that asks for addresses of it.
     pub(crate) fn subject(&self, program: &Path, endpoints: &[String]) -> Shim {
-        let nodes = self.prepared.nodes.iter();
+        let nodes = self.plugin_nodes.iter();
         Shim {
             program: program.to_owned(),
             endpoints: endpoints.to_owned(),

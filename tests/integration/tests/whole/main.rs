@@ -3,6 +3,7 @@
 mod collector;
 mod hand_over;
 mod paging;
+mod plugins;
 mod programs;
 mod storm;
 mod tls;
