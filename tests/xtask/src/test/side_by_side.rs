@@ -138,7 +138,8 @@ impl Ran {
         // It holds our ends of the pipe.
         drop(command);
         let lines = lines_of(reader);
-        let (mut tally, mut output, mut is_left) = (Tally::default(), Vec::new(), false);
+        let (mut tally, mut output) = (Tally::default(), Vec::new());
+        let (mut has_ended, mut is_left) = (false, false);
         loop {
             match lines.recv_timeout(QUIET_FOR) {
                 Ok(line) => {
@@ -148,14 +149,16 @@ impl Ran {
                     output.push(b'\n');
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
+                // It may have ended just now, with its last lines still unread. So one more silence must follow.
+                Err(RecvTimeoutError::Timeout) if !has_ended => {
+                    has_ended = child.try_wait().map_err(|error| cannot(&error))?.is_some();
+                }
                 Err(RecvTimeoutError::Timeout) => {
-                    is_left = child.try_wait().map_err(|error| cannot(&error))?.is_some();
-                    if is_left {
-                        let what =
-                            "a process that a test started runs on, and holds the tests' output\n";
-                        output.extend_from_slice(what.as_bytes());
-                        break;
-                    }
+                    let what =
+                        "a process that a test started runs on, and holds the tests' output\n";
+                    output.extend_from_slice(what.as_bytes());
+                    is_left = true;
+                    break;
                 }
             }
         }
