@@ -37,12 +37,12 @@ async fn settle(cluster: &Cluster) -> Revision {
     let (_, leader) = cluster.leader().await;
     let revision = leader.read(|ledger| ledger.revision()).await.expect("read");
     for engine in cluster.engines.values() {
-        engine
-            .gate()
-            .history()
-            .after(Revision(revision.0 - 1), 1)
-            .await
-            .expect("reached");
+        let (gate, before) = (engine.gate(), Revision(revision.0 - 1));
+        while let Err(failure) = gate.history().after(before, 1).await {
+            // A replica that came by a snapshot answers so until it has fetched the older history.
+            assert!(failure.to_string().contains("being fetched"), "{failure}");
+            tokio::task::yield_now().await;
+        }
     }
     revision
 }
