@@ -5,6 +5,7 @@ use crate::engine::samples::*;
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::request::Allocated;
+use berth_domain::event::EventGroup;
 use berth_domain::id::Revision;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,17 +33,25 @@ async fn state(gate: &AdmissionGate) -> ([u8; 32], Revision) {
         .expect("read")
 }
 
+/// A replica that came by a snapshot refuses until it has fetched the older history.
+async fn groups_after(gate: &AdmissionGate, after: Revision) -> Vec<EventGroup> {
+    loop {
+        match gate.history().after(after, 500).await {
+            Ok(groups) => return groups,
+            Err(Failure::Unavailable { reason }) if reason.contains("being fetched") => {
+                tokio::task::yield_now().await
+            }
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+}
+
 /// Waits until every replica has applied and recorded the leader's revision.
 async fn settle(cluster: &Cluster) -> Revision {
     let (_, leader) = cluster.leader().await;
     let revision = leader.read(|ledger| ledger.revision()).await.expect("read");
     for engine in cluster.engines.values() {
-        let (gate, before) = (engine.gate(), Revision(revision.0 - 1));
-        while let Err(failure) = gate.history().after(before, 1).await {
-            // A replica that came by a snapshot answers so until it has fetched the older history.
-            assert!(failure.to_string().contains("being fetched"), "{failure}");
-            tokio::task::yield_now().await;
-        }
+        groups_after(&engine.gate(), Revision(revision.0 - 1)).await;
     }
     revision
 }
@@ -257,15 +266,7 @@ fn a_replica_that_was_long_away_catches_up() {
         );
         let mut after = Revision(0);
         while after < revision {
-            let groups = loop {
-                match gate_away.history().after(after, 500).await {
-                    Ok(groups) => break groups,
-                    // The gap is being filled; there is nothing to wait on but the answer itself.
-                    Err(Failure::Unavailable { .. }) => tokio::task::yield_now().await,
-                    Err(failure) => panic!("{failure}"),
-                }
-            };
-            for group in groups {
+            for group in groups_after(&gate_away, after).await {
                 assert_eq!(group.revision.0, after.0 + 1);
                 after = group.revision;
             }
