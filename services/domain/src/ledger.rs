@@ -27,7 +27,7 @@ mod warm;
 pub use counts::{Counts, FamilyCounts};
 pub use nodes::{NodeUsage, Standing};
 pub use page::{Cursor, Page, Selection};
-pub use read::{Located, Sizes};
+pub use read::{Located, Phases, Sizes};
 pub use record::{
     Chunk, Record, Records, STATE_VERSION, SnapshotHeader, UPGRADES, Upgrade, state_version,
 };

@@ -1,6 +1,6 @@
 //! What the ledger can be asked. Every answer is of this revision; lists come in an order that is the same on every replica.
 
-use super::addresses::Place;
+use super::addresses::{Addresses, Place};
 use super::nodes::NodeUsage;
 use super::{Counts, Ledger};
 use crate::address::{address, number};
@@ -22,6 +22,20 @@ pub struct Located {
     pub vswitch: Arc<VSwitch>,
     /// None = never used. An address that the vSwitch excludes is `Excluded`, without a row.
     pub state: Option<AddressState>,
+}
+
+/// The phases of all addresses at one revision, to be read on any thread.
+#[derive(Debug)]
+pub struct Phases(Addresses);
+
+// === impl Phases ===
+
+impl Phases {
+    /// Of the addresses in a span of numbers that have a row, in order.
+    pub fn span(&self, span: (u128, u128)) -> impl Iterator<Item = (u128, Phase)> {
+        let places = self.0.span(span);
+        places.map(|(number, place)| (number, place.phase()))
+    }
 }
 
 // === impl Ledger ===
@@ -222,11 +236,9 @@ impl Ledger {
             .filter_map(|(number, place)| Some((address(number), self.state_of(place)?)))
     }
 
-    /// The phases of the addresses in a span of numbers that have a row, in order.
-    pub fn phases(&self, span: (u128, u128)) -> impl Iterator<Item = (u128, Phase)> {
-        self.addresses
-            .span(span)
-            .map(|(number, place)| (number, place.phase()))
+    /// The phases of all addresses. This shares the rows, and takes microseconds.
+    pub fn phases(&self) -> Phases {
+        Phases(self.addresses.clone())
     }
 
     /// A node.

@@ -5,9 +5,9 @@ use super::index::{Index, state};
 use super::{date, now_wall_ms};
 use crate::failure::Failure;
 use crate::history::{Query, Reader, Subject, blocking, unreadable};
-use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, Subnet, address, number};
 use berth_domain::id::Revision;
+use berth_domain::ledger::Phases;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, Phase, VSwitch};
 use berth_proto::v1;
@@ -32,8 +32,12 @@ pub struct Map {
 }
 
 impl Map {
-    /// Of now; none if the CIDR has nothing in common with the vSwitch.
-    pub fn of(ledger: &Ledger, row: &Arc<VSwitch>, cidr: Option<IpNet>) -> Option<Self> {
+    /// Of the phases' revision; none if the CIDR has nothing in common with the vSwitch. It takes too long for the raft thread.
+    pub fn of(
+        (phases, revision): (&Phases, Revision),
+        row: &Arc<VSwitch>,
+        cidr: Option<IpNet>,
+    ) -> Option<Self> {
         let touches = |subnet: &&Subnet| {
             cidr.is_none_or(|cidr| cidr.contains(&subnet.cidr) || subnet.cidr.contains(&cidr))
         };
@@ -46,16 +50,16 @@ impl Map {
             gateway: None,
         };
         let (span, mut states) = (part.span(), vec![state(Phase::Free); part.size() as usize]);
-        ledger
-            .phases(span)
+        phases
+            .span(span)
             .for_each(|(at, phase)| states[(at - span.0) as usize] = state(phase));
         Some(Self {
             row: Arc::clone(row),
             subnet,
             part,
             states,
-            revision: ledger.revision(),
-            blocks: blocks(ledger, subnet),
+            revision,
+            blocks: blocks(phases, subnet),
         })
     }
 
@@ -198,9 +202,9 @@ fn block(cidr: IpNet, at: u128) -> Option<IpNet> {
     Some(IpNet::new(address(at), length).ok()?.trunc())
 }
 
-fn blocks(ledger: &Ledger, subnet: Subnet) -> Vec<IpNet> {
+fn blocks(phases: &Phases, subnet: Subnet) -> Vec<IpNet> {
     let (first, last) = subnet.span();
-    let from = |at| block(subnet.cidr, ledger.phases((at, last)).next()?.0);
+    let from = |at| block(subnet.cidr, phases.span((at, last)).next()?.0);
     let next = |before: &IpNet| from(number(before.broadcast()).checked_add(1)?);
     std::iter::successors(from(first), next)
         .take(BLOCKS_MAX)

@@ -35,14 +35,17 @@ pub(super) async fn map(
                 "is missing or outside every subnet; see `berthctl vswitch list`",
             )
         })?;
-        Map::of(ledger, row, cidr).ok_or_else(|| {
-            invalid(
-                "cidr",
-                format_args!("lies outside {}; leave out one of the two", row.name),
-            )
-        })
+        Decoded::Ok((Arc::clone(row), ledger.phases(), ledger.revision()))
     });
-    let (mut map, history) = (now.await??, service.gate.history());
+    let ((row, phases, revision), history) = (now.await??, service.gate.history());
+    let mut map = Map::of((&phases, revision), &row, cidr).ok_or_else(|| {
+        invalid(
+            "cidr",
+            format_args!("lies outside {}; leave out one of the two", row.name),
+        )
+    })?;
+    // While the rows are shared, the ledger copies each one that it changes.
+    drop(phases);
     if let Some(at) = at {
         map = map
             .rewind(history, Arc::clone(&service.index).lock_owned().await, at)
