@@ -276,10 +276,11 @@ fn wall_clock(monotonic: Arc<dyn Clock>) -> WallClock {
     });
     let watched = Arc::downgrade(&clock);
     tokio::task::spawn_local(async move {
+        let mut look = crate::ticker::every(WALL_CLOCK_EVERY);
         while let Some(clock) = watched.upgrade() {
             clock();
             drop(clock);
-            tokio::time::sleep(WALL_CLOCK_EVERY).await;
+            look.tick().await;
         }
     });
     clock

@@ -65,3 +65,5 @@ pub mod out_of_range;
 pub mod planted;
 pub mod release_policy;
 pub mod spans;
+
+mod ticker;

@@ -1,9 +1,10 @@
 //! Looks at the disk now and then. A leader that runs out of room hands over to another replica.
 
 use crate::gate::{AdmissionGate, Disk};
+use crate::ticker;
 use berth_store::Directory;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// If all disks are low the leadership must not go round in circles.
@@ -11,8 +12,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 
 /// Until it is aborted.
 pub(super) async fn watch(directory: Directory, disk: Disk, gate: AdmissionGate) {
-    let mut look = interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut look = ticker::every(LOOK_EVERY);
     let mut handed_over: Option<Instant> = None;
     loop {
         look.tick().await;

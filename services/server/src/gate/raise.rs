@@ -3,6 +3,7 @@
 
 use super::AdmissionGate;
 use crate::failure::Failure;
+use crate::ticker;
 use crate::versions::{Hold, Seen, Versions, Wait, raise, unasked};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal};
@@ -47,8 +48,7 @@ impl Raiser {
 
     /// Until the process ends.
     pub async fn supervise(&self) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = ticker::every(LOOK_EVERY);
         let mut able = None;
         loop {
             look.tick().await;

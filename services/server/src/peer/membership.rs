@@ -12,6 +12,7 @@ use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::replica::Handle;
 use crate::request::proposal;
+use crate::ticker;
 use crate::versions::range;
 use berth_domain::command::{Command, RegisterMember, RemoveMember, Vote};
 use berth_domain::id::*;
@@ -141,8 +142,7 @@ impl Membership {
 
     /// Until the process ends: gives learners that have caught up their vote, and forgets whom they replaced.
     pub async fn supervise(&self) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = ticker::every(LOOK_EVERY);
         loop {
             look.tick().await;
             // Before the look: what a joining member has changed meanwhile is in it.

@@ -4,9 +4,10 @@
 use super::vitals::Book;
 use crate::gate::AdmissionGate;
 use crate::planted::{self, Planted};
+use crate::ticker;
 use berth_domain::id::MemberId;
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -29,8 +30,7 @@ struct Decision {
 
 /// Until it is aborted.
 pub async fn watch(gate: AdmissionGate, book: Book) {
-    let mut look = interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut look = ticker::every(LOOK_EVERY);
     let mut decision = Decision::default();
     loop {
         look.tick().await;

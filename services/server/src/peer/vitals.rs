@@ -2,15 +2,16 @@
 //! have a vote and to whom it can hand over.
 
 use crate::gate::AdmissionGate;
+use crate::ticker;
 use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 /// Often enough that a stuck disk is seen within a few heartbeats; one look is a short closure on the raft thread.
-const LOOK_EVERY: Duration = Duration::from_millis(400);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// What a member said longer ago says nothing of it now. Heartbeats carry vitals ten times in this time.
 const FRESH_FOR: Duration = Duration::from_secs(3);
 
@@ -64,8 +65,7 @@ impl Book {
 
     /// Keeps this replica's own page true, until it is aborted.
     pub async fn keep(&self, gate: &AdmissionGate) {
-        let mut look = interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut look = ticker::every(LOOK_EVERY);
         let mut stuck = Stuck::default();
         loop {
             look.tick().await;
