@@ -23,6 +23,7 @@ mod settings;
 mod steps;
 mod storm;
 mod tls;
+mod training;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -41,7 +42,7 @@ use settings::{Part, Settings};
 /// The bench chore's command line.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Everything, but so short that it shows little more than that it works: under five minutes
+    /// Everything, but so short that it shows little more than that it works: under five minutes, and berthd gets no profile
     #[arg(long)]
     quick: bool,
     /// Only these parts
@@ -132,7 +133,13 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     }
     let programs = match &arguments.programs {
         Some(folder) => berth::programs(folder)?,
-        None => berth::build(&interrupt)?,
+        None => {
+            let mut programs = berth::build(settings.has(Part::Apply), &interrupt)?;
+            if !arguments.quick {
+                programs.berthd = training::server(&programs, &interrupt)?;
+            }
+            programs
+        }
     };
     let wants_etcd = settings.etcd && settings.has(Part::Systems);
     let etcd = wants_etcd.then(|| etcd::Etcd::newest(&folder, &interrupt));
@@ -161,6 +168,11 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     let reports = bench.measure();
     progress.end();
     tell(&arguments, &settings, &folder, &machine, &reports?)
+}
+
+/// Builds the server as it ships: optimised by a profile.
+pub fn trained_server(interrupt: &Interrupt) -> Result<PathBuf> {
+    training::server(&berth::build(false, interrupt)?, interrupt)
 }
 
 // === impl Bench ===

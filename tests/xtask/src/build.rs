@@ -46,20 +46,14 @@ pub fn programs(release: bool, interrupt: &Interrupt) -> Result<Programs> {
     if release {
         cargo.arg("--release");
     }
-    let built = succeeds(&mut cargo)?;
-    interrupt.check()?;
-    if !built {
-        return Err(Error::new("the programs do not build; see above"));
-    }
+    run(&mut cargo, interrupt)?;
     let folder = workspace::target()?.join(if release { "release" } else { "debug" });
     Ok(Programs::in_folder(&folder))
 }
 
 /// Builds all that people get. Runtimes' plugins are copied onto hosts with any C library, so ours is static if Rust has its musl target.
-pub fn released() -> Result<Paths> {
-    if !succeeds(cargo(&PROGRAMS)?.arg("--release"))? {
-        return Err(Error::new("the programs do not build; see above"));
-    }
+pub fn released(interrupt: &Interrupt) -> Result<Paths> {
+    run(cargo(&PROGRAMS)?.arg("--release"), interrupt)?;
     let target = workspace::target()?;
     let mut paths = in_folder(&target.join("release"));
     let musl = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
@@ -89,7 +83,18 @@ pub fn in_folder(folder: &Path) -> Paths {
     PROGRAMS.map(|name| (name, folder.join(name))).into()
 }
 
-fn cargo(packages: &[&str]) -> Result<Command> {
+/// Runs a build; cargo's own messages are shown.
+pub fn run(cargo: &mut Command, interrupt: &Interrupt) -> Result<()> {
+    let built = succeeds(cargo)?;
+    interrupt.check()?;
+    match built {
+        true => Ok(()),
+        false => Err(Error::new("the programs do not build; see above")),
+    }
+}
+
+/// Would build these packages' programs.
+pub fn cargo(packages: &[&str]) -> Result<Command> {
     let mut cargo = workspace::cargo();
     cargo
         .current_dir(workspace::root()?)

@@ -89,6 +89,13 @@ impl Group {
         matches!(self.child.try_wait(), Ok(None))
     }
 
+    /// SIGTERM, if it still runs.
+    pub fn ask_to_end(&mut self) {
+        if self.is_running() {
+            signal_group(self.child.id(), Signal::TERM);
+        }
+    }
+
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
         // Once waited for, the id may be somebody else's.

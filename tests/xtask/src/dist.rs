@@ -17,9 +17,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 
-use crate::build;
 use crate::error::{Error, Result};
+use crate::interrupt::Interrupt;
 use crate::workspace;
+use crate::{bench, build};
 use contents::Programs;
 
 /// The release that is packed.
@@ -62,7 +63,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     };
     let paths = match arguments.programs {
         Some(folder) => build::in_folder(&folder),
-        None => build::released()?,
+        None => built()?,
     };
     let programs = Programs::read(&root, &paths)?;
     let wanted = |package: Package| arguments.only.is_empty() || arguments.only.contains(&package);
@@ -90,6 +91,14 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     }
     write(&out, &packages)?;
     Ok(true)
+}
+
+fn built() -> Result<build::Paths> {
+    let interrupt = Interrupt::listen()?;
+    let server = bench::trained_server(&interrupt)?;
+    let mut paths = build::released(&interrupt)?;
+    paths.insert("berthd", server);
+    Ok(paths)
 }
 
 fn write(folder: &Path, packages: &[(String, Vec<u8>)]) -> Result<()> {

@@ -7,8 +7,10 @@ use crate::error::{Error, Result};
 use crate::workspace;
 
 /// `berth-drill` with these words, on the programs that stand beside this one.
-pub fn command(berthd: &Path, words: &[&str]) -> Result<Command> {
-    let programs = berthd.parent().ok_or(Error::new("berthd stands nowhere"))?;
+pub fn command(program: &Path, words: &[&str]) -> Result<Command> {
+    let programs = program
+        .parent()
+        .ok_or(Error::new("a program stands in no folder"))?;
     let mut command = workspace::cargo();
     command.current_dir(workspace::root()?).args([
         "run",

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use super::servers::{Servers, free_addresses};
 use super::tls::{self, Authority};
-use crate::child;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 use crate::workspace;
+use crate::{build, child};
 
 /// What an answer means.
 pub const DURABLE: &str = "an ADD is answered after the log entry that holds it was written and synced \
@@ -21,11 +21,11 @@ const TLS_FLAGS: [[&str; 3]; 2] = [
 ];
 
 /// What the bench runs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Programs {
-    /// The server; the node agent stands beside it.
+    /// The server.
     pub berthd: PathBuf,
-    /// The plugin.
+    /// The plugin; the other programs of a plain build stand beside it.
     pub berth_cni: PathBuf,
     /// What administrators type.
     pub berthctl: PathBuf,
@@ -46,26 +46,20 @@ pub struct Server {
     folder: PathBuf,
 }
 
-/// Builds them; cargo's own messages are shown.
-pub fn build(interrupt: &Interrupt) -> Result<Programs> {
-    let mut cargo = workspace::cargo();
-    cargo.current_dir(workspace::root()?);
-    cargo.args(["build", "--locked", "--release", "--bins"]);
-    cargo.args(["--package", "berthd", "--package", "berth-cni"]);
-    cargo.args(["--package", "berth-loadtest", "--package", "berthctl"]);
-    cargo.args([
-        "--package",
-        "berth-agent",
-        "--package",
-        "berth-long-history",
-    ]);
-    cargo.args(["--package", "berth-domain", "--example", "apply_speed"]);
-    let status = cargo
-        .status()
-        .map_err(|error| Error::system("cannot run cargo", &error))?;
-    interrupt.check()?;
-    if !status.success() {
-        return Err(Error::new("the programs do not build; see above"));
+/// Builds them, without a profile. With all that people get, so that a release build before or after this one shares its libraries.
+pub fn build(with_ledger: bool, interrupt: &Interrupt) -> Result<Programs> {
+    let packages = [
+        &build::PROGRAMS[..],
+        &["berth-loadtest", "berth-long-history"],
+    ]
+    .concat();
+    build::run(build::cargo(&packages)?.arg("--release"), interrupt)?;
+    if with_ledger {
+        let mut cargo = build::cargo(&["berth-domain"])?;
+        build::run(
+            cargo.args(["--release", "--example", "apply_speed"]),
+            interrupt,
+        )?;
     }
     programs(&workspace::target()?.join("release"))
 }

@@ -33,8 +33,12 @@ pub fn seconds(settings: &Settings) -> u32 {
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
     let events = events(bench.settings).to_string();
     let (mut servers, server) = berth::start_on(bench.programs, bench.data, |folder| {
-        let mut command =
-            child::tethered(&bench.programs.berthd.with_file_name("berth-long-history"));
+        let mut command = child::tethered(
+            &bench
+                .programs
+                .berth_cni
+                .with_file_name("berth-long-history"),
+        );
         let mut writer = Group::start(command.arg(folder).arg(&events), "berth-long-history")?;
         bench.interrupt.wait_for("the history", LIMIT, || {
             (!writer.is_running()).then_some(())
@@ -54,6 +58,14 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
     })?;
     let mut report = running.report(&mut servers)?;
     report["resident_mib"] = [before >> 20, servers.resident_bytes() >> 20].into();
+    if bench.settings.browser {
+        report["browser"] = frames(&server)?;
+    }
+    Ok(report)
+}
+
+/// Null without Node.js or Chromium.
+fn frames(server: &berth::Server) -> Result<Value> {
     let mut browser = Command::new("sh");
     browser.current_dir(workspace::root()?.join("tests/integration/tests/console/browser"));
     browser.args([
@@ -63,12 +75,9 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
             server.metrics()
         ),
     ]);
-    report["browser"] = browser
-        .output()
-        .ok()
-        .and_then(|output| serde_json::from_slice(&output.stdout).ok())
-        .unwrap_or_default();
-    Ok(report)
+    let output = browser.output().ok();
+    let frames = output.and_then(|output| serde_json::from_slice(&output.stdout).ok());
+    Ok(frames.unwrap_or_default())
 }
 
 fn number(value: &Value) -> f64 {

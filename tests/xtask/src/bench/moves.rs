@@ -37,7 +37,7 @@ pub(super) fn drilled(bench: &Bench<'_>, words: &[&str]) -> Result<Value> {
         return Ok(json!({ "missing": "network namespaces need root: run the bench as root" }));
     }
     let path = bench.folder.join("drill.json");
-    let mut command = drill::command(&bench.programs.berthd, words)?;
+    let mut command = drill::command(&bench.programs.berth_cni, words)?;
     command.arg("--json").arg(&path);
     command.stdin(Stdio::null()).stderr(Stdio::piped());
     let mut process = Group::start(&mut command, "berth-drill")?;

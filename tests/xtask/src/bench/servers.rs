@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 pub use crate::ports::free_addresses;
 
-/// The processes of one system. When it is dropped they are killed, and then their data is removed.
+/// The processes of one system. When it is dropped they are ended, and then their data is removed.
 #[derive(Debug)]
 pub struct Servers {
     processes: Vec<(String, Group, PathBuf)>,
@@ -21,6 +21,8 @@ pub struct Servers {
     folder: PathBuf,
 }
 
+/// A server in training writes its counters when it ends in order. After this time it is killed.
+const END_WITHIN: Duration = Duration::from_secs(3);
 /// How much of a log an error shows.
 const LOG_LINES_SHOWN: usize = 8;
 
@@ -182,6 +184,15 @@ impl Servers {
 
 impl Drop for Servers {
     fn drop(&mut self) {
+        for (_, group, _) in &mut self.processes {
+            group.ask_to_end();
+        }
+        let begun = Instant::now();
+        for (_, group, _) in &mut self.processes {
+            while group.is_running() && begun.elapsed() < END_WITHIN {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
         self.processes.clear();
         if let Err(error) = std::fs::remove_dir_all(&self.folder) {
             eprintln!("xtask: cannot remove {}: {error}", self.folder.display());

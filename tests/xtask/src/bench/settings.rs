@@ -71,6 +71,8 @@ pub struct Settings {
     pub tls: bool,
     /// Pods that go to another node, in each way; with one only the quick ways.
     pub moves: u32,
+    /// Whether the map is measured in a browser.
+    pub browser: bool,
 }
 
 /// The figures are for so many.
@@ -146,6 +148,7 @@ impl Settings {
             etcd: true,
             tls: true,
             moves: 5,
+            browser: true,
         }
     }
 
@@ -164,6 +167,22 @@ impl Settings {
             windows: 2,
             moves: 1,
             ..Self::whole()
+        }
+    }
+
+    /// What the server does for its profile. The compiler makes all else small rather than fast.
+    pub fn training() -> Self {
+        Self {
+            parts: vec![
+                Part::Systems,
+                Part::Churn,
+                Part::Restart,
+                Part::CatchUp,
+                Part::History,
+            ],
+            etcd: false,
+            browser: false,
+            ..Self::quick()
         }
     }
 

@@ -89,6 +89,7 @@ fn settings() -> Settings {
         windows: 2,
         etcd: true,
         moves: 5,
+        browser: true,
     }
 }
 
