@@ -9,9 +9,13 @@ use berth_raft::log_store::{InstallSnapshot, SnapshotMeta};
 use berth_raft::state_machine::CHUNK_BYTES_MAX;
 use bytes::Bytes;
 use sled::{Batch, IVec};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const KIND: u8 = b's';
+
+/// So many keys get an empty value ahead of their chunks. sled rewrites a leaf when it splits it at 17 keys; with the
+/// chunks already in it, each would be written three times, and the log's syncs would wait for that.
+const KEYS_AHEAD: u32 = 18;
 
 /// What was staged since the last installation.
 ///
@@ -31,6 +35,8 @@ struct Staged {
     chunks: BTreeMap<u32, (u32, usize)>,
     /// How many chunks came in order, and their checksum. Combining thousands of checksums would hold the log up.
     in_order: (u32, u32),
+    /// Numbers that got an empty value, and no chunk yet.
+    empty: BTreeSet<u32>,
 }
 
 /// Stores one chunk. Nothing points to it until a write installs its snapshot.
@@ -45,6 +51,13 @@ pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) ->
         )));
     }
     let staged = log.staging.of(index);
+    for ahead in number.saturating_add(1)..=number.saturating_add(KEYS_AHEAD) {
+        if !staged.chunks.contains_key(&ahead) && staged.empty.insert(ahead) {
+            log.database
+                .insert(&key(staged.generation, ahead), Vec::new())?;
+        }
+    }
+    staged.empty.remove(&number);
     let key = key(staged.generation, number);
     let checked = (crc32c::crc32c(chunk), chunk.len());
     staged.chunks.insert(number, checked);
@@ -164,6 +177,7 @@ impl Staging {
                 generation,
                 chunks: BTreeMap::new(),
                 in_order: (0, 0),
+                empty: BTreeSet::new(),
             }
         })
     }
@@ -206,7 +220,7 @@ impl Staging {
         chunks.map(|(_, length)| length).sum()
     }
 
-    /// After an installation: names the keys of older stagings, and of superfluous chunks of the installed one.
+    /// After an installation: names the keys of older stagings, and superfluous ones of the installed one.
     pub(super) fn settle(&mut self, installed: &SnapshotMeta) -> Vec<IVec> {
         let mut garbage = Vec::new();
         let newer = self.snapshots.split_off(&(installed.index + 1));
@@ -217,6 +231,7 @@ impl Staging {
                 0
             };
             let superfluous = staged.chunks.into_keys().filter(|number| *number >= kept);
+            let superfluous = superfluous.chain(staged.empty);
             garbage.extend(superfluous.map(|number| IVec::from(&key(staged.generation, number))));
         }
         garbage

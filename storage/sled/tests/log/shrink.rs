@@ -1,4 +1,4 @@
-//! The file after a load.
+//! The size of the file under a snapshot, and after a load.
 
 use super::{entry, meta, open};
 use berth_raft::log_store::{Batch, InstallSnapshot, LogStore};
@@ -85,4 +85,26 @@ fn writes_beside_a_rewrite_are_kept() {
         );
         assert!(!path.with_extension("new").exists());
     }
+}
+
+/// Promise: staging writes each chunk about once. The control: sled alone writes them again as it splits its leaves.
+#[test]
+fn a_snapshot_is_written_once() {
+    let folder = tempfile::tempdir().unwrap();
+    let (path, plain) = (folder.path().join("log"), folder.path().join("plain"));
+    let chunks = 400;
+    let times = |path: &Path| {
+        let file = std::fs::read(path.join("db")).unwrap();
+        let pages = file.chunks(4096).filter(|page| page[0] == 1);
+        (pages.count() * 4096) as f64 / (chunks * 60_000) as f64
+    };
+    install(&mut fresh(&path), 1, chunks);
+    assert!((0.9..1.2).contains(&times(&path)), "{}", times(&path));
+    let config = sled::Config::new().segment_size(8 << 20);
+    let db = config.path(&plain).open().unwrap();
+    for number in 0..chunks {
+        db.insert(number.to_be_bytes(), vec![1; 60_000]).unwrap();
+    }
+    db.flush().unwrap();
+    assert!(times(&plain) > 1.5, "{}", times(&plain));
 }
