@@ -1,4 +1,4 @@
-//! Timers of the periodic checks. They all tick at the same moments, so an idle replica wakes once for all of them.
+//! Timers for periodic checks. They share their starting point, so an idle replica wakes once for several of them.
 
 use std::sync::LazyLock;
 use std::time::Duration;
