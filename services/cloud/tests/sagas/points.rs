@@ -124,6 +124,35 @@ fn script(world: &mut World, action: &str, number: u32, fault: Fault) {
     });
 }
 
+/// The calls that a saga makes if nothing goes wrong: each one's action, and its number among the calls of that action.
+///
+/// The world is deterministic, so trouble at a point that a run never reaches would only repeat that run.
+fn calls(saga: Saga) -> Vec<(&'static str, u32)> {
+    let count = |world: &World| CHANGING.map(|action| world.cloud.ledger().calls_of(action));
+    let mut before = [0; CHANGING.len()];
+    let after = count(&run(saga, |world| before = count(world)));
+    let of_action = |place: usize| {
+        let made = u32::try_from(after[place] - before[place]).expect("a few");
+        (1..=made).map(move |number| (CHANGING[place], number))
+    };
+    let calls: Vec<_> = (0..CHANGING.len()).flat_map(of_action).collect();
+    assert!(!calls.is_empty(), "{} makes no call", saga.0);
+    calls
+}
+
+/// A crash at each point that this finished run reached; a call that is under way arrives after each of these delays.
+fn crashes(reached: &World, late_ms: &[u64]) -> Vec<Crash> {
+    let mut crashes = Vec::new();
+    for at in 1..=reached.calls.min(CALLS_MAX) {
+        crashes.extend([Crash::BeforeCall(at), Crash::AfterCall(at)]);
+        crashes.extend(late_ms.iter().map(|ms| Crash::WithLateCall(at, *ms)));
+    }
+    for at in 1..=reached.reports.min(CALLS_MAX) {
+        crashes.extend([Crash::BeforeReport(at), Crash::AfterReport(at)]);
+    }
+    crashes
+}
+
 /// Promise: without trouble each saga makes the fewest calls that it can.
 #[test]
 fn a_saga_makes_the_fewest_calls() {
@@ -136,83 +165,42 @@ fn a_saga_makes_the_fewest_calls() {
 /// Promise: a fault at any call of any saga leaks no ENI, grants nothing early, and takes nothing that is owned.
 #[test]
 fn a_fault_at_any_call() {
-    let mut runs = 0;
     for saga in SAGAS {
-        for action in CHANGING {
-            for number in 1..=2 {
-                for fault in FAULTS {
-                    run(saga, |world| script(world, action, number, fault));
-                    runs += 1;
-                }
+        for (action, number) in calls(saga) {
+            for fault in FAULTS {
+                run(saga, |world| script(world, action, number, fault));
             }
         }
     }
-    println!("{runs} runs");
 }
 
 /// Promise: the loss of the leader at any point of any saga, also one whose last call arrives minutes later, does no harm.
 #[test]
 fn a_crash_at_any_point() {
-    let mut runs = 0;
+    let late_ms = [1, 15_000, CALL_LIFE_MS / 2, CALL_LIFE_MS - 30_000];
     for saga in SAGAS {
-        for number in 1..=CALLS_MAX {
-            let late = |late_ms| Crash::WithLateCall(number, late_ms);
-            for crash in [
-                Crash::BeforeCall(number),
-                Crash::AfterCall(number),
-                Crash::BeforeReport(number),
-                Crash::AfterReport(number),
-                late(1),
-                late(15_000),
-                late(CALL_LIFE_MS / 2),
-                late(CALL_LIFE_MS - 30_000),
-            ] {
-                run(saga, |world| world.crash = crash);
-                runs += 1;
-            }
+        for crash in crashes(&run(saga, |_| {}), &late_ms) {
+            run(saga, |world| world.crash = crash);
         }
     }
-    println!("{runs} runs");
-}
-
-/// The actions of which a saga makes a call if nothing goes wrong.
-fn called(saga: Saga) -> Vec<&'static str> {
-    let count = |world: &World| CHANGING.map(|action| world.cloud.ledger().calls_of(action));
-    let mut before = [0; CHANGING.len()];
-    let after = count(&run(saga, |world| before = count(world)));
-    let places = (0..CHANGING.len()).filter(|place| after[*place] > before[*place]);
-    places.map(|place| CHANGING[place]).collect()
 }
 
 /// Promise: a fault and a crash together, at any two points, do no harm either.
 #[test]
 fn a_fault_and_a_crash() {
-    let mut runs = 0;
     for saga in SAGAS {
-        for action in called(saga) {
+        for (action, _) in calls(saga).into_iter().filter(|(_, number)| *number == 1) {
             for fault in FAULTS {
-                // The world is deterministic: a crash at a point that this run never reaches would only repeat it.
                 let alone = run(saga, |world| script(world, action, 1, fault));
-                let calls = (1..=alone.calls.min(CALLS_MAX)).flat_map(|at| {
-                    [
-                        Crash::BeforeCall(at),
-                        Crash::AfterCall(at),
-                        Crash::WithLateCall(at, 20_000),
-                    ]
-                });
-                let reports = (1..=alone.reports.min(CALLS_MAX))
-                    .flat_map(|at| [Crash::BeforeReport(at), Crash::AfterReport(at)]);
-                for crash in calls.chain(reports) {
+                for crash in crashes(&alone, &[20_000]) {
                     run(saga, |world| {
                         script(world, action, 1, fault);
                         world.crash = crash;
                     });
-                    runs += 1;
                 }
             }
         }
     }
-    println!("{runs} runs");
 }
 
 /// The leader is lost with an unassign on its way; the next one ends the job, and gives the same addresses to the same ENI again.
