@@ -1,7 +1,7 @@
 //! `berth-sim`: one seed again, many of them, or the planted bugs.
 
 use berth_sim::plan::Plan;
-use berth_sim::planted::{self, ROWS};
+use berth_sim::planted::{self, Found, ROWS, Row};
 use berth_sim::run::Ground;
 use berth_sim::{swarm, table};
 use clap::Parser;
@@ -9,7 +9,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::PoisonError;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 /// The whole of Berth's servers in one deterministic process, under seeds of trouble
@@ -43,7 +42,7 @@ struct Arguments {
     /// Look for every planted bug instead, in this many seeds each
     #[arg(long, value_name = "SEEDS")]
     planted: Option<u64>,
-    /// With --planted: write the README's table; with --seed: plant this one
+    /// With --planted: write the README's table
     #[arg(long)]
     write: bool,
     /// With --seed: with this planted bug
@@ -175,55 +174,74 @@ fn many(ground: &Ground, arguments: &Arguments) -> bool {
 
 fn bugs(ground: &Ground, arguments: &Arguments, most: u64) -> bool {
     let readme = std::fs::read_to_string(table::path()).unwrap_or_default();
-    let bar = bar(ROWS.len() as u64, "planted bugs");
-    let next = AtomicUsize::new(0);
-    let found = Mutex::new(vec![None; ROWS.len()]);
-    std::thread::scope(|scope| {
-        for _ in 0..threads(arguments) {
-            scope.spawn(|| {
-                while let Some((at, row)) = ROWS
-                    .iter()
-                    .enumerate()
-                    .nth(next.fetch_add(1, Ordering::Relaxed))
-                {
-                    // The one that found it before is tried first, unless the table is to be made anew.
-                    let known = table::seed(&readme, row.name).filter(|_| !arguments.write);
-                    let again = known
-                        .and_then(|seed| planted::run(ground, row, seed, PLANTED_MOMENTS, false));
-                    let here = again.or_else(|| planted::find(ground, row, most, PLANTED_MOMENTS));
-                    bar.inc(1);
-                    bar.suspend(|| match &here {
-                        Some(at) => println!(
-                            "{:<28} seed {:>3}  {} {}",
-                            row.name,
-                            at.seed,
-                            at.rule,
-                            brief(&at.text)
-                        ),
-                        None => println!("{:<28} NOT FOUND in {most} seeds", row.name),
-                    });
-                    found.lock().unwrap_or_else(PoisonError::into_inner)[at] = here;
-                }
-            });
-        }
+    // A new table must name the first seed that finds each bug, so it ignores the old one.
+    let known = |row: &Row| table::seed(&readme, row.name).filter(|_| !arguments.write);
+    let rows = search(threads(arguments), most, |row| {
+        let again =
+            known(row).and_then(|seed| planted::run(ground, row, seed, PLANTED_MOMENTS, false));
+        again.or_else(|| planted::find(ground, row, most, PLANTED_MOMENTS))
     });
-    bar.finish_and_clear();
-    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let all = found.iter().all(Option::is_some);
-    let rows: Vec<_> = ROWS.iter().copied().zip(found).collect();
-    if arguments.write
-        && let Some(text) = table::written(&readme, &rows)
+    let found = { rows.iter() }.filter_map(|(row, found)| Some((row, found.as_ref()?.seed)));
+    let moved = { found.clone() }.filter(|(row, seed)| known(row) != Some(*seed));
+    if !arguments.write {
+        tell_of_moved(moved.count(), most);
+    } else if let Some(text) = table::written(&readme, &rows)
         && let Err(error) = std::fs::write(table::path(), text)
     {
         eprintln!("berth-sim: the README cannot be written: {error}");
         return false;
     }
-    println!(
-        "{} of {} planted bugs found",
-        rows.iter().filter(|(_, found)| found.is_some()).count(),
-        rows.len()
-    );
-    all
+    let found = found.count();
+    println!("{found} of {} planted bugs found", rows.len());
+    found == rows.len()
+}
+
+/// Looks for every bug, on several threads, and prints each result as it comes.
+fn search(
+    threads: usize,
+    most: u64,
+    find: impl Fn(&Row) -> Option<Found> + Sync,
+) -> Vec<(Row, Option<Found>)> {
+    let bar = bar(ROWS.len() as u64, "planted bugs");
+    let waiting = Mutex::new(ROWS.iter().enumerate());
+    let found = Mutex::new(vec![None; ROWS.len()]);
+    // In a function of its own: else the lock would be held during the search.
+    let next = || {
+        waiting
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .next()
+    };
+    let work = || {
+        while let Some((at, row)) = next() {
+            let here = find(row);
+            let result = match &here {
+                Some(at) => format!("seed {:>3}  {} {}", at.seed, at.rule, brief(&at.text)),
+                None => format!("NOT FOUND in {most} seeds"),
+            };
+            bar.inc(1);
+            bar.suspend(|| println!("{:<28} {result}", row.name));
+            found.lock().unwrap_or_else(PoisonError::into_inner)[at] = here;
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..threads.max(1) {
+            scope.spawn(work);
+        }
+    });
+    bar.finish_and_clear();
+    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
+    ROWS.iter().copied().zip(found).collect()
+}
+
+/// Not a failure, because nearly every change to the servers moves some. But the searches soon take minutes.
+fn tell_of_moved(moved: usize, most: u64) {
+    if moved > 0 {
+        println!(
+            "the seed in tests/sim/README.md is out of date for {moved} of the bugs, which makes this run slow; \
+             update it with: cargo xtask sim --planted {most} --write"
+        );
+    }
 }
 
 fn brief(text: &str) -> String {

@@ -34,8 +34,6 @@ pub struct Row {
 pub struct Found {
     /// The first seed that breaks a rule.
     pub seed: u64,
-    /// How many seeds that took.
-    pub seeds: u64,
     /// Which rule.
     pub rule: String,
     /// What was seen.
@@ -208,7 +206,6 @@ pub fn run(ground: &Ground, row: &Row, seed: u64, moments: u64, log: bool) -> Op
     clear();
     outcome.result.err().map(|broken| Found {
         seed,
-        seeds: 1,
         rule: broken.violation.rule.to_owned(),
         text: broken.violation.text,
     })
@@ -216,11 +213,5 @@ pub fn run(ground: &Ground, row: &Row, seed: u64, moments: u64, log: bool) -> Op
 
 /// The first of the seeds 1 to `most` that finds it.
 pub fn find(ground: &Ground, row: &Row, most: u64, moments: u64) -> Option<Found> {
-    (1..=most).find_map(|seed| {
-        let found = run(ground, row, seed, moments, false)?;
-        Some(Found {
-            seeds: seed,
-            ..found
-        })
-    })
+    (1..=most).find_map(|seed| run(ground, row, seed, moments, false))
 }

@@ -16,7 +16,7 @@ pub fn written(readme: &str, found: &[(Row, Option<Found>)]) -> Option<String> {
     let (_, tail) = rest.split_once(END)?;
     let lines: Vec<String> = found.iter().map(line).collect();
     let table = lines.join("\n");
-    let head_line = "| Planted bug | What is wrong | Seeds | Rule |\n|---|---|---:|---|";
+    let head_line = "| Planted bug | What is wrong | Seed | Rule |\n|---|---|---:|---|";
     Some(format!("{head}{BEGIN}\n{head_line}\n{table}\n{END}{tail}"))
 }
 
@@ -46,9 +46,9 @@ pub fn all() -> Vec<String> {
 }
 
 fn line((row, found): &(Row, Option<Found>)) -> String {
-    let (seeds, rule) = match found {
-        Some(found) => (found.seeds.to_string(), found.rule.clone()),
+    let (seed, rule) = match found {
+        Some(found) => (found.seed.to_string(), found.rule.clone()),
         None => ("not found".into(), String::new()),
     };
-    format!("| `{}` | {} | {seeds} | {rule} |", row.name, row.what)
+    format!("| `{}` | {} | {seed} | {rule} |", row.name, row.what)
 }
