@@ -278,15 +278,4 @@ impl Action {
     pub fn only_looks(self) -> bool {
         self.name().starts_with("Describe")
     }
-
-    /// Whether it takes something from a running pod if it comes at the wrong time: nobody may guess how it ended.
-    pub fn destroys(self) -> bool {
-        matches!(
-            self,
-            Self::DetachNetworkInterface
-                | Self::DeleteNetworkInterface
-                | Self::UnassignPrivateIpAddresses
-                | Self::UnassignIpv6Addresses
-        )
-    }
 }

@@ -10,9 +10,7 @@ mod start;
 pub use start::{Error, Format, Guard, Options, init};
 
 mod trace_context;
-pub use trace_context::{
-    SpanParent, remote_parent, trace_id_of_current_span, traceparent_of_current_span,
-};
+pub use trace_context::{SpanParent, remote_parent, traceparent_of_current_span};
 
 mod registry;
 pub use registry::{CONTENT_TYPE, Registry, Unit};

@@ -128,11 +128,6 @@ impl Counter {
         self.0.inc();
     }
 
-    /// `by` more.
-    pub fn increase_by(&self, by: u64) {
-        self.0.inc_by(by);
-    }
-
     /// As it stands.
     pub fn value(&self) -> u64 {
         self.0.get()
@@ -231,12 +226,13 @@ mod tests {
         let disk = registry.gauge("disk_free", Unit::Bytes, "Left on the disk");
         let refusals = registry.counter_family("refusals", "By code", &["code"]);
         let wait = registry.histogram("wait", Unit::Seconds, "Waited", &[0.5, 1.0]);
-        binds.increase_by(2);
+        binds.increase();
+        binds.increase();
         binds.increase();
         disk.set(4096.0);
         disk.add(-96.0);
         refusals.with(&["busy"]).increase();
-        refusals.with(&["ta\"ken"]).increase_by(5);
+        refusals.with(&["ta\"ken"]).increase();
         wait.observe(0.7);
         assert_eq!((binds.value(), disk.value()), (3, 4000.0));
         let expected = "\
@@ -252,7 +248,7 @@ berth_disk_free_bytes 4000.0
         assert!(text.starts_with(expected), "{text}");
         for line in [
             "berth_refusals_total{code=\"busy\"} 1\n",
-            "berth_refusals_total{code=\"ta\\\"ken\"} 5\n",
+            "berth_refusals_total{code=\"ta\\\"ken\"} 1\n",
             "berth_wait_seconds_bucket{le=\"0.5\"} 0\n",
             "berth_wait_seconds_bucket{le=\"1.0\"} 1\n",
             "berth_wait_seconds_count 1\n",

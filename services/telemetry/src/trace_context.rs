@@ -44,11 +44,6 @@ pub fn traceparent_of_current_span() -> Option<String> {
     ))
 }
 
-/// The trace of the current span. None outside any recorded span.
-pub fn trace_id_of_current_span() -> Option<[u8; 16]> {
-    Some(current()?.trace_id().to_bytes())
-}
-
 fn current() -> Option<SpanContext> {
     let context = Span::current().context();
     let span = context.span().span_context().clone();

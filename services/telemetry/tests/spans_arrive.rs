@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use berth_telemetry::{
-    Options, remote_parent, trace_id_of_current_span, traceparent_of_current_span,
-};
+use berth_telemetry::{Options, remote_parent, traceparent_of_current_span};
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -78,7 +76,6 @@ fn none_is_lost() {
         let call = tracing::info_span!(target: "berth_test", "call");
         parent.adopt(&call);
         let sent_on = call.in_scope(|| {
-            assert_eq!(trace_id_of_current_span(), Some(parent.trace_id));
             for number in 0..SPANS - 1 {
                 tracing::debug_span!(target: "berth_test", "step", number).in_scope(|| {
                     tracing::debug!(target: "berth_test", "not sent");

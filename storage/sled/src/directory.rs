@@ -291,14 +291,6 @@ impl Directory {
         filesystem::space(&self.path, ballast_bytes, self.options.watermark_bytes)
     }
 
-    /// Gives the ballast's room back to the disk, for what must still be written on a full one.
-    ///
-    /// # Errors
-    /// The system's own.
-    pub fn release_ballast(&self) -> Result<(), Error> {
-        ballast::release(&self.path)
-    }
-
     /// Moves everything in the directory out of the way, for joining as a new member, and says where it is now.
     ///
     /// The directory is renamed to `<data-dir>.set-aside-N`; a mount point keeps its place and its contents move to `set-aside-N` inside.

@@ -130,11 +130,6 @@ impl Fault {
             }
         }
     }
-
-    /// Whether packets are what it is about.
-    pub fn is_partition(self) -> bool {
-        (Self::CutLeaderFromPeers..=Self::CutEverybody).contains(&self)
-    }
 }
 
 impl fmt::Display for Fault {

@@ -95,11 +95,6 @@ impl Sink {
     pub fn ended(&self) -> usize {
         self.memory.state().ended
     }
-
-    /// Ends the stream that speaks now, as a server does that leads no more.
-    pub fn hang_up(&self) {
-        self.memory.state().stream += 1;
-    }
 }
 
 impl Drop for Sink {

@@ -416,11 +416,6 @@ impl Ledger {
         in_order(self.attachments.of_pod(cluster, namespace, pod))
     }
 
-    /// The allocations of a pod by its uid, oldest bind first. The empty uid is nobody's.
-    pub fn uid_allocations(&self, cluster: &ClusterName, uid: &PodUid) -> Vec<Arc<Allocation>> {
-        in_order(self.attachments.of_uid(cluster, uid))
-    }
-
     /// What is true of the whole cluster.
     pub fn cluster_row(&self) -> Cluster {
         self.cluster_row

@@ -39,7 +39,7 @@ pub(super) fn settle(directory: &Path, bytes: u64) -> Result<(), Error> {
     restore(directory, bytes)
 }
 
-pub(super) fn release(directory: &Path) -> Result<(), Error> {
+fn release(directory: &Path) -> Result<(), Error> {
     let path = directory.join(FILE);
     match fs::remove_file(&path) {
         Ok(()) => {

@@ -200,7 +200,7 @@ fn a_half_written_sled_snapshot_does_not_stop_a_start() {
 
 #[test]
 fn the_ballast_is_kept_given_up_and_made_again() {
-    // The ballast occupies its room on the disk until it is released, and comes back with the next opening.
+    // The ballast occupies its room on the disk, and comes back with the next opening after it was removed.
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("data");
     let options = Options {
@@ -209,7 +209,7 @@ fn the_ballast_is_kept_given_up_and_made_again() {
     };
     let directory = Directory::create(&path, "cluster-a", 3, options).unwrap();
     assert_eq!(directory.space().unwrap().ballast_bytes, 8 << 20);
-    directory.release_ballast().unwrap();
+    std::fs::remove_file(path.join("ballast")).unwrap();
     assert_eq!(directory.space().unwrap().ballast_bytes, 0);
     drop(directory);
     let directory = Directory::open(&path, options).unwrap();
