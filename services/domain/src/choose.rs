@@ -1,4 +1,4 @@
-//! Choosing on the leader: which address, which node has one to spare, which ENI has room.
+//! Choosing on the leader: which address, and which node has one to spare.
 //!
 //! A choice is made from a view that may be stale; the ledger decides. A wrong choice comes back as
 //! [`crate::outcome::Refusal::Taken`] and is made again.
@@ -9,7 +9,7 @@ pub mod vswitch;
 
 pub(crate) use free::free;
 pub use free::{Short, free_sets};
-pub use node::{Barred, NodeStock, Slot};
+pub use node::{Barred, NodeStock};
 pub use vswitch::VSwitchPool;
 
 use crate::address::Family;

@@ -1,4 +1,4 @@
-//! One node's warm addresses as its actor sees them: what to bind from, what to ask for, which ENI has room.
+//! One node's warm addresses as its actor sees them: what to bind from, what to ask for, how much room is left.
 
 mod surplus;
 
@@ -30,19 +30,6 @@ pub struct NodeStock {
     asked: BTreeMap<VSwitchId, u32>,
     /// A recovery is open: what is warm may be in use.
     recovering: bool,
-}
-
-/// Where a node has room for one more address of a family.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Slot {
-    /// It has no ENIs, and so no limit.
-    NoEni,
-    /// On this ENI, the fullest that has room: whole ENIs become free again sooner.
-    On(EniId),
-    /// On an ENI that is to be attached first.
-    Attach,
-    /// Nowhere.
-    Full,
 }
 
 /// What is not to be chosen from.
@@ -358,26 +345,6 @@ impl NodeStock {
             .iter()
             .map(|family| capacity.saturating_sub(used(family)));
         left.min().unwrap_or(0)
-    }
-
-    /// Where one more address of each of the families has room.
-    pub fn slot(&self, families: Families) -> Slot {
-        let Node {
-            eni_slots,
-            addresses_per_eni,
-            ..
-        } = *self.node;
-        if eni_slots == 0 || addresses_per_eni == 0 {
-            return Slot::NoEni;
-        }
-        let fullest = |load: &[u32; 2]| families.iter().map(|family| load[family as usize]).max();
-        let has_room = |load: &[u32; 2]| fullest(load).is_some_and(|most| most < addresses_per_eni);
-        let open = self.enis.iter().filter(|(_, load)| has_room(load));
-        match open.max_by_key(|(_, load)| fullest(load)) {
-            Some((eni, _)) => Slot::On(eni.clone()),
-            None if (self.enis.len() as u64) < u64::from(eni_slots) => Slot::Attach,
-            None => Slot::Full,
-        }
     }
 }
 

@@ -118,38 +118,25 @@ fn asked_in_batches() {
     );
 }
 
-/// Promise: the fullest ENI with room is chosen, then one to attach, then none; without ENIs there is no limit.
+/// Promise: warm, bound and cooling addresses take room on the node's ENIs; without ENIs there is no limit.
 #[test]
 fn eni_slots() {
     let mut seen = Seen::new();
-    assert_eq!(
-        (seen.stock.slot(V4), seen.stock.room(V4)),
-        (Slot::Attach, 4)
-    );
+    assert_eq!(seen.stock.room(V4), 4);
     seen.stock(Some("eni-1"), &["10.0.0.5"]);
-    let eni = |text| name(text, EniId::new);
-    assert_eq!(
-        (seen.stock.slot(V4), seen.stock.room(V4)),
-        (Slot::On(eni("eni-1")), 3)
-    );
+    assert_eq!(seen.stock.room(V4), 3);
     seen.stock(Some("eni-1"), &["10.0.0.6"]);
-    assert_eq!(seen.stock.slot(V4), Slot::Attach);
     seen.stock(Some("eni-2"), &["10.0.0.7"]);
-    assert_eq!(seen.stock.slot(V4), Slot::On(eni("eni-2")));
     let mut bind = seen.world.add("a", "10.0.0.7");
-    bind.eni = Some(eni("eni-2"));
+    bind.eni = Some(name("eni-2", EniId::new));
     seen.world.bind(bind);
     seen.observe();
     seen.stock(Some("eni-2"), &["10.0.0.8"]);
-    assert_eq!((seen.stock.slot(V4), seen.stock.room(V4)), (Slot::Full, 0));
+    assert_eq!(seen.stock.room(V4), 0);
     let del = seen.world.del("a");
     seen.world.release(del);
     seen.observe();
-    assert_eq!(
-        seen.stock.slot(V4),
-        Slot::Full,
-        "a cooling address stands on its ENI"
-    );
+    assert_eq!(seen.stock.room(V4), 0, "a cooling address stays on its ENI");
     let free = NodeStock::new(&seen.world.ledger, seen.world.nodes[1]).expect("a stock");
-    assert_eq!((free.slot(V4), free.room(V4)), (Slot::NoEni, u32::MAX));
+    assert_eq!(free.room(V4), u32::MAX);
 }
