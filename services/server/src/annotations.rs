@@ -1,4 +1,4 @@
-//! What a pod may say of itself to Berth: one list of names, however they are spelt.
+//! The pod annotations that Berth knows, and the spellings that it accepts.
 
 use std::collections::BTreeMap;
 

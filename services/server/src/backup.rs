@@ -1,4 +1,4 @@
-//! A backup's file: made of a running replica's ledger and history, and read back without trusting it.
+//! The backup file. A running replica writes its ledger and history into it; the reader verifies everything.
 //!
 //! Knows nothing of where the file lies on its maker's side, and of what is done with one that was read.
 

@@ -1,4 +1,4 @@
-//! What a node is registered with: the room that its instance type has in its pool's mode, else in shared mode.
+//! Computes a node's capacity from its instance type and its pool's mode. Without a pool the mode is shared.
 //!
 //! A type that the catalogue does not know is asked of the cloud, if there is one ([`InstanceTypes`]).
 

@@ -1,4 +1,4 @@
-//! What is replicated and stored, as bytes. The domain says what they are; here snapshots are cut into chunks.
+//! Encodes what is replicated and stored. The domain defines the bytes; this module cuts snapshots into chunks.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! What berthd is told: one TOML file, then the environment (`BERTH_*`), then flags; the later wins.
+//! The configuration of berthd: one TOML file, then the environment (`BERTH_*`), then flags. The later source wins.
 //!
 //! [`Options`] is what was said, every key optional; [`Config`] is what holds, checked once.
 //! Nothing behind this module looks at the environment or at a flag.

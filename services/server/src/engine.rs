@@ -1,4 +1,4 @@
-//! One replica, put together: directory, log, history, raft, actors, gate. Knows nothing of gRPC or listeners.
+//! Assembles one replica: directory, log, history, raft, actors and gate. Knows nothing of gRPC or listeners.
 //!
 //! Threads: the caller's (door, router, actors and journal share it), the raft thread, the log thread, the history thread.
 

@@ -1,4 +1,4 @@
-//! What Kubernetes says of pods and nodes, held in the leader's memory and never in the log.
+//! Facts: reports about Kubernetes' pods and nodes. They live in the leader's memory, never in the log.
 //!
 //! Knows nothing of who says it: the operator, a test and `berthctl facts report` are the same here.
 

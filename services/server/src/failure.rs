@@ -1,4 +1,4 @@
-//! Why a request was not served: the server's closed set. Only the door knows how it looks on the wire.
+//! The closed set of reasons why a request fails. Only `grpc` knows their form on the wire.
 
 use berth_domain::id::{
     AttachmentKey, ClaimName, ClusterName, NodeName, NodePoolName, VSwitchName,

@@ -1,4 +1,4 @@
-//! Splits applied event groups by who must hear of them, so that each actor's view follows the ledger.
+//! Splits applied event groups by the actor that needs them, so that each actor's view follows the ledger.
 //!
 //! Pure. Changes keep their order; each carries its revision, because an actor that was loaded from the ledger at
 //! a revision has seen everything up to it.

@@ -1,4 +1,4 @@
-//! The gate: everything the door may ask of the replicated path. Admits or refuses, and waits for the answer.
+//! The gate between gRPC and the replicated path. It admits or refuses a call, and waits for the answer.
 //!
 //! Knows nothing of gRPC. Refuses before anything starts: where nobody leads, where the deadline is too short, where the
 //! disk or the history cannot follow, where too much is under way.

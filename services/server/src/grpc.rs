@@ -1,4 +1,4 @@
-//! The door: gRPC for clients. Decodes, checks, says who calls and whether they may; decides nothing.
+//! The gRPC services for clients. They decode, validate and authorise calls, and decide nothing else.
 //!
 //! Knows nothing of raft, sled or actors: behind it is [`crate::gate::AdmissionGate`] alone.
 

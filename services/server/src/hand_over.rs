@@ -1,4 +1,4 @@
-//! What a static address waits for before another sandbox of its pod may have it, in words.
+//! Explains what a static address waits for before another sandbox of its pod may have it.
 
 use crate::sessions::Left;
 use berth_domain::id::ClaimName;

@@ -1,4 +1,4 @@
-//! Event groups, written behind the answering path and read by subject.
+//! Writes event groups in the background, and finds them by subject.
 //!
 //! The raft thread hands applied groups over in order ([`Feeder`]); one thread encodes and stores them; anyone reads them
 //! through a [`Reader`], complete up to the revision asked for. Knows nothing of who asks and what for.

@@ -1,4 +1,4 @@
-//! The journal: gathers commands of all actors into raft entries and matches what came of them to who asked.
+//! The journal packs the commands of all actors into raft entries, and returns each outcome to its proposer.
 //!
 //! Group commit: what has come by the end of a turn goes into one entry; while [`state::ENTRIES_MAX`] entries are under
 //! way the rest waits and makes the next one larger. Outcomes are matched by (boot uuid, batch), never by index.

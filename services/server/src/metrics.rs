@@ -1,4 +1,4 @@
-//! What a scrape of /metrics shows beside the calls ([`crate::grpc::Calls`]): every address state, raft's numbers, broken rules.
+//! The metrics apart from those of calls ([`crate::grpc::Calls`]): address states, raft's numbers and broken rules.
 //!
 //! Counters grow where things happen; gauges are read from this replica's state at the moment of the scrape.
 

@@ -1,5 +1,5 @@
-//! The NodeActor: one per node, on the leader. Its node's attachments in flight, their order and repeats,
-//! its warm addresses and what it may still ask for.
+//! The NodeActor: one per node, on the leader. It orders its node's ADDs and DELs, merges their retries, and keeps the node's
+//! warm addresses.
 
 mod actor;
 mod allocations;

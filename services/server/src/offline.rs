@@ -1,5 +1,5 @@
-//! What is done to data directories while no server runs on them: a cluster begun anew out of a backup, or out of one
-//! member's directory when the quorum is lost.
+//! Works on data directories while no server runs. It creates a new cluster from a backup, or from one member's directory when
+//! the quorum is lost.
 //!
 //! Knows nothing of listeners, actors or a running replica. It is here and not in `berthctl`, because it writes raft's log, the
 //! history and the ledger, and this crate is the only one that may join these; `berthctl snapshot` and `berthctl recover` run

@@ -1,5 +1,5 @@
-//! Whether addresses that somebody asks for by name are ones that a vSwitch gives out; the refusal names the field and
-//! the CIDRs. The ledger checks it again: here it is said in the caller's words, before anything is proposed.
+//! Checks that a vSwitch can assign the addresses that a caller requests. The ledger checks again; this earlier refusal names the
+//! caller's field and the CIDRs.
 
 use crate::failure::Failure;
 use berth_domain::row::VSwitch;

@@ -1,4 +1,4 @@
-//! Between replicas: one kept stream to each, a listener of its own, and the way into a running cluster.
+//! The traffic between replicas: one lasting stream to each, a separate listener, and the join of a running cluster.
 //!
 //! Knows nothing of addresses or of what raft's messages say. [`Replica`] is all it needs of what lies behind it.
 

@@ -1,5 +1,5 @@
-//! Deliberate defects of the server, and safeguards taken out, to prove that the simulation and the fault tests find such ones.
-//! Without the feature `planted` there are none, and nothing here costs anything; a shipped program never has it.
+//! Deliberate bugs and removed safeguards, which prove that the simulation and the fault tests find such defects. They exist only
+//! with the feature `planted`, which no shipped program has.
 //!
 //! The simulation plants one in the thread that runs a seed. `berthd-planted` has those that `BERTH_PLANTED` names.
 

@@ -1,4 +1,4 @@
-//! What callers ask of a node, and what they are answered: ADD, DEL and GC.
+//! Callers' requests for a node, and their answers: ADD, DEL and GC.
 
 mod carrier;
 mod named;

@@ -1,4 +1,5 @@
-//! What the leader remembers of nodes: when it last heard of each agent, which sandboxes they miss, and in which boots runtimes have asked.
+//! The leader's memory of nodes: each agent's last renewal, the sandboxes that it misses, and the boots in which runtimes have
+//! called.
 //!
 //! None of it is in the log. A new leader begins with nothing, so that every session has a full lifetime from its beginning.
 //! That a session ends, and what that frees, the ledger decides.

@@ -1,5 +1,5 @@
-//! What keeps pods from their addresses, and nodes from what Kubernetes says of them: for whoever looks at these objects there. Nothing is decided
-//! by it.
+//! Explains why pods get no addresses, and why nodes do not match their Node objects, for Kubernetes events. No decision depends
+//! on it.
 
 use crate::facts::{Facts, Lookup, PodFact, Waiting};
 use crate::failure::Failure;

@@ -1,5 +1,5 @@
-//! Pods that have something else than Kubernetes says that they should: a dynamic address in place of a static one, or an annotation that means
-//! nothing. Nothing is decided by it: it is for whoever looks whether all is well.
+//! Finds pods that did not get what they asked for: a dynamic address in place of a static one, or an unknown annotation. Only
+//! diagnostics use this.
 
 use crate::annotations::{CLAIM_ANNOTATION, STATIC_ANNOTATION, unknown};
 use crate::facts::{Facts, NamedPod};

@@ -1,4 +1,4 @@
-//! Which cluster versions each member's program can apply, and which one the cluster is at: one book per process.
+//! Tracks the cluster's version, and the versions that each member's program can apply. Each process has one such record.
 //!
 //! Members say it themselves, in the greeting of every stream and when they join. Nothing of it is in the ledger but the
 //! cluster version: what a program can apply changes with the program, and only its own word is worth anything.

@@ -1,5 +1,4 @@
-//! The VSwitchActor: one per vSwitch, on the leader. Its CIDR's free addresses: who has been promised which,
-//! and where more come from when there are none.
+//! The VSwitchActor: one per vSwitch, on the leader. It promises free addresses to nodes, and finds more when none are left.
 
 mod actor;
 pub mod message;

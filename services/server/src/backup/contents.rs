@@ -1,4 +1,4 @@
-//! What is in a backup, for people and for programs.
+//! The summary of a backup, as text and as JSON.
 
 use super::Backup;
 use crate::codec::hex;

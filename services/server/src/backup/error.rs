@@ -1,4 +1,4 @@
-//! Why a file is no backup that can be trusted.
+//! The reasons to reject a backup file.
 
 use crate::codec;
 use crate::replica::RestoreError;

@@ -1,4 +1,4 @@
-//! Makes a backup of a replica that goes on meanwhile: a frozen ledger, then the history up to its revision.
+//! Writes a backup while the replica keeps running: a frozen ledger, then the history up to its revision.
 
 use super::frame::{self, Kind, MAGIC};
 use crate::codec::{SnapshotChunks, encode_clusters};

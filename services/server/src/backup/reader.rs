@@ -1,5 +1,5 @@
-//! Reads a backup. Every checksum, the history's chain, the ledger's rules, and that a replay of the history gives the
-//! ledger: only then it counts.
+//! Reads a backup. It verifies every checksum, the history's chain and the ledger's rules, and that a replay of the history gives
+//! the ledger.
 
 use super::frame::{Frame, Kind, Reading};
 use super::{Contents, Error};

@@ -1,4 +1,4 @@
-//! `berthd` with a safeguard taken out (`BERTH_PLANTED`): what the fault tests prove themselves against. Never shipped.
+//! `berthd` with a safeguard removed (`BERTH_PLANTED`): the negative control of the fault tests. It is never shipped.
 
 use berth_client::output::note;
 use berthd::config::Flags;

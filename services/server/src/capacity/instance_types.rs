@@ -1,4 +1,4 @@
-//! What is known of instance types: by the cloud's own word, else by the domain's catalogue.
+//! The limits of instance types. The cloud's answer wins over the domain's catalogue.
 
 use berth_domain::capacity::{InstanceLimits, catalogue};
 use berth_domain::id::InstanceType;

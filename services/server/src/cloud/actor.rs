@@ -1,4 +1,4 @@
-//! The CloudActor: a thin shell around [`CloudState`]. Performs what the state wants done.
+//! The CloudActor: a thin shell that performs the effects of [`CloudState`].
 
 use super::compare::{self, Judged};
 use super::message::{Changed, CheckMachine, DescribeInstance, End, KnowType, LastAudit, Observe};

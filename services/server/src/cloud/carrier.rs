@@ -1,4 +1,4 @@
-//! How calls leave the actors' thread and come back.
+//! Runs cloud calls off the actors' thread, and brings their results back.
 
 use berth_cloud::{Cloud, Error, Order, Reply};
 use std::sync::Arc;

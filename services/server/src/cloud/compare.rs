@@ -1,4 +1,4 @@
-//! Cloud and ledger, held against each other: what one has and the other has not.
+//! Compares the cloud with the ledger, and lists the differences.
 //!
 //! Pure. What a job works on, or has worked on since the look began, is left out: there the two may differ for a moment. But a lost
 //! tag is said of everything.

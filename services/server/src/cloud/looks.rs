@@ -1,4 +1,4 @@
-//! Looks at the cloud, gathered: one call shows a hundred ENIs, so that waiting costs next to nothing.
+//! Batches the reads of the cloud. One call describes a hundred ENIs, so waiting jobs cost few calls.
 
 use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_PER_CALL};
 use berth_cloud::conductor::{AWAITED_LOOK_EVERY_MS, Look};

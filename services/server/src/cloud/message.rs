@@ -1,4 +1,4 @@
-//! What a CloudActor is told.
+//! The CloudActor's messages.
 
 use super::compare::Audit;
 use super::state::Observation;

@@ -1,4 +1,4 @@
-//! The CloudActor without its actor: conductors by job, the budget, the looks, and what is out.
+//! The CloudActor's state: a conductor for each job, the budget, and the reads and calls in flight.
 //!
 //! Pure: time and answers come in with each call, and what is to be done goes out through [`Out`].
 

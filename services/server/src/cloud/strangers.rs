@@ -1,4 +1,4 @@
-//! Who else has addresses in a vSwitch of ours, held against the ledger. Pure.
+//! Compares the foreign addresses in a vSwitch with the ledger. Pure.
 
 use berth_domain::Ledger;
 use berth_domain::command::NoteForeign;

@@ -1,4 +1,4 @@
-//! How the data directory is to be taken, and who the replica is.
+//! The replica's identity, and whether it creates a cluster, joins one or restarts.
 
 use super::{Error, Flags, Options, listeners, refuse};
 use berth_domain::id::{Endpoint, MemberId, NodeName};

@@ -1,5 +1,5 @@
-//! What of a replica stands above raft: actors, journal, ears, gate. The engine puts threads and disks under it; the
-//! simulator puts its own under the same.
+//! The parts of a replica above raft: actors, journal, ears and gate. The engine runs them on threads and disks; the simulator
+//! runs the same parts on its own.
 
 use super::ears::Ears;
 use super::{Registered, Stopped};

@@ -1,4 +1,5 @@
-//! Hears what raft says, on its thread: hands groups to the history, members to the peers, and to the router what a leader needs.
+//! Receives raft's events on the raft thread. It passes event groups to the history, members to the peers, and a leader's changes
+//! to the router.
 
 use super::{Registered, Stopped as Fault};
 use crate::gate::ClientEndpoints;

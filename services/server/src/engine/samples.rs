@@ -1,4 +1,4 @@
-//! What the tests ask for, said shortly.
+//! Sample requests for tests.
 
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;

@@ -1,4 +1,4 @@
-//! Looks at the disk now and then. A leader that runs out of room hands over to another replica.
+//! Checks the free disk space periodically. A leader that runs out of space hands over to another replica.
 
 use crate::gate::{AdmissionGate, Disk};
 use crate::ticker;

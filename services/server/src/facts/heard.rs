@@ -1,4 +1,4 @@
-//! What ADDs have said of their pods, and what keeps pods and nodes waiting. Facts may be silent of both.
+//! Remembers what ADDs said about their pods, and why pods and nodes wait. Facts may lack both.
 
 use super::PodFact;
 use crate::failure::Failure;

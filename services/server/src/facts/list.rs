@@ -1,4 +1,4 @@
-//! What one source says of one cluster: its pods, nodes, namespaces and workloads.
+//! One source's list of one cluster's pods, nodes, namespaces and workloads.
 
 use super::store::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;

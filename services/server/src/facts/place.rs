@@ -1,4 +1,4 @@
-//! Where a node stands and what it is, by its Node in Kubernetes.
+//! Reads a node's zone, pool, instance and boot from its Node object.
 
 use berth_domain::id::{BootId, NodeIdentity, Zone};
 use berth_proto::v1;

@@ -1,4 +1,4 @@
-//! Per cluster: a full list, then changes, with the source's epoch and version.
+//! Stores each cluster's facts: a full list, then changes, with the source's epoch and version.
 
 use super::heard::Heard;
 use super::list::{List, NamedPod};

@@ -1,4 +1,4 @@
-//! Who waits, and why: for whoever asks what is wrong.
+//! The pods and nodes that wait, each with its reason. Only diagnostics read this.
 
 use super::heard::Wait;
 use super::store::Facts;

@@ -1,4 +1,4 @@
-//! What is refused before anything starts.
+//! Refuses calls before any work starts.
 
 use super::Disk;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What a node's agent sees in its pods' network namespaces, held against the ledger and remembered for whoever asks.
+//! Compares the addresses that an agent sees in its pods with the ledger, and remembers the differences for diagnostics.
 
 use super::AdmissionGate;
 use crate::sessions::{Difference, MissingEnis};

@@ -1,4 +1,4 @@
-//! Whether there is room on the disk, as last seen.
+//! The result of the last check of the free disk space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

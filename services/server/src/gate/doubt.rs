@@ -1,4 +1,4 @@
-//! An administrator's word that a sandbox is gone, while its node's agent keeps the address open: it may be wrong.
+//! Doubts an administrator's confirmation that a sandbox is gone while the node's agent still keeps its address open.
 
 use super::AdmissionGate;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! Compares what an administrator says of a machine with what the cloud says.
+//! Compares an administrator's description of a machine with the cloud's.
 
 use super::AdmissionGate;
 use crate::cloud::DescribeInstance;

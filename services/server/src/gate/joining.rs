@@ -1,4 +1,4 @@
-//! Nodes that nobody has registered: each joins with its agent's first session, as what its Node in Kubernetes says that it is.
+//! Registers an unknown node at its agent's first session, with the settings of its Node object.
 
 use super::AdmissionGate;
 use super::machines::Known;

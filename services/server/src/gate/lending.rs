@@ -1,4 +1,4 @@
-//! What a node's agent is lent, what it gives back, and what it gave to pods while no leader answered.
+//! Lends addresses to a node's agent, takes them back, and records those that it gave to pods while no leader answered.
 
 use super::AdmissionGate;
 use super::report::registered;

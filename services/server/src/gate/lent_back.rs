@@ -1,4 +1,4 @@
-//! Lent addresses that are in an administrator's way. Only their agent can say that no pod has them, so it is asked to return them.
+//! Asks an agent to return lent addresses that block an administrator's change. Only the agent knows that no pod uses them.
 
 use super::{AdmissionGate, Lent};
 use crate::failure::Failure;

@@ -1,5 +1,4 @@
-//! Which machine a node is. It joins by itself where Kubernetes knows it, has the machine of its first session from then on, and another one
-//! that speaks under its name is refused.
+//! Ties a node to the machine of its first session, and refuses other machines that use its name.
 
 use super::AdmissionGate;
 use super::joining::Joined;

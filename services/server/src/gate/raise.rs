@@ -1,5 +1,5 @@
-//! The leader raises the cluster version by itself, once every member can apply a higher one and has been able to for a
-//! while. Until then everybody can go back to the older program.
+//! The leader raises the cluster version once every member has supported a higher one for a while. Until then every member can go
+//! back to the older program.
 
 use super::AdmissionGate;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! Repeats of an administrator's request whose first try left something to be chosen, or nothing to be found.
+//! Recognises the retry of an administrator's request, even if the server chose its addresses or the first try deleted its row.
 //!
 //! The ledger knows a repeat by its request id and the digest of its command. A claim's addresses are chosen anew for each
 //! try, so a repeat has to ask with those of the first; a deletion's repeat does not find what the first has ended.

@@ -1,4 +1,4 @@
-//! What a node says of itself after a recovery.
+//! Takes a node's report after a recovery.
 
 use super::AdmissionGate;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What a node's agent says of itself, and how it is kept to its word.
+//! Opens and renews the sessions of node agents.
 
 use super::joining::Joined;
 use super::report::registered;

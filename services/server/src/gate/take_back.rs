@@ -1,4 +1,4 @@
-//! Specific addresses: one that is only warm on some node is taken back for whoever asks for it by name.
+//! Takes a warm address back from its node when a caller requests that very address.
 //!
 //! Without an agent on the node the servers' word is enough: only they bind there.
 

@@ -1,4 +1,4 @@
-//! What administrators and their tools call. One file per noun.
+//! The calls of administrators and their tools. One file per noun.
 
 mod allocation;
 mod chosen;

@@ -1,4 +1,4 @@
-//! What CNI shims and node agents call: decoded, narrowed to the caller's own node, handed to the gate.
+//! The calls of CNI shims and node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
 
 use super::authorisation::Role;
 use super::decode::{self, Decoded, name, number, optional_name};

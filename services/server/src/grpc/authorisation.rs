@@ -1,4 +1,4 @@
-//! Who may call what: one table with a row per method. A method without a row is refused to everybody.
+//! One table says which roles may call each method. A method without a row is refused to everybody.
 //!
 //! `Own` rows are narrowed by the handlers: a node speaks for itself only (see [`Caller::speaks_for`]).
 

@@ -1,4 +1,4 @@
-//! Calls by method and code, how long they took, and refusals by reason.
+//! Metrics of calls: counts by method and code, latencies, and refusals by reason.
 
 use super::authorisation::TABLE;
 use super::status;

@@ -1,4 +1,4 @@
-//! Whether what must always hold does, seen from outside, and what can be mended. One file per call.
+//! The calls that check the invariants from outside, and repair findings. One file per call.
 
 mod hash_at;
 pub(super) mod list_troubles;

@@ -1,4 +1,4 @@
-//! From the wire to the domain's words: every field checked, every refusal names its field and the limit.
+//! Converts API messages to domain types. It checks every field, and a refusal names the field and its limit.
 
 use super::limits;
 use super::principal::Caller;

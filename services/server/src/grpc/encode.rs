@@ -1,4 +1,4 @@
-//! From the domain's words to the wire: what several services show alike.
+//! Converts domain types to the API messages that several services share.
 
 use berth_domain::id::{AttachmentKey, PodIdentity};
 use berth_proto::v1;

@@ -1,4 +1,5 @@
-//! Every call comes through here: who calls, may they, which trace, how long at most, how it went.
+//! Every call enters here. This module identifies and authorises the caller, opens the span, keeps the deadline and counts the
+//! result.
 //!
 //! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. Every other call goes to tonic.
 

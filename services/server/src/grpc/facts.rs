@@ -1,4 +1,4 @@
-//! The facts service: one stream per source. Kept in the leader's memory, so only the leader takes them.
+//! The facts service: one stream per source. Only the leader accepts facts, because they live in its memory.
 
 use crate::facts::Session;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What a client may ask of the door at most. tonic's own defaults bound little.
+//! Limits for clients, because tonic's defaults bound little.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who calls: from the certificate if there is one, else whoever reaches the loopback port.
+//! Identifies the caller by its certificate. Without certificates, everybody who reaches the loopback port may call.
 
 use super::authorisation::Role;
 use berth_domain::id::Principal;

@@ -1,4 +1,4 @@
-//! Backups, and what a cluster asks of its nodes after it was begun anew. One file per call.
+//! The calls for backups, and for the nodes' reports after a recovery. One file per call.
 
 mod confirm;
 mod report;

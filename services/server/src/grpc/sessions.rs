@@ -1,4 +1,4 @@
-//! What a node's agent calls for its session: decoded, narrowed to the caller's own node, handed to the gate.
+//! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
 
 use super::allocator::{self, assigned, fencing, own_node};
 use super::decode::{self, Decoded, name, optional_name};

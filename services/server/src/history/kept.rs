@@ -1,4 +1,4 @@
-//! What was so at a moment, also where the change that made it so is not kept any more: each change tells what was before it.
+//! Answers a question about a moment whose last change was already deleted: the next change has the state before it.
 
 use super::reader::{Query, Reader, Subject, lay_in};
 use super::who_has::WhoHas;

@@ -1,4 +1,4 @@
-//! What an event group is found by.
+//! The index keys of an event group.
 
 use super::reader::Subject;
 use berth_domain::event::EventGroup;

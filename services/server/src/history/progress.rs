@@ -1,4 +1,4 @@
-//! How far the history is: shared by whoever writes it, waits for it or is slowed down by it.
+//! The history's progress, shared by its writer, the callers that wait for it, and those that it slows down.
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;

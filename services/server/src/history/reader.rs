@@ -1,4 +1,4 @@
-//! Questions to this replica's history store; every answer is complete up to the revision asked for.
+//! Queries this replica's history. Every answer is complete up to the requested revision.
 
 use super::posting;
 use super::progress::Progress;

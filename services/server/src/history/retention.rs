@@ -1,4 +1,4 @@
-//! How much of the history is kept. The ledger needs none of it: what it is was decided when it was applied.
+//! Decides how much history to keep. The ledger does not depend on any of it.
 
 use std::time::Duration;
 

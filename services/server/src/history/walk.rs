@@ -1,4 +1,4 @@
-//! Follows a history group by group: H1 and H3, and H2 where it goes back to the beginning.
+//! Verifies a history group by group: rules H1 and H3, and H2 if the history goes back to the beginning.
 
 use berth_domain::Ledger;
 use berth_domain::event::{Chain, EventGroup};

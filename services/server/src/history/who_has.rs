@@ -1,4 +1,4 @@
-//! Who held an address at a moment: by the last change of the address at or before it.
+//! Finds the holder of an address at a moment, by the address' last change up to then.
 
 use berth_domain::address::lists;
 use berth_domain::event::EventGroup;

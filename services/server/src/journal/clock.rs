@@ -1,4 +1,4 @@
-//! Ledger time: what drives every expiry. Late is allowed, early never is.
+//! Ledger time, which drives every expiry. It may be late, but never early.
 
 /// The leader's ledger clock for one term: what the ledger said when the term's first own entry was applied,
 /// and the monotonic time that has passed since. A leader change adds nothing.

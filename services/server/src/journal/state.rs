@@ -1,4 +1,4 @@
-//! The journal without its actor: what waits, what is under way, and who is told what came of it.
+//! The journal's state: queued commands, entries in flight, and the proposers that wait for outcomes.
 
 use super::LedgerClock;
 use crate::codec::{Entry, encode_entry};

@@ -1,4 +1,4 @@
-//! The NodeActor: a thin shell around [`NodeState`]. Performs what the state wants done.
+//! The NodeActor: a thin shell that performs the effects of [`NodeState`].
 
 use super::granted::Granted;
 use super::state::{CloudWorld, NodeSnapshot, NodeState, Observation, Out, Tag, World};

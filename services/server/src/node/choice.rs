@@ -1,4 +1,4 @@
-//! What to propose for an ADD: which vSwitch, which claim, which addresses. Pure; looks, and changes nothing.
+//! Chooses the vSwitch, claim and addresses to propose for an ADD. Pure.
 
 mod claim;
 mod elsewhere;

@@ -1,4 +1,4 @@
-//! What the PodNetworking that applies to a pod makes of its ADD. Pure, like [`super::choice`], which asks.
+//! Applies a pod's PodNetworking to its ADD. Pure, like its caller [`super::choice`].
 //!
 //! What the CNI arguments and the pod's own annotations say counts before it.
 

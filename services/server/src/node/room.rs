@@ -1,4 +1,4 @@
-//! The node's ENI slots: what certainly finds no room is told so before a vSwitch is asked for an address.
+//! Refuses an ADD that certainly does not fit the node's ENI slots, before any vSwitch is asked for an address.
 //!
 //! Counts what the NodeActor knows to be bound here. The ledger decides again, with what is warm or cools on an ENI.
 

@@ -1,4 +1,4 @@
-//! The NodeActor without its actor: its attachments in flight, their order and repeats, and what it has warm.
+//! The NodeActor's state: its attachments in flight, their order and retries, and its warm addresses.
 //!
 //! Pure: time, the view and the facts come in with each call, and what is to be done goes out through [`Out`].
 

@@ -1,4 +1,4 @@
-//! Where a node in a pool gets its addresses from: which jobs are to be begun for what its pods need.
+//! Plans the jobs that bring a node in a pool the addresses that its pods need.
 //!
 //! [`plan`] is a function of what there is and what is needed, and of nothing else; [`Supply`] remembers what was begun.
 

@@ -1,4 +1,4 @@
-//! A node's warm addresses: bound first, and asked for ahead of need.
+//! A node's warm addresses. ADDs use them first, and the actor refills them ahead of need.
 
 use crate::term::LedgerView;
 use berth_domain::address::Family;

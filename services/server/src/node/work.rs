@@ -1,4 +1,4 @@
-//! What a NodeActor has in hand: an ADD or a DEL, with whoever waits for its answer.
+//! An ADD or DEL in progress, with the callers that wait for its answer.
 
 mod pact;
 

@@ -1,4 +1,4 @@
-//! A new cluster's first member out of a ledger and its history: the same for a restore and for a forced recovery.
+//! Creates a new cluster's first member from a ledger and its history, for a restore and for a forced recovery.
 
 use super::Error;
 use crate::codec::{SnapshotChunks, encode_clusters};

@@ -1,4 +1,4 @@
-//! `berthd snapshot …` and `berthd recover …`: what is asked, and how the answer looks.
+//! The arguments and output of `berthd snapshot …` and `berthd recover …`.
 
 use super::{Begun, Order, begin, force, restore};
 use crate::backup;

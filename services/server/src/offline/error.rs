@@ -1,4 +1,4 @@
-//! Why nothing was done. What was there before is as it was.
+//! The errors of offline commands. After each one, the existing data are unchanged.
 
 use crate::backup;
 use berth_domain::id::Revision;

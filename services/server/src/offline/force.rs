@@ -1,4 +1,4 @@
-//! A new cluster out of one member's directory, when the others are lost for good.
+//! Creates a new cluster from one member's directory, when the other members are lost for good.
 //!
 //! The whole log counts, not only what this member knows to be committed: an entry that a quorum had made durable is in the
 //! log of every member that could have been elected after it, and its caller may have been told. An entry that nobody was

@@ -1,4 +1,4 @@
-//! What a recovery would leave waiting for whom: made by doing it in memory, so that the plan and the deed cannot differ.
+//! Shows which reports a recovery would wait for. It runs the recovery in memory, so the plan cannot differ from the result.
 
 use super::Error;
 use super::begin::{Order, anew};

@@ -1,4 +1,4 @@
-//! A new cluster out of a backup.
+//! Creates a new cluster from a backup.
 
 use super::begin::{self, Begun, Order, anew, check_empty};
 use super::{Error, Plan};

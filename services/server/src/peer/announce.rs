@@ -1,7 +1,6 @@
-//! Each replica tells the leader at its start who it is, where it is and out of which store it speaks,
-//! so that a changed endpoint becomes known and a changed store is found out; the leader's answer says who the members are.
-//! It does so again when another replica turns it away, and when it turns one away itself: who was removed while it was cut
-//! off hears of it from nobody else, and who is behind may not know the new leader yet.
+//! At its start each replica sends the leader its id, endpoint and store. So the leader learns a changed endpoint and detects a
+//! changed store; its answer lists the members. A replica repeats this after it was rejected, because it may have been removed
+//! while cut off. It also repeats it after rejecting another replica, which may be a new leader.
 
 use super::{Membership, Myself, Registry, Told, join};
 use crate::planted::{self, Planted};

@@ -1,4 +1,4 @@
-//! One incoming stream: greeted, checked, then handed on frame by frame.
+//! One incoming stream. It checks the greeting, and then passes each frame on.
 
 use super::greeting::check_certificate;
 use super::{Greeting, Myself, Replica, Stranger};

@@ -1,4 +1,4 @@
-//! The first frame of a stream: who speaks to whom, in which cluster, out of which store.
+//! The first frame of a stream: cluster, sender, receiver and the sender's store.
 
 use super::Myself;
 use crate::versions::{CannotApply, range};

@@ -1,4 +1,4 @@
-//! The way into a running cluster: ask any replica, follow it to the leader, be told who the members are.
+//! Joins a running cluster: asks any replica, follows its hint to the leader, and receives the members.
 
 use super::{Unreachable, channel};
 use berth_client::Certificates;

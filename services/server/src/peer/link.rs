@@ -1,4 +1,4 @@
-//! One outgoing stream: opened, kept, opened again after a while when it breaks.
+//! One outgoing stream. If it breaks, the link opens it again after a pause.
 
 use super::links::{Context, QUEUE_BATCHES_MAX};
 use super::{Address, Greeting, MESSAGE_BYTES_MAX, Unreachable, channel};

@@ -1,4 +1,4 @@
-//! To whom there are links. The raft thread puts messages in; the links' tasks carry them.
+//! The links to all other replicas. The raft thread queues messages, and each link's task sends them.
 
 use super::link::Link;
 use super::{Address, Myself, Replica};

@@ -1,4 +1,4 @@
-//! Who takes part: the leader takes new members in, registers their stores and gives them their vote.
+//! The leader admits new members, registers their stores, and promotes them to voters.
 //!
 //! A new member is registered, then a learner, then a voter; the one whose place it takes leaves in the same step.
 

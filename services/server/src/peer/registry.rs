@@ -1,5 +1,5 @@
-//! Who is a member, by what store and under which name: what the ledger says, and before it says anything, the list
-//! that the cluster was begun with. A replica that is behind takes the leader's word for those it does not know yet.
+//! Knows each member's store and name: from the ledger, and at first from the cluster's initial member list. A replica that is
+//! behind trusts the leader about members that it does not know yet.
 
 mod remembered;
 mod told;

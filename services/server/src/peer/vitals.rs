@@ -1,5 +1,5 @@
-//! How each member is, as it says itself on every frame: its disk and its history. The leader decides by it who may
-//! have a vote and to whom it can hand over.
+//! Each frame reports its sender's disk latency and history. The leader uses both to choose which member may vote, and which can
+//! take over.
 
 use crate::gate::AdmissionGate;
 use crate::ticker;

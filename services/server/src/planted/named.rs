@@ -1,4 +1,4 @@
-//! Safeguards that the fault tests take out of a whole process; chosen when it starts, by names in `BERTH_PLANTED`.
+//! The safeguards that fault tests remove from a whole process. `BERTH_PLANTED` names them at its start.
 
 use super::Planted;
 use berth_domain::planted::{Planted as OfLedger, plant_everywhere};

@@ -1,4 +1,4 @@
-//! What the simulation plants, in one thread.
+//! The bugs that the simulation plants, in one thread.
 
 use super::Planted;
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! Decodes entries, applies them, and says what came of each.
+//! Decodes entries, applies them, and returns their outcomes.
 
 use super::decoding::decoded;
 use crate::codec::{self, SnapshotChunks, decode_clusters, decode_entry, encode_clusters};

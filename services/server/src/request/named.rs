@@ -1,5 +1,5 @@
-//! What a DEL names. Between it and its ADD the network's configuration may have been renamed, changed or lost, and runtimes send today's:
-//! only the sandbox is certain to be called what it was.
+//! The name in a DEL. Runtimes send today's network configuration, which may have been renamed, changed or lost since the ADD.
+//! Only the sandbox id is certain to be the same.
 
 use berth_domain::id::{AttachmentKey, ClusterName, ContainerId, InterfaceName, NetworkName};
 

@@ -1,5 +1,5 @@
-//! Holders whose end nobody says: their node was deleted or has rebooted, or their DEL was lost. Without an agent, whose word is worth more, they
-//! are found by what else proves it.
+//! Finds holders whose end nobody reported: their node was deleted or has rebooted, or their DEL was lost. An agent's report is
+//! better; without one, these proofs count.
 //!
 //! | proof | what has to last |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! What a leader does unasked: lets what is due expire, and ends claims whose pods are gone.
+//! The leader's periodic work: it expires what is due, and ends claims whose pods are gone.
 
 use super::Router;
 use super::departed::{Departed, Evidence, Seen};

@@ -1,4 +1,4 @@
-//! One term's actors: started on demand, told what was applied, ended.
+//! Starts one term's actors on demand, passes applied changes to them, and ends them.
 
 use super::housekeeping::Housekeeping;
 use crate::cloud::{self, CloudActor, Provision};

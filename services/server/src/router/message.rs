@@ -1,4 +1,4 @@
-//! What the router is told.
+//! The router's messages.
 
 use crate::cloud::state::Observation;
 use crate::failure::Failure;

@@ -1,5 +1,5 @@
-//! What a leader does for nodes that are silent or lost: ends sessions, frees what is gone by two witnesses, and hands static
-//! addresses over when somebody's word proves that their holder is gone.
+//! Handles silent and lost nodes. The leader ends their sessions, frees addresses on the evidence of two witnesses, and hands a
+//! static address over once its holder is confirmed gone.
 
 use super::Router;
 use super::departed::Suspect;

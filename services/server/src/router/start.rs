@@ -1,4 +1,4 @@
-//! What the router reads from the ledger itself: what a term starts from, and where an attachment is bound.
+//! The router's own reads of the ledger: a term's initial state, and the node of an attachment.
 
 use crate::request::{Named, Release};
 use crate::term::LedgerView;

@@ -1,4 +1,4 @@
-//! Claims that end by what Kubernetes says: when their workload has become smaller, or some time after their pod was last seen.
+//! Ends claims by facts: after their workload has scaled down, or some time after their pod was last seen.
 //!
 //! Pure: looks at the view and the facts, and says what to propose. What the facts do not say ends nothing.
 

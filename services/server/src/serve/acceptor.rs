@@ -1,4 +1,4 @@
-//! The server's half of TLS: each connection is taken with the certificates as their files are now, and who is turned away is named.
+//! The server's side of TLS. Each new connection uses the current certificate files, and the log names each rejected caller.
 
 use super::listener::Connection;
 use crate::grpc::limits;

@@ -1,4 +1,4 @@
-//! How the data directory is taken: begun, joined, or gone on with. Nothing is served before this is done.
+//! Opens the data directory: creates a cluster, joins one, or restarts. The server serves nothing before that.
 
 use super::Error;
 use crate::config::{Config, Member, Start};

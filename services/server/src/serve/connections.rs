@@ -1,4 +1,4 @@
-//! The HTTP/2 connections of a gRPC listener: their limits, whose they are, and how they end.
+//! The HTTP/2 connections of a gRPC listener: their limits, their callers, and their shutdown.
 
 use super::acceptor::Acceptor;
 use super::listener::{Connection, Listener};

@@ -1,4 +1,4 @@
-//! A replica that runs: its parts, how a fault in one of them ends it, and how it is taken down.
+//! A running replica: its parts, and their shutdown. A fault in any part ends the replica.
 
 use super::begin::{Advertised, Begun};
 use super::doors::{self, Door};

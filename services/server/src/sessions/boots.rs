@@ -1,4 +1,4 @@
-//! In which boots nodes were heard of, by what their runtimes ask. Without an agent there is no other sign of a reboot.
+//! Tracks the boots in which each node's runtime has called. Without an agent there is no other sign of a reboot.
 //!
 //! Boot ids have no order, but a machine is in one boot at a time. One is over when another was heard of after its last word, and had not begun before
 //! that: else two machines use one name, or a late request of an older boot has come.

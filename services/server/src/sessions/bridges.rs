@@ -1,4 +1,4 @@
-//! Which networks have a bridge that is their pods' gateway, as shims say with each ADD. Nothing is decided by it: people are told what follows.
+//! Tracks the networks whose bridge is their pods' gateway, as shims report with each ADD. Only warnings use this.
 
 use berth_domain::id::{AttachmentKey, ClusterName, NetworkName};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What an agent sees in a pod's network namespace, where the ledger has something else. For people to read: nothing is decided by it.
+//! A difference between the ledger and the addresses that an agent sees in a pod. Only diagnostics use it.
 
 use berth_domain::row::Allocation;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Words of others that a sandbox is gone, where its node's agent was heard of lately and may keep its address open.
+//! Doubts reports that a sandbox is gone if its node's agent renewed lately, and may still keep its address open.
 //!
 //! Nobody else binds the address until that agent says that it does not, or could not any more. The ledger has taken the word by then, and a
 //! new leader takes it as it is.

@@ -1,5 +1,5 @@
-//! Machines that ask to speak for a node in whose name another boot speaks: that machine after a reboot, or another one that has its name, from
-//! an image perhaps. Boots of one machine never overlap. So who was asked for before the other one was heard of once more is another machine.
+//! Tells a rebooted machine from another machine with the same node name, such as a clone of its image. The boots of one machine
+//! never overlap. So if the old boot renews after a new one has asked, the new one is another machine.
 
 use berth_domain::id::{BootId, NodeIdentity};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The memory itself. Pure: the time comes in with each call.
+//! The state of all sessions. Pure: each call brings the time.
 
 use super::boots::Boots;
 use super::difference::Difference;

@@ -1,4 +1,5 @@
-//! What agents are to return of what they were lent, because an administrator removes its node, or what it is of. Asked for again while it is in the way.
+//! The lent addresses that agents must return, because an administrator removes their node, or shrinks or deletes their vSwitch.
+//! The request is repeated while they block the change.
 
 use berth_domain::id::{NodeName, VSwitchId};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What the cloud would not do, for those who plan: where nothing is to be asked for a while, and why a node waits.
+//! The cloud's recent refusals. Planners read what not to request for a while, and why a node waits.
 
 use berth_cloud::budget::Level;
 use berth_domain::id::{EniNumber, Generation, JobId, NodeId, VSwitchId};

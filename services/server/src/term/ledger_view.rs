@@ -1,4 +1,4 @@
-//! What the actors of one term look up: nodes, vSwitches and claims by name. Kept in step with what was applied.
+//! The nodes, vSwitches and claims that a term's actors look up by name. The view follows every applied change.
 //!
 //! Addresses and allocations are not in here, only how many each network has where: a VSwitchActor has its own, and so has a NodeActor.
 

@@ -1,4 +1,4 @@
-//! What the actors of one term ask each other. What the router alone tells an actor stands beside that actor.
+//! The messages between a term's actors. Messages that only the router sends are beside their receiver.
 
 use crate::failure::Failure;
 use berth_actors::Reply;

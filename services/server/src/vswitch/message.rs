@@ -1,4 +1,4 @@
-//! What the router tells a VSwitchActor.
+//! The router's messages to a VSwitchActor.
 
 use crate::feed::Dated;
 use crate::journal::Committed;

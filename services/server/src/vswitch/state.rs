@@ -1,4 +1,4 @@
-//! The VSwitchActor without its actor.
+//! The VSwitchActor's state.
 //!
 //! Pure: time comes in with each call, and what is to be done goes out through [`Out`].
 

@@ -1,4 +1,4 @@
-//! What comes back: from the cloud how a call ended, from the journal what became of a report.
+//! Handles the cloud's answers to calls, and the journal's answers to reports.
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::cloud::looks::Looking;

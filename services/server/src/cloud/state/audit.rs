@@ -1,4 +1,4 @@
-//! The look at everything of this cluster, once a minute: what the ledger does not know is watched, and goes at last.
+//! Lists this cluster's ENIs once a minute. It watches those that the ledger does not know, and deletes them later.
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::cloud::compare::{Audit, Judged};

@@ -1,4 +1,4 @@
-//! One job's way: the conductor says what comes next, and it is asked of the budget or proposed.
+//! Advances one job: it asks the conductor for the next step, and then requests a call from the budget or proposes a report.
 
 use super::{CloudState, Conducting, Errand, Out};
 use crate::term::CloudTroubles;

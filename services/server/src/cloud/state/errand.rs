@@ -1,4 +1,4 @@
-//! What is asked of the cloud, and for whom.
+//! A request to the cloud, and its purpose.
 
 use super::audit::Auditing;
 use super::machines::Checking;

@@ -1,5 +1,5 @@
-//! Whether the machines are off on which somebody's static address still is: then their holders are gone, whatever their node said last.
-//! Asked only while somebody waits for such an address.
+//! Asks the cloud whether a node's machine is off, while a pod waits for a static address that is still there. If the machine is
+//! off, the holder is gone, whatever the node last reported.
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::term::{CloudTroubles, Holder};

@@ -1,4 +1,4 @@
-//! Follows the ledger: jobs that begin, move on and end, and what their calls are made with.
+//! Follows the ledger: jobs that begin, advance and end, and the rows that their calls need.
 
 use super::{CloudState, Conducting, Out};
 use crate::term::{CloudTroubles, LedgerView};

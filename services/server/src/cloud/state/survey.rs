@@ -1,4 +1,4 @@
-//! Looks at whole vSwitches, one after the other: others' addresses are not tried then, and are free again when their owners have gone.
+//! Scans one vSwitch after the other for foreign addresses. Berth then avoids them, and frees them when their owners have gone.
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::cloud::strangers::Strangers;

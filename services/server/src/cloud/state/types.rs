@@ -1,4 +1,4 @@
-//! Asks the cloud of instance types that nobody here knows whole: some in one call, and each once.
+//! Asks the cloud for the limits of instance types that Berth does not fully know: several in one call, and each only once.
 
 use super::{CloudState, Errand, NOBODY, Out};
 use crate::capacity::InstanceTypes;

@@ -1,4 +1,4 @@
-//! Allocations, in pages; and the word that some are gone.
+//! Allocations: list in pages, and release.
 
 mod release;
 

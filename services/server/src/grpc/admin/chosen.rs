@@ -1,4 +1,4 @@
-//! Commands whose addresses are chosen here, out of ranges that somebody has asked for or many at a time.
+//! Chooses the addresses for commands that name a range, or need many at a time.
 
 use super::AdminService;
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! Claims: create, delete, show, list; and what is done with one that there is.
+//! Claims: create, delete, show, list.
 
 mod change;
 

@@ -1,4 +1,4 @@
-//! What the leader asks of the cloud.
+//! The status of the leader's cloud calls.
 
 use super::AdminService;
 use crate::cloud::compare::{self, Difference};

@@ -1,4 +1,4 @@
-//! The replicas: who leads, how far each is, whether their ledgers are the same.
+//! The replicas: the leader, each one's progress, and whether their ledgers agree.
 
 use super::{AdminService, view};
 use crate::codec::hex;

@@ -1,4 +1,4 @@
-//! Everything known of one pod, and in sentences what it waits for.
+//! Collects everything about one pod, and explains what it waits for.
 
 use super::{AdminService, pod_networking, view};
 use crate::facts::Lookup;

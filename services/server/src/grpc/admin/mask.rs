@@ -1,5 +1,5 @@
-//! Calls that set something: with a mask they change the fields that it names, and nothing else. Without one, as callers of the first release ask,
-//! it is set whole.
+//! Update masks. With a mask, a call changes only the fields that it names. Without one, it replaces the whole row, as callers of
+//! the first release expect.
 
 use crate::grpc::decode::{self, Decoded};
 

@@ -1,4 +1,4 @@
-//! Who takes part: list, promote, remove.
+//! Members: list, promote, remove.
 
 use super::{AdminService, view};
 use crate::failure::Failure;

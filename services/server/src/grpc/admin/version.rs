@@ -1,4 +1,4 @@
-//! The cluster version: raised on an administrator's word.
+//! Raises the cluster version at an administrator's request.
 
 use super::AdminService;
 use crate::failure::Failure;

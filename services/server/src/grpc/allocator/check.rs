@@ -1,4 +1,4 @@
-//! CHECK and STATUS: reads of the leader's ledger, nothing changed. And whose attachment a DEL may end.
+//! CHECK and STATUS, which only read the leader's ledger. Also checks that a DEL's caller may end the attachment.
 
 use super::encode::held;
 use super::own_node;

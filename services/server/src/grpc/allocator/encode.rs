@@ -1,4 +1,4 @@
-//! What an attachment holds, on the wire: address, prefix length, gateway.
+//! Encodes an attachment's addresses, each with its prefix length and gateway.
 
 use crate::grpc::encode::told;
 use crate::request::{Allocated, Carrier};

@@ -1,4 +1,4 @@
-//! What Kubernetes' users should know of their pods and nodes.
+//! Lists the troubles of pods and nodes, for Kubernetes events.
 
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;

@@ -1,4 +1,4 @@
-//! What mends a finding, on the wire and as a command: only these, and nothing else, can be asked for by `Repair`.
+//! The repairs, on the wire and as commands. `Repair` accepts no others.
 
 use crate::grpc::decode::{self, Decoded, invalid};
 use crate::grpc::encode;

@@ -1,4 +1,4 @@
-//! What can be mended now.
+//! Lists the findings that can be repaired now.
 
 use super::mending;
 use crate::facts::Lookup;

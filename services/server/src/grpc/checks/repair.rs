@@ -1,4 +1,4 @@
-//! Mends one finding.
+//! Repairs one finding.
 
 use super::mending;
 use crate::failure::Failure;

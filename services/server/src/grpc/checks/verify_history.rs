@@ -1,4 +1,4 @@
-//! This replica's whole history, read again.
+//! Reads and verifies this replica's whole history.
 
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;

@@ -1,4 +1,4 @@
-//! Rows as sentences, each by itself: what is always said of it.
+//! Describes each kind of row in a sentence.
 
 use crate::release_policy;
 use berth_domain::row::{

@@ -1,4 +1,4 @@
-//! What can be set of a row, setting by setting: a change shows those that it has changed, and what is new or ends all of them.
+//! Lists a row's settings. An update shows those that changed; a creation or deletion shows all.
 
 use super::Names;
 use berth_domain::address::Subnet;

@@ -1,4 +1,4 @@
-//! An administrator's word for a node that cannot say it itself.
+//! An administrator confirms a node that cannot report by itself.
 
 use super::{RecoveryService, confirmed};
 use crate::failure::Failure;

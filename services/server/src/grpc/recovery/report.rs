@@ -1,4 +1,4 @@
-//! A node's own word: everything that lives there.
+//! A node reports all its living sandboxes.
 
 use super::{RecoveryService, confirmed};
 use crate::failure::Failure;

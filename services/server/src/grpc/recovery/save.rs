@@ -1,4 +1,4 @@
-//! A backup, as it is made.
+//! Streams a backup while it is made.
 
 use crate::backup::{self, Frames, Source};
 use crate::failure::Failure;

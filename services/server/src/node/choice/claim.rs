@@ -1,4 +1,5 @@
-//! What an ADD gets whose pod has a claim: its address, once nobody else can use it and it stands where the pod is.
+//! Chooses for a pod that has a claim. The pod gets its address once no other sandbox can use it, and it has reached the pod's
+//! node.
 
 use super::{
     Allocations, Choice, Decision, FACTS_LAG_MS, Found, OTHER_ZONE_ANNOTATION, Plan, REQUESTED,

@@ -1,4 +1,4 @@
-//! What an ADD gets whose pod was scheduled out of its claim's zone: another address, if the pod says so, which is its claim's from then on.
+//! Chooses for a pod that was scheduled outside its claim's zone. If the pod allows it, its claim gets a new address there.
 
 use super::claim::reaches;
 use super::{Allocations, Decision, Known, OTHER_ZONE_ANNOTATION, Plan, known, places, room};

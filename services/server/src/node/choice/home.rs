@@ -1,5 +1,5 @@
-//! Which vSwitch serves a network that names none: the one that it uses. A bridge is the gateway of one subnet, so a pod with an address of another
-//! one would not start.
+//! Chooses the vSwitch for a network that names none: the one that it already uses. A bridge is the gateway of one subnet, so a
+//! pod with an address of another would not start.
 //!
 //! No row says what a network uses: the nodes' links do, and the pods that live there. So it stays through a change of the leader, and a node whose
 //! bridge has another subnet than those of other nodes keeps it.

@@ -1,4 +1,4 @@
-//! What a pod says of its interfaces, so that its first ADD can bind all of them.
+//! Reads the interfaces that a pod lists, so that its first ADD can bind all of them.
 
 use super::Allocations;
 use crate::annotations::INTERFACES_ANNOTATION;

@@ -1,4 +1,4 @@
-//! What an ADD gets whose pod names a free claim of its namespace by its key.
+//! Chooses for a pod that names a claim of its namespace by key.
 
 use super::{Allocations, CLAIM_ANNOTATION, Decision, Known, STATIC_ANNOTATION, claim, shared};
 use crate::facts::PodFact;

@@ -1,4 +1,4 @@
-//! What an ADD gets whose pod's workload has a claim template: a free slot of it, the one with the lowest number.
+//! Chooses for a pod whose workload has a claim template: the free slot with the lowest number.
 
 use super::claim::{self, doubted, holder, is_silenced, reaches, supersedes};
 use super::{Allocations, Decision, Known, Plan, room, shared};

@@ -1,5 +1,5 @@
-//! What is certain of a pod that the facts do not name, or not any more: what its annotations ask for, or why only facts can say what it gets, and it
-//! waits. A node's agent goes by the same rule while no leader answers (`berth_domain::lending`).
+//! Decides for a pod that the facts do not name. If its annotations suffice, the ADD goes on; otherwise it waits for facts, with
+//! the reason. A node's agent follows the same rule while no leader answers (`berth_domain::lending`).
 
 use super::{CLAIM_ANNOTATION, Known, STATIC_ANNOTATION, of_zone};
 use crate::facts::{Lookup, PodFact};

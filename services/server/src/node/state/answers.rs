@@ -1,4 +1,4 @@
-//! What comes back: from the journal what became of a proposal, from a VSwitchActor what it grants.
+//! Handles the journal's outcomes and the VSwitchActors' grants.
 
 use super::{Asked, NodeState, Out, REFUSED_MAX, Tag, World, chosen, lane_full};
 use crate::failure::Failure;

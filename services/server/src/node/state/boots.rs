@@ -1,4 +1,4 @@
-//! In which boots a node was heard of. Their ids have no order; which is newer is known only by which came first.
+//! Tracks a node's boots. Boot ids have no order, so the one that arrived later counts as newer.
 
 use berth_domain::id::BootId;
 use berth_domain::row::Allocation;

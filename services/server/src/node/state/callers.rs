@@ -1,4 +1,4 @@
-//! The ADDs that come from callers: put in their attachments' lanes, in order.
+//! Puts callers' ADDs into their attachments' lanes, in order.
 
 use super::{
     ANSWER_BEFORE_DEADLINE_MS, COMMIT_BEFORE_DEADLINE_MS, LANE_MAX, NodeState, Out, World,

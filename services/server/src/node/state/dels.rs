@@ -1,4 +1,4 @@
-//! The DELs and GCs that come from callers: put in their attachments' lanes, in order.
+//! Puts callers' DELs and GCs into their attachments' lanes, in order.
 
 use super::callers::until_ms;
 use super::{LANE_MAX, NodeState, Out, World, lane_full};

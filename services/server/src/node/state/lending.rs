@@ -1,4 +1,4 @@
-//! What the node's agent has for while no leader answers: lent ahead of need, and used for its ADDs meanwhile.
+//! Lends addresses to the node's agent ahead of an outage. Until one comes, the agent's ordinary ADDs use them.
 
 use super::{NodeState, Out, Tag, World, chosen};
 use crate::journal::Committed;

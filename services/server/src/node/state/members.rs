@@ -1,4 +1,4 @@
-//! Pods that have an ENI for themselves on their node's trunk: with security groups of their own, and a VLAN id.
+//! Serves pods that get their own ENI on their node's trunk, with their own security groups and a VLAN id.
 
 use super::{CloudWorld, NodeState, Out, World};
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What a plan of jobs is made from: a node's ENIs, who waits, and what the cloud refuses.
+//! Collects the input for planning jobs: the node's ENIs, its waiting pods, and the cloud's refusals.
 
 use super::{CloudWorld, NodeState, World};
 use crate::node::pod_networking;

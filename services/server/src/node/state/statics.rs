@@ -1,4 +1,4 @@
-//! A static address comes to the node where its pod is: off the ENI on which it stands, then onto one here.
+//! Moves a static address to its pod's node: first off its old ENI, then onto one here.
 //!
 //! Two jobs, one after the other, each begun by whoever wants the address now. So a move goes on with the next ADD, whoever leads.
 //! Where each pod has an ENI of its own it is one job: the ENI comes with the address.

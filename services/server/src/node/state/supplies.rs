@@ -1,4 +1,4 @@
-//! A node in a pool: its ADDs wait for addresses on ENIs, and jobs are begun for what they need.
+//! Serves a node in a pool: its ADDs wait for addresses on ENIs, and the actor begins the jobs that bring them.
 
 use super::scenery::STUCK_MS;
 use super::{Asked, CloudWorld, NodeState, Out, Tag, World, chosen};

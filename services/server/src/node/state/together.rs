@@ -1,4 +1,4 @@
-//! Several interfaces of one pod: all of them are bound, or none is.
+//! Binds all interfaces of a pod, or none.
 //!
 //! Each is an ADD in the lane of its attachment, and is chosen for like any other. Then it waits, with what it is to get kept here, until
 //! every one has a choice; one command proposes them all. If one of them is answered with a failure, for whatever reason and wherever,

@@ -1,4 +1,4 @@
-//! The rest: asking in batches, following what was applied, keeping addresses warm, the end.
+//! The actor's upkeep: it batches requests, follows applied changes, keeps addresses warm, and cleans up at its end.
 
 use super::{Asked, NodeSnapshot, NodeState, Observation, Out, Tag, World};
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! One attachment's way: what is decided for it, asked for it and proposed for it.
+//! Moves one attachment forward: decides, requests addresses, and proposes.
 
 use super::callers::rebooted;
 use super::{NodeState, Out, Tag, World, chosen, lane_full};

@@ -1,4 +1,4 @@
-//! Addresses come: onto the ENIs that are there, then with new ones.
+//! Plans new addresses: first on existing ENIs, then on new ones.
 
 use super::{Beginning, CREATES_MAX, EniScene, Group, Intent, SETS_PER_JOB, Scene, Step, take_off};
 use berth_domain::id::{EniNumber, VSwitchId};

@@ -1,4 +1,4 @@
-//! Which ENI of this node takes a static address in: it comes alone, and never as an ENI's first.
+//! Chooses the ENI that receives a static address. The address moves alone, and is never an ENI's primary address.
 
 use super::{Beginning, CREATES_MAX, EniScene, Intent, Scene, Step, take_off};
 use berth_domain::id::{EniNumber, VSwitchId};

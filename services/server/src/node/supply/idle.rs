@@ -1,4 +1,4 @@
-//! How many warm sets of addresses there are to be, and which of those that are there go back.
+//! Computes how many warm address sets a node should have, and which ones it returns.
 
 use berth_domain::row::IdleSettings;
 use std::collections::BTreeMap;

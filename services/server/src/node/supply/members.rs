@@ -1,4 +1,4 @@
-//! ENIs for single pods on a node's trunk: as many are made as pods wait for one, and what nobody wants goes.
+//! Plans trunk members: it creates one for each waiting pod, and deletes those that no pod wants.
 
 use super::{CREATES_MAX, Host, Intent, Step};
 use berth_domain::id::{SecurityGroup, VSwitchId};

@@ -1,4 +1,4 @@
-//! Addresses go: whole ENIs first, then from the emptiest ENI; what is closed goes as soon as nobody uses it.
+//! Plans the return of addresses: whole ENIs first, then from the emptiest ENI. A closed ENI goes as soon as no pod uses it.
 
 use super::{Beginning, EniScene, Group, SETS_PER_JOB, Scene, Step};
 use berth_domain::id::{EniNumber, VSwitchId};

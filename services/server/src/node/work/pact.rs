@@ -1,4 +1,4 @@
-//! What ADDs share that are bound together: a number, and the first failure of any of them.
+//! The state that ADDs share when they are bound together: a number, and the first failure among them.
 
 use crate::failure::Failure;
 use berth_actors::{Reply, Unanswered};

@@ -1,4 +1,4 @@
-//! What administrators ask: who takes part, a vote for a learner, the end of a member.
+//! Administrators' requests: list the members, promote a learner, remove a member.
 //!
 //! A change is made in raft and noted in the ledger, with who asked and why. What was done and not noted, because the
 //! leader was lost in between, is noted when the call is repeated.

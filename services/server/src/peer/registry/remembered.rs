@@ -1,5 +1,5 @@
-//! Who the members were when this replica was here last. A start knows the log only as far as it is certain to be committed,
-//! and may know nobody by it; the list of the cluster's beginning need not be said again.
+//! Notes the members for the next start. A start knows only the log that is certainly committed, which may name no member. With
+//! the note, it does not need the initial member list again.
 
 use super::{Registry, Told};
 use crate::peer::Address;

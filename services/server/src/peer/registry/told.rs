@@ -1,5 +1,5 @@
-//! What the leader says of the members to a replica that is behind: without it, a replica whose ledger does not know the
-//! leader yet would turn it away, and so never hear of it.
+//! The leader's member list for a replica that is behind. Without it, a replica whose ledger lacks the leader would reject the
+//! leader, and never catch up.
 
 use crate::peer::Address;
 use berth_domain::id::{Endpoint, MemberId, Revision};

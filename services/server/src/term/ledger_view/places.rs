@@ -1,4 +1,4 @@
-//! Where the addresses of claims without a pod stand: on an ENI, or nowhere.
+//! Tracks the ENI, if any, of each claim without a pod.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, NodeId};

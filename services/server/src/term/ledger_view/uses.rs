@@ -1,4 +1,4 @@
-//! How many pods each network has in each vSwitch: what a network uses, no row says.
+//! Counts each network's pods in each vSwitch, because no row records which vSwitch a network uses.
 
 use berth_domain::id::{AttachmentKey, ClusterName, NetworkName, VSwitchId};
 use berth_domain::row::{Allocation, Change};

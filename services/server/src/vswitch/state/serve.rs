@@ -1,4 +1,4 @@
-//! Who gets what, in which order, and where more comes from.
+//! Serves the waiting requests in order, and finds more addresses when none are free.
 
 use super::{EXPIRE_ROWS, Out, Pool, RECLAIM_BATCH, RECLAIM_MAX, Tag, VSwitchState, Waiting, Who};
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! An administrator's word that sandboxes are gone: for addresses that stay taken although nothing proves it.
+//! Releases addresses when an administrator confirms that their sandboxes are gone, and no other proof comes.
 
 use super::super::{AdminService, view};
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! What is done with a claim that there is: extend, transfer, move.
+//! Changes of an existing claim: extend, transfer, move.
 
 use super::super::{AdminService, chosen, pod_networking, view};
 use super::{find, missing};

@@ -1,4 +1,4 @@
-//! What PodNetworkings mean for the pods that the facts know: whom one reaches, and which one a pod has.
+//! Matches PodNetworkings against the pods in the facts: the pods of a rule, and the rule of a pod.
 
 use super::super::AdminService;
 use super::pod_networkings;

@@ -1,4 +1,4 @@
-//! Allocations, and where a page of them goes on.
+//! Allocations, and the token for their next page.
 
 use crate::grpc::admin::allocation::Filter;
 use crate::grpc::decode::{Decoded, invalid};

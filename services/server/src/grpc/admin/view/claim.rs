@@ -1,4 +1,4 @@
-//! Claims: whose, which addresses, who lives there.
+//! Claims, with their owners, addresses and holders.
 
 use super::pool::texts;
 use super::{Page, page};

@@ -1,4 +1,4 @@
-//! One pod: what it has, and in sentences why, or what it waits for.
+//! One pod: its addresses and why it has them, or what it waits for.
 
 use super::allocation::allocation;
 use super::claim::{awaited, claim as of};

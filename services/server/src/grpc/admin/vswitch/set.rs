@@ -1,4 +1,4 @@
-//! What a known vSwitch is to be, by a request that names the fields it sets.
+//! Applies a request's named fields to an existing vSwitch.
 
 use super::super::mask::Mask;
 use super::subnet;
