@@ -4,7 +4,7 @@
 /// One known way to build the ledger wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// d01: a DEL ends whichever sandbox of the pod there is, by the name in front of the container's id.
+    /// A DEL ends whichever sandbox of the pod there is, by the name in front of the container's id.
     DeleteByName,
     /// A release with another generation than the one that is bound goes through, however late it comes.
     GenerationIgnored,

@@ -40,35 +40,35 @@ pub struct Options {
 #[cfg(feature = "testkit")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// m01: follower acknowledgements and votes leave before they are durable.
+    /// Follower acknowledgements and votes leave before they are durable.
     SendBeforePersist,
     /// The vote is not written.
     ForgetVote,
-    /// m02: nothing is synced, though it is said to be.
+    /// Nothing is synced, though it is said to be.
     SkipSync,
-    /// m04: where a new leader's entries differ, the old ones stay on the disk.
+    /// Where a new leader's entries differ, the old ones stay on the disk.
     KeepSuffix,
     /// A restart applies again what its snapshot has already, as far as the log still has it.
     ApplyTwice,
     /// A lone voter's messages as a leader leave before its term and vote are durable.
     LeadBeforePersist,
-    /// m05: a repeated read uses the context of the attempt before it.
+    /// A repeated read uses the context of the attempt before it.
     ReuseReadContext,
-    /// m21: a read is answered although its index is not applied yet.
+    /// A read is answered although its index is not applied yet.
     ReadBeforeApplied,
-    /// m06: a leader answers reads from its own state, without asking a quorum.
+    /// A leader answers reads from its own state, without asking a quorum.
     ReadWithoutQuorum,
-    /// m11: a snapshot that never arrived is not reported to raft.
+    /// A snapshot that never arrived is not reported to raft.
     OmitSnapshotReport,
     /// A snapshot takes the place of one that a member is fetching.
     ReplaceFetchedSnapshot,
-    /// m12: a leader that was removed goes on leading.
+    /// A leader that was removed goes on leading.
     KeepLeadingWhenRemoved,
-    /// m13: a membership change counts as made as soon as raft has taken it.
+    /// A membership change counts as made as soon as raft has taken it.
     CompleteChangeOnPropose,
-    /// m10: messages are taken from any store that uses a member's id.
+    /// Messages are taken from any store that uses a member's id.
     TrustAnyStore,
-    /// m18: a restarted replica claims to have applied everything on its disk.
+    /// A restarted replica claims to have applied everything on its disk.
     ForgetReplay,
     /// V5: election timeouts come from the library's own random generator.
     UnseededElections,

@@ -49,22 +49,22 @@ pub const ROWS: &[Row] = &[
     row(
         "ack-before-durable",
         Bug::Replica(Mutant::SendBeforePersist),
-        "acknowledgements and votes leave before they are durable (m01)",
+        "acknowledgements and votes leave before they are durable",
     ),
     row(
         "skipped-sync",
         Bug::Replica(Mutant::SkipSync),
-        "batches are said to be durable without a sync (m02)",
+        "batches are said to be durable without a sync",
     ),
     row(
         "conflicting-suffix-kept",
         Bug::Replica(Mutant::KeepSuffix),
-        "a new leader's entries do not replace the old ones on the disk (m04, Qdrant #1329)",
+        "a new leader's entries do not replace the old ones on the disk (Qdrant #1329)",
     ),
     row(
         "reused-read-context",
         Bug::Replica(Mutant::ReuseReadContext),
-        "a repeated read uses the context of the one before (m05, etcd #20418)",
+        "a repeated read uses the context of the one before (etcd #20418)",
     ),
     row(
         "vote-not-persisted",
@@ -79,7 +79,7 @@ pub const ROWS: &[Row] = &[
     row(
         "replay-forgotten",
         Bug::Replica(Mutant::ForgetReplay),
-        "a restart claims to have applied what it has not (m18)",
+        "a restart claims to have applied what it has not",
     ),
     row(
         "lone-voter-leads-early",
@@ -89,7 +89,7 @@ pub const ROWS: &[Row] = &[
     row(
         "read-before-applied",
         Bug::Replica(Mutant::ReadBeforeApplied),
-        "a read is answered although its index is not applied yet (m21)",
+        "a read is answered although its index is not applied yet",
     ),
     row(
         "commit-before-entries",
@@ -104,12 +104,12 @@ pub const ROWS: &[Row] = &[
     row(
         "del-by-name",
         Bug::Ledger(Ledger::DeleteByName),
-        "a DEL ends whichever sandbox of the pod there is (d01, Azure CNS #885)",
+        "a DEL ends whichever sandbox of the pod there is (Azure CNS #885)",
     ),
     row(
         "lost-generation-check",
         Bug::Ledger(Ledger::GenerationIgnored),
-        "a release ends a later bind than the one it names (d02)",
+        "a release ends a later bind than the one it names",
     ),
     row(
         "cooling-ignored",
