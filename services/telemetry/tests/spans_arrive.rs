@@ -98,6 +98,7 @@ fn none_is_lost() {
     let call = spans.iter().find(|span| span.name == "call").unwrap();
     assert_eq!(call.parent_span_id, parent.span_id);
     let sent_on = remote_parent(&sent_on.unwrap()).unwrap();
+    assert_eq!(sent_on.trace_id, parent.trace_id);
     assert_eq!(sent_on.span_id.as_slice(), call.span_id);
     // The negative control: what is not ours is not sent, and none of the steps hangs elsewhere.
     let step = |span: &&Span| span.name == "step" && span.parent_span_id == call.span_id;

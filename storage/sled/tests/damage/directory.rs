@@ -199,7 +199,7 @@ fn a_half_written_sled_snapshot_does_not_stop_a_start() {
 }
 
 #[test]
-fn the_ballast_is_kept_given_up_and_made_again() {
+fn the_ballast_is_kept_and_made_again() {
     // The ballast occupies its room on the disk, and comes back with the next opening after it was removed.
     let place = tempfile::tempdir().unwrap();
     let path = place.path().join("data");
