@@ -79,7 +79,7 @@ pub const ROWS: &[Row] = &[
     row(
         "replay-forgotten",
         Bug::Replica(Mutant::ForgetReplay),
-        "a restart claims to have applied what it has not",
+        "a restart counts entries as applied without replaying them",
     ),
     row(
         "lone-voter-leads-early",
@@ -99,7 +99,7 @@ pub const ROWS: &[Row] = &[
     row(
         "committed-alone",
         Bug::Replica(Mutant::CommitAlone),
-        "a leader takes for committed what its own disk has",
+        "a leader commits entries without a quorum",
     ),
     row(
         "del-by-name",
@@ -114,7 +114,7 @@ pub const ROWS: &[Row] = &[
     row(
         "cooling-ignored",
         Bug::Ledger(Ledger::CoolingIgnored),
-        "what is given back is free at once",
+        "a released address is free at once",
     ),
     row(
         "snapshot-without-requests",
@@ -139,12 +139,12 @@ pub const ROWS: &[Row] = &[
     row(
         "grants-after-restore",
         Bug::Ledger(Ledger::GrantsAfterRestore),
-        "after an old backup is restored, addresses are given out before the nodes have said what lives there",
+        "a restored cluster assigns addresses before the nodes have reported their pods",
     ),
     row(
         "unknown-is-failure",
         Bug::Server(Server::UnknownIsFailure),
-        "what is under way at a leader change is said not to have happened",
+        "a leader change reports commands in flight as failed",
     ),
     row(
         "compacted-past-history",
@@ -174,7 +174,7 @@ pub const ROWS: &[Row] = &[
     row(
         "rests-unheard",
         Bug::Server(Server::RestsUnheard),
-        "a node does not hear of addresses that rest on its ENIs, and thinks them emptier than they are",
+        "a node does not count the cooling addresses on its ENIs",
     ),
 ];
 

@@ -1,5 +1,5 @@
-//! Reads a backup. It verifies every checksum, the history's chain and the ledger's rules, and that a replay of the history gives
-//! the ledger.
+//! Reads a backup. It verifies every checksum, the history's chain and the ledger's rules. If the history goes back to the
+//! beginning, its replay must give the ledger.
 
 use super::frame::{Frame, Kind, Reading};
 use super::{Contents, Error};

@@ -1,4 +1,5 @@
-//! The time that the history shows. It follows the wall clock, but ignores a short step back.
+//! The time that the history shows. It follows the wall clock, but accepts a jump back only after it has lasted, at most ten
+//! minutes.
 //!
 //! Who sets a clock wrong sets it right again, and nobody can say at once which of the two it was. A clock that is ahead is followed: only what
 //! happens meanwhile is written down too late, and what comes after it is right again. One that is behind would put what happens now before

@@ -1,5 +1,5 @@
-//! Handles silent and lost nodes. The leader ends their sessions, frees addresses on the evidence of two witnesses, and hands a
-//! static address over once its holder is confirmed gone.
+//! Handles silent and lost nodes. The leader ends their sessions, and frees sandboxes that the agent misses; for a dynamic
+//! address, Kubernetes must miss the pod too. It hands a static address over once its holder is confirmed gone.
 
 use super::Router;
 use super::departed::Suspect;

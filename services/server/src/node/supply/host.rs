@@ -1,4 +1,5 @@
-//! Chooses the ENI that receives a static address. The address moves alone, and is never an ENI's primary address.
+//! Chooses the ENI that receives a static address. On a shared ENI the address moves alone, and is never the primary one. On an
+//! exclusive node it comes with its own ENI.
 
 use super::{Beginning, CREATES_MAX, EniScene, Intent, Scene, Step, take_off};
 use berth_domain::id::{EniNumber, VSwitchId};
