@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "berth/v1/nouns.proto",
     "berth/v1/allocator.proto",
+    "berth/v1/network.proto",
     "berth/v1/sessions.proto",
     "berth/v1/facts.proto",
     "berth/v1/history.proto",

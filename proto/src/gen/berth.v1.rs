@@ -1291,6 +1291,423 @@ pub mod allocator_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchNetworkRequest {
+    /// The caller's node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// `origin` and `revision` of the last synced update that the caller has applied; empty and 0 = it has none.
+    #[prost(string, tag = "2")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+/// Apply the fields in the order of their numbers. A later entry for a node or an address replaces the earlier one.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NetworkUpdate {
+    /// Revisions compare only within one origin. Another cluster, or a restored one, has another origin.
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// A snapshot begins with this update, and ends with the next `synced` one. Then it replaces all that the caller had.
+    #[prost(bool, tag = "3")]
+    pub begins_snapshot: bool,
+    /// With this update the caller has everything up to `revision`, which was the server's newest.
+    #[prost(bool, tag = "4")]
+    pub synced: bool,
+    /// The ledger may lack running pods, as after a restore. Such a snapshot adds to what the caller has, and removes nothing.
+    /// A complete snapshot follows when the ledger is complete.
+    #[prost(bool, tag = "5")]
+    pub partial: bool,
+    /// All subnets; absent = unchanged.
+    #[prost(message, optional, tag = "6")]
+    pub subnets: ::core::option::Option<PodSubnets>,
+    /// New and changed ones.
+    #[prost(message, repeated, tag = "7")]
+    pub nodes: ::prost::alloc::vec::Vec<PeerNode>,
+    /// The addresses of routed vSwitches that have come, moved or gone.
+    #[prost(message, repeated, tag = "8")]
+    pub locations: ::prost::alloc::vec::Vec<AddressLocations>,
+    #[prost(uint64, repeated, tag = "9")]
+    pub removed_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PodSubnets {
+    #[prost(message, repeated, tag = "1")]
+    pub subnets: ::prost::alloc::vec::Vec<PodSubnet>,
+}
+/// One CIDR of a routed vSwitch.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PodSubnet {
+    /// "10.88.0.0/16"
+    #[prost(string, tag = "1")]
+    pub cidr: ::prost::alloc::string::String,
+    /// The CNI networks that have an allocation in the vSwitch.
+    #[prost(string, repeated, tag = "2")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerNode {
+    /// Never 0.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Absent = its agent has not reported one.
+    #[prost(message, optional, tag = "3")]
+    pub endpoint: ::core::option::Option<NodeEndpoint>,
+}
+/// Where other nodes send the packets for a node's pods.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeEndpoint {
+    /// At most one of each family. Tunnels use the first.
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The UDP port of its overlay; 0 = the node has no overlay.
+    #[prost(uint32, tag = "2")]
+    pub vxlan_port: u32,
+}
+/// Addresses that are bound on one node, or that it keeps warm or was lent.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressLocations {
+    /// 0 = they are on no node any more.
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// Claims hold them, so they can move while their old sandbox still exists.
+    #[prost(bool, tag = "2")]
+    pub is_static: bool,
+    /// 4 bytes each, in network order.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub ipv4: ::prost::bytes::Bytes,
+    /// 16 bytes each.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub ipv6: ::prost::bytes::Bytes,
+}
+/// Something that keeps a node from carrying its pods' packets.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NetworkProblem {
+    /// In one word: "PeerUnreachable", "MtuTooLarge", "Firewall".
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The cause, and what to do.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// The other node, if the problem concerns one. While that node's agent is silent, the problem is not shown: the node may just be off.
+    #[prost(string, tag = "3")]
+    pub peer: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod network_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct NetworkClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl NetworkClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> NetworkClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> NetworkClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            NetworkClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// A snapshot, then changes, and an update without changes at least every 15 s. A caller that names the revision that it has gets only the
+        /// changes since then, if the server still has them.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchNetworkRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::NetworkUpdate>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/berth.v1.Network/Watch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("berth.v1.Network", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod network_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with NetworkServer.
+    #[async_trait]
+    pub trait Network: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::NetworkUpdate, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// A snapshot, then changes, and an update without changes at least every 15 s. A caller that names the revision that it has gets only the
+        /// changes since then, if the server still has them.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchNetworkRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct NetworkServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> NetworkServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for NetworkServer<T>
+    where
+        T: Network,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/berth.v1.Network/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: Network>(pub Arc<T>);
+                    impl<
+                        T: Network,
+                    > tonic::server::ServerStreamingService<super::WatchNetworkRequest>
+                    for WatchSvc<T> {
+                        type Response = super::NetworkUpdate;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::WatchNetworkRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Network>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for NetworkServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "berth.v1.Network";
+    impl<T> tonic::server::NamedService for NetworkServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSessionRequest {
     /// The node's name, as registered.
     #[prost(string, tag = "1")]
@@ -1471,6 +1888,12 @@ pub struct RenewSessionRequest {
     /// ENIs that pods need and the node's kernel does not show. Complete each time, and at most 20. No new pod gets their addresses.
     #[prost(message, repeated, tag = "170")]
     pub missing_enis: ::prost::alloc::vec::Vec<MissingEni>,
+    /// Stored in the ledger, and streamed to all nodes. Absent = unchanged.
+    #[prost(message, optional, tag = "180")]
+    pub endpoint: ::core::option::Option<NodeEndpoint>,
+    /// Complete each time, and at most 20.
+    #[prost(message, repeated, tag = "181")]
+    pub network_problems: ::prost::alloc::vec::Vec<NetworkProblem>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

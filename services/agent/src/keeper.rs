@@ -259,6 +259,8 @@ async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> 
         sent_at_ms,
         living,
         missing_enis: agent.links.missing_enis(),
+        endpoint: None,
+        network_problems: Vec::new(),
     };
     // Later than the arming: the kernel's time began first.
     let sent_ms = boot_time_ms();

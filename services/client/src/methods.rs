@@ -6,6 +6,7 @@ use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::allocator_client::AllocatorClient;
 use berth_proto::v1::checks_client::ChecksClient;
 use berth_proto::v1::facts_client::FactsClient;
+use berth_proto::v1::network_client::NetworkClient;
 use berth_proto::v1::recovery_client::RecoveryClient;
 use berth_proto::v1::*;
 use futures::future::BoxFuture;
@@ -306,8 +307,11 @@ typed_calls! {
     verify_history = ChecksClient(VerifyHistoryRequest) -> Streaming<VerifyHistoryResponse>, STREAM;
     /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
     save_snapshot = RecoveryClient(SaveSnapshotRequest) -> Streaming<SaveSnapshotResponse>, STREAM;
+    /// Nodes and address locations, then their changes. The deadline is for the first answer, not for the stream.
+    watch_network = NetworkClient(WatchNetworkRequest) -> Streaming<NetworkUpdate>, STREAM;
 }
 
+impl Carried for WatchNetworkRequest {}
 impl Carried for VerifyHistoryRequest {}
 
 impl Carried for WatchHistoryRequest {}
