@@ -1302,7 +1302,6 @@ pub struct WatchNetworkRequest {
     pub revision: u64,
 }
 /// Apply the fields in the order of their numbers. A later entry for a node or an address replaces the earlier one.
-#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NetworkUpdate {
     /// Revisions compare only within one origin. Another cluster, or a restored one, has another origin.
@@ -1373,7 +1372,6 @@ pub struct NodeEndpoint {
     pub vxlan_port: u32,
 }
 /// Addresses that are bound on one node, or that it keeps warm or was lent.
-#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddressLocations {
     /// 0 = they are on no node any more.

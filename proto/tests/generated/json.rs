@@ -88,12 +88,14 @@ const FLAT: &[(&str, &str)] = &[
 /// What a server wants back as it is, and the fields beside it say in words.
 const NOT_PRINTED: &[&str] = &["Finding.mending", "ListHistoryResponse.next_page_token"];
 
+/// Messages with raw bytes, which no command prints.
+const BINARY: &[&str] = &["AddressLocations", "NetworkUpdate", "SaveSnapshotResponse"];
+
 /// Has every message of `berth.v1` that a server answers with written as JSON, where the feature is on.
 pub fn attributes(files: &FileDescriptorSet, mut builder: Builder) -> Builder {
     let files = { files.file.iter() }.filter(|file| file.package() == "berth.v1");
     let names = files.flat_map(|file| file.message_type.iter().map(|message| message.name()));
-    // A backup's bytes are for its file.
-    for name in names.filter(|name| !name.ends_with("Request") && *name != "SaveSnapshotResponse") {
+    for name in names.filter(|name| !name.ends_with("Request") && !BINARY.contains(name)) {
         let derive = r#"#[cfg_attr(feature = "json", derive(serde::Serialize))]"#;
         builder = builder.type_attribute(format!(".berth.v1.{name}"), derive);
     }
