@@ -2,6 +2,7 @@
 //!
 //! Everything is built once, by clippy, which compiles what it lints. The test programs wait most of their time: they run
 //! side by side, and the simulation, which needs the processor and no clock, runs beside all this at the lowest priority.
+//! The Kubernetes cluster comes last and alone, because its programs take both cores.
 
 mod built;
 pub mod packages;
@@ -47,10 +48,12 @@ pub enum Name {
     Simulation,
     /// The same with planted bugs, each of which must be found
     Planted,
+    /// The chart on real kubelets, with packets on every path; needs root
+    Cluster,
 }
 
 /// Features that compile the tests that need more than a toolchain, what they test, and what they need.
-const FULL_TESTS: [(&str, &str, &str); 7] = [
+const FULL_TESTS: [(&str, &str, &str); 8] = [
     (
         "berth-store/root-tests",
         "power cuts and full disks, on loop devices",
@@ -82,6 +85,11 @@ const FULL_TESTS: [(&str, &str, &str); 7] = [
         "helm",
     ),
     (
+        "berth-tidy/shellcheck-tests",
+        "the shell scripts",
+        "shellcheck",
+    ),
+    (
         "berth-operator-tests/api-server-tests",
         "the chart and the configuration objects on Kubernetes' own API servers",
         "helm, kubectl, etcd and kube-apiserver",
@@ -102,7 +110,13 @@ const PLANTED: [&str; 2] = ["--planted", "500"];
 pub fn run(arguments: Arguments) -> Result<bool> {
     let full = !arguments.portable;
     let wanted = |name: Name| arguments.only.is_empty() || arguments.only.contains(&name);
-    if full && wanted(Name::Tests) {
+    if !full && arguments.only.contains(&Name::Cluster) {
+        return Err(Error::new(
+            "the stage cluster needs root: leave out --portable",
+        ));
+    }
+    let cluster = full && wanted(Name::Cluster);
+    if cluster || (full && wanted(Name::Tests)) {
         packages::provide()?;
     }
     let mut stages = Stages::default();
@@ -111,7 +125,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         stages.add(Stage::run(Name::Format, format)?);
     }
     let tests = wanted(Name::Tests);
-    let builds = tests || wanted(Name::Build);
+    let builds = tests || cluster || wanted(Name::Build);
     let mut programs = Vec::new();
     if builds {
         let (stage, built) = built::build(everything(full)?)?;
@@ -129,8 +143,18 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         beside?.into_iter().for_each(|stage| stages.add(stage));
         Ok::<(), Error>(())
     })?;
+    if cluster {
+        stages.add(Stage::run(Name::Cluster, cluster_test()?)?);
+    }
     sum_up(&stages, &arguments)?;
     Ok(stages.held())
+}
+
+/// With the programs that the stage `build` has made.
+fn cluster_test() -> Result<Command> {
+    let mut command = Command::new(workspace::root()?.join("tests/kubernetes/test.sh"));
+    command.arg(workspace::target()?.join("debug"));
+    Ok(command)
 }
 
 /// What needs the processor only; if everything is built, at the lowest priority, because tests run.
@@ -155,6 +179,9 @@ fn sum_up(stages: &Stages, arguments: &Arguments) -> Result<()> {
         for (feature, what, needed) in FULL_TESTS {
             println!("  {what} (feature {feature}; needs {needed})");
         }
+        println!(
+            "  the chart on real kubelets (stage cluster; needs root and Kubernetes' programs)"
+        );
     }
     for complaint in stages.complaints() {
         println!("! {complaint}");

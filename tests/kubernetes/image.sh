@@ -1,0 +1,19 @@
+#!/bin/bash
+# image.sh FOLDER [TAG] >ARCHIVE: an image localhost/berth of the programs in this folder, in seconds even from a debug build.
+# `cargo xtask dist` makes the real one, which is compressed and has the licences.
+set -euo pipefail
+. "$(dirname "$0")/env.sh"
+programs=$(realpath "${1:?usage: image.sh FOLDER [TAG] >ARCHIVE}")
+tag=${2:-$(sed -n 's/^appVersion: //p' "$HARNESS/../../deploy/chart/Chart.yaml")}
+work=$(mktemp -d)
+trap 'rm -r "$work"' EXIT
+cd "$work"
+
+mkdir -p root/usr/{local/bin,sbin}
+for program in berthd berthctl berth-{agent,cni,operator}; do
+  strip -o "root/usr/local/bin/$program" "$programs/$program"
+done
+cp /usr/sbin/{nft,iptables-legacy,ip6tables-legacy} root/usr/sbin/
+# ldd fails for a static program.
+{ ldd root/usr/{local/bin,sbin}/* || true; } | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp --dereference --parents --target-directory root
+pack_image root "localhost/berth:$tag" '["berthd"]'

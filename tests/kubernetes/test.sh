@@ -1,0 +1,103 @@
+#!/bin/bash
+# Promise: on nodes that have no CNI plugin and share no link, the chart with subnets as its only values carries packets on every path.
+#
+# test.sh FOLDER [HELM-ARGUMENT...]: the stage `cluster` of `cargo xtask test`, with the programs in this folder.
+# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1.
+set -euo pipefail
+programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")
+values=(--set 'subnets[0].cidr=10.88.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:88::/64' "${@:2}")
+export NAME=${NAME:-test-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=60
+if ! unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null; then
+  echo "NOTE: this kernel has no VXLAN, so the nodes share a link and use direct routes"
+  TOPOLOGY=lan
+  values+=(--set network.mode=direct)
+fi
+. "$(dirname "$0")/env.sh"
+[ ! -e "$STATE" ] || { echo "there is a cluster $NAME already; remove it with down.sh --wipe, or choose another NAME" >&2; exit 2; }
+
+step() { printf '%4d s  %s\n' "$SECONDS" "$1"; }
+berthctl() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" kubectl berth "$@"; }
+
+show_state() {
+  kubectl get nodes,pods --all-namespaces --output wide
+  kubectl get events --all-namespaces --field-selector type=Warning | tail -n 30
+  kubectl --namespace berth logs --selector app.kubernetes.io/name=berth --all-containers --prefix --tail 15
+}
+
+finish() {
+  local status=$?
+  set +e
+  if [ "$status" = 1 ]; then show_state; fi
+  if [ -n "${BERTH_KEEP_RUNS:-}" ]; then
+    echo "the cluster runs on; remove it with: NAME=$NAME $HARNESS/down.sh --wipe"
+  else
+    "$HARNESS/down.sh" --wipe && kill -- "-$janitor" || status=1
+  fi
+  exit "$status"
+}
+
+# The nodes would outlive a test that is killed.
+if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
+  # shellcheck disable=SC2016 # the inner shell expands them
+  setsid bash -c 'tail --pid "$0" --follow /dev/null; "$1" --wipe' $$ "$HARNESS/down.sh" >/dev/null 2>&1 &
+  janitor=$!
+fi
+trap finish EXIT
+trap 'exit 130' INT TERM
+
+start_static_pod() { # NODE
+  kubectl apply --filename - >/dev/null <<END
+apiVersion: v1
+kind: Pod
+metadata: {name: static, annotations: {berth.io/static-address: never}}
+spec:
+  nodeSelector: {kubernetes.io/hostname: $1}
+  containers:
+  - name: web
+    image: localhost/busybox:1
+    command: [sh, -c, 'mkdir /www; echo $1 >/www/index.html; trap exit TERM; httpd -f -p 80 -h /www & wait']
+END
+  kubectl wait --for=condition=Ready pod/static --timeout=120s >/dev/null
+}
+static_addresses() { kubectl get pod static --output 'jsonpath={.status.podIPs[*].ip}'; }
+answers_from() { # NODE CALLER ADDRESS
+  local host=$3
+  [[ $host != *:* ]] || host="[$host]"
+  [ "$(kubectl exec "$2" -- timeout 4 wget -qO- "http://$host/")" = "$1" ]
+}
+# The pods client and far are those of paths.sh, one on each worker.
+reach_static_pod() { # NODE
+  for address in $(static_addresses); do
+    for caller in client far; do retry "$PATIENCE" answers_from "$1" "$caller" "$address"; done
+  done
+}
+
+step "three nodes, dual stack, topology $TOPOLOGY"
+mkdir -p "$STATE"/{images,plugins}
+ln -s "$programs/berthctl" "$STATE/plugins/kubectl-berth"
+"$HARNESS/image.sh" "$programs" >"$STATE/images/berth.tar"
+"$HARNESS/up.sh" >/dev/null
+
+step "helm install"
+helm install berth "$HARNESS/../../deploy/chart" --namespace berth --create-namespace "${values[@]}" >/dev/null
+kubectl wait --for=condition=Ready node --all --timeout=240s >/dev/null
+
+step "every path"
+"$HARNESS/paths.sh"
+
+step "a static pod moves from n1 to n2"
+start_static_pod n1
+before=$(static_addresses)
+reach_static_pod n1
+kubectl delete pod static >/dev/null
+start_static_pod n2
+[ "$(static_addresses)" = "$before" ] || { echo "its addresses were $before, and are $(static_addresses)"; exit 1; }
+reach_static_pod n2
+
+step "berthctl check"
+berthctl login >/dev/null
+# What the agents saw while the nodes started passes with their next probes.
+retry "$PATIENCE" berthctl check || true
+berthctl check
+
+step "all as expected"
