@@ -47,6 +47,8 @@ mod report;
 
 mod links;
 
+mod link_records;
+
 mod eni_config;
 
 mod fence;

@@ -298,7 +298,10 @@ fn open_links(arguments: &Arguments, boot_id: &str) -> Result<Links, Error> {
         uplink: arguments.uplink.clone().filter(|name| !name.is_empty()),
     };
     let folder = arguments.state_dir.join("links");
-    let node = berth_datapath::Node::open(&folder, boot_id, settings).map_err(at(&folder))?;
+    let (records, found) =
+        crate::link_records::Records::open(&folder, boot_id).map_err(at(&folder))?;
+    let has_made_links = records.exist();
+    let node = berth_datapath::Node::open(Box::new(records), found, has_made_links, settings)?;
     Ok(Links::new(node, config.defaults))
 }
 

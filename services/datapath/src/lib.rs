@@ -17,6 +17,7 @@ mod plan;
 mod netfilter;
 
 mod records;
+pub use records::Records;
 
 mod kernel;
 

@@ -6,13 +6,13 @@ pub use upkeep::Held;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 
 use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
 use tracing::warn;
 
 use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Owner, Request, SIDE_PREFIX};
+use crate::error::During;
 use crate::kernel::{Item, Kernel, Link, Namespace, setting};
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
@@ -34,7 +34,8 @@ pub struct Settings {
 #[derive(Debug)]
 pub struct Node {
     settings: Settings,
-    records: Records,
+    records: Box<dyn Records>,
+    has_made_links: bool,
     attachments: BTreeMap<Owner, Attachment>,
     /// What each needed on the node when it was last looked at. After its ENI has gone, that cannot be planned again.
     planned: BTreeMap<Owner, Items>,
@@ -49,12 +50,17 @@ pub struct Node {
 }
 
 impl Node {
-    /// With the attachments that an earlier run made in this boot. It changes nothing in the kernel.
-    pub fn open(folder: &Path, boot_id: &str, settings: Settings) -> io::Result<Self> {
-        let (records, found) = Records::open(folder, boot_id)?;
+    /// `found`: what an earlier run recorded in this boot. It changes nothing in the kernel.
+    pub fn open(
+        records: Box<dyn Records>,
+        found: Vec<Attachment>,
+        has_made_links: bool,
+        settings: Settings,
+    ) -> io::Result<Self> {
         let mut node = Self {
             settings,
             records,
+            has_made_links,
             attachments: found
                 .into_iter()
                 .map(|one| (one.request.owner.clone(), one))
@@ -79,7 +85,7 @@ impl Node {
 
     /// False where Berth only assigns addresses. Then nothing on the node is this agent's.
     pub fn is_used(&self) -> bool {
-        self.records.exist() || !self.settings.pod_cidrs.is_empty()
+        self.has_made_links || !self.settings.pod_cidrs.is_empty()
     }
 
     /// Those that have not ended.
@@ -286,7 +292,9 @@ impl Node {
         let now_ms = boot_time_ms();
         let ended_at_ms = *attachment.ended_at_ms.get_or_insert(now_ms);
         if self.is_eni_back(kernel, &attachment)? || now_ms > ended_at_ms + RETURNS_WITHIN_MS {
-            self.records.remove(owner)?;
+            self.records
+                .remove(owner)
+                .during("remove the link's record")?;
             self.attachments.remove(owner);
         } else {
             self.remember(attachment)?;
@@ -312,7 +320,8 @@ impl Node {
     fn remember(&mut self, attachment: Attachment) -> Result<(), Error> {
         let owner = attachment.request.owner.clone();
         if self.attachments.get(&owner) != Some(&attachment) {
-            self.records.write(&attachment)?;
+            self.records.write(&attachment).during("record the link")?;
+            self.has_made_links = true;
             self.attachments.insert(owner, attachment);
         }
         Ok(())

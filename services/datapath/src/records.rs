@@ -1,77 +1,14 @@
-//! One JSON file for each attachment, in a folder for each boot.
-//!
-//! The files have to outlive the agent but not the kernel, so nobody waits for the disk.
+//! Where a node's attachments are kept between two runs of the agent.
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{fmt, io};
 
 use crate::attachment::{Attachment, Owner};
-use crate::error::{During, Error};
 
-#[derive(Debug)]
-pub struct Records {
-    folder: PathBuf,
-}
+/// The caller's storage. A record has to outlive the process but not the kernel, so it need not be synced.
+pub trait Records: fmt::Debug + Send {
+    /// Adds or replaces the record of the attachment's owner. Called before the link is made.
+    fn write(&self, attachment: &Attachment) -> io::Result<()>;
 
-impl Records {
-    /// With the attachments of this boot. It deletes those of other boots.
-    pub fn open(root: &Path, boot_id: &str) -> io::Result<(Self, Vec<Attachment>)> {
-        let folder = root.join(boot_id);
-        let mut found = Vec::new();
-        if root.exists() {
-            fs::create_dir_all(&folder)?;
-            entries(root)?
-                .iter()
-                .filter(|boot| **boot != folder && boot.is_dir())
-                .try_for_each(fs::remove_dir_all)?;
-            for path in entries(&folder)?
-                .iter()
-                .filter(|path| path.extension() == Some("json".as_ref()))
-            {
-                match serde_json::from_slice(&fs::read(path)?) {
-                    Ok(attachment) => found.push(attachment),
-                    Err(reason) => {
-                        tracing::warn!(file = %path.display(), %reason, "this pod's link will not be repaired; delete the pod")
-                    }
-                }
-            }
-        }
-        Ok((Self { folder }, found))
-    }
-
-    /// Whether this agent has ever made a link.
-    pub fn exist(&self) -> bool {
-        self.folder.exists()
-    }
-
-    pub fn write(&self, attachment: &Attachment) -> Result<(), Error> {
-        let (fresh, path) = (
-            self.folder.join("new"),
-            self.path(&attachment.request.owner),
-        );
-        let write = || -> io::Result<()> {
-            fs::create_dir_all(&self.folder)?;
-            fs::write(&fresh, serde_json::to_vec(attachment)?)?;
-            fs::rename(&fresh, &path)
-        };
-        write().during(format_args!("write {}", path.display()))
-    }
-
-    pub fn remove(&self, owner: &Owner) -> Result<(), Error> {
-        let path = self.path(owner);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed.during(format_args!("remove {}", path.display())),
-        }
-    }
-
-    fn path(&self, owner: &Owner) -> PathBuf {
-        self.folder.join(owner.node_mac().name("") + ".json")
-    }
-}
-
-fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(folder)?
-        .map(|entry| Ok(entry?.path()))
-        .collect()
+    /// Removes the owner's record, if there is one.
+    fn remove(&self, owner: &Owner) -> io::Result<()>;
 }
