@@ -32,6 +32,8 @@ mod status;
 
 mod version;
 
+mod loopback;
+
 mod result;
 
 mod error;
@@ -61,6 +63,9 @@ fn main() -> ExitCode {
     let cni_version = config::version_to_echo(decoded.as_ref().unwrap_or(&nothing)).to_owned();
     let outcome = environment.and_then(|environment| match environment.verb {
         Verb::Version => Ok(Some(version::run(&cni_version))),
+        _ if decoded.as_ref().is_ok_and(loopback::is_asked) => {
+            loopback::run(&environment, &decoded?)
+        }
         // What cannot be read says nothing, and its sandbox is gone all the same.
         Verb::Del => release(environment, decoded, started),
         _ => answer(environment, Config::read(&decoded?)?, started),
