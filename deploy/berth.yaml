@@ -42,7 +42,8 @@ metadata:
   namespace: berth
 automountServiceAccountToken: false
 ---
-# The subnets, for which the operator makes VSwitch objects, and the network's configuration, which is installed on every node.
+# What the values say about the network. The operator makes a VSwitch object of each subnet, and of network.json the nodes'
+# configuration in the ConfigMap berth-node. Without a choice here, a new cluster gets the overlay and a running one keeps its network.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -57,33 +58,22 @@ data:
         "zone": "default"
       }
     ]
-  10-berth.conflist: |
+  network.json: |
     {
-      "cniVersion": "1.0.0",
-      "name": "pods",
-      "plugins": [
-        {
-          "bridge": "berth0",
-          "capabilities": {
-            "io.kubernetes.cri.pod-annotations": true
-          },
-          "forceAddress": true,
-          "ipMasq": false,
-          "ipam": {
-            "endpoints": [
-              "unix:///run/berth/agent.sock"
-            ],
-            "routes": [
-              {
-                "dst": "0.0.0.0/0"
-              }
-            ],
-            "type": "berth-cni"
-          },
-          "isGateway": true,
-          "type": "bridge"
-        }
-      ]
+      "chained": [],
+      "choice": null,
+      "ipam": {
+        "endpoints": [
+          "unix:///run/berth/agent.sock"
+        ],
+        "routes": [
+          {
+            "dst": "0.0.0.0/0"
+          }
+        ],
+        "type": "berth-cni"
+      },
+      "name": "pods"
     }
 ---
 # What every start is told. The operator's ConfigMap berth-cluster, made once the cluster has begun, wins over it: no server that has
@@ -865,6 +855,9 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
     verbs: [list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [servicecidrs]
+    verbs: [list]
   - apiGroups: [apps]
     resources: [statefulsets, deployments]
     verbs: [list, watch]
@@ -956,12 +949,16 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-ca]
+    resourceNames: [berth-ca, berth-node]
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-cluster]
+    resourceNames: [berth-cluster, berth-network]
     verbs: [get]
+  # Only as a dry run: before Kubernetes 1.33, a refused Service is the one way to learn the Service CIDRs.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [create]
   - apiGroups: [""]
     resources: [services]
     resourceNames:
@@ -1096,6 +1093,8 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_CONFLIST
               value: /etc/berth/network/10-berth.conflist
+            - name: BERTH_AGENT_OVERLAY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
             - name: BERTH_CNI_BIN_DIR
               value: /host/bin
             - name: BERTH_CNI_CONF_DIR
@@ -1129,6 +1128,16 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_LOG_FORMAT
               value: json
+            - name: BERTH_AGENT_NODE_IPS
+              valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
+            - name: BERTH_AGENT_OVERLAY_NETWORKS
+              value: "pods"
+            - name: BERTH_AGENT_OVERLAY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
+            - name: BERTH_AGENT_POD_CIDRS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_POD_CIDRS, optional: true}}
+            - name: BERTH_AGENT_UPLINK
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_UPLINK, optional: true}}
           resources: {"limits":{"memory":"256Mi"},"requests":{"cpu":"20m","memory":"32Mi"}}
           # It enters pods' network namespaces.
           securityContext:
@@ -1165,7 +1174,8 @@ spec:
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
         - {name: conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
-        - {name: network, configMap: {name: berth-network}}
+        # The operator makes it. In an upgrade the agent need not wait for that: the node has its configuration.
+        - {name: network, configMap: {name: berth-node, optional: true, items: [{key: conflist, path: 10-berth.conflist}]}}
         # The operator makes it.
         - {name: ca, configMap: {name: berth-ca}}
         - name: token
@@ -1185,6 +1195,10 @@ metadata:
     app.kubernetes.io/component: operator
 spec:
   replicas: 2
+  # The old pod has to go first: there may be no free node for one more.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels:
       app.kubernetes.io/name: berth
@@ -1206,6 +1220,7 @@ spec:
         - {key: node.kubernetes.io/network-unavailable, operator: Exists}
         - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists}
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+        - {key: CriticalAddonsOnly, operator: Exists}
       affinity:
         podAntiAffinity:
           # Their ports are the nodes'.
@@ -1244,6 +1259,8 @@ spec:
               value: /var/lib/berth-operator/cert.pem
             - name: BERTH_TLS_KEY
               value: /var/lib/berth-operator/key.pem
+            - name: BERTH_NETWORK
+              value: berth-network
             - name: BERTH_SUBNETS
               value: /etc/berth/subnets.json
             - name: BERTH_VOLUMES
@@ -1306,6 +1323,7 @@ spec:
         - {key: node.kubernetes.io/network-unavailable, operator: Exists}
         - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists}
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+        - {key: CriticalAddonsOnly, operator: Exists}
         # Its data are on its node: nothing is won by leaving it.
         - {key: node.kubernetes.io/unreachable, operator: Exists}
       affinity:

@@ -1,6 +1,6 @@
 # Only the subnets have to be said. ../kubernetes.md is the manual.
 
-# Where pods get their addresses from: one subnet or more in each zone that has nodes. Each becomes a VSwitch object. If you take one
+# Where pods get their addresses from. Each subnet becomes a VSwitch object. If you take one
 # out of this list, its object stays until `kubectl delete vswitch`.
 #   subnets:
 #     - cidr: 10.88.0.0/16
@@ -18,22 +18,34 @@ imagePullSecrets: []
 
 # What runs on every node: the agent, the plugin berth-cni and the network's configuration.
 network:
+  # How pods' packets travel:
+  #   overlay   VXLAN between nodes, which may be anywhere. Open UDP port 4789 between them.
+  #   direct    the same, but plain routes between nodes that share a link
+  #   routed    no tunnel: all nodes share a link, and pods are on it too
+  #   bridge    the reference plugin of that name, with the bridge berth0
+  # Empty: a new cluster gets the overlay, and a running one keeps what it has.
+  mode: ""
+  # Whether pods use their node's address towards the outside. Default: true in the first three modes.
+  #   masquerade: false
+  # Of pods' interfaces. Default: the uplink's, less what the tunnel needs.
+  #   mtu: 1400
+  # Default: 4789. All nodes need the same, so traffic between them is interrupted while a change rolls out.
+  #   vxlanPort: 8472
   name: pods
   # Sorts before every other plugin's file in /etc/cni/net.d.
   file: 10-berth.conflist
-  # The plugin that makes pods' interfaces, with its own options; Berth's are added. berth-cni itself can do it: ../data-path.md
-  plugin:
-    type: bridge
-    bridge: berth0
-    isGateway: true
-    forceAddress: true             # the bridge follows a subnet that is enlarged
-    ipMasq: false
+  # With a mode: more keys of its plugin, such as {uplink: eth1}; ../data-path.md lists those of berth-cni.
+  # Without one: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.
+  plugin: {}
   # Pods' routes. Default: a default route of each address family that the subnets have.
   #   routes: [{dst: 10.0.0.0/8}]
-  # Plugins behind it, for instance {type: portmap, capabilities: {portMappings: true}} for hostPort.
+  # Plugins behind it, such as {type: bandwidth, capabilities: {bandwidth: true}}.
   chained: []
   binDir: /opt/cni/bin
   confDir: /etc/cni/net.d
+
+# Taints that the servers and the operator tolerate, beside those of control-plane nodes and CriticalAddonsOnly. Agents tolerate all.
+tolerations: []
 
 # The servers: 3 on three nodes, or 1 on a smaller cluster. Of the operator there are two, or one.
 replicas: 3

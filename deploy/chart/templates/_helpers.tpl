@@ -36,6 +36,10 @@ https://$(BERTH_{{ . }}_SERVICE_HOST)
 - {key: node.kubernetes.io/network-unavailable, operator: Exists}
 - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists}
 - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+- {key: CriticalAddonsOnly, operator: Exists}
+{{- range .Values.tolerations }}
+- {{ toJson . }}
+{{- end }}
 {{- end }}
 
 {{- define "berth.apart" -}}

@@ -74,6 +74,7 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_CONFLIST
               value: /etc/berth/network/{{ .Values.network.file }}
+            {{- include "berth.agentVariable" (list . "BERTH_AGENT_OVERLAY") | trim | nindent 12 }}
             - name: BERTH_CNI_BIN_DIR
               value: /host/bin
             - name: BERTH_CNI_CONF_DIR
@@ -104,19 +105,16 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_LOG_FORMAT
               value: json
-            {{- if eq .Values.network.plugin.type "berth-cni" }}
-            {{- $cidrs := list }}
-            {{- range .Values.subnets }}
-            {{- $cidrs = concat $cidrs (compact (list .cidr .ipv6Cidr)) }}
+            - name: BERTH_AGENT_NODE_IPS
+              valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
+            - name: BERTH_AGENT_OVERLAY_NETWORKS
+              value: {{ quote .Values.network.name }}
+            {{- with .Values.network.vxlanPort }}
+            - name: BERTH_AGENT_VXLAN_PORT
+              value: {{ int . | quote }}
             {{- end }}
-            {{- with $cidrs }}
-            - name: BERTH_AGENT_POD_CIDRS
-              value: {{ join "," . | quote }}
-            {{- end }}
-            {{- with .Values.network.plugin.uplink }}
-            - name: BERTH_AGENT_UPLINK
-              value: {{ quote . }}
-            {{- end }}
+            {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_POD_CIDRS" "BERTH_AGENT_UPLINK" }}
+            {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
             {{- end }}
             {{- if .Values.agent.eniConfig }}
             - name: BERTH_AGENT_ENI_CONFIG
@@ -168,7 +166,8 @@ spec:
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}
         - {name: conf, hostPath: {path: {{ .Values.network.confDir }}, type: DirectoryOrCreate}}
-        - {name: network, configMap: {name: berth-network}}
+        # The operator makes it. In an upgrade the agent need not wait for that: the node has its configuration.
+        - {name: network, configMap: {name: berth-node, optional: true, items: [{key: conflist, path: {{ .Values.network.file }}}]}}
         {{- with .Values.agent.eniConfig }}
         - {name: eni-config, configMap: {name: {{ quote . }}}}
         {{- end }}

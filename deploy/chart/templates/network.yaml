@@ -1,4 +1,5 @@
-# The subnets, for which the operator makes VSwitch objects, and the network's configuration, which is installed on every node.
+# What the values say about the network. The operator makes a VSwitch object of each subnet, and of network.json the nodes'
+# configuration in the ConfigMap berth-node. Without a choice here, a new cluster gets the overlay and a running one keeps its network.
 {{- $names := list }}
 {{- $routes := list }}
 {{- $subnets := list }}
@@ -20,17 +21,12 @@ metadata:
 data:
   subnets.json: |
     {{- toPrettyJson $subnets | nindent 4 }}
-  {{ .Values.network.file }}: |
-    {{- $annotations := dict "io.kubernetes.cri.pod-annotations" true }}
-    {{- $plugin := deepCopy .Values.network.plugin }}
-    {{- if eq $plugin.type "berth-cni" }}
-    {{- $plugin = omit $plugin "bridge" "isGateway" "forceAddress" }}
-    {{- end }}
-    {{- $_ := set $plugin "capabilities" (merge (dict) ($plugin.capabilities | default dict) $annotations) }}
+  network.json: |
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}
     {{- if ne .Values.operator.cluster "default" }}
     {{- $_ := set $ipam "cluster" .Values.operator.cluster }}
     {{- end }}
-    {{- $_ := set $plugin "ipam" (merge (dict) ($plugin.ipam | default dict) $ipam) }}
-    {{- $plugins := concat (list $plugin) .Values.network.chained }}
-    {{- dict "cniVersion" "1.0.0" "name" .Values.network.name "plugins" $plugins | toPrettyJson | nindent 4 }}
+    {{- $network := pick .Values.network "name" "chained" "masquerade" "mtu" "vxlanPort" }}
+    {{- $_ := set $network "ipam" $ipam }}
+    {{- $_ := set $network "choice" (include "berth.choice" . | fromJson | default nil) }}
+    {{- toPrettyJson $network | nindent 4 }}

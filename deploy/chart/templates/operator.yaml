@@ -13,6 +13,9 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
     verbs: [list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [servicecidrs]
+    verbs: [list]
   - apiGroups: [apps]
     resources: [statefulsets, deployments]
     verbs: [list, watch]
@@ -98,12 +101,16 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-ca]
+    resourceNames: [berth-ca, berth-node]
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-cluster]
+    resourceNames: [berth-cluster, berth-network]
     verbs: [get]
+  # Only as a dry run: before Kubernetes 1.33, a refused Service is the one way to learn the Service CIDRs.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [create]
   {{- with .Values.operator.authoritySecrets }}
   - apiGroups: [""]
     resources: [secrets]
@@ -142,6 +149,10 @@ metadata:
     {{- include "berth.labels" "operator" | nindent 4 }}
 spec:
   replicas: {{ min 2 .Values.replicas }}
+  # The old pod has to go first: there may be no free node for one more.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels:
       {{- include "berth.labels" "operator" | nindent 6 }}
@@ -197,6 +208,8 @@ spec:
               value: /var/lib/berth-operator/cert.pem
             - name: BERTH_TLS_KEY
               value: /var/lib/berth-operator/key.pem
+            - name: BERTH_NETWORK
+              value: berth-network
             - name: BERTH_SUBNETS
               value: /etc/berth/subnets.json
             {{- if not .Values.server.storageClass }}

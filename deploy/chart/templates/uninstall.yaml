@@ -1,4 +1,4 @@
-# After helm uninstall no operator removes finalizers, and they would block their namespaces. This Job removes them all.
+{{- /* Only Helm knows hooks, and only then does lookup find anything. `helm template | kubectl apply` would run the Job at once. */}}
 {{- define "berth.uninstall" -}}
 name: berth-uninstall
 annotations:
@@ -6,6 +6,8 @@ annotations:
   helm.sh/hook-weight: {{ quote . }}
   helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end }}
+{{- if lookup "v1" "Namespace" "" "kube-system" }}
+# After helm uninstall no operator removes finalizers, and they would block their namespaces. This Job removes them all.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -56,3 +58,4 @@ spec:
           command: [berth-operator, remove-finalizers]
           securityContext:
             {{- include "berth.confined" . | nindent 12 }}
+{{- end }}

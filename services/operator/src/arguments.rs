@@ -128,6 +128,9 @@ pub struct Chart {
     /// Keep a VSwitch object for each subnet in this file; implies --objects. It is a JSON list of {"name", "zone", "cidr", "ipv6Cidr", "gateway", "exclude"}
     #[arg(long, env = "BERTH_SUBNETS", value_name = "FILE")]
     pub subnets: Option<PathBuf>,
+    /// Keep the nodes' network configuration in the ConfigMap berth-node, made from network.json and subnets.json of this ConfigMap
+    #[arg(long, env = "BERTH_NETWORK", value_name = "CONFIGMAP")]
+    pub network: Option<String>,
     /// Make the volumes of StorageClasses with the provisioner berth.io/host-path, in this folder of the nodes
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,

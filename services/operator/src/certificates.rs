@@ -10,5 +10,6 @@ mod verdict;
 
 pub use authority::{Identity, Standing, Subject};
 pub use keep::Certificates;
+pub use secrets::PUBLIC;
 pub use trouble::Trouble;
 pub use verdict::{SIGNER, has, issued};

@@ -55,6 +55,11 @@ fn read(path: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// Null if the file is missing, or is no JSON.
+pub fn read_json(path: &Path) -> serde_json::Value {
+    serde_json::from_str(&read(path)).unwrap_or_default()
+}
+
 /// Puts a file in place of another, in one step. Its folder is made.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Trouble> {
     put(path, content, mode).map_err(|source| Trouble::File {

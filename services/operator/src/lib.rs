@@ -27,6 +27,7 @@ mod follower;
 mod health;
 mod known;
 mod lease;
+mod network;
 mod objects;
 mod pauses;
 mod subnets;

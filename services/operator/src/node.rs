@@ -2,6 +2,7 @@
 
 mod certificate;
 mod clock;
+mod conflist;
 mod foreign;
 mod install;
 
@@ -37,6 +38,9 @@ pub struct Node {
     /// The network's configuration to install, under its own file name [default: none is installed]
     #[arg(long, env = "BERTH_CONFLIST", value_name = "FILE")]
     pub conflist: Option<PathBuf>,
+    /// The agent's own --overlay. A configuration of the mode overlay is not installed while it is off
+    #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
+    pub overlay: String,
     /// Where the runtime looks for networks' configurations
     #[arg(
         long = "cni-conf-dir",
@@ -45,7 +49,7 @@ pub struct Node {
         default_value = "/etc/cni/net.d"
     )]
     pub conf_dir: PathBuf,
-    /// Where the runtime looks for plugins; berth-cni is copied there from beside this program
+    /// Where the runtime looks for plugins; berth-cni is copied there from beside this program, also as loopback if there is none
     #[arg(
         long = "cni-bin-dir",
         env = "BERTH_CNI_BIN_DIR",

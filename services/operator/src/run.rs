@@ -12,6 +12,7 @@ use crate::certificates::Certificates;
 use crate::feed::Feed;
 use crate::health::Health;
 use crate::lease::Candidate;
+use crate::network::Network;
 use crate::volumes::Volumes;
 use crate::{Error, cluster, resources, subnets};
 
@@ -46,8 +47,17 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     let mut candidate = Candidate::new(&kubernetes, options);
     let mut stopped = std::pin::pin!(stopped()?);
 
+    let namespace = &arguments.lease.lease_namespace;
+    let source = arguments.chart.network.as_deref();
+    let mut network = source.map(|source| Network::new(&kubernetes, namespace, source));
+    let win = async {
+        if let Some(network) = &mut network {
+            network.begin().await;
+        }
+        candidate.win().await
+    };
     let token = tokio::select! {
-        token = candidate.win() => token,
+        token = win => token,
         () = &mut stopped => return Ok(()),
     };
     info!(token, "leads");
@@ -61,6 +71,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
             never = configure(arguments, &kubernetes, berth) => match never {},
         }) => Err(blind),
         never = make_volumes(arguments, &kubernetes) => match never {},
+        never = keep_network(network) => match never {},
         () = &mut stopped => Ok(()),
     };
     match ended {
@@ -115,6 +126,13 @@ async fn configure(arguments: &Arguments, kubernetes: &kube::Client, berth: &Cli
             }
         }
         None if arguments.objects.enabled => objects.await,
+        None => pending().await,
+    }
+}
+
+async fn keep_network(network: Option<Network>) -> Infallible {
+    match network {
+        Some(mut network) => network.keep().await,
         None => pending().await,
     }
 }

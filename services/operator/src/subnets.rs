@@ -23,7 +23,7 @@ use crate::failure::{Failure, within};
 use crate::resources::{Kind, Resources};
 
 /// The servers' starts read it.
-const NOTE: &str = "berth-cluster";
+pub const NOTE: &str = "berth-cluster";
 const BEGUN: (&str, &str) = ("BERTH_INITIAL_CLUSTER_STATE", "existing");
 /// The first pod waits for the note.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);

@@ -28,7 +28,7 @@ fn deploy() -> PathBuf {
 /// What Helm makes of these values, or why it does not.
 fn rendered(values: &[&str]) -> Result<String, String> {
     let mut helm = Command::new("helm");
-    helm.args(["template", "berth", "--namespace", "berth", "--no-hooks"])
+    helm.args(["template", "berth", "--namespace", "berth"])
         .arg(deploy().join("chart"));
     for value in values {
         helm.args(["--set", value]);
@@ -74,11 +74,43 @@ fn a_slip_is_refused_by_its_name() {
         (vec!["subnets[0].cidr=10.88.0.0"], "/subnets/0/cidr"),
         (vec![cidr, "subnets[1].cidr=10.89.0.0/16"], "\"pods\""),
         (vec![cidr, "replicas=2"], "/replicas"),
+        (vec![cidr, "network.mode=vxlan"], "/network/mode"),
+        (
+            vec![cidr, "network.mode=overlay", "network.plugin.type=bridge"],
+            "network.plugin.type",
+        ),
+        (
+            vec![cidr, "network.mode=direct", "network.plugin.isGateway=true"],
+            "network.plugin.isGateway",
+        ),
+        (
+            vec![cidr, "network.plugin.mode=overlay"],
+            "set network.mode",
+        ),
+        (
+            vec![cidr, "network.mode=routed", "network.vxlanPort=8472"],
+            "no tunnel",
+        ),
+        (
+            vec![
+                cidr,
+                "network.masquerade=false",
+                "network.plugin.ipMasq=true",
+            ],
+            "network.plugin.ipMasq",
+        ),
         (vec![cidr, "serverr.size=1Gi"], "serverr"),
     ] {
         let refused = rendered(&values).expect_err("it is refused");
         assert!(refused.contains(named), "{refused}");
     }
+}
+
+/// Promise: `helm template | kubectl apply` does not run the Job that is meant for `helm uninstall`.
+#[test]
+fn a_template_has_no_hook() {
+    let rendered = rendered(&PLAIN).expect("it renders");
+    assert!(!rendered.contains("berth-uninstall"));
 }
 
 /// Promise: every option that turns something on renders.
@@ -88,6 +120,7 @@ fn all_options_render() {
         "subnets[0].cidr=10.88.0.0/16",
         "subnets[0].exclude={10.88.0.9-20}",
         "replicas=1",
+        "tolerations[0].key=dedicated",
         "server.config.history_days=90",
         "server.storageClass=local-ssd",
         "network.plugin.type=macvlan",
@@ -102,6 +135,7 @@ fn all_options_render() {
         "storageClassName: local-ssd",
         "\"type\": \"portmap\"",
         "kind: ServiceMonitor",
+        "{\"key\":\"dedicated\"}",
     ] {
         assert!(rendered.contains(part), "{part}");
     }

@@ -17,7 +17,8 @@ use super::trouble::Trouble;
 use crate::failure::{CONFLICT, within};
 
 const AUTHORITY: &str = "berth-authority";
-const PUBLIC: &str = "berth-ca";
+/// The ConfigMap with the authorities that everybody may read.
+pub const PUBLIC: &str = "berth-ca";
 
 /// Both that sign for a cluster: for who calls the servers, and for the servers among themselves.
 pub struct Authorities {

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::reference;
+use super::{conflist, reference};
 use crate::events::{warn_once, warning};
+use crate::files::read_json;
 use crate::{chain, cluster};
 
 /// Kubernetes forgets events after an hour.
@@ -36,7 +37,10 @@ impl Foreign {
     /// Says it in the log and as an event of the node: at once, and again while it lasts.
     pub async fn look(&mut self, ours: &Path) {
         let folder = ours.parent().unwrap_or(ours);
-        let Some(first) = first_of(folder).filter(|first| first != ours) else {
+        let is_foreign = |first: &PathBuf| {
+            first != ours && !conflist::leads_to(&read_json(first), &read_json(ours), ours)
+        };
+        let Some(first) = first_of(folder).filter(is_foreign) else {
             self.said = None;
             return;
         };

@@ -1,5 +1,5 @@
 //! Berth's plugin and the network's configuration, put where the node's runtime looks for them. The configuration comes last:
-//! as soon as it is there, pods are started. Nothing is ever taken away.
+//! as soon as it is there, pods are started. Nothing is ever taken away, nor a plugin that somebody has added to the configuration.
 
 use std::convert::Infallible;
 use std::fs;
@@ -12,11 +12,13 @@ use serde_json::Value;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::Node;
 use super::foreign::Foreign;
-use crate::files::replace;
+use super::{Node, conflist};
+use crate::files::{read_json, replace};
 
 const PLUGIN: &str = "berth-cni";
+/// containerd runs it for every pod, and berth-cni can serve as it.
+const LOOPBACK: &str = "loopback";
 /// A changed configuration is in place this much later.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// While pods wait for the first one.
@@ -70,19 +72,48 @@ impl Installation {
     }
 
     async fn install(&self) -> Result<(), String> {
-        let (Some(conflist), Some(target)) = (&self.node.conflist, self.target()) else {
+        let (Some(source), Some(target)) = (&self.node.conflist, self.target()) else {
             return Ok(());
         };
         let plugin = read(&self.plugin)?;
         put(&self.node.bin_dir.join(PLUGIN), &plugin, PROGRAM_MODE)?;
-        let content = read(conflist)?;
-        if is_there(&target, &content) {
-            return Ok(());
+        let loopback = self.node.bin_dir.join(LOOPBACK);
+        // A link counts even if it leads nowhere here: its target may be outside of this container.
+        if loopback.symlink_metadata().is_err() {
+            put(&loopback, &plugin, PROGRAM_MODE)?;
         }
-        let network: Value = serde_json::from_slice(&content)
-            .map_err(|error| format!("{} is no JSON: {error}", conflist.display()))?;
-        self.check_ready(&network).await?;
-        put(&target, &content, FILE_MODE)
+        self.install_conflist(source, &target).await
+    }
+
+    async fn install_conflist(&self, source: &Path, target: &Path) -> Result<(), String> {
+        let content = read(source)?;
+        let ours: Value = serde_json::from_slice(&content)
+            .map_err(|error| format!("{} is no JSON: {error}", source.display()))?;
+        // Our part alone, under an ending that no runtime reads.
+        let copy = target.with_added_extension("own");
+        let previous = Some(read_json(&copy)).filter(Value::is_object);
+        let updated = || conflist::updated(&read_json(target), previous.as_ref(), &ours);
+        if updated().is_some() {
+            self.check_overlay(&ours)?;
+            self.check_ready(&ours).await?;
+            // Read again: a mesh's installer may have written while the agent was asked.
+            match updated() {
+                Some(whole) if whole == ours => put(target, &content, FILE_MODE)?,
+                Some(whole) => put(target, format!("{whole:#}\n").as_bytes(), FILE_MODE)?,
+                None => {}
+            }
+        }
+        put(&copy, &content, FILE_MODE)
+    }
+
+    /// In a rolling update the configuration reaches a node before its new agent does.
+    fn check_overlay(&self, network: &Value) -> Result<(), String> {
+        let main = &network["plugins"][0];
+        let is_overlay = main["type"] == PLUGIN && main["mode"] == "overlay";
+        match is_overlay && self.node.overlay == "off" {
+            true => Err("the configuration is for the overlay, which is off here; wait for this pod to be replaced, or give --overlay to the agent and to this program".to_owned()),
+            false => Ok(()),
+        }
     }
 
     /// Whether a pod would get an address now. A full subnet is no reason to keep pods waiting that need none of it.
@@ -107,7 +138,7 @@ impl Installation {
 
 /// The subnet that the network names for all its pods.
 fn vswitch(network: &Value) -> &str {
-    let plugins = network["plugins"].as_array().into_iter().flatten();
+    let plugins = conflist::plugins(network).iter();
     let mut named = plugins.filter_map(|plugin| plugin["ipam"]["vswitch"].as_str());
     named.next().unwrap_or_default()
 }
@@ -139,19 +170,17 @@ mod tests {
 
     use super::{Installation, Node};
 
-    /// Promise: pods are not started on a node whose agent does not answer; what is installed stays without it, and is put back if somebody
-    /// else's plugin was written over ours.
-    #[tokio::test]
-    async fn the_configuration_comes_last() {
+    fn installation(conflist: &str) -> (TempDir, Installation) {
         let folder = TempDir::new().expect("a folder");
         let path = |name: &str| folder.path().join(name);
         fs::write(path("berth-cni"), "a program").expect("written");
-        fs::write(path("10-berth.conflist"), "{}").expect("written");
+        fs::write(path("10-berth.conflist"), conflist).expect("written");
         let node = Node {
             name: "worker-1".to_owned(),
             certificate_only: false,
             socket: path("agent.sock"),
             conflist: Some(path("10-berth.conflist")),
+            overlay: "off".to_owned(),
             conf_dir: path("conf"),
             bin_dir: path("bin"),
         };
@@ -159,6 +188,15 @@ mod tests {
             node,
             plugin: path("berth-cni"),
         };
+        (folder, installation)
+    }
+
+    /// Promise: pods are not started on a node whose agent does not answer; what is installed stays without it, and is put back if somebody
+    /// else's plugin was written over ours.
+    #[tokio::test]
+    async fn the_configuration_comes_last() {
+        let (folder, installation) = installation("{}");
+        let path = |name: &str| folder.path().join(name);
         let refused = installation.install().await.expect_err("no agent");
         assert!(refused.contains("agent does not answer"), "{refused}");
         assert!(path("bin/berth-cni").exists() && !path("conf").exists());
@@ -169,5 +207,29 @@ mod tests {
         assert_eq!(installation.install().await, Ok(()));
         let plugin = fs::read_to_string(path("bin/berth-cni"));
         assert_eq!(plugin.expect("there"), "a program");
+    }
+
+    /// Promise: a node without the plugin loopback gets ours, and a node with one keeps it.
+    #[tokio::test]
+    async fn loopback_is_installed_only_where_there_is_none() {
+        let (folder, installation) = installation("{}");
+        let loopback = folder.path().join("bin/loopback");
+        for expected in ["a program", "the node's own"] {
+            installation.install().await.expect_err("no agent");
+            assert_eq!(fs::read_to_string(&loopback).expect("there"), expected);
+            fs::write(&loopback, "the node's own").expect("written");
+        }
+    }
+
+    /// Promise: the overlay's configuration waits for an agent that has the overlay.
+    #[tokio::test]
+    async fn the_overlay_waits_for_its_agent() {
+        let conflist = r#"{"plugins": [{"type": "berth-cni", "mode": "overlay"}]}"#;
+        let (_folder, mut installation) = installation(conflist);
+        let refused = installation.install().await.expect_err("it is off");
+        assert!(refused.contains("--overlay"), "{refused}");
+        installation.node.overlay = "vxlan".to_owned();
+        let refused = installation.install().await.expect_err("no agent");
+        assert!(refused.contains("agent does not answer"), "{refused}");
     }
 }

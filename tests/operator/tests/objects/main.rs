@@ -4,5 +4,6 @@
 mod applied;
 mod chart;
 mod deleted;
+mod network;
 mod terway;
 mod world;

@@ -15,7 +15,7 @@ use berth_testkit::process::{Cluster, Setup};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
+pub const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 
 /// An API server without nodes or controllers.
 pub struct Api {

@@ -1,0 +1,173 @@
+//! The cluster's kind of network, and the nodes' configuration that follows from it.
+//!
+//! The chart's ConfigMap says what the values want. The operator's own ConfigMap, the record, keeps the last choice, so that an
+//! upgrade whose values choose nothing changes nothing. Agents' pods take their conflist and their flags from the record.
+
+mod plan;
+mod service_cidrs;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::PostParams;
+use kube::{Api, Resource};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::events::{warn_once, warning};
+use crate::failure::{Failure, within};
+use crate::{certificates, chain, subnets};
+use plan::{Choice, Data, Values};
+
+const RECORD: &str = "berth-node";
+/// Every release makes these, and this one only after the record. So without a record they show an older release.
+const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
+/// The first pod waits for the record.
+const BEGIN_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
+
+/// Keeps the record.
+pub struct Network {
+    kubernetes: kube::Client,
+    namespace: String,
+    /// The name of the chart's ConfigMap.
+    source: String,
+    /// The record as it was last seen, to put it back if somebody deletes it.
+    last: Option<Data>,
+    /// Whether the cluster has a kind of network, recorded or of an older release.
+    is_decided: bool,
+    service_cidrs_asked: Option<Instant>,
+}
+
+/// What is in the way.
+#[derive(Debug, thiserror::Error)]
+enum Trouble {
+    #[error("the ConfigMap {0} cannot be used: {1}; apply the chart again")]
+    Values(String, String),
+    #[error(
+        "the key choice of the ConfigMap {RECORD} is damaged: {0}; set the chart's network.mode"
+    )]
+    Record(serde_json::Error),
+    #[error(transparent)]
+    Kubernetes(#[from] Failure),
+}
+
+// === impl Network ===
+
+impl Network {
+    pub fn new(kubernetes: &kube::Client, namespace: &str, source: &str) -> Self {
+        Self {
+            kubernetes: kubernetes.clone(),
+            namespace: namespace.to_owned(),
+            source: source.to_owned(),
+            last: None,
+            is_decided: false,
+            service_cidrs_asked: None,
+        }
+    }
+
+    /// Returns when the kind of network is decided. Needs no lease: in an upgrade, an older operator may still hold it.
+    pub async fn begin(&mut self) {
+        loop {
+            self.try_update().await;
+            if self.is_decided {
+                return;
+            }
+            sleep(BEGIN_EVERY).await;
+        }
+    }
+
+    /// Follows the chart's values and the Service CIDRs.
+    pub async fn keep(&mut self) -> Infallible {
+        loop {
+            self.try_update().await;
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn try_update(&mut self) {
+        if let Err(trouble) = self.update().await {
+            warn!(
+                reason = chain(&trouble),
+                "cannot write the nodes' network configuration; trying again"
+            );
+        }
+    }
+
+    async fn update(&mut self) -> Result<(), Trouble> {
+        let maps = Api::<ConfigMap>::namespaced(self.kubernetes.clone(), &self.namespace);
+        // In this order: another operator may make the record and then the others between the two questions.
+        let has_run = self.is_decided || has_run(&maps).await?;
+        let record = within(maps.get_opt(RECORD)).await?;
+        self.is_decided = has_run || record.is_some();
+        let stored = record.as_ref().and_then(|record| record.data.clone());
+        let before = stored.clone().or_else(|| self.last.clone());
+        let before = before.unwrap_or_default();
+
+        // Read from the API server, because a mounted copy may be a minute old.
+        let source = within(maps.get(&self.source)).await?;
+        let values = Values::read(&source.data.clone().unwrap_or_default())
+            .map_err(|why| Trouble::Values(self.source.clone(), why))?;
+        let recorded = match Choice::recorded(&before) {
+            Err(error) if !values.has_choice() => return Err(Trouble::Record(error)),
+            recorded => recorded.ok().flatten(),
+        };
+        let choice = values.choose(recorded, has_run);
+        let service_cidrs = self.service_cidrs(&choice, &before).await;
+        let data = values.record(&choice, &service_cidrs);
+        if stored.as_ref() != Some(&data) {
+            write(&maps, record, &data).await?;
+            info!(%choice, ?service_cidrs, "wrote the nodes' network configuration");
+        }
+        (self.last, self.is_decided) = (Some(data), true);
+        if let Some(note) = values.unused(&choice) {
+            let event = warning(source.object_ref(&()), ("Configure", "ValuesUnused"), &note);
+            warn_once(&self.kubernetes, event).await;
+        }
+        Ok(())
+    }
+
+    /// Those of the record while Kubernetes names none: an overlay works without.
+    async fn service_cidrs(&mut self, choice: &Choice, record: &Data) -> Vec<String> {
+        let is_fresh = |asked: Instant| asked.elapsed() < SERVICE_CIDRS_EVERY;
+        if choice.needs_service_cidrs() && !self.service_cidrs_asked.is_some_and(is_fresh) {
+            self.service_cidrs_asked = Some(Instant::now());
+            let found = service_cidrs::find(&self.kubernetes, &self.namespace).await;
+            if !found.is_empty() {
+                return found;
+            }
+            warn!(
+                "Kubernetes does not name its Service CIDRs; pods with an ENI or ipvlan link need them as the chart's network.plugin.node_cidrs"
+            );
+        }
+        plan::recorded_service_cidrs(record)
+    }
+}
+
+async fn has_run(maps: &Api<ConfigMap>) -> Result<bool, Failure> {
+    for name in MADE_LATER {
+        if within(maps.get_opt(name)).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Kubernetes refuses it if another operator has written since `record` was read.
+async fn write(
+    maps: &Api<ConfigMap>,
+    record: Option<ConfigMap>,
+    data: &Data,
+) -> Result<ConfigMap, Failure> {
+    let exists = record.is_some();
+    let mut record = record.unwrap_or_default();
+    record.metadata.name = Some(RECORD.to_owned());
+    record.data = Some(data.clone());
+    let options = PostParams::default();
+    match exists {
+        true => within(maps.replace(RECORD, &options, &record)).await,
+        false => within(maps.create(&options, &record)).await,
+    }
+}

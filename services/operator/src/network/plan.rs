@@ -1,0 +1,229 @@
+//! From the chart's values and the last choice to the record. Pure.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use berth_address::parse;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+/// Of a ConfigMap.
+pub type Data = BTreeMap<String, String>;
+type Object = Map<String, Value>;
+
+const CHOICE: &str = "choice";
+const SERVICE_CIDRS: &str = "serviceCidrs";
+const OUR_PLUGIN: &str = "berth-cni";
+
+/// A kind of network. The chart's `_network.tpl` makes the same of `network.mode` and `network.plugin`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Choice {
+    overlay: Overlay,
+    /// The main plugin, without what [`Values`] adds.
+    plugin: Object,
+    /// The values name keys of the plugin, but not its type.
+    #[serde(default, skip_serializing)]
+    only_if_bridge: bool,
+}
+
+/// The agent's `--overlay`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Overlay {
+    Off,
+    Vxlan,
+    Direct,
+}
+
+/// The chart's `network.json`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Values {
+    name: String,
+    choice: Option<Choice>,
+    ipam: Object,
+    chained: Option<Vec<Value>>,
+    masquerade: Option<bool>,
+    mtu: Option<u32>,
+    vxlan_port: Option<u16>,
+    /// From `subnets.json`.
+    #[serde(skip)]
+    pod_cidrs: Vec<String>,
+}
+
+/// The Service CIDRs that were found last.
+pub fn recorded_service_cidrs(record: &Data) -> Vec<String> {
+    let cidrs = record.get(SERVICE_CIDRS).map_or("", String::as_str);
+    cidrs.split_terminator(',').map(str::to_owned).collect()
+}
+
+fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
+    let text = data.get(key).ok_or_else(|| format!("{key} is missing"))?;
+    serde_json::from_str(text).map_err(|error| format!("{key}: {error}"))
+}
+
+/// Adds the keys that the object `name` of the plugin does not have yet.
+fn complete(plugin: &mut Object, name: &str, defaults: &Object) {
+    let mut all = defaults.clone();
+    let own = plugin.get(name).and_then(Value::as_object);
+    all.extend(own.cloned().unwrap_or_default());
+    plugin.insert(name.to_owned(), all.into());
+}
+
+fn overlaps(one: &str, other: &str) -> bool {
+    match (parse::network(one), parse::network(other)) {
+        (Ok(one), Ok(other)) => one.contains(&other) || other.contains(&one),
+        _ => false,
+    }
+}
+
+// === impl Choice ===
+
+impl Choice {
+    /// None = the record has none.
+    pub fn recorded(record: &Data) -> serde_json::Result<Option<Self>> {
+        let text = record.get(CHOICE);
+        text.map(|text| serde_json::from_str(text)).transpose()
+    }
+
+    /// Whether the plugin takes `node_cidrs`, and the values give none.
+    pub fn needs_service_cidrs(&self) -> bool {
+        self.plugin_type() == OUR_PLUGIN && !self.plugin.contains_key("node_cidrs")
+    }
+
+    /// For a new cluster.
+    fn overlay() -> Self {
+        let plugin = json!({"type": OUR_PLUGIN, "mode": "overlay", "ipMasq": true, "capabilities": {"portMappings": true}});
+        Self::new(Overlay::Vxlan, &plugin)
+    }
+
+    /// The default of the releases that kept no record.
+    fn bridge() -> Self {
+        let plugin = json!({"type": "bridge", "bridge": "berth0", "isGateway": true, "forceAddress": true, "ipMasq": false});
+        Self::new(Overlay::Off, &plugin)
+    }
+
+    fn new(overlay: Overlay, plugin: &Value) -> Self {
+        Self {
+            overlay,
+            plugin: plugin.as_object().cloned().unwrap_or_default(),
+            only_if_bridge: false,
+        }
+    }
+
+    fn text(&self, key: &str) -> Option<&str> {
+        self.plugin.get(key)?.as_str()
+    }
+
+    fn plugin_type(&self) -> &str {
+        self.text("type").unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Choice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.overlay {
+            Overlay::Off => write!(f, "the plugin {} without an overlay", self.plugin_type()),
+            Overlay::Vxlan => f.write_str("the overlay"),
+            Overlay::Direct => f.write_str("the overlay with direct routes"),
+        }
+    }
+}
+
+// === impl Values ===
+
+impl Values {
+    /// From the chart's ConfigMap.
+    pub fn read(data: &Data) -> Result<Self, String> {
+        let subnets: Vec<Value> = read_key(data, "subnets.json")?;
+        let cidrs = subnets
+            .iter()
+            .flat_map(|subnet| [&subnet["cidr"], &subnet["ipv6Cidr"]]);
+        Ok(Self {
+            pod_cidrs: cidrs.filter_map(Value::as_str).map(str::to_owned).collect(),
+            ..read_key(data, "network.json")?
+        })
+    }
+
+    /// Whether they name a kind of network.
+    pub fn has_choice(&self) -> bool {
+        self.choice.is_some()
+    }
+
+    /// The values win, then the record. Without either, a cluster that has run Berth has the bridge, and a new one gets the overlay.
+    pub fn choose(&self, recorded: Option<Choice>, has_run: bool) -> Choice {
+        match (self.choice.clone(), recorded) {
+            (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
+            (Some(choice), _) | (None, Some(choice)) => choice,
+            (None, None) if has_run => Choice::bridge(),
+            (None, None) => Choice::overlay(),
+        }
+    }
+
+    /// What to tell the user about values that do nothing. `helm upgrade` refuses them, but `helm template` cannot know.
+    pub fn unused(&self, choice: &Choice) -> Option<String> {
+        let value = if self.choice.as_ref().is_some_and(|own| own != choice) {
+            "network.plugin"
+        } else if self.vxlan_port.is_some() && choice.overlay == Overlay::Off {
+            "network.vxlanPort"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "the chart's value {value} is not used, because this cluster keeps {choice}; remove the value, or set network.mode"
+        ))
+    }
+
+    /// All keys of the record. Those in capitals are the agents' environment.
+    pub fn record(&self, choice: &Choice, service_cidrs: &[String]) -> Data {
+        let is_ours = choice.plugin_type() == OUR_PLUGIN;
+        let is_routed = is_ours && choice.overlay == Overlay::Off;
+        let uplink = choice.text("uplink").filter(|_| is_ours);
+        let conflist = format!("{:#}\n", self.conflist(choice, service_cidrs));
+        let overlay = json!(choice.overlay).as_str().map(str::to_owned);
+        let pod_cidrs = is_routed.then(|| self.pod_cidrs.join(","));
+        let keys = [
+            (CHOICE, Some(json!(choice).to_string())),
+            (SERVICE_CIDRS, Some(service_cidrs.join(","))),
+            ("conflist", Some(conflist)),
+            ("BERTH_AGENT_OVERLAY", overlay),
+            ("BERTH_AGENT_POD_CIDRS", pod_cidrs),
+            ("BERTH_AGENT_UPLINK", uplink.map(str::to_owned)),
+        ];
+        let set = |(key, value): (&str, Option<String>)| {
+            Some((key.to_owned(), value.filter(|value| !value.is_empty())?))
+        };
+        keys.into_iter().filter_map(set).collect()
+    }
+
+    fn conflist(&self, choice: &Choice, service_cidrs: &[String]) -> Value {
+        let chained = self.chained.as_deref().unwrap_or_default();
+        let mut main = choice.plugin.clone();
+        // In Helm's values, null removes a default.
+        main.retain(|_, value| !value.is_null());
+        main.extend(self.masquerade.map(|on| ("ipMasq".to_owned(), on.into())));
+        main.extend(self.mtu.map(|mtu| ("mtu".to_owned(), mtu.into())));
+        // berth-cni refuses pods whose subnet overlaps node_cidrs. What nobody asked for must not stop a cluster.
+        let is_apart = |cidr: &&String| !self.pod_cidrs.iter().any(|pods| overlaps(pods, cidr));
+        let node_cidrs: Vec<&String> = service_cidrs.iter().filter(is_apart).collect();
+        if choice.needs_service_cidrs() && !node_cidrs.is_empty() {
+            main.insert("node_cidrs".to_owned(), json!(node_cidrs));
+        }
+        let annotations = ("io.kubernetes.cri.pod-annotations".to_owned(), true.into());
+        complete(&mut main, "capabilities", &Map::from_iter([annotations]));
+        complete(&mut main, "ipam", &self.ipam);
+        let maps_ports = |plugin: &Value| plugin["capabilities"]["portMappings"] == true;
+        if chained.iter().any(maps_ports)
+            && let Some(Value::Object(capabilities)) = main.get_mut("capabilities")
+        {
+            capabilities.remove("portMappings");
+        }
+        let plugins = [&[Value::from(main)], chained].concat();
+        json!({"cniVersion": "1.0.0", "name": self.name, "plugins": plugins})
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+use serde_json::{Value, json};
+
+use super::{Choice, Data, Values};
+
+fn values(more: &Value) -> Result<Values, String> {
+    let mut network = json!({"name": "pods", "ipam": {"type": "berth-cni", "routes": []}});
+    for (key, value) in more.as_object().expect("an object") {
+        network[key] = value.clone();
+    }
+    let subnets = json!([{"cidr": "10.88.0.0/16", "ipv6Cidr": "fd00:88::/64"}]);
+    let files = [("network.json", network), ("subnets.json", subnets)];
+    let files = files.map(|(key, value)| (key.to_owned(), value.to_string()));
+    Values::read(&files.into())
+}
+
+fn record(more: &Value, service_cidrs: &[&str]) -> Data {
+    let values = values(more).expect("good values");
+    let service_cidrs: Vec<String> = service_cidrs.iter().map(|&cidr| cidr.into()).collect();
+    values.record(&values.choose(None, false), &service_cidrs)
+}
+
+fn main_plugin(record: &Data) -> Value {
+    let conflist: Value = serde_json::from_str(&record["conflist"]).expect("JSON");
+    conflist["plugins"][0].clone()
+}
+
+/// Promise: only a choice in the values changes a cluster's kind of network.
+#[test]
+fn only_a_choice_changes_the_network() {
+    let (overlay, bridge) = (Choice::overlay(), Choice::bridge());
+    let silent = values(&json!({})).expect("good values");
+    assert_eq!(silent.choose(None, false), overlay);
+    assert_eq!(silent.choose(None, true), bridge);
+    assert_eq!(silent.choose(Some(overlay.clone()), true), overlay);
+    assert_eq!(silent.choose(Some(bridge.clone()), false), bridge);
+    let chosen = values(&json!({"choice": overlay})).expect("good values");
+    assert_eq!(chosen.choose(Some(bridge), true), overlay);
+    assert_eq!(chosen.unused(&overlay), None);
+}
+
+/// Promise: keys without a type mean the bridge, but do not replace another network; the user hears of that.
+#[test]
+fn keys_without_a_type_change_only_a_bridge() {
+    let plugin = json!({"type": "bridge", "ipMasq": true});
+    let choice = json!({"overlay": "off", "plugin": plugin, "onlyIfBridge": true});
+    let values = values(&json!({"choice": choice})).expect("good values");
+    for recorded in [None, Some(Choice::bridge())] {
+        let choice = values.choose(recorded, false);
+        assert_eq!(json!(choice.plugin), plugin);
+        assert_eq!(values.unused(&choice), None);
+    }
+    let kept = values.choose(Some(Choice::overlay()), true);
+    assert_eq!(kept, Choice::overlay());
+    let note = values.unused(&kept).expect("a note");
+    assert!(note.contains("set network.mode"), "{note}");
+}
+
+/// Promise: options and Service CIDRs reach the plugin, but not the choice that is kept.
+#[test]
+fn options_are_not_recorded() {
+    let record = record(
+        &json!({"masquerade": false, "mtu": 1400}),
+        &["10.96.0.0/12"],
+    );
+    let main = main_plugin(&record);
+    assert_eq!(
+        (&main["ipMasq"], &main["mtu"]),
+        (&json!(false), &json!(1400))
+    );
+    assert_eq!(main["node_cidrs"], json!(["10.96.0.0/12"]));
+    let kept = Choice::recorded(&record).expect("JSON");
+    assert_eq!(kept, Some(Choice::overlay()));
+}
+
+/// Promise: found Service CIDRs give way to the user's, and to the pods' own subnets.
+#[test]
+fn found_service_cidrs_give_way() {
+    let found = ["10.0.0.0/8", "fd00:96::/112"];
+    let main = main_plugin(&record(&json!({}), &found));
+    assert_eq!(main["node_cidrs"], json!(["fd00:96::/112"]));
+    let plugin = json!({"type": "berth-cni", "node_cidrs": []});
+    let routed = record(
+        &json!({"choice": {"overlay": "off", "plugin": plugin}}),
+        &found,
+    );
+    assert_eq!(main_plugin(&routed)["node_cidrs"], json!([]));
+    assert_eq!(routed["BERTH_AGENT_POD_CIDRS"], "10.88.0.0/16,fd00:88::/64");
+}
+
+/// Promise: exactly one plugin makes host ports.
+#[test]
+fn a_chained_portmap_is_not_doubled() {
+    let maps_ports =
+        |more| main_plugin(&record(&more, &[]))["capabilities"]["portMappings"] == true;
+    let portmap = json!({"type": "portmap", "capabilities": {"portMappings": true}});
+    assert!(maps_ports(json!({"chained": [{"type": "tuning"}]})));
+    assert!(!maps_ports(json!({"chained": [portmap]})));
+}
+
+/// Promise: a slip in a manifest that was edited by hand is refused by its name.
+#[test]
+fn an_unknown_key_is_refused() {
+    let refused = values(&json!({"mtuu": 1400})).expect_err("no such key");
+    assert!(refused.contains("mtuu"), "{refused}");
+}

@@ -1,0 +1,111 @@
+//! A conflist that others work on too: a mesh's installer adds its plugin, and Multus wraps it. Pure.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+/// The reference plugins that users chain. Releases that kept no copy of their own part may have installed these.
+const USUALLY_CHAINED: [&str; 6] = ["bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"];
+
+/// Its plugins, the main one first.
+pub fn plugins(conflist: &Value) -> &[Value] {
+    conflist["plugins"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// What the installed file has to become: `ours`, followed by the plugins that others have added. None = it is right as it is.
+/// `previous` is what we installed last, by which a plugin that we have dropped is told from somebody else's.
+pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Option<Value> {
+    let has = |conflist, plugin: &Value| {
+        let mut all = plugins(conflist).iter();
+        all.any(|other| other["type"] == plugin["type"])
+    };
+    let was_ours = |plugin: &Value| match previous {
+        Some(previous) => has(previous, plugin),
+        None => USUALLY_CHAINED.iter().any(|name| plugin["type"] == *name),
+    };
+    let all = plugins(installed).iter().enumerate();
+    let (added, own): (Vec<_>, Vec<_>) =
+        all.partition(|(at, plugin)| *at > 0 && !has(ours, plugin) && !was_ours(plugin));
+    let mut own_part = installed.clone();
+    if let Some(list) = own_part.get_mut("plugins") {
+        *list = own.into_iter().map(|(_, plugin)| plugin.clone()).collect();
+    }
+    if own_part == *ours {
+        return None;
+    }
+    let mut updated = ours.clone();
+    if let Some(Value::Array(list)) = updated.get_mut("plugins") {
+        list.extend(added.into_iter().map(|(_, plugin)| plugin.clone()));
+    }
+    Some(updated)
+}
+
+/// Whether pods of the configuration `other` end up in our network: it holds a copy of our main plugin, or is Multus' and names
+/// our network or our file.
+pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
+    let main = &ours["plugins"][0];
+    let is_copy = main["type"].is_string()
+        && ["/type", "/mode", "/ipam/type", "/ipam/endpoints"]
+            .iter()
+            .all(|key| other.pointer(key) == main.pointer(key));
+    let is_named = other["clusterNetwork"].as_str().is_some_and(|network| {
+        ours["name"] == network || Path::new(network).file_name() == our_file.file_name()
+    });
+    // Only the first of each list makes the pod's eth0.
+    let mut inner = ["plugins", "delegates"]
+        .iter()
+        .filter_map(|list| other[list].get(0));
+    is_copy || is_named || inner.any(|inner| leads_to(inner, ours, our_file))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::{leads_to, updated};
+
+    fn conflist(types: &[&str]) -> Value {
+        let plugins: Value = types.iter().map(|name| json!({"type": name})).collect();
+        json!({"name": "pods", "plugins": plugins})
+    }
+
+    /// Promise: a plugin that somebody added stays, wherever it stands and also when our part changes; what we drop goes.
+    #[test]
+    fn added_plugins_stay() {
+        let before = conflist(&["bridge", "portmap", "own"]);
+        let installed = conflist(&["bridge", "portmap", "istio-cni", "own", "bandwidth"]);
+        assert_eq!(updated(&installed, Some(&before), &before), None);
+        let ours = conflist(&["berth-cni"]);
+        let kept = conflist(&["berth-cni", "istio-cni", "bandwidth"]);
+        assert_eq!(updated(&installed, Some(&before), &ours), Some(kept));
+        let released = conflist(&["bridge", "portmap", "linkerd-cni"]);
+        let kept = conflist(&["berth-cni", "linkerd-cni"]);
+        assert_eq!(updated(&released, None, &ours), Some(kept));
+    }
+
+    /// Promise: a file that is damaged, or has another main plugin, is put right.
+    #[test]
+    fn our_part_is_restored() {
+        let ours = conflist(&["berth-cni"]);
+        for installed in [Value::Null, json!([]), conflist(&["flannel"])] {
+            assert_eq!(updated(&installed, Some(&ours), &ours), Some(ours.clone()));
+        }
+    }
+
+    /// Promise: Multus and a mesh's copy lead to our network; they do not if they wrap another one (negative control).
+    #[test]
+    fn wrappers_are_looked_into() {
+        let ours = conflist(&["berth-cni"]);
+        let leads = |other: Value| leads_to(&other, &ours, "/conf/10-berth.conflist".as_ref());
+        let shim = |network: &str| json!({"type": "multus-shim", "clusterNetwork": network});
+        let multus = |inner: Value| json!({"type": "multus", "delegates": [inner]});
+        assert!(leads(multus(ours.clone())));
+        assert!(leads(shim("/host/etc/cni/net.d/10-berth.conflist")));
+        assert!(leads(json!({"plugins": [shim("pods")]})));
+        assert!(leads(conflist(&["berth-cni", "istio-cni"])));
+        assert!(!leads(multus(conflist(&["flannel"]))));
+        assert!(!leads(shim("/host/etc/cni/net.d/10-flannel.conflist")));
+        assert!(!leads(conflist(&["calico", "istio-cni"])));
+        assert!(!leads(Value::Null));
+    }
+}
