@@ -307,8 +307,20 @@ typed_calls! {
     verify_history = ChecksClient(VerifyHistoryRequest) -> Streaming<VerifyHistoryResponse>, STREAM;
     /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
     save_snapshot = RecoveryClient(SaveSnapshotRequest) -> Streaming<SaveSnapshotResponse>, STREAM;
-    /// Nodes and address locations, then their changes. The deadline is for the first answer, not for the stream.
-    watch_network = NetworkClient(WatchNetworkRequest) -> Streaming<NetworkUpdate>, STREAM;
+}
+
+impl Client {
+    /// Nodes and address locations, then their changes. The deadline is for the first answer, not for the stream. It ends when its
+    /// server stops leading; call again with the last synced revision, and the new leader goes on from there.
+    pub fn watch_network(
+        &self,
+        request: WatchNetworkRequest,
+    ) -> BoxFuture<'_, Result<Streaming<NetworkUpdate>, Error>> {
+        run(self, STREAM, request, |channel, request| async move {
+            NetworkClient::new(channel).watch(request).await
+        })
+        .boxed()
+    }
 }
 
 impl Carried for WatchNetworkRequest {}
