@@ -2,7 +2,7 @@
 //! servers are away, and silences addresses that may have gone to another node.
 //!
 //! Knows nothing of Kubernetes, of clouds, or of which addresses are free: the servers decide, the kernel enforces. Read `OVERVIEW.md`
-//! first. The modules stand in the order in which a request meets them.
+//! first.
 
 // std's macros panic when their reader goes away: see berth_client::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -15,55 +15,17 @@ pub use start::{Error, run};
 
 mod agent;
 
-mod socket;
-
-mod service;
-
-mod refusal;
-
-mod underway;
-
-mod allocations;
-
-mod lent;
-
-mod releases;
-
-mod spool;
-
-mod journal;
-
-mod delivery;
+mod cni;
 
 mod session;
 
-mod boots;
+mod pods;
 
-mod keeper;
+mod kernel;
 
-mod living;
+mod journal;
 
-mod report;
-
-mod links;
-
-mod link_records;
-
-mod eni_config;
-
-mod fence;
-
-mod sandbox;
-
-mod sandboxes;
-
-mod differences;
-
-mod doubted;
-
-mod neighbour;
-
-mod vacant;
+mod refusal;
 
 mod metrics;
 

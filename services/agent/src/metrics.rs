@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
-use crate::session::Right;
+use crate::session::state::Right;
 
 /// Between two tries to listen, and two looks whether the certificate was renewed.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -119,11 +119,11 @@ impl Metrics {
     }
 
     fn text(&self, agent: &Agent) -> String {
-        let is_open = agent.session.borrow().right(boot_time_ms()) != Right::None;
+        let is_open = agent.session.state.borrow().right(boot_time_ms()) != Right::None;
         self.session.set(f64::from(is_open));
-        self.warm.set(agent.lent.len() as f64);
-        self.waiting.set(agent.releases.len() as f64);
-        let left = agent.client.certificates();
+        self.warm.set(agent.session.warm_pool.len() as f64);
+        self.waiting.set(agent.session.outbox.len() as f64);
+        let left = agent.session.client.certificates();
         let left = left.and_then(|all| all.current().time_left());
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));

@@ -1,240 +1,148 @@
-//! The node's session as the agent counts it: when to open it, when to renew it, whether it still speaks for the node. Pure: told what
-//! happened and what time it is.
-//!
-//! All times are the boot-time clock's, ms. A session counts from when its last confirmed renewal was *sent*: the servers count from
-//! later, so they never end it while the agent believes in it.
+//! The node's session with the servers, and what the agent keeps for the time when they do not answer.
 
-/// Three tries fit before addresses fall silent: one lost renewal, or an election, cuts nobody off.
-pub const RENEWALS_PER_FENCE: u64 = 3;
-/// After a try that found no server, and between a refused renewal and a new session. An election takes about a second.
-const RETRY_MS: u64 = 1_000;
-/// After a refusal that only people can mend, such as a node that nobody has registered.
-const REFUSED_RETRY_MS: u64 = 5_000;
-/// Servers of an older release know no sessions until they are upgraded.
-const UNKNOWN_RETRY_MS: u64 = 60_000;
+mod boot;
+pub mod delivery;
+pub mod keepalive;
+pub mod outbox;
+mod recovery;
+pub mod state;
+pub mod warm_pool;
 
-/// What the servers granted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
-    /// Names the session.
-    pub epoch: u64,
-    /// It may speak for the node so long after the last confirmed renewal was sent.
-    pub ttl_ms: u64,
-    /// Fenced addresses fall silent so long after that moment.
-    pub fence_after_ms: u64,
-}
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-/// One node's session.
-#[derive(Clone, Debug, PartialEq, Eq)]
+use berth_client::Client;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+use crate::clock::boot_time_ms;
+use crate::start::{Error, at};
+use boot::BootFile;
+use outbox::Outbox;
+use recovery::Recovery;
+use state::{Right, State};
+use warm_pool::{List, Offer, WarmPool};
+
+/// A renewal that nobody waits for is sent by then, or is not needed any more.
+const RENEWED_WITHIN: Duration = Duration::from_secs(5);
+/// So many ADDs can wait for a renewal at once; more wait for room.
+const RENEWALS_ASKED_MAX: usize = 64;
+
+/// Each asks `keepalive` for a renewal that begins after now, and is answered when that is confirmed.
+pub type RenewalRequests = mpsc::Receiver<oneshot::Sender<()>>;
+
+/// See the module.
 pub struct Session {
-    standing: Standing,
-    /// When there is something to do by itself.
-    due_ms: u64,
-    /// Not before this, whoever is in a hurry.
-    earliest_ms: u64,
-    /// The revision of the servers' list, while they have not heard that all in it is fenced.
-    unsaid: Option<u64>,
-    /// The session is opened once more although it lives: to say that of this revision, or with 0 to hear a newer list.
-    again: Option<u64>,
-    /// Why the last try failed; none = it did not.
-    trouble: Option<String>,
-    /// Nobody answered it.
-    is_alone: bool,
+    /// Keeps one connection to the leader.
+    pub client: Client,
+    pub state: watch::Sender<State>,
+    pub outbox: Outbox,
+    pub warm_pool: WarmPool,
+    pub boot: BootFile,
+    recovery: Recovery,
+    renewals: mpsc::Sender<oneshot::Sender<()>>,
 }
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    None,
-    Open {
-        grant: Grant,
-        /// When the last confirmed renewal was sent.
-        confirmed_ms: u64,
-    },
-    /// The servers are of a release that has no sessions.
-    Unknown,
-}
-
-/// What a renewal brought beside more time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct News {
-    /// Networks have changed their fencing.
-    pub open_again: bool,
-    /// Everything that the node has to fence is fenced now.
-    pub all_fenced: bool,
-    /// There is something to say at once: lent addresses that go back, others that are silent now, or whether sandboxes are gone.
-    pub has_reply: bool,
-}
-
-/// What to do next.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
-    /// Nothing for so long, ms.
-    Wait(u64),
-    /// Open a session, or go on with the one that the servers have, and say that everything they listed at this revision is fenced; 0 =
-    /// say nothing of that.
-    Open(u64),
-    /// Renew this one.
-    Renew(Grant),
-}
-
-/// As whom the agent may call for its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Right {
-    /// As the node, by the session of this epoch.
-    Session(u64),
-    /// As a shim does that has no agent: the servers know no sessions.
-    Shim,
-    /// Not at all.
-    None,
-}
-
-// === impl Session ===
 
 impl Session {
-    /// None yet; to be opened at once.
-    pub fn new() -> Self {
-        Self {
-            standing: Standing::None,
-            due_ms: 0,
-            earliest_ms: 0,
-            unsaid: None,
-            again: None,
-            trouble: None,
-            is_alone: false,
+    /// Reads the files of an earlier run. `keepalive::run` then opens the session.
+    pub fn open(
+        state_dir: &Path,
+        boot_id: &str,
+        client: Client,
+    ) -> Result<(Self, RenewalRequests), Error> {
+        let [releases, lent, boot] = ["releases", "lent", "boot"].map(|name| state_dir.join(name));
+        let outbox = Outbox::open(&releases).map_err(at(&releases))?;
+        let warm_pool = WarmPool::open(&lent, boot_id, &outbox.addresses()).map_err(at(&lent))?;
+        let boot = BootFile::open(&boot, boot_id).map_err(at(&boot))?;
+        if boot.is_copy() {
+            // These addresses were lent to another machine.
+            warm_pool.listed(List::default(), |_| false);
         }
-    }
-
-    /// What to do now. `wanted`: somebody waits for a renewal to be confirmed.
-    pub fn step(&self, wanted: bool, now_ms: u64) -> Step {
-        let due_ms = if wanted {
-            self.earliest_ms
-        } else {
-            self.due_ms
+        let (renewals, requests) = mpsc::channel(RENEWALS_ASKED_MAX);
+        let session = Self {
+            client,
+            state: watch::Sender::new(State::new()),
+            outbox,
+            warm_pool,
+            boot,
+            recovery: Recovery::default(),
+            renewals,
         };
-        if now_ms < due_ms {
-            return Step::Wait(due_ms - now_ms);
-        }
-        match self.standing {
-            Standing::Open { grant, .. }
-                if self.again.is_none() && self.right(now_ms) != Right::None =>
-            {
-                Step::Renew(grant)
-            }
-            _ => Step::Open(self.again.unwrap_or(0)),
-        }
+        Ok((session, requests))
     }
 
-    /// Whether it speaks for the node now: not for a moment longer than was granted, also if this process slept meanwhile.
-    pub fn right(&self, now_ms: u64) -> Right {
-        match self.standing {
-            Standing::Open {
-                grant,
-                confirmed_ms,
-            } if now_ms < confirmed_ms + grant.ttl_ms => Right::Session(grant.epoch),
-            Standing::Unknown => Right::Shim,
-            _ => Right::None,
-        }
+    /// As whom the agent may call now.
+    pub fn right(&self) -> Right {
+        self.state.borrow().right(boot_time_ms())
     }
 
-    /// Why the last try failed; none if it did not.
-    pub fn trouble(&self) -> Option<&str> {
-        self.trouble.as_deref()
+    /// Waits for an epoch to call with; 0 = the servers know no sessions. None if there is none by the deadline.
+    pub async fn epoch_by(&self, deadline: Instant) -> Option<u64> {
+        let mut state = self.state.subscribe();
+        let open = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
+        let right = timeout_at(deadline, open)
+            .await
+            .ok()?
+            .ok()?
+            .right(boot_time_ms());
+        epoch(right)
     }
 
-    /// Whether no leader answers this node. A refusal is an answer.
+    /// The epoch to call with now; 0 = there is no session.
+    pub fn epoch_now(&self) -> u64 {
+        epoch(self.right()).unwrap_or(0)
+    }
+
+    /// Whether no leader answers this node.
     pub fn is_alone(&self) -> bool {
-        self.is_alone
+        self.state.borrow().is_alone()
     }
 
-    /// The servers answered an opening that was sent then, with a list of this revision; `has_fenced`: something in it is to be fenced.
-    /// A renewal comes next, at once: it alone lets fenced addresses speak.
-    pub fn opened(&mut self, grant: Grant, sent_ms: u64, revision: u64, has_fenced: bool) {
-        let has_news = match self.again {
-            Some(said) => said == 0,
-            None => has_fenced,
-        };
-        self.unsaid = has_news.then_some(revision);
-        self.again = None;
-        self.standing = Standing::Open {
-            grant,
-            confirmed_ms: sent_ms,
-        };
-        self.next(0, 0);
-        self.trouble = None;
-        self.is_alone = false;
-    }
-
-    /// The servers confirmed a renewal that was sent then.
-    pub fn renewed(&mut self, sent_ms: u64, news: News) {
-        let Standing::Open {
-            grant,
-            confirmed_ms,
-        } = &mut self.standing
-        else {
-            return;
-        };
-        *confirmed_ms = sent_ms.max(*confirmed_ms);
-        let interval_ms = grant.fence_after_ms / RENEWALS_PER_FENCE;
-        let all_said = self.unsaid.is_none();
-        self.again = match news.all_fenced {
-            true => self.unsaid.take(),
-            false => None,
-        };
-        let has_word = self.again.is_some();
-        if news.open_again && !has_word {
-            self.again = Some(0);
+    /// The warm addresses that an ADD offers to the servers. None without a session: nobody may be there, and a crash loses
+    /// what was made ready to be offered.
+    pub async fn offer(self: &Arc<Self>) -> Option<Offer<'_>> {
+        if self.epoch_now() == 0 {
+            return None;
         }
-        // A list that is not dealt with yet is asked for anew only in its time.
-        let at_once = has_word || news.open_again && all_said || news.has_reply;
-        self.next(if at_once { 0 } else { sent_ms + interval_ms }, 0);
-        self.trouble = None;
-        self.is_alone = false;
-    }
-
-    /// Nobody answered: what is granted goes on until its end.
-    pub fn unanswered(&mut self, why: String, now_ms: u64) {
-        self.next(now_ms + RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = true;
-    }
-
-    /// The servers have no session of this epoch any more. What has been opened since is another one.
-    pub fn ended(&mut self, epoch: u64, why: String, now_ms: u64) {
-        match self.standing {
-            Standing::Open { grant, .. } if grant.epoch == epoch => self.standing = Standing::None,
-            _ => return,
+        if self.warm_pool.is_locked() {
+            let session = Arc::clone(self);
+            // After a panic nothing is offered.
+            let _ = spawn_blocking(move || session.warm_pool.unlock()).await;
         }
-        self.next(now_ms + RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = false;
+        self.warm_pool.offer()
     }
 
-    /// The servers give this node none.
-    pub fn refused(&mut self, why: String, now_ms: u64) {
-        self.standing = Standing::None;
-        self.next(now_ms + REFUSED_RETRY_MS, now_ms + REFUSED_RETRY_MS);
-        self.trouble = Some(why);
-        self.is_alone = false;
+    /// After an ADD has used warm addresses: prepares the next offer, and fetches more if few are left.
+    pub fn refill(self: &Arc<Self>) {
+        if self.warm_pool.is_locked() {
+            let session = Arc::clone(self);
+            spawn_blocking(move || session.warm_pool.unlock());
+        }
+        if self.warm_pool.is_low() {
+            self.renew_soon();
+        }
     }
 
-    /// What a refusal waited for is over.
-    pub fn hurry(&mut self) {
-        self.next(0, 0);
+    /// Asks for a renewal now, without waiting for it.
+    pub fn renew_soon(self: &Arc<Self>) {
+        let session = Arc::clone(self);
+        tokio::spawn(async move { session.renewed_by(Instant::now() + RENEWED_WITHIN).await });
     }
 
-    /// The servers know no sessions, or not yet: the cluster's version rises only when all of them do.
-    pub fn unknown(&mut self, now_ms: u64) {
-        self.standing = Standing::Unknown;
-        self.next(now_ms + UNKNOWN_RETRY_MS, now_ms + RETRY_MS);
-        self.trouble = None;
-        self.is_alone = false;
-    }
-
-    fn next(&mut self, due_ms: u64, earliest_ms: u64) {
-        self.due_ms = due_ms;
-        self.earliest_ms = earliest_ms;
+    /// Waits until a renewal that was sent after this call is confirmed. False if none is by the deadline.
+    pub async fn renewed_by(&self, deadline: Instant) -> bool {
+        let (confirm, confirmed) = oneshot::channel();
+        let asked = async { self.renewals.send(confirm).await.is_ok() && confirmed.await.is_ok() };
+        timeout_at(deadline, asked).await.unwrap_or(false)
     }
 }
 
-#[cfg(test)]
-mod tests;
+fn epoch(right: Right) -> Option<u64> {
+    match right {
+        Right::Session(epoch) => Some(epoch),
+        Right::Shim => Some(0),
+        Right::None => None,
+    }
+}

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_client::{Client, Options, TlsFiles};
@@ -11,34 +11,22 @@ use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_telemetry::{Format, Guard};
 use rustix::fs::{FlockOperation, flock};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tonic::transport::Server;
 use tracing::{info, warn};
 
 use crate::agent::{Agent, Identity};
-use crate::allocations::{Allocation, Allocations, Key, addresses};
 use crate::arguments::{Arguments, LogFormat};
-use crate::boots::Boots;
-use crate::differences::Differences;
-use crate::doubted::Doubted;
-use crate::eni_config::EniConfig;
-use crate::fence::{self, Fences};
-use crate::lent::{Lent, List};
-use crate::links::{self, Links};
-use crate::living::Living;
+use crate::clock;
+use crate::cni::{Service, socket, spool};
+use crate::kernel::eni_config::EniConfig;
+use crate::kernel::{Kernel, dad, links};
 use crate::metrics::{self, Metrics};
-use crate::releases::{Given, Releases};
-use crate::sandboxes::Sandboxes;
-use crate::service::Service;
-use crate::session::Session;
-use crate::underway::Underway;
-use crate::vacant::{self, Vacant};
-use crate::{clock, delivery, differences, keeper, socket, spool};
+use crate::pods::{Pods, drift};
+use crate::session::{Session, delivery, keepalive};
 
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
-/// ADDs that wait for a renewal at once; more wait until there is room.
-const RENEWALS_ASKED_MAX: usize = 64;
 /// The machine's id, for nodes that no cloud has named.
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
 /// systemd has the machine's id here where it cannot keep it: the next boot has another one.
@@ -115,39 +103,17 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         return Err(Error::ClearText);
     }
     let _lock = lock(&arguments.state_dir)?;
-    let (renewals, asked) = mpsc::channel(RENEWALS_ASKED_MAX);
-    let file = |name: &str| arguments.state_dir.join(name);
-    let releases = Releases::open(&file("releases")).map_err(at(&file("releases")))?;
-    let sandboxes = Sandboxes::open(&file("sandboxes")).map_err(at(&file("sandboxes")))?;
+    let state_dir = &arguments.state_dir;
     let identity = identity(arguments)?;
-    let untold = releases.all_given();
-    let used: Vec<String> = untold.iter().flat_map(Given::addresses).collect();
-    let lent = Lent::open(&file("lent"), &identity.boot_id, &used).map_err(at(&file("lent")))?;
-    let boots = Boots::open(&file("boot"), &identity.boot_id).map_err(at(&file("boot")))?;
-    let living = Living::open(&file("living"), &identity.boot_id, boots.is_copy());
-    let living = living.map_err(at(&file("living")))?;
-    if boots.is_copy() {
-        // What another machine was lent.
-        lent.listed(List::default(), |_| false);
-    }
+    let (session, asked) = Session::open(state_dir, &identity.boot_id, client(arguments)?)?;
+    let pods = Pods::open(state_dir, &identity.boot_id, session.boot.is_copy());
+    let pods = pods.map_err(at(state_dir))?;
+    pods.update(|attachments| session.outbox.replay(&identity.boot_id, attachments));
     let agent = Arc::new(Agent {
-        links: open_links(arguments, &identity.boot_id)?,
+        kernel: Kernel::open(arguments, eni_config(arguments)?, &pods)?,
         identity,
-        client: client(arguments)?,
-        session: watch::Sender::new(Session::new()),
-        renewals,
-        allocations: Mutex::new(remembered(&releases, &untold)),
-        living,
-        boots,
-        lent,
-        sandboxes,
-        differences: Differences::default(),
-        doubted: Doubted::default(),
-        underway: Underway::default(),
-        releases,
-        fences: fences(),
-        probe: arguments.probe(),
-        vacant: Vacant::default(),
+        session: Arc::new(session),
+        pods,
         metrics: Metrics::new(),
     });
     let mut terminate = signal(SignalKind::terminate())?;
@@ -160,19 +126,19 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let mut hangup = signal(SignalKind::hangup())?;
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(
-        agent.client.certificates().into_iter().collect(),
+        agent.session.client.certificates().into_iter().collect(),
         hangups,
     ));
     if let Some(address) = arguments.listen {
-        let certificates = agent.client.certificates();
+        let certificates = agent.session.client.certificates();
         let certificates = certificates.filter(|_| !arguments.is_clear());
         tokio::spawn(metrics::serve(Arc::clone(&agent), address, certificates));
     }
-    tokio::spawn(keeper::run(Arc::clone(&agent), asked));
+    tokio::spawn(keepalive::run(Arc::clone(&agent), asked));
     tokio::spawn(delivery::run(Arc::clone(&agent)));
     tokio::spawn(links::run(Arc::clone(&agent)));
-    tokio::spawn(vacant::run(Arc::clone(&agent)));
-    tokio::spawn(differences::run(Arc::clone(&agent)));
+    tokio::spawn(dad::run(Arc::clone(&agent)));
+    tokio::spawn(drift::run(Arc::clone(&agent)));
     let (stop, mut stopped) = watch::channel(false);
     let serving = Server::builder()
         .add_service(AllocatorServer::new(Service::new(Arc::clone(&agent))))
@@ -189,36 +155,14 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     info!("stopping; pods run on, and the session goes on with the next start");
     stop.send_replace(true);
     let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
-    if let Err(reason) = agent.lent.close() {
+    if let Err(reason) = agent.session.warm_pool.close() {
         warn!(%reason, "some warm addresses are lost to this node until the servers list them again");
     }
+    agent.pods.flush_or_warn();
     match drained {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),
     }
-}
-
-/// Of what an earlier run gave to pods and the servers do not know yet, those that live.
-fn remembered(releases: &Releases, untold: &[Given]) -> Allocations {
-    let mut allocations = Allocations::default();
-    for given in untold {
-        let attachment = given
-            .request
-            .as_ref()
-            .and_then(|one| one.attachment.as_ref());
-        let Some(key) = attachment.map(Key::from) else {
-            continue;
-        };
-        if releases.given(&key).is_some() {
-            let allocation = Allocation {
-                addresses: addresses(&given.addresses()),
-                invoked_at_ms: given.request.as_ref().map_or(0, |one| one.invoked_at_ms),
-                ..Allocation::default()
-            };
-            allocations.given(key, allocation);
-        }
-    }
-    allocations
 }
 
 /// Held while the agent runs; the kernel lets it go, however the agent ends.
@@ -232,7 +176,7 @@ fn lock(folder: &Path) -> Result<File, Error> {
     }
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Error {
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Error {
     let path = path.to_owned();
     move |source| Error::File {
         path: path.clone(),
@@ -281,36 +225,4 @@ fn eni_config(arguments: &Arguments) -> Result<EniConfig, Error> {
         .map(EniConfig::read)
         .transpose();
     Ok(read.map_err(Error::EniConfig)?.unwrap_or_default())
-}
-
-fn open_links(arguments: &Arguments, boot_id: &str) -> Result<Links, Error> {
-    let config = eni_config(arguments)?;
-    config
-        .report
-        .iter()
-        .for_each(|line| info!("eni-config: {line}"));
-    let settings = berth_datapath::Settings {
-        pod_cidrs: arguments
-            .pod_cidrs
-            .iter()
-            .map(ipnet::IpNet::trunc)
-            .collect(),
-        uplink: arguments.uplink.clone().filter(|name| !name.is_empty()),
-    };
-    let folder = arguments.state_dir.join("links");
-    let (records, found) =
-        crate::link_records::Records::open(&folder, boot_id).map_err(at(&folder))?;
-    let has_made_links = records.exist();
-    let node = berth_datapath::Node::open(Box::new(records), found, has_made_links, settings)?;
-    Ok(Links::new(node, config.defaults))
-}
-
-fn fences() -> Option<Fences> {
-    match fence::try_out() {
-        Ok(()) => Some(Fences::default()),
-        Err(reason) => {
-            warn!(fence = "none", %reason, "static addresses on networks with fencing \"lease\" cannot be silenced here: they move as with \"manual\"");
-            None
-        }
-    }
 }

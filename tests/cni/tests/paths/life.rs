@@ -246,6 +246,7 @@ fn lost_records_cut_nobody_off() {
     let node = &mut world.nodes[0];
     let pod = node.run("pod");
     node.agent.kill();
+    std::fs::remove_file(node.agent.state().join("sandboxes")).expect("it is there");
     std::fs::remove_dir_all(node.agent.state().join("links")).expect("it is there");
     ip(
         &node.namespace,
@@ -391,6 +392,7 @@ fn other_calls_spare_a_running_pod() {
     );
     let whole = node.state();
     node.agent.kill();
+    std::fs::remove_file(node.agent.state().join("sandboxes")).expect("it is there");
     std::fs::remove_dir_all(node.agent.state().join("links")).expect("it is there");
     node.restart_agent();
     node.stop(&node.run("passing"));

@@ -1,0 +1,189 @@
+//! The calls of `berth-cni`: the servers' `berth.v1.Allocator`, served on a unix socket for this node only.
+
+mod allocate;
+mod attach;
+mod check;
+mod collect;
+mod conflicts;
+mod offline;
+mod release;
+pub mod socket;
+pub mod spool;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_client::{Client, SANDBOX_HEADER};
+use berth_proto::v1::allocator_server::Allocator;
+use berth_proto::v1::*;
+use berth_telemetry::{remote_parent, traceparent_of_current_span};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use tracing::{Instrument, Span, info_span};
+
+use crate::agent::Agent;
+use crate::metrics::Outcome;
+use crate::pods::record::Key;
+use crate::refusal;
+
+/// Bounds of `deadline_ms` on the wire; see allocator.proto.
+const DEADLINE_MS: (u64, u64) = (1_000, 120_000);
+/// The answer must still be on its way when the shim's time is up.
+const ANSWER_WITHIN: Duration = Duration::from_millis(100);
+
+/// Over one agent.
+#[derive(Clone)]
+pub struct Service {
+    agent: Arc<Agent>,
+}
+
+/// What every call brings beside its message.
+#[derive(Clone)]
+struct Call {
+    agent: Arc<Agent>,
+    /// The way to the servers, in the caller's trace and time.
+    client: Client,
+    /// When the caller stops waiting.
+    deadline: Instant,
+    /// `CNI_NETNS`; empty = the shim has none, or did not say.
+    sandbox: String,
+}
+
+// === impl Service ===
+
+impl Service {
+    /// Over this agent.
+    pub fn new(agent: Arc<Agent>) -> Self {
+        Self { agent }
+    }
+
+    /// Takes a request apart. `deadline_ms`: what its message says; the shim's gRPC timeout is the same.
+    fn call<Q>(
+        &self,
+        request: Request<Q>,
+        span: &Span,
+        deadline_ms: impl Fn(&Q) -> u64,
+    ) -> (Call, Q) {
+        let (headers, _, message) = request.into_parts();
+        let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
+        let sandbox = header(SANDBOX_HEADER).unwrap_or_default().to_owned();
+        let traceparent = header("traceparent");
+        if let Some(parent) = traceparent.and_then(remote_parent) {
+            parent.adopt(span);
+        }
+        // Without the sending of spans the caller's own goes on unchanged.
+        let traceparent = span
+            .in_scope(traceparent_of_current_span)
+            .or(traceparent.map(str::to_owned));
+        let patience = deadline_ms(&message).clamp(DEADLINE_MS.0, DEADLINE_MS.1);
+        let deadline = Instant::now() + Duration::from_millis(patience) - ANSWER_WITHIN;
+        let client = self.agent.session.client.until(deadline);
+        let call = Call {
+            agent: Arc::clone(&self.agent),
+            client: match &traceparent {
+                Some(traceparent) => client.traced(traceparent),
+                None => client,
+            },
+            deadline,
+            sandbox,
+        };
+        (call, message)
+    }
+}
+
+#[tonic::async_trait]
+impl Allocator for Service {
+    async fn allocate(
+        &self,
+        request: Request<AllocateRequest>,
+    ) -> Result<Response<AllocateResponse>, Status> {
+        let (span, started) = (info_span!("allocate"), Instant::now());
+        let (call, request) = self.call(request, &span, |request| request.deadline_ms);
+        let key = key(request.attachment.as_ref())?;
+        let work = attach::run(call, key.clone(), request).instrument(span);
+        let outcome = self.agent.pods.in_flight.run(key, work).await;
+        let outcome = outcome.unwrap_or_else(|| {
+            Err(refusal::refusal(
+                RefusalCode::Tombstone,
+                "a DEL of this attachment came before it was answered",
+            ))
+        });
+        // The servers number what they bind.
+        let ended = Outcome::of(&outcome, |response| response.generation == 0);
+        self.agent.metrics.answered("ADD", started, ended);
+        answer(outcome)
+    }
+
+    /// A runtime asks for one interface at a time, each is made safe on the node by itself, and the servers bind them together.
+    async fn allocate_all(
+        &self,
+        _: Request<AllocateAllRequest>,
+    ) -> Result<Response<AllocateAllResponse>, Status> {
+        answer(Err(refusal::refusal(
+            RefusalCode::Invalid,
+            "a node's agent takes one interface a call: annotate the pod with berth.io/interfaces, and the first call binds all of them",
+        )))
+    }
+
+    async fn release(
+        &self,
+        request: Request<ReleaseRequest>,
+    ) -> Result<Response<ReleaseResponse>, Status> {
+        let (span, started) = (info_span!("release"), Instant::now());
+        let (call, request) = self.call(request, &span, |request| request.deadline_ms);
+        let key = key(request.attachment.as_ref())?;
+        let outcome = release::run(call, key, request).instrument(span).await;
+        // What was written down has no revision yet.
+        let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
+        self.agent.metrics.answered("DEL", started, ended);
+        answer(outcome)
+    }
+
+    async fn check(
+        &self,
+        request: Request<CheckRequest>,
+    ) -> Result<Response<CheckResponse>, Status> {
+        let (span, started) = (info_span!("check"), Instant::now());
+        let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
+        let key = key(request.attachment.as_ref())?;
+        let outcome = check::run(call, &key, request).instrument(span).await;
+        let ended = Outcome::of(&outcome, |_| false);
+        self.agent.metrics.answered("CHECK", started, ended);
+        answer(outcome)
+    }
+
+    async fn collect(
+        &self,
+        request: Request<CollectRequest>,
+    ) -> Result<Response<CollectResponse>, Status> {
+        let span = info_span!("collect");
+        let (call, request) = self.call(request, &span, |_| collect::DEADLINE_MS);
+        answer(collect::run(call, request).instrument(span).await)
+    }
+
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
+        let span = info_span!("status");
+        let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
+        answer(status::run(call, request).instrument(span).await)
+    }
+}
+
+fn key(attachment: Option<&AttachmentKey>) -> Result<Key, Status> {
+    attachment.map(Key::from).ok_or_else(|| {
+        let missing = Refusal {
+            field: "attachment".to_owned(),
+            ..*refusal::refusal(RefusalCode::Invalid, "attachment: is missing")
+        };
+        refusal::status(&missing)
+    })
+}
+
+fn answer<T>(outcome: Result<T, Box<Refusal>>) -> Result<Response<T>, Status> {
+    outcome
+        .map(Response::new)
+        .map_err(|refusal| refusal::status(&refusal))
+}

@@ -1,0 +1,303 @@
+//! ADD: forwarded as the node's own, then made safe on the node: asked about on the link, fenced, announced. While no leader answers an
+//! ordinary pod is served here.
+
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_proto::v1::{
+    AllocateRequest, AllocateResponse, PodIdentity, Refusal, RefusalCode, Stranger,
+};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
+
+use super::conflicts::{CHOICES_MAX, give_back, somebody_has, taken};
+use super::{Call, offline};
+use crate::agent::Agent;
+use crate::clock::boot_time_ms;
+use crate::kernel::neighbour;
+use crate::pods::record::{self, Allocation, CLOUD, Key};
+use crate::pods::sandbox::{Sandbox, inside};
+use crate::refusal::{of_error, refusal};
+use crate::session::state::State;
+use crate::session::warm_pool::texts;
+
+/// No runtime waits longer: the shim of an older ADD is gone, and the servers may have forgotten its DEL already.
+const AGE_MAX_MS: u64 = 120_000;
+/// DELs that this node has acknowledged are told to the servers first: the same pod may come again, and its static address with it. One
+/// that waits for a link to go takes two seconds at most.
+const EARLIER_DELS_WITHIN: Duration = Duration::from_secs(2);
+/// An election takes about a second. An ADD that takes longer may wait for a cloud, or for nobody.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+/// A choice that is begun later would have no time to be answered.
+const CHOICE_WITHIN: Duration = Duration::from_millis(500);
+
+const SUPERSEDED: &str = "a newer sandbox has the pod's static address by now";
+
+pub(super) async fn run(
+    call: Call,
+    key: Key,
+    mut request: AllocateRequest,
+) -> Result<AllocateResponse, Box<Refusal>> {
+    let age_ms = boot_time_ms().saturating_sub(request.invoked_at_ms);
+    if age_ms > AGE_MAX_MS {
+        let message = format!(
+            "this ADD began {age_ms} ms ago (at most {AGE_MAX_MS}); its caller has given up"
+        );
+        return Err(refusal(RefusalCode::DeadlineTooShort, message));
+    }
+    let agent = Arc::clone(&call.agent);
+    request.node.clone_from(&agent.identity.node);
+    request.boot_id.clone_from(&agent.identity.boot_id);
+    if let Some(response) = agent.pods.attachments().offline_response(&key) {
+        return Ok(response); // a repeat of an ADD that the servers have not heard of yet
+    }
+    if !agent.session.is_alone() {
+        let patience = EARLIER_DELS_WITHIN.min(call.deadline.duration_since(Instant::now()));
+        agent.session.outbox.none_within(patience).await;
+    }
+    let mut offer = match agent.session.is_alone() {
+        true => None,
+        false => agent.session.offer().await,
+    };
+    let offered = offer.iter().flat_map(|offer| texts(offer.set()));
+    request.offered_addresses = offered.collect();
+    let served = {
+        let mut served = pin!(forward(&call, request.clone()));
+        let alone = tokio::select! {
+            biased;
+            served = &mut served => Some(served),
+            () = left_alone(&agent) => None,
+        };
+        match alone {
+            Some(served) => served,
+            None => match offline::bind(&call, &key, &request, offer.take()).await {
+                Ok(response) => return Ok(response),
+                // A leader may come back in time.
+                Err(why) => offline::refused(served.await, &why),
+            },
+        }
+    };
+    let response = served?;
+    if let Some(offer) = offer {
+        offer.settle();
+        agent.session.refill();
+    }
+    settle(call, key, (request.pod, response)).await
+}
+
+/// Until it is known that no leader answers this node. A renewal is answered by none but one that a quorum follows, so where an ADD takes long
+/// it is what tells a leader that waits from one that is not there.
+async fn left_alone(agent: &Arc<Agent>) {
+    let mut session = agent.session.state.subscribe();
+    loop {
+        let alone = async { session.wait_for(State::is_alone).await.is_ok() };
+        if timeout(ANSWERED_WITHIN, alone).await == Ok(true) {
+            return;
+        }
+        agent.session.renew_soon();
+    }
+}
+
+/// What the servers give, and nobody on the link has; and when it was asked for.
+async fn forward(
+    call: &Call,
+    mut request: AllocateRequest,
+) -> Result<(AllocateResponse, u64), Box<Refusal>> {
+    let mut strangers: Vec<Stranger> = Vec::new();
+    loop {
+        let response = ask(call, &mut request).await?;
+        // Before the link is asked: an earlier sandbox of the pod may still be there, and its DEL come late or never.
+        let earlier = {
+            let attachments = call.agent.pods.attachments();
+            attachments.superseded_by(&addresses(&response), response.generation)
+        };
+        call.agent.end(earlier).await;
+        let Some((address, mac)) = somebody_has(&call.agent, &response).await else {
+            return Ok((response, request.invoked_at_ms));
+        };
+        let (address, host) = (address.to_string(), neighbour::text(mac));
+        warn!(
+            address,
+            host, "a host on the link has this address; it is given back"
+        );
+        let stranger = Stranger { address, host };
+        let is_back = give_back(call, &request, &response, stranger.clone()).await;
+        // A pod's first static address may be another one; what its claim had before is given again.
+        if strangers
+            .iter()
+            .any(|known| known.address == stranger.address)
+        {
+            return Err(taken(&strangers, !response.claim.is_empty()));
+        }
+        strangers.push(stranger);
+        // Asked again before it is back, the servers would answer with the same address as a repeat.
+        let is_over = !is_back || strangers.len() >= CHOICES_MAX;
+        let is_late = Instant::now() + CHOICE_WITHIN > call.deadline;
+        if is_over || is_late || !request.requested_addresses.is_empty() {
+            return Err(taken(&strangers, false));
+        }
+        // What is asked now comes after what was just given back.
+        request.invoked_at_ms = boot_time_ms();
+        request.offered_addresses.clear();
+    }
+}
+
+async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<AllocateResponse, Box<Refusal>> {
+    loop {
+        let Some(epoch) = call.agent.session.epoch_by(call.deadline).await else {
+            return Err(no_session(&call.agent));
+        };
+        request.session_epoch = epoch;
+        let refusal = match call.client.allocate(request.clone()).await {
+            Ok(response) => return Ok(response),
+            Err(error) => of_error(error),
+        };
+        if refusal.code() == RefusalCode::Recovering {
+            // The session is of before: the next renewal finds it out, and the node says what lives here.
+            call.agent.session.renew_soon();
+        }
+        if refusal.code() != RefusalCode::SessionOver {
+            return Err(refusal);
+        }
+        // It ended on the way: asked again in the next one.
+        let why = refusal.message.clone();
+        let over = |session: &mut State| session.ended(epoch, why, boot_time_ms());
+        call.agent.session.state.send_modify(over);
+        if !call.agent.session.renewed_by(call.deadline).await {
+            return Err(refusal);
+        }
+    }
+}
+
+/// Why nothing can be asked for this node now.
+pub(super) fn no_session(agent: &Agent) -> Box<Refusal> {
+    let session = agent.session.state.borrow();
+    let trouble = session.trouble().unwrap_or("it is being opened");
+    let message = format!("the node's agent has no session with the servers: {trouble}");
+    refusal(RefusalCode::Unavailable, message)
+}
+
+/// The servers have said yes; now the node does its part. After a failure here the runtime sends a DEL, or asks again.
+async fn settle(
+    call: Call,
+    key: Key,
+    (pod, (response, invoked_at_ms)): (Option<PodIdentity>, (AllocateResponse, u64)),
+) -> Result<AllocateResponse, Box<Refusal>> {
+    let Call {
+        agent,
+        deadline,
+        sandbox,
+        ..
+    } = call;
+    let allocation = Allocation {
+        sandbox: Sandbox::at(&sandbox).ok(),
+        ..Allocation::new(&response, pod, invoked_at_ms)
+    };
+    agent.pods.update(|attachments| {
+        if attachments.is_superseded(&allocation.addresses, allocation.generation) {
+            return Err(refusal(RefusalCode::Tombstone, SUPERSEDED));
+        }
+        attachments.insert(key.clone(), allocation.clone());
+        Ok(())
+    })?;
+    if allocation.claim.is_empty() {
+        return Ok(response);
+    }
+    let prepared = {
+        let (agent, key, allocation) = (Arc::clone(&agent), key.clone(), allocation.clone());
+        spawn_blocking(move || prepare(&agent, &key, &allocation)).await
+    };
+    let needs_renewal = prepared.unwrap_or_else(|panic| Err(panic.to_string()));
+    let needs_renewal =
+        needs_renewal.map_err(|reason| refusal(RefusalCode::Unavailable, reason))?;
+    if needs_renewal && !opened(&agent, &key, deadline).await {
+        let reason = "the pod's static address is fenced, and no renewal of the node's session was confirmed that would open it";
+        return Err(refusal(RefusalCode::Unavailable, reason));
+    }
+    if response.created && response.fencing != CLOUD {
+        announce(key.interface, allocation);
+    }
+    Ok(response)
+}
+
+/// Whether a renewal opens its fence by then.
+async fn opened(agent: &Arc<Agent>, key: &Key, deadline: Instant) -> bool {
+    let (fenced, key) = (Arc::clone(agent), key.clone());
+    // The fences are locked while nft runs: not on the thread that serves.
+    let is_open = move || {
+        fenced
+            .kernel
+            .fences
+            .as_ref()
+            .is_some_and(|fences| fences.are_open(std::iter::once(&key)))
+    };
+    agent.session.renewed_by(deadline).await && spawn_blocking(is_open).await.unwrap_or(false)
+}
+
+/// What a static address needs before it is used: its sandbox written down, and the fence, closed. Whether it waits for a renewal.
+fn prepare(agent: &Agent, key: &Key, allocation: &Allocation) -> Result<bool, String> {
+    let Some(sandbox) = &allocation.sandbox else {
+        return match allocation.lease && agent.kernel.fences.is_some() {
+            true => Err("the pod's static address must be fenced, but berth-cni did not say where its network namespace is".into()),
+            false => Ok(false),
+        };
+    };
+    agent
+        .pods
+        .flush()
+        .map_err(|reason| format!("the pod's sandbox cannot be written down: {reason}"))?;
+    let Some(fences) = &agent.kernel.fences else {
+        return Ok(false);
+    };
+    if !allocation.is_fenced() {
+        // The same sandbox once more, as under podman: its DEL may have silenced what it had.
+        let is_inherited = agent.pods.attachments().is_inherited(sandbox);
+        if is_inherited || fences.has_silenced(key, sandbox) {
+            let lifted = fences.lift(key, sandbox);
+            lifted.map_err(|reason| format!("the pod's static address is silenced: {reason}"))?;
+        }
+        return Ok(false);
+    }
+    fences
+        .install(key, sandbox, &allocation.addresses)
+        .map_err(|reason| format!("the pod's static address cannot be fenced: {reason}"))?;
+    // Whoever ends it takes it off the list first, and then silences what is installed: one of both sees the other.
+    let known = agent
+        .pods
+        .attachments()
+        .get(key)
+        .map(|known| known.generation);
+    if known != Some(allocation.generation) {
+        fences.forget(key);
+        return Err(SUPERSEDED.to_owned());
+    }
+    Ok(true)
+}
+
+/// Beside the answer: the main plugin configures the interface only when it has it.
+fn announce(interface: String, allocation: Allocation) {
+    let Some(sandbox) = allocation.sandbox else {
+        return;
+    };
+    spawn_blocking(move || {
+        let told = inside(&sandbox.path, || {
+            neighbour::announce(&interface, &allocation.addresses)
+        });
+        match told.and_then(|told| told) {
+            Ok(true) => {}
+            Ok(false) => info!(
+                interface,
+                "the address never came up, so it was not announced"
+            ),
+            Err(reason) => info!(interface, %reason, "the address was not announced"),
+        }
+    });
+}
+
+pub(super) fn addresses(response: &AllocateResponse) -> Vec<IpAddr> {
+    let assigned = response.addresses.iter();
+    record::addresses(assigned.map(|assigned| &assigned.address))
+}

@@ -1,0 +1,153 @@
+//! ADD: the pod gets its addresses, and then the link that the plugin asks for. If the link fails, new addresses go back.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use berth_datapath::{Attachment, Error, Mode, Node, Request};
+use berth_proto::v1::{
+    AllocateRequest, AllocateResponse, AttachmentKey, Refusal, RefusalCode, ReleaseRequest,
+};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::{Call, allocate, release};
+use crate::kernel::links::options::{self, Asked};
+use crate::kernel::{links, neighbour};
+use crate::pods::record::Key;
+use crate::refusal::{of_link, refusal};
+
+/// Between two looks for an ENI that the cloud has attached.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Left of the deadline, to tell the servers and to answer.
+const UNDO_WITHIN: Duration = Duration::from_millis(1_500);
+/// With less time for an ENI to appear, its absence says nothing about it.
+const APPEARS_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(
+    call: Call,
+    key: Key,
+    mut request: AllocateRequest,
+) -> Result<AllocateResponse, Box<Refusal>> {
+    let Some(options) = request.link.take() else {
+        return allocate::run(call, key, request).await;
+    };
+    if !options.vlan_only {
+        admit(&call, &key).await?;
+    }
+    let pod = request.pod.as_ref().filter(|pod| !pod.name.is_empty());
+    let asked = Asked {
+        pod: pod.map_or_else(
+            || key.container_id.clone(),
+            |pod| format!("{}/{}", pod.namespace, pod.name),
+        ),
+        key: key.clone(),
+        netns: call.sandbox.clone(),
+        invoked_at_ms: request.invoked_at_ms,
+        options: *options,
+    };
+    let mut response = allocate::run(call.clone(), key, request).await?;
+    if asked.options.vlan_only && response.vlan_id == 0 {
+        return Ok(response);
+    }
+    let attached = match asked.request(&call.agent.kernel.links.defaults, &response) {
+        Ok(request) => attach(&call, &asked.key, request).await,
+        Err(error) => Err(of_link(error)),
+    };
+    if let Err(refusal) = &attached {
+        warn!(
+            pod = asked.pod,
+            reason = refusal.message,
+            "the pod gets no link"
+        );
+        give_back(&call, asked.key).await;
+    }
+    let attachment = attached?;
+    response.link = Some(Box::new(options::made(&attachment)));
+    announce(attachment);
+    Ok(response)
+}
+
+async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
+    let (owner, network, netns) = (links::owner(key), key.network.clone(), call.sandbox.clone());
+    let admit = move |node: &mut Node| node.admit(&owner, &network, &netns);
+    call.agent.kernel.links.with(admit).await.map_err(of_link)
+}
+
+async fn attach(call: &Call, key: &Key, request: Request) -> Result<Attachment, Box<Refusal>> {
+    let (agent, begun) = (&call.agent, Instant::now());
+    let mac = loop {
+        let (request, key, shared) = (request.clone(), key.clone(), agent.clone());
+        // A newer sandbox may have got the address while this one waited.
+        let attached = agent.kernel.links.with(move |node| {
+            let is_held = shared.pods.attachments().get(&key).is_some();
+            is_held.then(|| node.attach(request)).transpose()
+        });
+        match attached.await {
+            Err(Error::EniMissing(_)) if Instant::now() + UNDO_WITHIN < call.deadline => {
+                sleep(LOOK_EVERY).await
+            }
+            Err(Error::EniMissing(mac)) => break mac,
+            outcome => {
+                return outcome.map_err(of_link)?.ok_or_else(|| {
+                    refusal(
+                        RefusalCode::Tombstone,
+                        "the sandbox lost its addresses while it waited; try again",
+                    )
+                });
+            }
+        }
+    };
+    if begun.elapsed() >= APPEARS_WITHIN {
+        agent.kernel.links.miss(&request, mac);
+        // Before the answer, so that the runtime's next try gets another ENI.
+        agent
+            .session
+            .renewed_by(call.deadline - UNDO_WITHIN / 2)
+            .await;
+    }
+    let message = format!(
+        "node {} does not see {} (no link has MAC {mac}), which pod {} needs: try again; `berthctl check --cloud` says whether somebody detached or deleted it",
+        agent.identity.node, request.eni, request.pod
+    );
+    Err(refusal(RefusalCode::EniMissing, message))
+}
+
+/// Unless a link still has the addresses, as after a failed repeat.
+async fn give_back(call: &Call, key: Key) {
+    let agent = &call.agent;
+    let invoked_at_ms = agent
+        .pods
+        .attachments()
+        .get(&key)
+        .map(|known| known.invoked_at_ms);
+    let (Some(invoked_at_ms), None) = (invoked_at_ms, agent.kernel.links.find(&key).await) else {
+        return;
+    };
+    let release = ReleaseRequest {
+        attachment: Some(AttachmentKey::from(&key)),
+        node: agent.identity.node.clone(),
+        boot_id: agent.identity.boot_id.clone(),
+        invoked_at_ms,
+        ..ReleaseRequest::default()
+    };
+    if let Err(refusal) = release::end(agent, &call.sandbox, key, release).await {
+        info!(
+            reason = refusal.message,
+            "its addresses go back with the runtime's DEL"
+        );
+    }
+}
+
+/// Beside the answer: the neighbours may remember another node for these addresses.
+fn announce(attachment: Attachment) {
+    if attachment.request.mode != Mode::Routed {
+        return;
+    }
+    spawn_blocking(move || {
+        let addresses: Vec<IpAddr> = attachment.request.ips().collect();
+        if let Err(reason) = neighbour::announce_now(&attachment.uplink, &addresses) {
+            info!(uplink = attachment.uplink, %reason, "the address was not announced");
+        }
+    });
+}

@@ -1,0 +1,131 @@
+//! An ADD while no leader answers: a pod that is certainly an ordinary one gets an address that this node was lent. It is written down, and
+//! told to the servers when they are back, in order with the DELs.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use berth_proto::v1::{
+    AllocateRequest, AllocateResponse, LentSet, MainPlugin, Refusal, RefusalCode,
+};
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+use super::Call;
+use super::allocate::addresses;
+use super::conflicts::{CHOICES_MAX, somebody_has};
+use crate::pods::record::{Allocation, Key};
+use crate::pods::sandbox::Sandbox;
+use crate::refusal::refusal;
+use crate::session::outbox::{OfflineAdd, Pending};
+use crate::session::warm_pool::{Offer, VSWITCH_ANNOTATION};
+
+/// The answer, or why there is none here. `offer`: what the servers may have bound for it already, so that it gets the same.
+pub(super) async fn bind(
+    call: &Call,
+    key: &Key,
+    request: &AllocateRequest,
+    offer: Option<Offer<'_>>,
+) -> Result<AllocateResponse, String> {
+    let agent = &call.agent;
+    if let Some(why) = agent.session.warm_pool.why_not(request) {
+        return Err(why);
+    }
+    let fits = |set: &LentSet| fits(request, set);
+    let mut next = offer.filter(|offer| fits(offer.set()));
+    for _ in 0..CHOICES_MAX {
+        let given = next.take().or_else(|| agent.session.warm_pool.give(fits));
+        let given = given.ok_or("no warm address is left on this node")?;
+        let response = AllocateResponse {
+            addresses: given.set().addresses.clone(),
+            fencing: given.set().fencing.clone(),
+            created: true,
+            ..AllocateResponse::default()
+        };
+        if let Some((address, mac)) = somebody_has(agent, &response).await {
+            let holder = crate::kernel::neighbour::text(mac);
+            warn!(%address, holder, "a host on the link has this address; it is left alone");
+            continue;
+        }
+        enqueue(call, offline_add(request, &response)).await?;
+        given.settle();
+        let allocation = Allocation {
+            sandbox: Sandbox::at(&call.sandbox).ok(),
+            ..Allocation::offline(request, &response)
+        };
+        agent
+            .pods
+            .update(|attachments| attachments.insert(key.clone(), allocation));
+        info!(container = key.container_id, addresses = ?addresses(&response), left = agent.session.warm_pool.len(), "no leader answers: a pod has a warm address");
+        return Ok(response);
+    }
+    Err("hosts on the link have the addresses that it would get".to_owned())
+}
+
+/// Whether it is of the vSwitch that the pod names, and of the subnet that its bridge is the gateway of already.
+fn fits(request: &AllocateRequest, set: &LentSet) -> bool {
+    let vswitch = vswitch(request);
+    let bridge = request.main_plugin.as_ref();
+    let bridge = bridge.filter(|plugin| plugin.is_gateway && !plugin.addresses.is_empty());
+    set.addresses.iter().all(|one| {
+        let is_named = vswitch.is_empty() || one.vswitch == vswitch;
+        let has_gateway = |plugin: &MainPlugin| plugin.addresses.contains(&one.gateway);
+        is_named && (one.gateway.is_empty() || bridge.is_none_or(has_gateway))
+    })
+}
+
+/// As the shim's arguments say, or else the pod's annotation; empty = any.
+fn vswitch(request: &AllocateRequest) -> &str {
+    let own = request.annotations.as_ref().map(|known| &known.own);
+    let annotated = own.and_then(|own| own.get(VSWITCH_ANNOTATION));
+    match request.vswitch.as_str() {
+        "" => annotated.map_or("", String::as_str),
+        named => named,
+    }
+}
+
+fn offline_add(request: &AllocateRequest, response: &AllocateResponse) -> Pending {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    let given = OfflineAdd {
+        request: Some(AllocateRequest {
+            offered_addresses: Vec::new(),
+            ..request.clone()
+        }),
+        response: Some(response.clone()),
+        wall_time_ms: now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0)),
+    };
+    Pending {
+        given: Some(given),
+        ..Pending::default()
+    }
+}
+
+/// On disk when this returns.
+async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
+    let session = Arc::clone(&call.agent.session);
+    let written = spawn_blocking(move || {
+        session
+            .outbox
+            .push(add)
+            .map_err(|error| error.to_string())?;
+        // The ADD stands even if this fails: its entry in the outbox marks the addresses as used.
+        if let Err(reason) = session.warm_pool.write_down() {
+            warn!(%reason, "the list of warm addresses cannot be saved; check the disk of --state-dir");
+        }
+        Ok(())
+    });
+    written.await.unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+/// What the servers said after all; else why the pod waits, here and there.
+pub(super) fn refused<T>(served: Result<T, Box<Refusal>>, why: &str) -> Result<T, Box<Refusal>> {
+    served.map_err(|said| match said.code() {
+        RefusalCode::Unavailable | RefusalCode::Busy | RefusalCode::OutcomeUnknown => {
+            let message = format!(
+                "no leader answers, and this pod has to wait for one: {why} ({})",
+                said.message
+            );
+            refusal(RefusalCode::Unavailable, message)
+        }
+        _ => said,
+    })
+}

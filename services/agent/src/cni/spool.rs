@@ -1,0 +1,126 @@
+//! DELs that the plugin left because no agent answered it. They join those that wait for the servers.
+//!
+//! One file each, with a `ReleaseRequest`, in a folder that is named beside the socket: the plugin knows nothing else of this agent.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_proto::v1::{AttachmentKey, ReleaseRequest};
+use prost::Message;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::agent::Agent;
+use crate::pods::record::Key;
+use crate::session::outbox::{Error, Pending};
+
+const FOLDER: &str = "dels";
+/// The plugin may have given up on an agent that was only slow, or that has looked a moment before.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// Takes what is there before anybody is answered: an ADD of the same pod comes after it. Then looks again and again.
+pub async fn begin(agent: &Arc<Agent>, state: &Path, socket: &Path) {
+    let folder = match prepare(state, socket) {
+        Ok(folder) => folder,
+        Err(reason) => {
+            warn!(%reason, "while this agent is down, pods will not end: the plugin has no place to leave DELs");
+            return;
+        }
+    };
+    look(agent, &folder).await;
+    let agent = Arc::clone(agent);
+    tokio::spawn(async move {
+        loop {
+            sleep(LOOK_EVERY).await;
+            look(&agent, &folder).await;
+        }
+    });
+}
+
+fn prepare(state: &Path, socket: &Path) -> io::Result<PathBuf> {
+    let folder = state.join(FOLDER);
+    fs::create_dir_all(&folder)?;
+    let folder = folder.canonicalize()?;
+    let beside = |suffix: &str| {
+        let mut name = socket.as_os_str().to_owned();
+        name.push(suffix);
+        PathBuf::from(name)
+    };
+    let fresh = beside(".dels.new");
+    match fs::remove_file(&fresh) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    symlink(&folder, &fresh)?;
+    fs::rename(&fresh, beside(".dels"))?;
+    Ok(folder)
+}
+
+async fn look(agent: &Arc<Agent>, folder: &Path) {
+    let (agent, folder) = (Arc::clone(agent), folder.to_owned());
+    if let Ok(Err(reason)) = spawn_blocking(move || take(&agent, &folder)).await {
+        warn!(%reason, "a DEL that the plugin has left stays where it is for now");
+    }
+}
+
+/// Each is in the queue, on the disk, before its file goes. After a crash between the two it is told twice, which changes nothing.
+fn take(agent: &Arc<Agent>, folder: &Path) -> Result<(), Error> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with('.') {
+            continue; // the plugin is writing it
+        }
+        match ReleaseRequest::decode(&fs::read(&path)?[..]) {
+            Ok(release) => join(agent, &release)?,
+            Err(reason) => {
+                warn!(%name, %reason, "a DEL that was left is not understood, and given up")
+            }
+        }
+        fs::remove_file(&path)?;
+    }
+    Ok(())
+}
+
+fn join(agent: &Arc<Agent>, release: &ReleaseRequest) -> Result<(), Error> {
+    let Some(key) = release.attachment.as_ref().map(Key::from) else {
+        return Ok(());
+    };
+    if release.boot_id != agent.identity.boot_id {
+        // The session says that nothing of another boot lives. A container that was started again since has the same name.
+        return Ok(());
+    }
+    agent
+        .kernel
+        .links
+        .detach_here(&key, release.invoked_at_ms)
+        .map_err(io::Error::other)?;
+    let meant = agent.pods.attachments().matching(&key);
+    for key in meant {
+        let known = agent.pods.attachments().get(&key).cloned();
+        if known.is_some_and(|known| known.invoked_at_ms > release.invoked_at_ms) {
+            continue; // the sandbox was attached again since
+        }
+        let release = ReleaseRequest {
+            attachment: Some(AttachmentKey::from(&key)),
+            node: agent.identity.node.clone(),
+            ..release.clone()
+        };
+        let invoked_at_ms = release.invoked_at_ms;
+        agent.session.outbox.push(Pending {
+            release: Some(release),
+            ..Pending::default()
+        })?;
+        info!(
+            container = key.container_id,
+            "a DEL was left while no agent answered"
+        );
+        agent.released(&key, invoked_at_ms);
+    }
+    Ok(())
+}

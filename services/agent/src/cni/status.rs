@@ -1,0 +1,34 @@
+//! STATUS: whether an ADD would be served now (CNI spec 1.1). Without a leader that is so while the agent has warm addresses.
+
+use berth_proto::v1::{Refusal, StatusRequest, StatusResponse};
+
+use super::{Call, allocate};
+use crate::refusal::of_error;
+use crate::session::state::Right;
+
+pub(super) async fn run(
+    call: Call,
+    mut request: StatusRequest,
+) -> Result<StatusResponse, Box<Refusal>> {
+    let is_opening = call.agent.session.state.borrow().trouble().is_none();
+    if is_opening {
+        // Just started: it is a matter of milliseconds.
+        call.agent.session.epoch_by(call.deadline).await;
+    }
+    let warm = call.agent.session.warm_pool.len();
+    if call.agent.session.is_alone() && warm > 0 {
+        return Ok(StatusResponse {
+            ready: true,
+            reason: format!("serving from {warm} warm addresses, no leader answers"),
+            ..StatusResponse::default()
+        });
+    }
+    if call.agent.session.right() == Right::None {
+        return Ok(StatusResponse {
+            reason: allocate::no_session(&call.agent).message,
+            ..StatusResponse::default()
+        });
+    }
+    request.node.clone_from(&call.agent.identity.node);
+    call.client.status(request).await.map_err(of_error)
+}

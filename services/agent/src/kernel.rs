@@ -1,0 +1,69 @@
+//! What the agent does in the node's kernel: the pods' links, fences, and probes of the local link.
+
+pub mod dad;
+pub mod eni_config;
+pub mod fence;
+pub mod links;
+pub mod neighbour;
+
+use std::io;
+
+use berth_datapath::{Node, Settings};
+use ipnet::IpNet;
+use tracing::{info, warn};
+
+use crate::arguments::Arguments;
+use crate::pods::Pods;
+use crate::pods::record::Key;
+use dad::{Cache, Dad};
+use eni_config::EniConfig;
+use fence::Fences;
+use links::Links;
+
+/// See the module.
+pub struct Kernel {
+    pub links: Links,
+    /// None if this node cannot fence.
+    pub fences: Option<Fences>,
+    pub dad: Dad,
+}
+
+impl Kernel {
+    /// Takes over the links that an earlier run recorded. Changes nothing in the kernel.
+    pub fn open(arguments: &Arguments, config: EniConfig, pods: &Pods) -> io::Result<Self> {
+        for line in &config.report {
+            info!("eni-config: {line}");
+        }
+        let settings = Settings {
+            pod_cidrs: arguments.pod_cidrs.iter().map(IpNet::trunc).collect(),
+            uplink: arguments.uplink.clone().filter(|name| !name.is_empty()),
+        };
+        let found = pods.attachments().links().cloned().collect();
+        let node = Node::open(pods.link_records(), found, pods.has_made_links(), settings)?;
+        Ok(Self {
+            links: Links::new(node, config.defaults),
+            fences: fences(),
+            dad: Dad {
+                wait: arguments.probe(),
+                cache: Cache::default(),
+            },
+        })
+    }
+
+    /// Closes the attachment's fence, if it has one. Blocks.
+    pub fn close_fence(&self, key: &Key) {
+        if let Some(fences) = &self.fences {
+            fences.forget(key);
+        }
+    }
+}
+
+fn fences() -> Option<Fences> {
+    match fence::try_out() {
+        Ok(()) => Some(Fences::default()),
+        Err(reason) => {
+            warn!(fence = "none", %reason, "static addresses on networks with fencing \"lease\" cannot be silenced here: they move as with \"manual\"");
+            None
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Duplicate address detection for warm addresses. The link is probed ahead of need, so that an ADD need not wait for it.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::task::spawn_blocking;
+use tracing::{debug, info};
+
+use crate::agent::Agent;
+use crate::clock::boot_time_ms;
+use crate::kernel::neighbour;
+
+/// What is older is asked again, with the next renewal.
+const ASK_AGAIN_MS: u64 = 30_000;
+/// An older answer is none: the ADD asks itself.
+const GOOD_FOR_MS: u64 = 60_000;
+
+/// How the node probes, and what it has found.
+#[derive(Debug)]
+pub struct Dad {
+    /// How long a probe waits for an answer; none = the node does not probe.
+    pub wait: Option<Duration>,
+    pub cache: Cache,
+}
+
+/// When the link was last asked about each, boot-time clock, and nobody had it.
+#[derive(Debug, Default)]
+pub struct Cache(Mutex<BTreeMap<IpAddr, u64>>);
+
+/// Keeps it as new as it has to be, for ever.
+pub async fn run(agent: Arc<Agent>) {
+    let Some(wait) = agent.kernel.dad.wait else {
+        return;
+    };
+    let mut session = agent.session.state.subscribe();
+    // With each renewal comes a list of what is lent.
+    while session.changed().await.is_ok() {
+        let asked_at_ms = boot_time_ms();
+        let due = agent
+            .kernel
+            .dad
+            .cache
+            .due(&agent.session.warm_pool.on_links(), asked_at_ms);
+        if due.is_empty() {
+            continue;
+        }
+        let asked =
+            spawn_blocking(move || neighbour::who_has(&due, wait).map(|found| (due, found)));
+        match asked.await {
+            Ok(Ok((mut free, found))) => {
+                free.retain(|address| found.iter().all(|(taken, _)| taken != address));
+                // What a pod has got meanwhile is asked anew when it comes back.
+                let lent = agent.session.warm_pool.on_links();
+                free.retain(|address| lent.contains(address));
+                agent.kernel.dad.cache.note(&free, asked_at_ms);
+                debug!(
+                    free = free.len(),
+                    ?found,
+                    "the link was asked about warm addresses"
+                );
+            }
+            Ok(Err(reason)) => info!(%reason, "the link cannot be asked about warm addresses"),
+            Err(_) => {}
+        }
+    }
+}
+
+// === impl Cache ===
+
+impl Cache {
+    /// Whether nobody had any of these a moment ago. They are somebody's from now on.
+    pub fn take(&self, addresses: &[IpAddr], now_ms: u64) -> bool {
+        let mut asked = self.asked();
+        let is_new = |at_ms: u64| now_ms.saturating_sub(at_ms) < GOOD_FOR_MS;
+        let known = addresses.iter().map(|at| asked.remove(at));
+        let known: Vec<Option<u64>> = known.collect();
+        !known.is_empty() && known.into_iter().all(|at_ms| at_ms.is_some_and(is_new))
+    }
+
+    /// Of what is lent now, what has to be asked about. The rest is forgotten.
+    fn due(&self, lent: &[IpAddr], now_ms: u64) -> Vec<IpAddr> {
+        let mut asked = self.asked();
+        asked.retain(|at, at_ms| lent.contains(at) && now_ms.saturating_sub(*at_ms) < GOOD_FOR_MS);
+        let is_old = |at: &&IpAddr| {
+            let at_ms = asked.get(at);
+            at_ms.is_none_or(|at_ms| now_ms.saturating_sub(*at_ms) >= ASK_AGAIN_MS)
+        };
+        lent.iter().filter(is_old).copied().collect()
+    }
+
+    fn note(&self, free: &[IpAddr], now_ms: u64) {
+        self.asked().extend(free.iter().map(|at| (*at, now_ms)));
+    }
+
+    fn asked(&self) -> MutexGuard<'_, BTreeMap<IpAddr, u64>> {
+        // Nothing that runs under the lock can leave it half changed.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::Cache;
+
+    /// Promise: an address is good for one pod, while the link's answer is new; an older one, one that a pod has had since, and one beside another that
+    /// was not asked about, is asked about again.
+    #[test]
+    fn an_answer_is_good_once_and_for_a_minute() {
+        let [a, b, c] = [7, 8, 9].map(|last| IpAddr::from([198, 51, 100, last]));
+        let cache = Cache::default();
+        assert_eq!(cache.due(&[a, b], 1_000), [a, b]);
+        cache.note(&[a, b], 1_000);
+        assert_eq!(cache.due(&[a, b, c], 30_000), [c]);
+        assert!(cache.take(&[a], 60_000));
+        assert!(!cache.take(&[a], 60_000), "a pod had it");
+        assert!(!cache.take(&[b], 61_000), "too old");
+        cache.note(&[b], 61_000);
+        assert!(!cache.take(&[b, c], 61_000), "nobody was asked about one");
+        cache.note(&[a], 61_000);
+        assert_eq!(cache.due(&[a], 91_000), [a], "asked again in time");
+        assert!(cache.take(&[a], 91_000), "and good until then");
+        assert!(!cache.take(&[], 91_000));
+    }
+}

@@ -1,0 +1,330 @@
+//! The fence: static addresses on networks with fencing "lease" fall silent by the kernel's own hand when the node's session is not
+//! renewed. `script` says it in nft's language, this file runs nft inside the pods' network namespaces.
+//!
+//! Running pods on other networks are not in here, and no rule is ever made for them. What a DEL leaves standing is silenced on every network.
+
+mod script;
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::process::{Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use nix::net::if_::if_nametoindex;
+use tracing::{debug, info, warn};
+
+use crate::pods::record::Key;
+use crate::pods::sandbox::{Sandbox, inside};
+use crate::session::state::RENEWALS_PER_FENCE;
+use script::{Script, Side};
+
+/// All that this agent has to keep open. Every method blocks while nft runs, some milliseconds for each sandbox.
+#[derive(Debug, Default)]
+pub struct Fences {
+    all: Mutex<BTreeMap<Key, Fence>>,
+    /// Sandboxes whose addresses were given back and left standing, each with the interface: closed, and no renewal opens them.
+    silenced: Mutex<Vec<(Sandbox, String)>>,
+}
+
+#[derive(Debug)]
+struct Fence {
+    sandbox: Sandbox,
+    script: Script,
+    /// The side that the rules name.
+    open: Side,
+    /// When its time began, boot-time clock; none = it was never opened, and nothing is sent.
+    open_since_ms: Option<u64>,
+    /// When the other side's time began, for the renewal that is under way.
+    armed_ms: Option<u64>,
+    /// Whether frames are looked at too, as they leave by the interface.
+    by_interface: bool,
+}
+
+/// Whether a fence can be installed on this node; why not, if so.
+pub fn try_out() -> io::Result<()> {
+    let script = Script {
+        interface: "probe".to_owned(),
+        addresses: vec![IpAddr::from([198, 51, 100, 1])],
+    };
+    // Checked by the kernel, and not done.
+    nft(&["--check"], &script.install(false)).map(drop)
+}
+
+fn nft(options: &[&str], script: &str) -> io::Result<String> {
+    let mut child = Command::new("nft")
+        .args(options)
+        .args(["--file", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(|error| io::Error::new(error.kind(), format!("nft: {error}")))?;
+    if let Some(mut input) = child.stdin.take() {
+        input.write_all(script.as_bytes())?;
+    }
+    let output = child.wait_with_output()?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+    let said = String::from_utf8_lossy(&output.stderr);
+    let first = said.lines().next().unwrap_or("it failed without a word");
+    Err(io::Error::other(format!("nft: {first}")))
+}
+
+fn is_there(interface: &str) -> bool {
+    if_nametoindex(interface).is_ok()
+}
+
+// === impl Fences ===
+
+impl Fences {
+    /// From now on nothing is sent from these addresses, until a renewal is confirmed that begins after this.
+    pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
+        self.forgive(key, sandbox);
+        let is_same =
+            |known: &Fence| known.sandbox == *sandbox && known.script.addresses == addresses;
+        if self.all().get(key).is_some_and(is_same) {
+            return Ok(()); // asked twice; the pod may be speaking already
+        }
+        let fence = Fence::install(key, sandbox, addresses)?;
+        self.all().insert(key.clone(), fence);
+        Ok(())
+    }
+
+    /// Goes on with what an earlier run of the agent installed; where nothing is left of it, as [`Fences::install`].
+    pub fn adopt(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
+        if self.all().contains_key(key) {
+            return Ok(());
+        }
+        let fence = match Fence::found(key, sandbox, addresses) {
+            Some(fence) => fence,
+            None => Fence::install(key, sandbox, addresses)?,
+        };
+        self.all().insert(key.clone(), fence);
+        Ok(())
+    }
+
+    /// Lets the kernel's time run for a renewal that is not sent yet: for those that were never opened, and those whose time has run for
+    /// as long as there is between two renewals. So a pod that cannot wait for the next one does not cost two runs of nft for each other.
+    pub fn arm(&self, timeout_ms: u64, now_ms: u64) {
+        let interval_ms = timeout_ms / RENEWALS_PER_FENCE;
+        self.all().retain(|key, fence| {
+            if !fence.sandbox.is_at_its_path() {
+                return false;
+            }
+            fence.armed_ms = None;
+            if fence.open_since_ms.is_some_and(|since_ms| now_ms < since_ms + interval_ms) {
+                return true;
+            }
+            if let Err(reason) = fence.arm(timeout_ms, now_ms) {
+                warn!(container = key.container_id, %reason, "a fenced address cannot be kept open and will fall silent");
+            }
+            true
+        });
+    }
+
+    /// The renewal for which the time runs is confirmed.
+    pub fn open(&self) {
+        for (key, fence) in self
+            .all()
+            .iter_mut()
+            .filter(|(_, fence)| fence.armed_ms.is_some())
+        {
+            if let Err(reason) = fence.open_armed() {
+                warn!(container = key.container_id, %reason, "a fenced address cannot be opened");
+            }
+        }
+    }
+
+    /// Whether a renewal has opened all of these: then each has its rules.
+    pub fn are_open<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
+        let all = self.all();
+        let is_open = |key| {
+            all.get(key)
+                .is_some_and(|fence: &Fence| fence.open_since_ms.is_some())
+        };
+        keys.all(is_open)
+    }
+
+    /// Keeps no others open. They fall silent now.
+    pub fn retain(&self, is_held: impl Fn(&Key) -> bool) {
+        let others: Vec<Key> = {
+            let all = self.all();
+            all.keys().filter(|key| !is_held(key)).cloned().collect()
+        };
+        for key in others {
+            info!(
+                container = key.container_id,
+                "its static address is not this node's to keep open any more"
+            );
+            self.forget(&key);
+        }
+    }
+
+    /// Its network is not one whose addresses are fenced, or not any more: nothing of a fence is left on it.
+    pub fn lift(&self, key: &Key, sandbox: &Sandbox) -> io::Result<()> {
+        self.forgive(key, sandbox);
+        self.all().remove(key);
+        let script = Fence::new(key, sandbox, &[])?.script;
+        inside(&sandbox.path, || {
+            let rest = script.lift(&nft(&[], "list tables\n")?);
+            match rest.is_empty() {
+                true => Ok(()),
+                false => nft(&[], &rest).map(drop),
+            }
+        })?
+    }
+
+    /// Its sandbox is being taken down: it falls silent now.
+    pub fn forget(&self, key: &Key) {
+        let Some(fence) = self.all().remove(key) else {
+            return;
+        };
+        let script = fence.script.close(fence.by_interface);
+        if let Err(reason) = inside(&fence.sandbox.path, || nft(&[], &script)).and_then(|done| done)
+        {
+            // Mostly because the sandbox, or its interface, is gone already.
+            debug!(container = key.container_id, %reason, "not silenced at once");
+        }
+    }
+
+    /// A DEL has ended this, and its addresses still stand on the interface: nothing is sent from them any more, whatever their network's
+    /// fencing. Unless it `is_back`: then nothing is done. Whether it is silent.
+    pub fn silence(
+        &self,
+        key: &Key,
+        sandbox: &Sandbox,
+        addresses: &[IpAddr],
+        is_back: impl FnOnce() -> bool,
+    ) -> io::Result<bool> {
+        // Whoever adds it again says so first, and then asks for this lock: one of both sees the other.
+        let mut silenced = self.silenced();
+        if is_back() {
+            return Ok(false);
+        }
+        let named = (sandbox.clone(), key.interface.clone());
+        if silenced.contains(&named) {
+            return Ok(true);
+        }
+        if !sandbox.is_at_its_path() {
+            let reason = format!("its network namespace is not at {} any more", sandbox.path);
+            return Err(io::Error::other(reason));
+        }
+        self.all().remove(key);
+        Fence::install(key, sandbox, addresses)?;
+        info!(
+            container = key.container_id,
+            "its addresses were given back and still stand on its interface: it is silenced"
+        );
+        silenced.retain(|(sandbox, _)| sandbox.is_at_its_path());
+        silenced.push(named);
+        Ok(true)
+    }
+
+    /// Whether what is sent from this interface may be silenced since a DEL.
+    pub fn has_silenced(&self, key: &Key, sandbox: &Sandbox) -> bool {
+        let silenced = self.silenced();
+        let mut silenced = silenced.iter();
+        silenced.any(|(known, interface)| known == sandbox && *interface == key.interface)
+    }
+
+    fn forgive(&self, key: &Key, sandbox: &Sandbox) {
+        let others = |(known, interface): &(Sandbox, String)| {
+            known != sandbox || *interface != key.interface
+        };
+        self.silenced().retain(others);
+    }
+
+    fn silenced(&self) -> MutexGuard<'_, Vec<(Sandbox, String)>> {
+        // A panic leaves one that is closed and not in here: silent for longer than need be.
+        self.silenced.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Fence>> {
+        // A panic leaves fences that are armed and not open: they close by themselves.
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+// === impl Fence ===
+
+impl Fence {
+    fn new(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<Self> {
+        let script = Script {
+            interface: key.interface.clone(),
+            addresses: addresses.to_vec(),
+        };
+        if !script.is_sayable() {
+            let name = &key.interface;
+            return Err(io::Error::other(format!("nft has no word for {name:?}")));
+        }
+        Ok(Self {
+            sandbox: sandbox.clone(),
+            script,
+            open: Side::A,
+            open_since_ms: None,
+            armed_ms: None,
+            by_interface: false,
+        })
+    }
+
+    fn install(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<Self> {
+        let mut fence = Self::new(key, sandbox, addresses)?;
+        fence.install_again()?;
+        Ok(fence)
+    }
+
+    fn found(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> Option<Self> {
+        let mut fence = Self::new(key, sandbox, addresses).ok()?;
+        let list = |family: &str| format!("list table {family} {}\n", fence.script.table());
+        let look = || (nft(&[], &list("inet")), nft(&[], &list("netdev")).is_ok());
+        let (listing, by_interface) = inside(&sandbox.path, look).ok()?;
+        fence.open = fence.script.open_side(&listing.ok()?)?;
+        fence.by_interface = by_interface;
+        Some(fence)
+    }
+
+    fn install_again(&mut self) -> io::Result<()> {
+        let script = &self.script;
+        self.by_interface = inside(&self.sandbox.path, || {
+            let by_interface = is_there(&script.interface);
+            // Kernels before 5.16 do not look at frames that leave: IP, ARP and neighbour discovery are stopped all the same.
+            match nft(&[], &script.install(by_interface)) {
+                Err(_) if by_interface => nft(&[], &script.install(false)).map(|_| false),
+                done => done.map(|_| by_interface),
+            }
+        })??;
+        (self.open, self.open_since_ms) = (Side::A, None);
+        Ok(())
+    }
+
+    fn arm(&mut self, timeout_ms: u64, now_ms: u64) -> io::Result<()> {
+        if self.try_arm(timeout_ms).is_err() {
+            // Somebody in the pod has cleared the rules: closed first, then opened with the others.
+            self.install_again()?;
+            self.try_arm(timeout_ms)?;
+        }
+        self.armed_ms = Some(now_ms);
+        Ok(())
+    }
+
+    fn try_arm(&mut self, timeout_ms: u64) -> io::Result<()> {
+        let (script, side, known) = (&self.script, self.open.other(), self.by_interface);
+        self.by_interface = inside(&self.sandbox.path, || {
+            let made_since =
+                !known && is_there(&script.interface) && nft(&[], &script.add_interface()).is_ok();
+            let by_interface = known || made_since;
+            nft(&[], &script.arm(side, timeout_ms, by_interface)).map(|_| by_interface)
+        })??;
+        Ok(())
+    }
+
+    fn open_armed(&mut self) -> io::Result<()> {
+        let side = self.open.other();
+        let script = self.script.open(side, self.by_interface);
+        inside(&self.sandbox.path, || nft(&[], &script))??;
+        (self.open, self.open_since_ms) = (side, self.armed_ms.take());
+        Ok(())
+    }
+}

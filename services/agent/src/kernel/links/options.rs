@@ -1,0 +1,220 @@
+//! Joins what a conflist says and what the servers gave into a request to the data path. Pure.
+
+use berth_address::parse;
+use berth_datapath::{Address, Attachment, Error, Mac, Mode, Request, Route};
+use berth_proto::v1::{AllocateResponse, AssignedAddress, LinkOptions, PodLink, PodRoute};
+use ipnet::IpNet;
+
+use crate::pods::record::{CLOUD, Key};
+
+const ROUTED: &str = "routed";
+
+/// What is known of an ADD before the servers answer.
+pub struct Asked {
+    pub key: Key,
+    /// "shop/web-0"
+    pub pod: String,
+    pub netns: String,
+    pub invoked_at_ms: u64,
+    pub options: LinkOptions,
+}
+
+impl Asked {
+    pub fn request(
+        &self,
+        defaults: &LinkOptions,
+        given: &AllocateResponse,
+    ) -> Result<Request, Error> {
+        let options = &self.options;
+        // The main plugin sets up every address that it gets, and has routes and an MTU of its own.
+        let none = LinkOptions::default();
+        let defaults = if options.vlan_only { &none } else { defaults };
+        let stack = if options.ip_stack.is_empty() {
+            &defaults.ip_stack
+        } else {
+            &options.ip_stack
+        };
+        let addresses = addresses(given, stack)?;
+        Ok(Request {
+            owner: super::owner(&self.key),
+            network: self.key.network.clone(),
+            pod: self.pod.clone(),
+            eni: given
+                .addresses
+                .first()
+                .map(|one| one.eni.clone())
+                .unwrap_or_default(),
+            netns: self.netns.clone(),
+            invoked_at_ms: self.invoked_at_ms,
+            mode: mode(options, given)?,
+            routes: self.routes(defaults, &addresses)?,
+            addresses,
+            is_static: !given.claim.is_empty(),
+            mtu: [options.mtu, defaults.mtu]
+                .into_iter()
+                .find(|mtu| *mtu != 0),
+            uplink: Some(options.uplink.clone()).filter(|name| !name.is_empty()),
+            masquerade: options.masquerade,
+            vlan_only: options.vlan_only,
+        })
+    }
+
+    fn routes(&self, defaults: &LinkOptions, addresses: &[Address]) -> Result<Vec<Route>, Error> {
+        let is_first = super::owner(&self.key).is_first();
+        let mut routes = Vec::new();
+        for one in addresses.iter().filter(|_| self.options.routes.is_empty()) {
+            let to = if is_first {
+                IpNet::new_assert(one.address.addr(), 0)
+            } else {
+                one.address
+            };
+            routes.push(Route {
+                to: to.trunc(),
+                metric: 0,
+                via_node: false,
+            });
+        }
+        for route in self
+            .options
+            .routes
+            .iter()
+            .chain(defaults.routes.iter().filter(|_| is_first))
+        {
+            routes.push(Route {
+                to: network(&route.destination)?.trunc(),
+                metric: route.metric,
+                via_node: false,
+            });
+        }
+        for cidr in self.options.node_cidrs.iter().chain(&defaults.node_cidrs) {
+            routes.push(Route {
+                to: network(cidr)?.trunc(),
+                metric: 0,
+                via_node: true,
+            });
+        }
+        routes.retain(|route| {
+            addresses
+                .iter()
+                .any(|one| one.address.addr().is_ipv6() == route.to.addr().is_ipv6())
+        });
+        Ok(routes)
+    }
+}
+
+fn network(text: &str) -> Result<IpNet, Error> {
+    parse::network(text).map_err(|error| Error::Config(error.to_string()))
+}
+
+fn addresses(given: &AllocateResponse, stack: &str) -> Result<Vec<Address>, Error> {
+    let one = |one: &AssignedAddress| {
+        let address = network(&format!("{}/{}", one.address, one.prefix_length))?;
+        Ok(Address {
+            address,
+            gateway: parse::address(&one.gateway).ok(),
+        })
+    };
+    let mut all: Vec<Address> = given
+        .addresses
+        .iter()
+        .map(one)
+        .collect::<Result<_, Error>>()?;
+    all.retain(|one| {
+        stack
+            != if one.address.addr().is_ipv6() {
+                "ipv4"
+            } else {
+                "ipv6"
+            }
+    });
+    if all.len() < if stack == "dual" { 2 } else { 1 } {
+        let vswitch = given.addresses.first().map_or("", |one| &one.vswitch);
+        return Err(Error::Config(format!(
+            "ip_stack is {stack:?}, but vSwitch {vswitch} lacks a CIDR for that; add one with `berthctl vswitch set`"
+        )));
+    }
+    Ok(all)
+}
+
+fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> {
+    let carrier = given.addresses.first().and_then(|one| one.carrier.as_ref());
+    let name = carrier.map_or(ROUTED, |carrier| &carrier.mode);
+    if carrier.is_none() && given.fencing == CLOUD {
+        return Err(Error::Config("the pod's address is in a VPC, but the servers name no ENI for it; register the node with --pool, and upgrade the servers".into()));
+    }
+    // One node has pods of all these: a pod's rule decides between shared and trunk.
+    let shares = |mode: &str| ["shared", "ipvlan", "trunk"].contains(&mode);
+    let fits = match options.mode.as_str() {
+        "" => true,
+        "shared" | "trunk" => shares(name),
+        "ipvlan" => shares(name) && name != "shared",
+        said => said == name,
+    };
+    if !fits {
+        let pool = if carrier.is_some() {
+            "the node's pool"
+        } else {
+            "a node without a pool"
+        };
+        return Err(Error::Config(format!(
+            "mode is {:?}, but {pool} gives {name:?}; leave mode out of the conflist, or see `berthctl node show`",
+            options.mode
+        )));
+    }
+    let Some(carrier) = carrier else {
+        return Ok(Mode::Routed);
+    };
+    if options.masquerade {
+        return Err(Error::Config("ipMasq is only for routed pods; leave it out, and give the pods' vSwitch an SNAT entry in the VPC".into()));
+    }
+    on_eni(carrier, given.vlan_id).ok_or_else(|| {
+        Error::Config(format!(
+            "the node's agent cannot use {carrier:?}; see `berthctl eni list`, or upgrade the agent"
+        ))
+    })
+}
+
+fn on_eni(carrier: &berth_proto::v1::Carrier, vlan_id: u32) -> Option<Mode> {
+    let mac = Mac::parse(&carrier.mac)?;
+    match carrier.mode.as_str() {
+        "shared" => Some(Mode::Shared(mac)),
+        "ipvlan" => Some(Mode::Ipvlan(mac)),
+        "exclusive" => Some(Mode::Exclusive(mac)),
+        // VLAN 0 is the trunk itself, with its security groups.
+        "trunk" if vlan_id != 0 => Some(Mode::Trunk {
+            trunk: Mac::parse(&carrier.trunk_mac)?,
+            member: mac,
+            vlan: vlan_id.try_into().ok()?,
+        }),
+        _ => None,
+    }
+}
+
+/// For the plugin's result.
+pub fn made(attachment: &Attachment) -> PodLink {
+    let request = &attachment.request;
+    let (node_link, node_mac) = request
+        .node_link()
+        .map(|(name, mac)| (name, mac.to_string()))
+        .unwrap_or_default();
+    let address = |one: &Address| AssignedAddress {
+        address: one.address.addr().to_string(),
+        prefix_length: one.address.max_prefix_len().into(),
+        gateway: request.next_hop(one).to_string(),
+        ..AssignedAddress::default()
+    };
+    let routes = request.routes.iter().filter(|route| !route.via_node);
+    PodLink {
+        mac: request.mac().to_string(),
+        mtu: attachment.mtu,
+        node_link,
+        node_mac,
+        addresses: request.addresses.iter().map(address).collect(),
+        routes: routes
+            .map(|route| PodRoute {
+                destination: route.to.to_string(),
+                metric: route.metric,
+            })
+            .collect(),
+    }
+}

@@ -1,0 +1,87 @@
+//! The node's pods: the store of their attachments, their sandboxes, and the audits that compare the two.
+
+pub mod attachments;
+pub mod drift;
+mod in_flight;
+pub mod orphans;
+pub mod record;
+pub mod sandbox;
+mod store;
+
+use std::io;
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::Arc;
+
+use berth_proto::v1::NodeAllocation;
+use tokio::task::spawn_blocking;
+
+use attachments::Attachments;
+use drift::Drift;
+use in_flight::InFlight;
+use orphans::Orphans;
+use record::Key;
+use store::{LinkRecords, Store};
+
+/// See the module.
+pub struct Pods {
+    store: Arc<Store>,
+    pub in_flight: InFlight,
+    pub drift: Drift,
+    pub orphans: Orphans,
+}
+
+impl Pods {
+    /// With what an earlier run stored. `is_copy`: the folder comes from another machine.
+    pub fn open(state_dir: &Path, boot_id: &str, is_copy: bool) -> io::Result<Self> {
+        Ok(Self {
+            store: Arc::new(Store::open(state_dir, boot_id, is_copy)?),
+            in_flight: InFlight::default(),
+            drift: Drift::default(),
+            orphans: Orphans::default(),
+        })
+    }
+
+    /// Locks the attachments for reading.
+    pub fn attachments(&self) -> impl Deref<Target = Attachments> + '_ {
+        self.store.attachments()
+    }
+
+    /// Changes the attachments. The file follows in the background; see [`Self::flush`].
+    pub fn update<T>(&self, change: impl FnOnce(&mut Attachments) -> T) -> T {
+        let mut attachments = self.store.attachments();
+        let outcome = change(&mut attachments);
+        if attachments.has_unsaved() {
+            let store = Arc::clone(&self.store);
+            spawn_blocking(move || store.flush_or_warn());
+        }
+        outcome
+    }
+
+    /// Takes the servers' list; see [`Attachments::apply_list`]. Blocks on the disk.
+    pub fn apply_list(&self, list: &[NodeAllocation], is_pending: impl Fn(&Key, u64) -> bool) {
+        self.store.attachments().apply_list(list, is_pending);
+        self.store.compact_next();
+        self.store.flush_or_warn();
+    }
+
+    /// Blocks until the next run of the agent would find every change so far.
+    pub fn flush(&self) -> io::Result<()> {
+        self.store.flush()
+    }
+
+    /// The same, where the caller can do nothing about a failure.
+    pub fn flush_or_warn(&self) {
+        self.store.flush_or_warn();
+    }
+
+    /// Where the data path keeps its records.
+    pub fn link_records(&self) -> Box<dyn berth_datapath::Records> {
+        Box::new(LinkRecords(Arc::clone(&self.store)))
+    }
+
+    /// Whether this agent has ever made a link, in any boot.
+    pub fn has_made_links(&self) -> bool {
+        self.store.has_made_links()
+    }
+}

@@ -1,0 +1,107 @@
+//! ADDs that are not answered yet. A DEL of the same attachment ends them and comes after them: a runtime that sends one has given the
+//! sandbox up.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::task::AbortHandle;
+
+use crate::pods::record::Key;
+
+/// By number, in the order of their coming.
+#[derive(Clone, Debug, Default)]
+pub struct InFlight(Arc<Mutex<Inner>>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    next: u64,
+    running: BTreeMap<u64, (Key, AbortHandle)>,
+}
+
+// === impl InFlight ===
+
+impl InFlight {
+    /// Runs `work` to its end, also when the caller goes away: what it gets is remembered. None if a DEL ended it.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        key: Key,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let number = {
+            let mut inner = self.inner();
+            inner.next += 1;
+            inner.next
+        };
+        let all = self.clone();
+        let task = {
+            // Locked until it stands in the list: it cannot end, and be taken off it, before.
+            let mut inner = self.inner();
+            let task = tokio::spawn(async move {
+                let outcome = work.await;
+                all.inner().running.remove(&number);
+                outcome
+            });
+            inner.running.insert(number, (key, task.abort_handle()));
+            task
+        };
+        task.await.ok()
+    }
+
+    /// Whether something runs for this attachment.
+    pub fn has(&self, key: &Key) -> bool {
+        let inner = self.inner();
+        let mut running = inner.running.values();
+        running.any(|(running, _)| running == key)
+    }
+
+    /// Ends those of this attachment, whatever its network was called when they began.
+    pub fn end(&self, key: &Key) {
+        self.inner().running.retain(|_, (running, task)| {
+            let ends = key.may_be(running);
+            if ends {
+                task.abort();
+            }
+            !ends
+        });
+    }
+
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        // Nothing that runs under the lock can leave it half changed.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::InFlight;
+    use crate::pods::record::Key;
+
+    fn key(container: &str) -> Key {
+        Key {
+            cluster: String::new(),
+            network: String::new(),
+            container_id: container.into(),
+            interface: String::new(),
+        }
+    }
+
+    /// Promise: a DEL ends the ADD that it overtakes and no other, and what has ended is forgotten.
+    #[tokio::test]
+    async fn a_del_ends_its_own_add() {
+        let in_flight = InFlight::default();
+        assert_eq!(in_flight.run(key("a"), ready(1)).await, Some(1));
+        let other = in_flight.clone();
+        let ended = tokio::spawn(async move { other.run(key("a"), pending::<()>()).await });
+        while in_flight.inner().running.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        in_flight.end(&key("b"));
+        assert_eq!(in_flight.inner().running.len(), 1);
+        in_flight.end(&key("a"));
+        assert_eq!(ended.await.expect("it ends"), None);
+        assert!(in_flight.inner().running.is_empty());
+    }
+}

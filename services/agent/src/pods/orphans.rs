@@ -1,0 +1,188 @@
+//! Suspected orphans: allocations whose pods Kubernetes no longer has, and whose sandbox the agent does not know, because
+//! `berth-cni` bound them without it. Such a sandbox is gone if no namespace on the node has its addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use berth_proto::v1::{AbsentSandbox, AttachmentKey, NodeAllocation};
+
+use crate::pods::record::Key;
+use crate::pods::sandbox::{Sandbox, standing_in, standing_in_all};
+
+/// Where runtimes keep the network namespaces of their sandboxes.
+const FOLDERS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
+/// Runtimes' ids have 64 digits. A short one may be a part of anything.
+const CONTAINER_ID_LEAST: usize = 32;
+
+/// The suspects that the servers named in the last renewal.
+#[derive(Debug, Default)]
+pub struct Orphans(Mutex<BTreeMap<Key, Suspect>>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Suspect {
+    generation: u64,
+    addresses: Vec<IpAddr>,
+}
+
+// === impl Orphans ===
+
+impl Orphans {
+    /// All of them. Whether there is one that was not there before.
+    pub fn listed(&self, list: &[NodeAllocation]) -> bool {
+        let one = |listed: &NodeAllocation| {
+            let addresses = listed.addresses.iter().filter_map(|text| text.parse().ok());
+            let suspect = Suspect {
+                generation: listed.generation,
+                addresses: addresses.collect(),
+            };
+            Some((Key::from(listed.attachment.as_ref()?), suspect))
+        };
+        let now: BTreeMap<Key, Suspect> = list.iter().filter_map(one).collect();
+        let mut all = self.all();
+        let is_news = now
+            .iter()
+            .any(|(key, suspect)| all.get(key) != Some(suspect));
+        *all = now;
+        is_news
+    }
+
+    /// Those that are gone, but for those whose sandbox is known, which is looked at itself. Blocks.
+    pub fn gone(&self, is_placed: impl Fn(&Key) -> bool) -> Vec<AbsentSandbox> {
+        let mut orphans = self.all().clone();
+        orphans.retain(|key, suspect| !is_placed(key) && !suspect.addresses.is_empty());
+        if orphans.is_empty() {
+            return Vec::new();
+        }
+        let standing = match standing() {
+            Ok(standing) => standing,
+            Err(reason) => {
+                tracing::info!(%reason, "whether sandboxes are gone cannot be seen");
+                return Vec::new();
+            }
+        };
+        let containers = orphans.keys().map(|key| key.container_id.as_str());
+        let alive = alive(&containers.collect());
+        let is_gone = |(key, suspect): &(Key, Suspect)| {
+            let stands = suspect.addresses.iter().any(|at| standing.contains(at));
+            !stands && !alive.contains(&key.container_id)
+        };
+        let gone = orphans.into_iter().filter(is_gone);
+        gone.map(|(key, suspect)| AbsentSandbox {
+            attachment: Some(AttachmentKey::from(&key)),
+            generation: suspect.generation,
+        })
+        .collect()
+    }
+
+    fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Suspect>> {
+        // Nothing that runs under the lock can leave it half changed.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether a runtime's sandbox has addresses, and none of these.
+pub fn has_others(known: &BTreeSet<IpAddr>) -> bool {
+    let entries = FOLDERS.iter().flat_map(fs::read_dir).flatten().flatten();
+    let sandboxes = entries.filter_map(|one| Sandbox::at(&one.path().to_string_lossy()).ok());
+    let is_a_links = |at: &IpAddr| {
+        at.is_loopback() || matches!(at, IpAddr::V6(at) if at.is_unicast_link_local())
+    };
+    let sandboxes: Vec<Sandbox> = sandboxes.collect();
+    standing_in(&sandboxes)
+        .into_iter()
+        .flatten()
+        .any(|standing| {
+            let own = standing.iter().map(|(_, at)| at);
+            let mut own = own.filter(|at| !is_a_links(at)).peekable();
+            own.peek().is_some() && !own.any(|at| known.contains(at))
+        })
+}
+
+/// The addresses in all network namespaces of the machine. An error if the agent does not see what runtimes make there.
+fn standing() -> io::Result<BTreeSet<IpAddr>> {
+    let mut sees_some = false;
+    for folder in FOLDERS {
+        let Ok(entries) = fs::read_dir(folder) else {
+            continue;
+        };
+        sees_some = true;
+        for entry in entries {
+            // Where mounts do not reach the agent, their places are plain files.
+            let path = entry?.path();
+            match Sandbox::at(&path.to_string_lossy()) {
+                Err(reason) if path.exists() => return Err(reason),
+                _ => {}
+            }
+        }
+    }
+    match sees_some {
+        true => standing_in_all(),
+        false => Err(io::Error::other(format!(
+            "there is neither {} nor {}",
+            FOLDERS[0], FOLDERS[1]
+        ))),
+    }
+}
+
+/// Those in which a process runs, by its control group, as runtimes name it.
+fn alive(containers: &BTreeSet<&str>) -> BTreeSet<String> {
+    let long = containers
+        .iter()
+        .filter(|id| id.len() >= CONTAINER_ID_LEAST);
+    let mut left: BTreeSet<&str> = long.copied().collect();
+    let mut alive = BTreeSet::new();
+    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        if left.is_empty() {
+            break;
+        }
+        let group = fs::read_to_string(process.path().join("cgroup")).unwrap_or_default();
+        let found: Vec<&str> = left
+            .iter()
+            .copied()
+            .filter(|id| group.contains(id))
+            .collect();
+        for id in found {
+            left.remove(id);
+            alive.insert(id.to_owned());
+        }
+    }
+    alive
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(container: &str, address: &str) -> NodeAllocation {
+        NodeAllocation {
+            attachment: Some(AttachmentKey {
+                container_id: container.into(),
+                ..AttachmentKey::default()
+            }),
+            generation: 7,
+            addresses: vec![address.into()],
+            ..NodeAllocation::default()
+        }
+    }
+
+    /// Promise: what stands somewhere on the node is not gone, what stands nowhere is, and what is seen otherwise is left to that.
+    #[test]
+    fn what_stands_is_not_gone() {
+        let orphans = Orphans::default();
+        let list = [listed("here", "127.0.0.1"), listed("gone", "192.0.2.77")];
+        assert!(orphans.listed(&list));
+        assert!(!orphans.listed(&list), "it is known");
+        if standing().is_err() {
+            assert_eq!(orphans.gone(|_| false), [], "nothing is said blindly");
+            return;
+        }
+        let gone = orphans.gone(|_| false);
+        let named = gone.iter().filter_map(|one| one.attachment.as_ref());
+        let named: Vec<&str> = named.map(|one| one.container_id.as_str()).collect();
+        assert_eq!(named, ["gone"]);
+        assert_eq!(orphans.gone(|key| key.container_id == "gone"), []);
+    }
+}

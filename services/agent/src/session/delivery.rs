@@ -1,0 +1,264 @@
+//! Telling the servers of DELs, and of what was given to pods without them: one at once, or the queue in its order.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_client::Error;
+use berth_proto::v1::{Refusal, RefusalCode, ReleaseResponse, ReportBindRequest};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::agent::Agent;
+use crate::clock::boot_time_ms;
+use crate::pods::record::{Allocation, Key};
+use crate::refusal::{of_error, refusal};
+use crate::session::outbox::{OfflineAdd, Pending};
+use crate::session::state::State;
+
+/// An election takes about a second; after that the DEL is written down, and the runtime need not wait.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// Between two tries while the servers are away.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Plugins that take the interface away have done so by then. One that hangs, or that a runtime never calls, leaves it standing.
+const LINK_WITHIN_MS: u64 = 2_000;
+/// Plugins take the interface away some milliseconds after they are answered.
+const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// What came of telling the servers.
+pub enum Delivery {
+    /// They know.
+    Yes(ReleaseResponse),
+    /// They will not hear of it, however often it is said.
+    Refused(Box<Refusal>),
+    /// They are away, or do not let this agent in.
+    NotNow(Box<Refusal>),
+}
+
+/// Delivers the queue, for ever.
+pub async fn run(agent: Arc<Agent>) {
+    let mut waits = false;
+    loop {
+        agent.session.outbox.some().await;
+        let Some(waiting) = agent.session.outbox.first() else {
+            continue;
+        };
+        let told = match &waiting.given {
+            Some(given) => report_offline_add(&agent, given).await,
+            None => {
+                let link_gone = link_gone(&waiting).await;
+                // After a restart the session comes a moment later. The word of the link counts only with one, and with it the agent knows
+                // what is there again.
+                agent.session.epoch_by(Instant::now() + PATIENCE).await;
+                let link_gone = link_gone || silence(&agent, &waiting, !waits).await;
+                tell(&agent, &waiting, link_gone).await
+            }
+        };
+        match told {
+            Delivery::Yes(_) => {}
+            Delivery::Refused(refusal) => say_refused(&waiting, &refusal),
+            Delivery::NotNow(refusal) => {
+                if !waits {
+                    info!(
+                        reason = refusal.message,
+                        "DELs and ADDs wait for the servers"
+                    );
+                }
+                waits = true;
+                sleep(PAUSE).await;
+                continue;
+            }
+        }
+        waits = false;
+        let told = Arc::clone(&agent);
+        if let Ok(Err(reason)) = spawn_blocking(move || told.session.outbox.delivered()).await {
+            warn!(%reason, "delivered DELs cannot be taken off the disk; after a restart they are told once more");
+        }
+    }
+}
+
+/// What no repetition changes is given up: it would hold up all that waits behind it.
+pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
+    let container = waiting
+        .key()
+        .map_or_else(String::new, |key| key.container_id);
+    let reason = &refusal.message;
+    match &waiting.given {
+        Some(given) => warn!(
+            container,
+            reason,
+            addresses = given.addresses().join(", "),
+            "the servers refuse for good what this pod was given without them: delete the pod, the next one gets other addresses"
+        ),
+        None => warn!(
+            container,
+            reason,
+            "the servers refuse this DEL for good, it is given up: if `berthctl allocation list` still has the pod, look at its node's name and certificate"
+        ),
+    }
+}
+
+/// Whether a refusal concerns this one request. To an agent that has a session the servers listen: what they deny it then, or do not
+/// understand, they will never take. Without one it may be the agent itself that is not let in yet.
+fn is_final(agent: &Agent, error: &Error) -> bool {
+    let is_heard = agent.session.epoch_now() > 0;
+    match error {
+        Error::Refused(refusal) => match refusal.code() {
+            RefusalCode::Denied => is_heard,
+            RefusalCode::Recovering => false,
+            _ => true,
+        },
+        Error::Protocol { .. } => is_heard,
+        _ => false,
+    }
+}
+
+/// Says what a pod has. Only the session of the same boot can: nothing lives of another one.
+async fn report_offline_add(agent: &Agent, given: &OfflineAdd) -> Delivery {
+    let Some(mut request) = given.request.clone() else {
+        return Delivery::Yes(ReleaseResponse::default());
+    };
+    if request.boot_id != agent.identity.boot_id {
+        let message = "the node has rebooted since: the pod is gone";
+        return Delivery::Refused(refusal(RefusalCode::SessionOver, message));
+    }
+    let epoch = agent.session.epoch_by(Instant::now() + PATIENCE).await;
+    let Some(epoch) = epoch.filter(|epoch| *epoch > 0) else {
+        return Delivery::NotNow(refusal(RefusalCode::Unavailable, "the node has no session"));
+    };
+    request.session_epoch = epoch;
+    let (key, invoked_at_ms) = (
+        request.attachment.as_ref().map(Key::from),
+        request.invoked_at_ms,
+    );
+    let delivered = |generation| {
+        if let Some(key) = &key {
+            agent
+                .pods
+                .update(|all| all.delivered(key, invoked_at_ms, generation));
+        }
+    };
+    let report = ReportBindRequest {
+        request: Some(request),
+        addresses: given.addresses(),
+        wall_time_ms: given.wall_time_ms,
+    };
+    let told = match agent
+        .session
+        .client
+        .within(PATIENCE)
+        .report_bind(report)
+        .await
+    {
+        Ok(response) => {
+            delivered(Some(response.generation));
+            Delivery::Yes(ReleaseResponse::default())
+        }
+        Err(Error::Refused(refusal)) if refusal.code() == RefusalCode::SessionOver => {
+            let why = refusal.message.clone();
+            let over = |session: &mut State| session.ended(epoch, why, boot_time_ms());
+            agent.session.state.send_modify(over);
+            Delivery::NotNow(refusal)
+        }
+        Err(error) if is_final(agent, &error) => {
+            delivered(None);
+            Delivery::Refused(of_error(error))
+        }
+        Err(error) => Delivery::NotNow(of_error(error)),
+    };
+    agent.session.warm_pool.touch(given.addresses());
+    told
+}
+
+/// Says it, as the node's own word if the session still is that of the same boot.
+pub async fn tell(agent: &Agent, waiting: &Pending, link_gone: bool) -> Delivery {
+    let Some(mut release) = waiting.release.clone() else {
+        return Delivery::Yes(ReleaseResponse::default());
+    };
+    let is_of_this_boot = release.boot_id == agent.identity.boot_id;
+    release.session_epoch = if is_of_this_boot {
+        agent.session.epoch_now()
+    } else {
+        0
+    };
+    release.link_gone = link_gone && release.session_epoch > 0;
+    let client = agent.session.client.within(PATIENCE);
+    let mut outcome = client.release(release.clone()).await;
+    if release.session_epoch > 0 && matches!(outcome, Err(Error::Refused(_))) {
+        // The session may have ended on the way. A DEL is a DEL without it.
+        (release.session_epoch, release.link_gone) = (0, false);
+        outcome = client.release(release).await;
+    }
+    match outcome {
+        Ok(response) => Delivery::Yes(response),
+        Err(error) if is_final(agent, &error) => Delivery::Refused(of_error(error)),
+        Err(error) => Delivery::NotNow(of_error(error)),
+    }
+}
+
+/// Whether the addresses are gone from the pod's network namespace now; none = there is nothing to look for, or it cannot be seen.
+pub async fn look(waiting: &Pending) -> Option<bool> {
+    let sandbox = waiting.sandbox.clone()?;
+    let addresses = waiting.held();
+    let looked = spawn_blocking(move || sandbox.has_lost(&addresses)).await;
+    match looked {
+        Ok(Ok(gone)) => Some(gone),
+        Ok(Err(reason)) => {
+            info!(%reason, "the pod's network namespace cannot be looked into");
+            None
+        }
+        Err(_) => None,
+    }
+}
+
+/// The same, with some patience for the plugin that is about to take the interface away.
+async fn link_gone(waiting: &Pending) -> bool {
+    let invoked_at_ms = waiting
+        .release
+        .as_ref()
+        .map_or(0, |release| release.invoked_at_ms);
+    // A DEL of an older boot seems to come from the future: there is nothing to wait for.
+    let age_ms = || boot_time_ms().checked_sub(invoked_at_ms);
+    loop {
+        match look(waiting).await {
+            Some(false) if age_ms().is_some_and(|age_ms| age_ms < LINK_WITHIN_MS) => {
+                sleep(LOOK_EVERY).await
+            }
+            gone => return gone == Some(true),
+        }
+    }
+}
+
+/// Nobody takes the interface away: the node silences it, so that the address has one voice when somebody else gets it. Whether it is
+/// silent; if not, the servers wait as for a shim's word, and that is all that can be done. `is_first`: it was not tried before.
+async fn silence(agent: &Arc<Agent>, waiting: &Pending, is_first: bool) -> bool {
+    let (Some(release), Some(sandbox)) = (&waiting.release, &waiting.sandbox) else {
+        return false;
+    };
+    let Some(key) = waiting.key() else {
+        return false;
+    };
+    if release.boot_id != agent.identity.boot_id {
+        return false;
+    }
+    let (addresses, container) = (waiting.held(), key.container_id.clone());
+    let (agent, sandbox) = (Arc::clone(agent), sandbox.clone());
+    let invoked_at_ms = release.invoked_at_ms;
+    let silenced = spawn_blocking(move || {
+        let is_later = |known: &Allocation| known.invoked_at_ms > invoked_at_ms;
+        let is_back = || agent.pods.attachments().get(&key).is_some_and(is_later);
+        match &agent.kernel.fences {
+            Some(fences) => fences.silence(&key, &sandbox, &addresses, is_back),
+            None => Err(io::Error::other("nft or the kernel cannot do it here")),
+        }
+    });
+    match silenced.await {
+        Ok(Ok(is_silent)) => is_silent,
+        Ok(Err(reason)) if is_first => {
+            warn!(container, %reason, "its addresses were given back, may still stand on its interface, and cannot be silenced: two may have them");
+            false
+        }
+        Ok(Err(_)) | Err(_) => false,
+    }
+}

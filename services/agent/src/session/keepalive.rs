@@ -1,0 +1,380 @@
+//! Keeps the node's session: `state` decides, this calls. One renewal at a time, so that an answer always belongs to what was armed
+//! for it. A pod that has just come does not wait for the next renewal: one is sent for it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_client::Error;
+use berth_proto::v1::{
+    AbsentSandbox, AttachmentKey, NodeAllocation, OpenSessionRequest, OpenSessionResponse,
+    RefusalCode, ReleaseRequest, RenewSessionRequest, RenewSessionResponse,
+};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tonic::Code;
+use tracing::{info, warn};
+
+use crate::agent::Agent;
+use crate::clock::boot_time_ms;
+use crate::kernel::fence::Fences;
+use crate::pods::attachments::Attachments;
+use crate::pods::record::{Allocation, Key};
+use crate::session::outbox::Pending;
+use crate::session::state::{Grant, News, Right, State, Step};
+use crate::session::warm_pool::List;
+use crate::session::{RenewalRequests, recovery};
+
+/// For one renewal or opening: less than between two renewals, more than an election.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// In one renewal; see sessions.proto.
+const ABSENT_MAX: usize = 250;
+/// The same.
+const LIVING_MAX: usize = 1_000;
+
+/// Keeps the session, for ever. Each of `asked` hears when a renewal is confirmed that began after it was asked.
+pub async fn run(agent: Arc<Agent>, mut asked: RenewalRequests) {
+    let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
+    let mut warnings = Vec::new();
+    loop {
+        waiting.retain(|one| !one.is_closed());
+        let step = agent
+            .session
+            .state
+            .borrow()
+            .step(!waiting.is_empty(), boot_time_ms());
+        match step {
+            Step::Wait(ms) => tokio::select! {
+                () = sleep(Duration::from_millis(ms)) => {}
+                Some(one) = asked.recv() => waiting.push(one),
+            },
+            Step::Open(fenced_revision) => open(&agent, fenced_revision).await,
+            Step::Renew(grant) => {
+                while let Ok(one) = asked.try_recv() {
+                    waiting.push(one);
+                }
+                if renew(&agent, grant, &mut warnings).await {
+                    for one in waiting.drain(..) {
+                        // Whoever asked may have given up.
+                        let _ = one.send(());
+                    }
+                }
+            }
+        }
+    }
+}
+
+async fn open(agent: &Arc<Agent>, fenced_revision: u64) {
+    agent.pods.update(Attachments::expect_list);
+    agent.session.warm_pool.expect_list();
+    let sent_ms = boot_time_ms();
+    let outcome = ask(agent, fenced_revision).await;
+    let now_ms = boot_time_ms();
+    let change: Box<dyn FnOnce(&mut State)> = match outcome {
+        Ok(response) => {
+            let grant = Grant {
+                epoch: response.epoch,
+                ttl_ms: response.ttl_ms.into(),
+                fence_after_ms: response.fence_after_ms.into(),
+            };
+            let revision = response.revision;
+            let has_fenced = take_over(agent, response).await;
+            // A few bytes into the kernel's memory: from here on the next boot knows this one.
+            agent.session.boot.note(sent_ms);
+            info!(epoch = grant.epoch, "the session is open");
+            Box::new(move |session| session.opened(grant, sent_ms, revision, has_fenced))
+        }
+        Err(error) if are_older(&error) => {
+            info!("the servers know no sessions yet: the agent calls as a shim does");
+            Box::new(move |session| session.unknown(now_ms))
+        }
+        Err(Error::Refused(refusal)) => {
+            // Somebody has to do something; until then it is asked again, and said once.
+            if agent.session.state.borrow().trouble() != Some(&refusal.message) {
+                warn!(
+                    reason = refusal.message,
+                    "the servers give this node no session; asking again until they do"
+                );
+            }
+            let is_restored = refusal.code() == RefusalCode::Recovering;
+            if is_restored || refusal.code() == RefusalCode::InUse {
+                // What the cluster lent before it was restored is perhaps another node's by now; and if another machine is this node, it is that one's.
+                let agent = Arc::clone(agent);
+                let given_up = spawn_blocking(move || agent.update_warm_pool(List::default()));
+                let _ = given_up.await; // a panic ends with the next list
+            }
+            let is_over = is_restored && recovery::report(agent).await;
+            Box::new(move |session| {
+                session.refused(refusal.message, now_ms);
+                if is_over {
+                    session.hurry();
+                }
+            })
+        }
+        Err(error) => return unanswered(agent, &error, now_ms),
+    };
+    agent.session.state.send_modify(change);
+}
+
+/// Some of the servers are of a release without sessions: the one that was asked, or one for which the others wait.
+fn are_older(error: &Error) -> bool {
+    match error {
+        Error::Protocol { code, .. } => *code == Code::Unimplemented,
+        Error::Refused(refusal) => refusal.code() == RefusalCode::ClusterVersion,
+        _ => false,
+    }
+}
+
+/// As the first identity that the servers have for this node.
+async fn ask(agent: &Agent, fenced_revision: u64) -> Result<OpenSessionResponse, Error> {
+    let client = agent.session.client.within(PATIENCE);
+    let mut identities = agent.identity.identities.iter().peekable();
+    loop {
+        let request = OpenSessionRequest {
+            node: agent.identity.node.clone(),
+            identity: identities.next().cloned().unwrap_or_default(),
+            boot_id: agent.identity.boot_id.clone(),
+            can_fence: agent.kernel.fences.is_some(),
+            fenced_revision,
+            machine: agent.identity.machine.clone(),
+            former: Some(agent.session.boot.former()),
+        };
+        match client.open_session(request).await {
+            Err(Error::Refused(refusal))
+                if refusal.field == "identity" && identities.peek().is_some() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// The servers' list, with what an earlier run of the agent wrote down, and the fences that it left. Whether there is something to fence.
+async fn take_over(agent: &Arc<Agent>, response: OpenSessionResponse) -> bool {
+    let agent = Arc::clone(agent);
+    let taken = spawn_blocking(move || {
+        for ended in agent
+            .session
+            .recovery
+            .ended_since_backup(&response.allocations)
+        {
+            end_again(&agent, ended);
+        }
+        let is_pending = |key: &Key, at_ms| agent.session.outbox.concern(key, at_ms);
+        agent.pods.apply_list(&response.allocations, is_pending);
+        let held = agent.pods.attachments().statics();
+        // A renewal comes next, at once: it says what is returned.
+        agent.update_warm_pool(List {
+            lending: response.lending,
+            revision: response.revision,
+        });
+        let fenced = held.iter().filter(|(_, allocation)| allocation.is_fenced());
+        let fenced: BTreeSet<Key> = fenced.map(|(key, _)| key.clone()).collect();
+        if let Some(fences) = &agent.kernel.fences {
+            let of_held = |key: &Key| held.iter().any(|(held, _)| held == key);
+            fences.retain(of_held);
+            for (key, allocation) in &held {
+                if let Err(reason) = fence(fences, key, allocation) {
+                    warn!(
+                        container = key.container_id,
+                        reason, "a static address cannot be fenced as its network asks"
+                    );
+                }
+            }
+        }
+        !fenced.is_empty()
+    });
+    taken.await.unwrap_or_else(|panic| {
+        warn!(%panic, "the node's allocations were not taken over");
+        false
+    })
+}
+
+/// The cluster before the restore knew its DEL, and the backup does not.
+fn end_again(agent: &Agent, ended: NodeAllocation) {
+    let release = ReleaseRequest {
+        attachment: ended.attachment,
+        node: agent.identity.node.clone(),
+        boot_id: agent.identity.boot_id.clone(),
+        invoked_at_ms: boot_time_ms(),
+        generation: ended.generation,
+        ..ReleaseRequest::default()
+    };
+    let waiting = Pending {
+        release: Some(release),
+        ..Pending::default()
+    };
+    if let Err(reason) = agent.session.outbox.push(waiting) {
+        warn!(%reason, "a sandbox that ended after the backup keeps its address until a GC");
+    }
+}
+
+/// As its network asks now.
+fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), String> {
+    let done = match (&allocation.sandbox, allocation.is_fenced()) {
+        (Some(sandbox), true) => fences.adopt(key, sandbox, &allocation.addresses),
+        (Some(sandbox), false) => fences.lift(key, sandbox),
+        (None, false) => Ok(()),
+        (None, true) => return Err("nobody has said where its network namespace is".to_owned()),
+    };
+    done.map_err(|reason| reason.to_string())
+}
+
+/// Whether it was confirmed. `warnings`: the servers', as they were said last.
+async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> bool {
+    let (absent, living, sent_at_ms) = arm(agent, grant).await;
+    let (returned, returned_revision) = agent.session.warm_pool.expect_list();
+    let announced = agent.kernel.links.statics();
+    let (open, differences) = {
+        let attachments = agent.pods.attachments();
+        // The node draws the packets of these, so it must hear of their end as with a fence.
+        let linked = attachments.iter().filter(|(key, one)| {
+            !one.is_fenced() && announced.contains(&crate::kernel::links::owner(key))
+        });
+        (
+            attachments
+                .fenced_generations()
+                .into_iter()
+                .chain(linked.map(|(_, one)| one.generation))
+                .collect(),
+            agent.pods.drift.of_held(&attachments),
+        )
+    };
+    let request = RenewSessionRequest {
+        node: agent.identity.node.clone(),
+        boot_id: agent.identity.boot_id.clone(),
+        epoch: grant.epoch,
+        absent,
+        returned,
+        returned_revision,
+        open,
+        says_open: true,
+        differences,
+        sent_at_ms,
+        living,
+        missing_enis: agent.kernel.links.missing_enis(),
+        endpoint: None,
+        network_problems: Vec::new(),
+    };
+    // Later than the arming: the kernel's time began first.
+    let sent_ms = boot_time_ms();
+    let outcome = agent
+        .session
+        .client
+        .within(PATIENCE)
+        .renew_session(request)
+        .await;
+    let now_ms = boot_time_ms();
+    match outcome {
+        Ok(mut response) => {
+            let before = std::mem::replace(warnings, std::mem::take(&mut response.warnings));
+            for warning in warnings.iter().filter(|one| !before.contains(one)) {
+                warn!(%warning, "Kubernetes says something else of this node");
+            }
+            let confirmed = Arc::clone(agent);
+            let news = spawn_blocking(move || confirm(&confirmed, response));
+            // A panic has left the fences closed; the next renewal opens them.
+            let news = news.await.unwrap_or_default();
+            agent
+                .session
+                .state
+                .send_modify(|session| session.renewed(sent_ms, news));
+            return true;
+        }
+        Err(Error::Refused(refusal)) => {
+            warn!(reason = refusal.message, "the session has ended");
+            if refusal.code() == RefusalCode::NotFound {
+                silence_all(agent).await;
+            }
+            agent
+                .session
+                .state
+                .send_modify(|session| session.ended(grant.epoch, refusal.message, now_ms));
+        }
+        Err(error) => unanswered(agent, &error, now_ms),
+    }
+    false
+}
+
+/// The servers know this node no more: somebody has said that it is dead, and its static addresses go to others.
+async fn silence_all(agent: &Arc<Agent>) {
+    let agent = Arc::clone(agent);
+    let silenced = spawn_blocking(move || {
+        let fences = agent.kernel.fences.iter();
+        fences.for_each(|fences| fences.retain(|_| false));
+    });
+    if let Err(panic) = silenced.await {
+        warn!(%panic, "fenced addresses fall silent only when their time is over");
+    }
+}
+
+/// A renewal was confirmed: fenced addresses may speak, and what is lent is known anew.
+fn confirm(agent: &Agent, response: RenewSessionResponse) -> News {
+    let ended = agent.pods.attachments().with_generations(&response.ended);
+    for (key, _) in &ended {
+        warn!(
+            container = key.container_id,
+            "somebody has said that this sandbox is gone: its static address is silenced"
+        );
+    }
+    // Before anything is opened.
+    agent.end_blocking(&ended);
+    let all_fenced = agent.kernel.fences.as_ref().is_some_and(|fences| {
+        fences.open();
+        let held = agent.pods.attachments().statics();
+        let fenced = held.iter().filter(|(_, allocation)| allocation.is_fenced());
+        fences.are_open(fenced.map(|(key, _)| key))
+    });
+    let returns = agent.update_warm_pool(List {
+        lending: response.lending,
+        revision: response.revision,
+    });
+    let is_asked = agent.pods.orphans.listed(&response.doubted);
+    News {
+        open_again: response.open_again,
+        all_fenced,
+        has_reply: returns || is_asked || !ended.is_empty(),
+    }
+}
+
+fn unanswered(agent: &Agent, error: &Error, now_ms: u64) {
+    agent.session.state.send_modify(|session| {
+        if session.trouble().is_none() {
+            warn!(%error, "the servers do not answer");
+        }
+        session.unanswered(error.to_string(), now_ms);
+    });
+    if agent.session.state.borrow().right(now_ms) == Right::None {
+        info!(
+            warm = agent.session.warm_pool.len(),
+            "the node has no session: ordinary pods get the warm addresses that it was lent, static ones wait, DELs are written down, pods run on"
+        );
+    }
+}
+
+/// Lets the fences' time run, and looks which sandboxes are gone without a DEL, and which are there. Then writes down that a renewal is sent, and
+/// when.
+async fn arm(agent: &Arc<Agent>, grant: Grant) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
+    let agent = Arc::clone(agent);
+    let looked = spawn_blocking(move || {
+        if let Some(fences) = &agent.kernel.fences {
+            fences.arm(grant.fence_after_ms, boot_time_ms());
+        }
+        let held = agent.pods.attachments().with_sandbox();
+        let (gone, living): (Vec<_>, Vec<_>) = held.iter().partition(|(_, one)| one.is_gone());
+        let living = living.iter().map(|(_, one)| one.generation);
+        let living = living.filter(|generation| *generation > 0);
+        let gone = gone.into_iter().map(|(key, one)| AbsentSandbox {
+            attachment: Some(AttachmentKey::from(key)),
+            generation: one.generation,
+        });
+        let is_placed = |key: &Key| held.iter().any(|(held, _)| held == key);
+        let gone = gone.chain(agent.pods.orphans.gone(is_placed));
+        (
+            gone.take(ABSENT_MAX).collect(),
+            living.take(LIVING_MAX).collect(),
+            agent.session.boot.note(boot_time_ms()),
+        )
+    });
+    looked.await.unwrap_or_default()
+}
