@@ -34,6 +34,14 @@ groups:
           summary: "Pods that are gone, or on silent nodes, hold addresses."
           description: "`berthctl check` names them, and how to free them."
 
+      - alert: BerthNetworkBroken
+        expr: max by (job) (berth_nodes_with_network_problems) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes report that their pods' packets do not get through."
+          description: "`berthctl check` names each node, the cause and the remedy."
+
       - alert: BerthMemberSilent
         expr: max by (job, member) (berth_raft_member_active) == 0
         for: 2m

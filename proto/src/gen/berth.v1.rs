@@ -1399,6 +1399,7 @@ pub struct NetworkProblem {
     pub message: ::prost::alloc::string::String,
     /// The other node, if the problem concerns one. While that node's agent is silent, the problem is not shown: the node may just be off.
     #[prost(string, tag = "3")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub peer: ::prost::alloc::string::String,
 }
 /// Generated client implementations.
@@ -3362,6 +3363,9 @@ pub struct Node {
     /// It has joined by itself, as what Kubernetes says of it, and goes when Kubernetes has it no more. False: somebody has registered it, and it stays.
     #[prost(bool, tag = "140")]
     pub joined: bool,
+    /// Where other nodes send the packets for its pods. Absent = its agent has not reported one.
+    #[prost(message, optional, tag = "180")]
+    pub endpoint: ::core::option::Option<NodeEndpoint>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetVSwitchRequest {
@@ -3861,6 +3865,9 @@ pub struct Session {
     /// Machines that speak under the node's name and are not it: they are refused. Only on the leader, and of the last minute.
     #[prost(message, repeated, tag = "110")]
     pub others: ::prost::alloc::vec::Vec<OtherMachine>,
+    /// What its agent reported last, without the problems whose peer is silent. Only on the leader.
+    #[prost(message, repeated, tag = "180")]
+    pub network_problems: ::prost::alloc::vec::Vec<NetworkProblem>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

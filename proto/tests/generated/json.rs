@@ -25,6 +25,7 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
         "Node",
         "instance_type pod_capacity eni_slots addresses_per_eni pool trouble",
     ),
+    ("NetworkProblem", "peer"),
     ("OtherMachine", "identity"),
     ("PodIdentity", "namespace name uid"),
     ("PodNetworking", "release"),

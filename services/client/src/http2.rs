@@ -119,7 +119,7 @@ pub async fn send_body(
 }
 
 /// `h2` buffers without a limit, so this waits until the window has room beyond what is buffered.
-async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<(), h2::Error> {
+pub async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<(), h2::Error> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
         poll_fn(|context| stream.poll_capacity(context))

@@ -40,6 +40,7 @@ mod security_groups;
 mod session;
 mod set_claim_template;
 mod set_cluster_version;
+mod set_node_endpoint;
 mod set_node_pool;
 mod set_pod_networking;
 mod set_vswitch;
@@ -130,6 +131,7 @@ pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
         Command::DeletePodNetworking(command) => delete_pod_networking::decide(context, command),
         Command::OpenSession(command) => open_session::decide(context, command),
         Command::ExpireSession(command) => expire_session::decide(context, command),
+        Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::Lend(command) => lend::decide(context, command),
         Command::BindLent(command) => bind::decide_lent(context, command),
         Command::BindAll(command) => bind_all::decide(proposal, command),

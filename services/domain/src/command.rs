@@ -31,7 +31,7 @@ pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodePool};
 pub use release::{Proof, Release};
-pub use session::{ExpireSession, OpenSession};
+pub use session::{ExpireSession, OpenSession, SetNodeEndpoint};
 
 stored! {
     /// Everything that can be asked.
@@ -95,6 +95,8 @@ stored! {
         OpenSession(command: OpenSession) = 50 hashed 34,
         /// A node's agent was not heard of for too long.
         ExpireSession(command: ExpireSession) = 51 hashed 35,
+        /// Records where other nodes send the packets for a node's pods.
+        SetNodeEndpoint(command: SetNodeEndpoint) = 52 hashed 36,
         /// Warm addresses become the agent's of their node, or are warm as before.
         Lend(command: Lend) = 70 hashed 54,
         /// An attachment gets addresses that are lent to its node's agent: an ADD too.
@@ -411,7 +413,7 @@ stored! {
 }
 
 /// Every name of [`Command::name`].
-pub const NAMES: [&str; 36] = [
+pub const NAMES: [&str; 37] = [
     "create-vswitch",
     "delete-vswitch",
     "register-node",
@@ -448,6 +450,7 @@ pub const NAMES: [&str; 36] = [
     "lend",
     "bind-all",
     "note-vswitch",
+    "set-node-endpoint",
 ];
 
 /// The static text of a command's name, for whoever reads one back.
@@ -499,6 +502,7 @@ impl Command {
             Self::DeletePodNetworking(_) => "delete-pod-networking",
             Self::OpenSession(_) => "open-session",
             Self::ExpireSession(_) => "expire-session",
+            Self::SetNodeEndpoint(_) => "set-node-endpoint",
             Self::SetClaimTemplate(_) => "set-claim-template",
             Self::DeleteClaimTemplate(_) => "delete-claim-template",
             Self::ExtendClaim(_) => "extend-claim",

@@ -16,6 +16,7 @@ mod address_state;
 mod change;
 mod claim;
 mod claim_template;
+mod endpoint;
 mod eni;
 mod job;
 mod notes;
@@ -29,6 +30,7 @@ pub use address_state::{AddressState, OnEni};
 pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, Lost, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
+pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};
 pub use job::{CALL_LIFE_MS, Cause, Job, Origin, Step, Work};
 pub use notes::{Notes, Reservation, Tag};
@@ -95,6 +97,8 @@ stored! {
         pub pool: Option<NodePoolId> = 9 => unhashed,
         /// It has joined by what Kubernetes says of it, and goes with its Node. One that somebody has registered stays.
         pub joined: bool = 10 => late,
+        /// Where other nodes send the packets for its pods; none = its agent has not reported it.
+        pub endpoint: Option<NodeEndpoint> = 11 => (hash_endpoint),
     }
 }
 
@@ -226,6 +230,14 @@ fn hash_network(row: &VSwitch, to: &mut Writer<'_>) {
 
 fn hash_warm_target(row: &Node, to: &mut Writer<'_>) {
     to.warm_target(row.warm_target, row.pool);
+}
+
+/// The mark differs from that of `joined`, the late field before it, which is followed by 1.
+fn hash_endpoint(row: &Node, to: &mut Writer<'_>) {
+    if let Some(endpoint) = &row.endpoint {
+        to.no_text(2);
+        to.put(endpoint);
+    }
 }
 
 /// No member has the id before that of one that stays a learner.

@@ -31,8 +31,10 @@ pub const CLOUD: ClusterVersion = ClusterVersion(3);
 pub const STATIC: ClusterVersion = ClusterVersion(4);
 /// Nodes that are tied to their machines, and what everyday use needs of commands that were there before.
 pub const MACHINES: ClusterVersion = ClusterVersion(5);
+/// Nodes that say where their pods' packets are sent: `set-node-endpoint`.
+pub const OVERLAY: ClusterVersion = ClusterVersion(6);
 /// Of no release: what a program applies beyond this one when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(6);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(7);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
@@ -40,7 +42,7 @@ pub fn applies() -> VersionRange {
         lowest: BASE,
         highest: match has(Planted::NextVersion) {
             true => REHEARSAL,
-            false => MACHINES,
+            false => OVERLAY,
         },
     }
 }

@@ -15,6 +15,7 @@ use crate::cloud::Provision;
 use crate::gate::{AdmissionGate, Disk};
 use crate::history;
 use crate::journal::{Steady, WallClock};
+use crate::network::Applied;
 use crate::replica::Handle;
 use crate::sessions;
 use crate::term::Aside;
@@ -34,7 +35,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use uuid::Uuid;
 
 /// A member that reads no chunk for so long has lost its transfer, which is then offered again: 5 s as shipped, as long as
@@ -210,6 +211,11 @@ impl Engine {
     /// Who is registered in the ledger, as far as this replica has applied it.
     pub fn members(&self) -> watch::Receiver<Registered> {
         self.above.members.clone()
+    }
+
+    /// What this replica applies from now on, leader or not.
+    pub fn applied(&self) -> broadcast::Receiver<Applied> {
+        self.above.applied.subscribe()
     }
 
     /// Waits until the replica stops by itself, which it does for a reason only: the process should say it and end.

@@ -13,6 +13,7 @@ mod joining;
 mod lending;
 mod lent_back;
 mod machines;
+mod node_network;
 mod raise;
 mod repeat;
 mod report;

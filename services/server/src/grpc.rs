@@ -5,6 +5,7 @@
 pub mod entry;
 pub mod gateway;
 pub mod limits;
+pub mod network;
 
 pub mod principal;
 

@@ -21,6 +21,7 @@ pub mod peer;
 // One replica.
 pub mod engine;
 
+pub mod network;
 pub mod usage;
 
 pub mod troubles;

@@ -10,6 +10,7 @@ mod difference;
 mod doubted;
 mod missing;
 mod missing_enis;
+mod network_problems;
 mod rivals;
 mod state;
 #[cfg(test)]
@@ -19,6 +20,7 @@ mod wanted;
 pub use difference::Difference;
 pub use missing::{AGREED_AFTER_MS, Gone, Missed};
 pub use missing_enis::MissingEnis;
+pub use network_problems::NetworkProblem;
 pub use rivals::{Claimant, Former, Rival};
 pub use state::{Contested, Doubt, Left, Times};
 pub use wanted::Lent;

@@ -1,16 +1,20 @@
-//! Explains why pods get no addresses, and why nodes do not match their Node objects, for Kubernetes events. No decision depends
-//! on it.
+//! Explains why pods get no addresses, why nodes do not match their Node objects, and what breaks their networks, for Kubernetes
+//! events. No decision depends on it.
 
 use crate::facts::{Facts, Lookup, PodFact, Waiting};
 use crate::failure::Failure;
 use crate::gate::{AdmissionGate, Joined};
+use crate::sessions::NetworkProblem;
 use crate::unmet::{self, Unmet};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// More is of one cause, and nobody reads it.
 const TROUBLES_MAX: usize = 1_000;
+/// A blocked port troubles every node, and must leave room for the pods.
+const NETWORK_TROUBLES_MAX: usize = TROUBLES_MAX / 2;
 
 /// What `berthctl check` shows of a node too.
 pub const RELABELLED: &str = "Relabelled";
@@ -27,7 +31,7 @@ pub struct Trouble {
     /// Its name.
     pub name: String,
     /// In one word.
-    pub reason: &'static str,
+    pub reason: String,
     /// The cause, and what to do.
     pub message: String,
 }
@@ -60,12 +64,12 @@ pub async fn list(
 
 fn nodes(ledger: &Ledger, gate: &AdmissionGate) -> Vec<Trouble> {
     let facts = gate.facts();
-    let of_node = |name: &str, reason, message| Trouble {
+    let of_node = |name: &str, reason: &str, message| Trouble {
         cluster: None,
         kind: "Node".into(),
         namespace: String::new(),
         name: name.into(),
-        reason,
+        reason: reason.into(),
         message,
     };
     let refused = facts.refused_nodes().into_iter();
@@ -79,7 +83,29 @@ fn nodes(ledger: &Ledger, gate: &AdmissionGate) -> Vec<Trouble> {
         let counted_on = missing.filter(|(eni, _)| ledger.eni_named(node.id, eni).is_some());
         counted_on.map(|(_, message)| of_node(node.name.as_str(), "EniMissing", message))
     });
-    refused.chain(moved).chain(missing).collect()
+    let broken = ledger.nodes().flat_map(|node| {
+        let problems = by_reason(&gate.network_problems(ledger, node.id)).into_iter();
+        problems.map(|(reason, message)| of_node(node.name.as_str(), &reason, message))
+    });
+    let broken = broken.take(NETWORK_TROUBLES_MAX);
+    refused.chain(moved).chain(missing).chain(broken).collect()
+}
+
+/// One message per reason, because a node has one event per reason.
+fn by_reason(problems: &[Arc<NetworkProblem>]) -> BTreeMap<String, String> {
+    let mut messages = BTreeMap::new();
+    for problem in problems {
+        let same = problems.iter().filter(|one| one.reason == problem.reason);
+        let message = match same.count() - 1 {
+            0 => problem.message.clone(),
+            more => format!(
+                "{} (and {more} more: see `berthctl check`)",
+                problem.message
+            ),
+        };
+        messages.entry(problem.reason.clone()).or_insert(message);
+    }
+    messages
 }
 
 /// None if the pod is gone, or has its address by now.
@@ -136,7 +162,7 @@ fn of_pod(
         kind: "Pod".into(),
         namespace: pod.namespace.to_string(),
         name: name.clone(),
-        reason,
+        reason: reason.into(),
         message,
     };
     let workload = owner.and_then(|owner| owner.split_once('/'));

@@ -110,7 +110,7 @@ async fn see_gateways(session: &Session, seen: &mut Observations) {
 /// Each may name twenty sandboxes, and an answer has room for 4 MiB.
 const SESSIONS_A_PAGE: u32 = 100;
 
-/// What nodes' agents saw last in their pods' network namespaces, if it is not what the ledger has.
+/// What nodes' agents report: addresses that differ from the ledger's, and problems of their networks.
 async fn hear_agents(session: &Session, seen: &mut Observations) {
     let mut request = v1::ListSessionsRequest {
         page_size: SESSIONS_A_PAGE,
@@ -123,6 +123,12 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
             differences.for_each(|difference| seen.differs(&row.node, difference));
             let others = row.others.iter();
             others.for_each(|other| seen.is_doubled(row, other));
+            for v1::NetworkProblem {
+                reason, message, ..
+            } in &row.network_problems
+            {
+                seen.warned(&format!("node {}: {reason}: {message}", row.node));
+            }
         }
         request.page_token = answer.next_page_token;
         if request.page_token.is_empty() {

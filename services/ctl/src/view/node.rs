@@ -19,6 +19,14 @@ fn joined(by_itself: bool) -> String {
     }
 }
 
+fn endpoint(endpoint: &v1::NodeEndpoint) -> String {
+    let overlay = match endpoint.vxlan_port {
+        0 => "no overlay".to_owned(),
+        port => format!("VXLAN port {port}"),
+    };
+    [&endpoint.addresses[..], &[overlay]].concat().join(", ")
+}
+
 impl Item for v1::Node {
     const HEADER: &'static [&'static str] = &[
         "NAME",
@@ -56,6 +64,10 @@ impl Item for v1::Node {
             ("identity", self.identity.clone()),
             ("instance type", self.instance_type.clone()),
             ("pool", self.pool.clone()),
+            (
+                "endpoint",
+                self.endpoint.as_ref().map(endpoint).unwrap_or_default(),
+            ),
             ("ENI slots", limit(self.eni_slots)),
             ("addresses per ENI", limit(self.addresses_per_eni)),
             ("pod capacity", limit(self.pod_capacity)),

@@ -308,6 +308,7 @@ pub fn sessions() -> impl Document {
         expires_in_ms: heard_ms_ago.map(|ago| 75_000 - ago),
         differences: Vec::new(),
         others: Vec::new(),
+        network_problems: Vec::new(),
     };
     let other = v1::OtherMachine {
         boot_id: word("91bc"),

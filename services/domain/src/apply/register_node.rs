@@ -46,6 +46,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
         warm_target: command.warm_target,
         pool: command.pool,
         joined: command.joined,
+        endpoint: known.and_then(|node| node.endpoint.clone()),
     };
     check_pool(context, known.map(|node| &**node), &after)?;
     if known.is_some_and(|before| **before == after) {

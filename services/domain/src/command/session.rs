@@ -1,6 +1,7 @@
-//! What begins and ends the session of a node's agent.
+//! The commands of a node's agent: its session, and its node's endpoint.
 
 use crate::id::{BootId, NodeId, Revision, SessionEpoch};
+use crate::row::NodeEndpoint;
 use crate::stored::stored;
 
 stored! {
@@ -30,5 +31,16 @@ stored! {
         pub node: NodeId = 1,
         /// Which; nothing happens if the node has a later one.
         pub epoch: SessionEpoch = 2,
+    }
+}
+
+stored! {
+    /// See [`super::Command::SetNodeEndpoint`]. Takes no revision if the node has this endpoint already.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SetNodeEndpoint {
+        /// Whose.
+        pub node: NodeId = 1,
+        /// Replaces the one before.
+        pub endpoint: NodeEndpoint = 2,
     }
 }

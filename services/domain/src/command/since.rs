@@ -6,7 +6,7 @@
 use super::{BindClaim, Command, Plan, Proof, Report, Vote};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Policy};
-use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, REHEARSAL, STATIC};
+use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, OVERLAY, REHEARSAL, STATIC};
 
 /// The first form, or the one that says what the cloud calls it.
 fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
@@ -94,6 +94,7 @@ impl Command {
             | Self::SetVSwitch(_) => CLOUD,
             Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
             Self::NoteVSwitch(_) => MACHINES,
+            Self::SetNodeEndpoint(_) => OVERLAY,
             Self::Rehearse(_) => REHEARSAL,
         }
     }

@@ -15,11 +15,11 @@ use crate::id::{ClaimId, ClusterId, ClusterName, NodeId, Revision};
 use crate::planted::{self, Planted};
 use crate::row::{Recovery, RequestResult, Tombstone};
 use crate::stored::{self, stored};
-use crate::version::{BASE, CARE, CLOUD, ClusterVersion, STATIC};
+use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, STATIC};
 use std::sync::Arc;
 
 /// The newest form of the records. Older ones are brought up to it by [`UPGRADES`], newer ones are refused.
-pub const STATE_VERSION: u32 = 5;
+pub const STATE_VERSION: u32 = 6;
 
 /// The form in which a ledger at this cluster version is written: one that every member can read, so that a program of
 /// the version before can go on with the directory until the version is raised.
@@ -29,6 +29,7 @@ pub fn state_version(version: ClusterVersion) -> u32 {
         CARE => 2,
         CLOUD => 3,
         STATIC => 4,
+        MACHINES => 5,
         _ => STATE_VERSION,
     }
 }

@@ -9,6 +9,7 @@ use crate::facts::Facts;
 use crate::gate::{Admission, AdmissionGate, ClientEndpoints, Disk, Parts, REQUESTS_MAX};
 use crate::history::{self, Feeder, Progress};
 use crate::journal::{self, Journal, WallClock};
+use crate::network::{APPLIED_MAX, Applied};
 use crate::replica::{Handle, LedgerMachine};
 use crate::router::{Mailboxes, NodeWord, Router, Scheduled, Wanted};
 use crate::sessions::{self, Sessions};
@@ -21,7 +22,7 @@ use berth_raft::driver::event::Sink;
 use berth_raft::status::Role;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 
 /// The raft driver, once it runs. What is asked before that finds nobody.
 pub type Raft = Arc<OnceLock<Handle>>;
@@ -83,6 +84,8 @@ pub struct Above {
     pub role: watch::Receiver<Role>,
     /// Who is registered in the ledger.
     pub members: watch::Receiver<Registered>,
+    /// What is applied, for the nodes' stream.
+    pub applied: broadcast::Sender<Applied>,
     facts: Facts,
     sessions: Sessions,
     instance_types: InstanceTypes,
@@ -146,7 +149,9 @@ impl Above {
         let versions = machine.versions();
         let endpoints = ClientEndpoints::new(ground.client_endpoints.into());
         let (registered, members) = watch::channel(Registered::default());
+        let applied = broadcast::Sender::new(APPLIED_MAX);
         let ears = Ears {
+            applied: applied.clone(),
             feeder: ground.feeder,
             router: router.clone(),
             restored: machine.restored(),
@@ -163,6 +168,7 @@ impl Above {
             journal,
             role,
             members,
+            applied,
             facts,
             sessions,
             instance_types,

@@ -1,9 +1,10 @@
-//! Receives raft's events on the raft thread. It passes event groups to the history, members to the peers, and a leader's changes
-//! to the router.
+//! Receives raft's events on the raft thread. It passes event groups to the history and the nodes' stream, members to the peers,
+//! and a leader's changes to the router.
 
 use super::{Registered, Stopped as Fault};
 use crate::gate::ClientEndpoints;
 use crate::history::Feeder;
+use crate::network::Applied;
 use crate::replica::{LedgerMachine, Restored};
 use crate::router::{Router, Turn};
 use berth_actors::Address;
@@ -14,11 +15,13 @@ use berth_raft::driver::event::{Event, Sink, Stopped};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 
 /// See the module.
 pub(super) struct Ears {
     pub feeder: Feeder,
+    /// Sending fails only where nobody listens, as in the simulation.
+    pub applied: broadcast::Sender<Applied>,
     pub router: Address<Router>,
     /// Where the newest snapshot put this replica, until it was heard.
     pub restored: Arc<Mutex<Option<Restored>>>,
@@ -54,8 +57,15 @@ impl Ears {
                 Event::Applied { index, effect, .. } => {
                     self.feeder.applied(*index, &effect.groups);
                     self.take_members(&effect.groups);
+                    drop(
+                        self.applied
+                            .send(Applied::Groups(Arc::clone(&effect.groups))),
+                    );
                 }
-                Event::SnapshotInstalled { .. } => self.take_restored(),
+                Event::SnapshotInstalled { .. } => {
+                    self.take_restored();
+                    drop(self.applied.send(Applied::Snapshot));
+                }
                 Event::Stopped(Stopped::Shutdown) => {}
                 Event::Stopped(stopped) => tell(&self.faults, stopped),
                 Event::Role(_) | Event::Dropped { .. } | Event::MembershipChanged { .. } => {}

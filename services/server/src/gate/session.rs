@@ -1,6 +1,7 @@
 //! Opens and renews the sessions of node agents.
 
 use super::joining::Joined;
+use super::node_network::endpoint_change;
 use super::report::registered;
 use super::{AdmissionGate, Lent};
 use crate::facts::Lookup;
@@ -9,10 +10,10 @@ use crate::planted::{self, Planted};
 use crate::request::proposal;
 use crate::sessions::{Former, Left, Missed, Rival, Times};
 use berth_domain::Ledger;
-use berth_domain::command::{Command, FactsVersion, OpenSession};
+use berth_domain::command::{Command, FactsVersion, OpenSession, SetNodeEndpoint};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
-use berth_domain::row::{Allocation, VSwitch};
+use berth_domain::row::{Allocation, NodeEndpoint, VSwitch};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -74,6 +75,8 @@ pub struct Renewal {
     pub returned_at: Revision,
     /// By the clock of that boot, and written down on the node; 0 = it was not.
     pub sent_at_ms: u64,
+    /// Where other nodes reach this one; none = unchanged.
+    pub endpoint: Option<NodeEndpoint>,
 }
 
 /// What a renewal is told.
@@ -91,6 +94,8 @@ pub struct Renewed {
     pub doubted: Vec<Arc<Allocation>>,
     /// What is wrong with the node, in a sentence each.
     pub warnings: Vec<String>,
+    /// For [`AdmissionGate::store_endpoint`], if the ledger has another endpoint than the renewal.
+    pub endpoint_change: Option<SetNodeEndpoint>,
 }
 
 /// So many the agent can name as absent at once.
@@ -329,6 +334,7 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         lent: Lent::of(ledger, node),
         doubted: ledger.node_allocations(node).cloned().collect(),
         warnings: Vec::new(),
+        endpoint_change: endpoint_change(ledger, node, renewal.endpoint.as_ref()),
     };
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))
 }

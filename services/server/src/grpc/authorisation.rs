@@ -74,6 +74,7 @@ pub const TABLE: &[Row] = &[
     row("/berth.v1.Sessions/Open", NODES, USUAL),
     row("/berth.v1.Sessions/Renew", NODES, USUAL),
     row("/berth.v1.Sessions/ReportBind", NODES, USUAL),
+    row("/berth.v1.Network/Watch", NODES, USUAL),
     row("/berth.v1.Facts/Report", FACTS, USUAL),
     row("/berth.v1.Admin/CreateVSwitch", OPERATORS, USUAL),
     row("/berth.v1.Admin/SetVSwitch", OPERATORS, USUAL),

@@ -1,18 +1,21 @@
 //! Every call enters here. This module identifies and authorises the caller, opens the span, keeps the deadline and counts the
 //! result.
 //!
-//! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. Every other call goes to tonic.
+//! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. So is the nodes' watch. Every
+//! other call goes to tonic.
 
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
+use super::network::{self, Closing, WATCH};
 use super::principal::Caller;
 use super::{AllocatorService, Calls, Queries, status, trace};
+use crate::network::Network;
 use crate::spans;
 use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message, send_body};
 use berth_proto::v1::RefusalCode;
 use bytes::Bytes;
-use h2::RecvStream;
 use h2::server::SendResponse;
+use h2::{RecvStream, SendStream};
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use prost::Message;
 use std::future::poll_fn;
@@ -40,6 +43,8 @@ pub struct Entry {
     pub allocator: Option<AllocatorService>,
     /// The low-priority threads; only on the clients' listener.
     pub queries: Option<Queries>,
+    /// The nodes' stream; only on the clients' listener.
+    pub network: Option<Network>,
 }
 
 /// A call that was let in.
@@ -87,6 +92,13 @@ impl Entry {
 
 impl Call {
     fn start(self, caller: Caller, mut request: Request<RecvStream>) {
+        if self.row.method == WATCH
+            && let Some(network) = self.entry.network.clone()
+        {
+            let runtime = network.runtime().clone();
+            runtime.spawn(self.watch(network, caller, request));
+            return;
+        }
         // tonic tells a caller that compresses what to do instead.
         let is_plain = !request.headers().contains_key("grpc-encoding");
         match (self.row.method, self.entry.allocator.clone()) {
@@ -120,22 +132,41 @@ impl Call {
         F: Future<Output = Result<S, Status>>,
     {
         let work = pin!(async {
-            let answer = match read_message(&mut body, MESSAGE_BYTES_MAX).await? {
-                Some(message) => handle(message),
-                None => return Err(Status::internal("the call has no message; send one")),
-            };
+            let answer = handle(request_message(&mut body).await?);
             Ok(encode(&answer.await?))
         });
         let message = self.run(work).await?;
-        let mut response = Response::new(());
-        response
-            .headers_mut()
-            .insert(header::CONTENT_TYPE, CONTENT_TYPE);
-        let mut stream = self.respond.send_response(response, false).ok()?;
+        let mut stream = self.begin_response()?;
         stream.send_data(message, false).ok()?;
         let mut trailers = HeaderMap::with_capacity(1);
         trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
         stream.send_trailers(trailers).ok()
+    }
+
+    async fn watch(
+        mut self,
+        network: Network,
+        caller: Caller,
+        mut request: Request<RecvStream>,
+    ) -> Option<()> {
+        let closing: Closing = request.extensions_mut().remove()?;
+        let begun = pin!(async {
+            let message = request_message(request.body_mut()).await?;
+            Ok(network::begin(&network, &caller, message).await?)
+        });
+        let watcher = self.run(begun).await?;
+        let stream = self.begin_response()?;
+        // The span ends where the answer begins.
+        drop(self);
+        network::stream(&network, watcher, closing, stream).await
+    }
+
+    fn begin_response(&mut self) -> Option<SendStream<Bytes>> {
+        let mut response = Response::new(());
+        response
+            .headers_mut()
+            .insert(header::CONTENT_TYPE, CONTENT_TYPE);
+        self.respond.send_response(response, false).ok()
     }
 
     async fn routed(mut self, request: Request<RecvStream>) -> Option<()> {
@@ -188,6 +219,11 @@ impl Call {
         done.map_err(|refused| refuse(&mut self.respond, refused))
             .ok()
     }
+}
+
+async fn request_message<Q: Message + Default>(body: &mut RecvStream) -> Result<Q, Status> {
+    let message = read_message(body, MESSAGE_BYTES_MAX).await?;
+    message.ok_or_else(|| Status::internal("the call has no message; send one"))
 }
 
 /// Who calls, and the method's row, if they may.

@@ -1,5 +1,7 @@
 //! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
 
+mod network;
+
 use super::allocator::{self, assigned, fencing, own_node};
 use super::decode::{self, Decoded, name, optional_name};
 use super::encode;
@@ -70,7 +72,10 @@ impl Sessions for SessionsService {
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
         let missing = missing(&request.missing_enis);
-        let renewal = renewal(request).map_err(Failure::from)?;
+        let problems = network::problems(&request.network_problems);
+        let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
+        let renewal = renewal(request, endpoint.clone().unwrap_or_default());
+        let renewal = renewal.map_err(Failure::from)?;
         own_node(&caller, &renewal.node)?;
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.gate.renew_session(renewal).await?;
@@ -80,6 +85,13 @@ impl Sessions for SessionsService {
                 .as_ref()
                 .is_some_and(|eni| missing.contains_key(eni));
         }
+        if let Some(command) = renewed.endpoint_change.take() {
+            self.gate.store_endpoint(&caller.principal, command);
+        }
+        renewed.warnings.extend(endpoint.err().map(|refusal| {
+            format!("other nodes are not told of this one ({refusal}): correct the agent's --node-ip and --vxlan-port")
+        }));
+        self.gate.report_network_problems(epoch, problems);
         self.gate.agent_misses(&node, missing);
         self.gate.agent_sees(node, epoch, seen).await;
         Ok(Response::new(RenewSessionResponse {
@@ -134,7 +146,10 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
     })
 }
 
-fn renewal(request: RenewSessionRequest) -> Decoded<Renewal> {
+fn renewal(
+    request: RenewSessionRequest,
+    endpoint: Option<berth_domain::row::NodeEndpoint>,
+) -> Decoded<Renewal> {
     if request.absent.len() > ABSENT_MAX {
         let count = request.absent.len();
         let reason = format_args!("names {count} sandboxes (at most {ABSENT_MAX})");
@@ -161,6 +176,7 @@ fn renewal(request: RenewSessionRequest) -> Decoded<Renewal> {
         returned: returned.collect::<Decoded<_>>()?,
         returned_at: Revision(request.returned_revision),
         sent_at_ms: request.sent_at_ms,
+        endpoint,
     })
 }
 

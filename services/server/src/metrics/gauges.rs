@@ -28,6 +28,7 @@ pub struct Gauges {
     claims_lost: Gauge,
     silent: Gauge,
     not_static: Gauge,
+    network_problems: Gauge,
     revision: Gauge,
     history: Gauge,
     dropped: Gauge,
@@ -42,6 +43,7 @@ struct Seen {
     rows: Sizes,
     /// Allocations on nodes whose session has ended.
     silent: usize,
+    with_network_problems: usize,
     revision: u64,
     status: Status,
 }
@@ -102,6 +104,10 @@ impl Gauges {
                 "pods_not_static",
                 "On the leader: interfaces of pods that should have a static address, by annotations, claim templates or PodNetworkings, and have a dynamic one; berthctl check names them",
             ),
+            network_problems: plain(
+                "nodes_with_network_problems",
+                "On the leader: nodes whose agents report that their pods' packets do not get through; berthctl check names them",
+            ),
             revision: plain("revision", "The ledger's revision on this replica"),
             history: plain(
                 "history_through_revision",
@@ -127,7 +133,9 @@ impl Gauges {
     }
 
     async fn refresh_state(&self, gate: &AdmissionGate) -> Result<(), Failure> {
-        let seen = gate.read_stale(look).await?;
+        let asked = gate.clone();
+        let seen = gate.read_stale(move |ledger, status| look(ledger, status, &asked));
+        let seen = seen.await?;
         self.show_addresses(&seen);
         self.show_raft(&seen.status);
         let Sizes {
@@ -154,6 +162,7 @@ impl Gauges {
         }
         self.claims_lost.set(claims_lost as f64);
         self.silent.set(seen.silent as f64);
+        self.network_problems.set(seen.with_network_problems as f64);
         let unmet = unmet::of(gate, None).await?;
         let not_static = unmet.iter().filter(|one| one.is_dynamic).count();
         self.not_static.set(not_static as f64);
@@ -221,7 +230,7 @@ impl Gauges {
     }
 }
 
-fn look(ledger: &Ledger, status: &Status) -> Seen {
+fn look(ledger: &Ledger, status: &Status, gate: &AdmissionGate) -> Seen {
     let mut vswitches = Vec::new();
     for vswitch in ledger.vswitches() {
         let counts = ledger.counts(vswitch.id);
@@ -238,8 +247,10 @@ fn look(ledger: &Ledger, status: &Status) -> Seen {
         session.is_some_and(|session| session.expired.is_some())
     };
     let silent = ledger.nodes().filter(is_silent);
+    let has_problems = |node: &&Arc<Node>| !gate.network_problems(ledger, node.id).is_empty();
     Seen {
         vswitches,
+        with_network_problems: ledger.nodes().filter(has_problems).count(),
         silent: silent
             .map(|node| ledger.node_allocations(node.id).count())
             .sum(),

@@ -118,7 +118,7 @@ impl Health {
         let troubles = troubles::list(gate, None).await;
         self.troubles.clear();
         for trouble in troubles.iter().flatten().filter(|one| one.kind == "Pod") {
-            self.troubles.with(&[trouble.reason]).add(1.0);
+            self.troubles.with(&[&trouble.reason]).add(1.0);
         }
         let mut count = 0;
         if troubles.is_ok() {

@@ -4,6 +4,7 @@ use super::acceptor::Acceptor;
 use super::listener::{Connection, Listener};
 use crate::grpc::entry::Entry;
 use crate::grpc::limits::{HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, RESET_STREAMS_MAX};
+use crate::grpc::network::{Closing, WATCH};
 use crate::grpc::principal::Caller;
 use berth_client::http2::Socket;
 use futures::{FutureExt, StreamExt};
@@ -11,7 +12,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::watch;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tracing::debug;
@@ -86,17 +88,28 @@ impl Server {
         caller: Result<Caller, String>,
         socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) {
-        tokio::spawn(self.clone().run(caller, socket).map(|ended| {
+        let (move_to, moved) = oneshot::channel();
+        let mut run = Box::pin(self.clone().run(caller, socket, move_to).map(|ended| {
             if let Err(error) = ended {
                 debug!(%error, "a connection broke");
             }
         }));
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                Ok(runtime) = moved => drop(runtime.spawn(run)),
+                () = &mut run => {}
+            }
+        });
     }
 
+    /// A connection whose first call is a node's watch moves to the watchers' thread, and takes its framing, encryption and writes
+    /// along.
     async fn run(
         mut self,
         caller: Result<Caller, String>,
         socket: impl AsyncRead + AsyncWrite + Unpin,
+        move_to: oneshot::Sender<Handle>,
     ) -> Result<(), h2::Error> {
         let limits = self.limits;
         let (socket, heard) = Socket::new(socket);
@@ -112,16 +125,30 @@ impl Server {
             limits.keepalive_timeout,
         );
         let mut gone = pin!(gone);
+        let (open, is_open) = watch::channel(());
+        let (mut open, mut move_to) = (Some(open), Some(move_to));
         loop {
-            tokio::select! {
+            let call = tokio::select! {
                 biased;
-                _ = &mut closing => connection.graceful_shutdown(),
-                call = connection.accept() => match call.transpose()? {
-                    Some((request, respond)) => self.entry.serve(&caller, request, respond),
-                    None => return Ok(()),
-                },
-                () = &mut gone => return Ok(()),
+                _ = &mut closing => {
+                    connection.graceful_shutdown();
+                    drop(open.take());
+                    continue;
+                }
+                call = connection.accept() => call.transpose()?,
+                () = &mut gone => None,
+            };
+            let Some((mut request, respond)) = call else {
+                return Ok(());
+            };
+            let if_first = move_to.take();
+            if request.uri().path() == WATCH {
+                request.extensions_mut().insert(Closing(is_open.clone()));
+                if let Some((move_to, network)) = if_first.zip(self.entry.network.as_ref()) {
+                    drop(move_to.send(network.runtime().clone()));
+                }
             }
+            self.entry.serve(&caller, request, respond);
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::grpc::{
     AdminService, AllocatorService, Calls, ChecksService, FactsService, PeerService, Queries,
     RecoveryService, SessionsService,
 };
+use crate::network::Network;
 use crate::peer::{self, Myself, Replica};
 use berth_client::Certificates;
 use berth_proto::DESCRIPTORS;
@@ -61,7 +62,7 @@ impl Door {
     pub async fn clients(
         self,
         gate: AdmissionGate,
-        (routes, queries): (Routes, Queries),
+        (routes, queries, network): (Routes, Queries, Network),
         health: HealthServer<impl Health>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), Error> {
@@ -87,6 +88,7 @@ impl Door {
             routes: routes.prepare(),
             allocator: Some(direct),
             queries: Some(queries),
+            network: Some(network),
         };
         let listener = (self.listener, acceptor(self.certificates)?);
         connections::serve(listener, limits, entry, shutdown).await;
@@ -112,6 +114,7 @@ impl Door {
             routes: Routes::new(PeerService::server(myself, replica)).prepare(),
             allocator: None,
             queries: None,
+            network: None,
         };
         let listener = (self.listener, acceptor(self.certificates)?);
         connections::serve(listener, limits, entry, shutdown).await;

@@ -17,8 +17,8 @@ use tokio_stream::Stream;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 use tracing::warn;
 
-/// Connections at once on one listener, below the usual limit of descriptors of a service.
-const CONNECTIONS_MAX: usize = 8 * 1024;
+/// Connections at once on one listener, below the usual limit of descriptors of a service. Each node has two.
+const CONNECTIONS_MAX: usize = 32 * 1024;
 
 /// Out of descriptors, say: trying at once again would only burn a core.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

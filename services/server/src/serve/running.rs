@@ -11,6 +11,7 @@ use crate::gate::Raiser;
 use crate::grpc::gateway::Gateway;
 use crate::grpc::{AdminService, Calls, Queries};
 use crate::metrics::{self, Gauges, Health};
+use crate::network::Network;
 use crate::peer::{
     Announcement, Book, Links, Membership, Myself, PeerDoor, PeerHistories, PeerSnapshots,
     Registry, Replica, slow_disk,
@@ -41,6 +42,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 pub(super) struct Running {
     engine: Engine,
     queries: Queries,
+    network: Network,
     myself: Myself,
     replica: Arc<dyn Replica>,
     membership: Arc<Membership>,
@@ -105,7 +107,10 @@ impl Running {
         let book = Book::default();
         let disagreed = Arc::new(Notify::new());
         let (membership, replica) = doors_of(&engine, &registry, &myself, &book, &disagreed);
+        let (network, feed) = Network::start(engine.gate(), engine.applied())
+            .map_err(|source| super::system("thread", source))?;
         let mut running = Self {
+            network,
             engine,
             queries: Queries::start().map_err(|source| super::system("thread", source))?,
             myself,
@@ -121,7 +126,7 @@ impl Running {
             closing: watch::Sender::new(false),
             doors: Vec::new(),
             peers: None,
-            helpers: Vec::new(),
+            helpers: vec![feed],
         };
         running.help(config, advertised);
         Ok(running)
@@ -253,7 +258,11 @@ impl Running {
         };
         let clients = self.serve(clients.clients(
             self.engine.gate(),
-            (gateway.routes.clone(), self.queries.clone()),
+            (
+                gateway.routes.clone(),
+                self.queries.clone(),
+                self.network.clone(),
+            ),
             health,
             self.closed(),
         ));

@@ -4,10 +4,12 @@ use super::boots::Boots;
 use super::difference::Difference;
 use super::doubted::Doubted;
 use super::missing::{Gone, Missed, Missing};
+use super::network_problems::NetworkProblem;
 use super::rivals::{Claimant, Former, Rival, Rivals};
 use super::wanted::Wanted;
 use berth_domain::id::{BootId, Generation, NodeId, Revision, SessionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// How long sessions live. An agent counts from when it sent a renewal, the leader from when it received it, which is later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,7 @@ pub struct SessionsState {
     rivals: Rivals,
     /// What agents are to return.
     pub(super) wanted: Wanted,
+    pub(super) network_problems: BTreeMap<SessionEpoch, Vec<Arc<NetworkProblem>>>,
 }
 
 /// A machine may not speak for the node of a session, or not yet.
@@ -275,6 +278,14 @@ impl SessionsState {
         left.is_some_and(|left| left.heard_ms_ago < times.renewed_within_ms())
     }
 
+    /// Agents renew four times in a session's lifetime; two renewals are half of it, and the second may be late.
+    pub fn is_renewing(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
+        let has_renewed = |heard: &Heard| heard.renewal != Renewal::None;
+        let left = self.left(session, now_ms, times);
+        self.heard.get(&session).is_some_and(has_renewed)
+            && left.is_some_and(|left| left.heard_ms_ago <= times.ttl_ms / 2 + times.drift_ms / 3)
+    }
+
     pub fn due(
         &mut self,
         open: impl Iterator<Item = SessionEpoch>,
@@ -297,6 +308,8 @@ impl SessionsState {
         let heard = &self.heard;
         self.doubted.keep(|session| heard.contains_key(&session));
         self.differences
+            .retain(|session, _| heard.contains_key(session));
+        self.network_problems
             .retain(|session, _| heard.contains_key(session));
         self.living.retain(|session, _| heard.contains_key(session));
         let mut due = Vec::new();

@@ -53,7 +53,7 @@ fn warning(kind: &str, name: impl ToString, reason: &'static str, message: Strin
         kind: kind.into(),
         namespace: String::new(),
         name: name.to_string(),
-        reason,
+        reason: reason.into(),
         message,
     }
 }

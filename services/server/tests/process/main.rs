@@ -15,6 +15,8 @@ mod limits;
 mod load;
 mod members;
 mod metrics;
+mod network;
+mod network_problems;
 mod policies;
 mod reads;
 mod resize;

@@ -10,7 +10,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew ReportBind NodeReport";
+const OF_NODES: &str =
+    "AllocateAll Release Check Collect Status Open Renew ReportBind NodeReport Watch";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
     DeleteClaim ExtendClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking";
 const OTHER_READS: &str = "CloudStatus CompareCloud ExplainPod WhoHas WatchHistory ClusterStatus LedgerDigest Capacity ValidatePlan \

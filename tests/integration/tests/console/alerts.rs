@@ -2,6 +2,8 @@
 
 use crate::clock::Clock;
 use crate::world::*;
+use berth_client::{Client, Options, TlsFiles};
+use berth_proto::v1;
 use berth_testkit::certificates::Authority;
 use berth_testkit::process::Member;
 use serde_json::{Value, json};
@@ -213,6 +215,60 @@ fn troubles_of_pods(world: &World, recording: &mut Recording) {
     });
 }
 
+/// As the agent of worker-2. `berthctl check` fails while it reports the problem.
+fn trouble_of_the_network(world: &World, recording: &mut Recording, tls: TlsFiles) {
+    let options = Options {
+        tls: Some(tls),
+        ..Options::endpoints(world.cluster.endpoints())
+    };
+    let agent = Client::new(options).expect("a client");
+    let (node, boot_id) = ("worker-2".to_owned(), add("shop/any", "worker-2").boot_id);
+    let opening = v1::OpenSessionRequest {
+        node: node.clone(),
+        boot_id: boot_id.clone(),
+        ..Default::default()
+    };
+    let epoch = world
+        .runtime
+        .block_on(agent.open_session(opening))
+        .expect("a session")
+        .epoch;
+    let renewal = v1::RenewSessionRequest {
+        node,
+        boot_id,
+        epoch,
+        ..Default::default()
+    };
+    let report = |network_problems| {
+        let renewal = v1::RenewSessionRequest {
+            network_problems,
+            ..renewal.clone()
+        };
+        world
+            .runtime
+            .block_on(agent.renew_session(renewal))
+            .expect("renewed");
+    };
+    let check = || {
+        let output = world.command("check").output().expect("it runs");
+        let is_named = String::from_utf8_lossy(&output.stdout)
+            .contains("node worker-2: Firewall: allow UDP 4789");
+        (output.status.code(), is_named)
+    };
+    let (reason, message) = ("Firewall".into(), "allow UDP 4789".into());
+    report(vec![v1::NetworkProblem {
+        reason,
+        message,
+        peer: String::new(),
+    }]);
+    recording.record(&["NetworkBroken"], "with_network_problems", |sum| {
+        sum == 1.0
+    });
+    assert_eq!(check(), (Some(1), true));
+    report(Vec::new());
+    assert_eq!(check(), (Some(0), false));
+}
+
 fn troubles_of_members(world: &mut World, recording: &mut Recording) {
     let follower = (world.leader() + 1) % 3;
     world.cluster.members()[follower].kill().expect("killed");
@@ -269,6 +325,13 @@ fn each_trouble_raises_its_alert() {
         scrapes: Vec::new(),
     };
     troubles_of_pods(&world, &mut recording);
+    let node = issue("node/worker-2");
+    let tls = TlsFiles {
+        authority: node.ca,
+        identity: Some((node.cert, node.key)),
+        server_name: None,
+    };
+    trouble_of_the_network(&world, &mut recording, tls);
     authority.issue_for(Duration::from_secs(86_400), "member/one", folder.path());
     recording.record(&["CertificateExpiring"], "certificate_left", |sum| {
         sum < 1e6

@@ -247,6 +247,7 @@ impl Fleet {
             returned,
             returned_at,
             sent_at_ms,
+            endpoint: None,
         }))
     }
 }

@@ -102,7 +102,7 @@ impl Observations {
         self.differing.push(format!("node {node}: {whose} {what}"));
     }
 
-    /// What is wrong with a pod's address, in a sentence.
+    /// What is wrong with a pod's address or a node, in a sentence.
     pub fn warned(&mut self, warning: &str) {
         self.differing.push(warning.to_owned());
     }

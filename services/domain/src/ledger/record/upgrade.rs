@@ -36,6 +36,11 @@ pub const UPGRADES: &[Upgrade] = &[
         what: "the machines of nodes, and the nonces of jobs; without them a node's first session says which it is, and a job's calls keep their old tokens",
         record: Some,
     },
+    Upgrade {
+        from: 5,
+        what: "the endpoints of nodes; without them no agent has reported one",
+        record: Some,
+    },
 ];
 
 /// The steps that lead from this form to today's.
@@ -75,7 +80,7 @@ mod tests {
     }
 
     /// The form 0 that never was: its nodes kept their warm targets in tens.
-    const FROM_THE_BEGINNING: [Upgrade; 5] = [
+    const FROM_THE_BEGINNING: [Upgrade; 6] = [
         Upgrade {
             from: 0,
             what: "warm targets are counted singly",
@@ -93,6 +98,7 @@ mod tests {
         UPGRADES[1],
         UPGRADES[2],
         UPGRADES[3],
+        UPGRADES[4],
     ];
 
     fn of_form(records: Vec<Record>, form: u32) -> Vec<Record> {
@@ -141,14 +147,14 @@ mod tests {
         let numbers = |found| Error::StateVersion {
             found,
             oldest: 1,
-            newest: 5,
+            newest: 6,
         };
         assert_eq!(refused(0), numbers(0));
-        assert_eq!(refused(6), numbers(6));
+        assert_eq!(refused(7), numbers(7));
         assert!(
-            refused(6)
+            refused(7)
                 .to_string()
-                .contains("state version 6, this program reads 1 to 5")
+                .contains("state version 7, this program reads 1 to 6")
         );
     }
 

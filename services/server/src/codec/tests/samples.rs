@@ -296,24 +296,33 @@ fn bind() -> impl Strategy<Value = Bind> {
 
 fn node(id: u64) -> impl Strategy<Value = Node> {
     let names = (node_name(), identity(), zone(), instance_type());
-    (names, any::<(u32, u32, u32, bool)>(), pools::pool()).prop_map(
-        move |(
-            (name, identity, zone, instance_type),
-            (eni_slots, addresses_per_eni, warm_target, joined),
-            pool,
-        )| Node {
-            id: NodeId(id),
-            name,
-            identity,
-            zone,
-            instance_type,
-            eni_slots,
-            addresses_per_eni,
-            warm_target,
-            pool,
-            joined,
-        },
+    let endpoint = option::of(sessions::node_endpoint());
+    (
+        names,
+        any::<(u32, u32, u32, bool)>(),
+        pools::pool(),
+        endpoint,
     )
+        .prop_map(
+            move |(
+                (name, identity, zone, instance_type),
+                (eni_slots, addresses_per_eni, warm_target, joined),
+                pool,
+                endpoint,
+            )| Node {
+                id: NodeId(id),
+                name,
+                identity,
+                zone,
+                instance_type,
+                eni_slots,
+                addresses_per_eni,
+                warm_target,
+                pool,
+                joined,
+                endpoint,
+            },
+        )
 }
 
 fn member() -> impl Strategy<Value = Member> {

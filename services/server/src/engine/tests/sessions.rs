@@ -44,6 +44,7 @@ pub(super) fn renewal(node: &str, epoch: SessionEpoch) -> Renewal {
         returned: Vec::new(),
         returned_at: Revision(0),
         sent_at_ms: 1_000,
+        endpoint: None,
     }
 }
 

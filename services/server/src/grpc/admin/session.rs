@@ -2,9 +2,10 @@
 
 use super::AdminService;
 use crate::failure::Failure;
+use crate::gate::AdmissionGate;
 use crate::grpc::principal::Caller;
 use crate::grpc::{decode, encode};
-use crate::sessions::{Difference, Rival};
+use crate::sessions::{Difference, NetworkProblem, Rival};
 use berth_domain::Ledger;
 use berth_domain::id::{BootId, NodeId, SessionEpoch};
 use berth_domain::row::Session;
@@ -18,6 +19,7 @@ pub(super) async fn list(
 ) -> Result<v1::ListSessionsResponse, Failure> {
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
+    let gate = service.gate.clone();
     let page = service.look(request.stale, move |ledger| {
         let rows = ledger.sessions_from(NodeId(after.saturating_add(1)));
         super::view::page(
@@ -25,7 +27,7 @@ pub(super) async fn list(
             rows,
             size,
             |row| row.node.0,
-            |row| Some(session(ledger, row)),
+            |row| Some(session(ledger, row, &gate)),
         )
     });
     let (mut sessions, next_page_token, revision) = page.await?;
@@ -60,6 +62,18 @@ fn difference(one: &Difference) -> v1::AddressDifference {
     }
 }
 
+fn problem(one: &NetworkProblem) -> v1::NetworkProblem {
+    v1::NetworkProblem {
+        reason: one.reason.clone(),
+        message: one.message.clone(),
+        peer: one
+            .peer
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
+    }
+}
+
 fn other(rival: &Rival) -> v1::OtherMachine {
     let identity = rival.identity.as_ref().map(ToString::to_string);
     v1::OtherMachine {
@@ -71,15 +85,17 @@ fn other(rival: &Rival) -> v1::OtherMachine {
 
 const OPEN: &str = "open";
 
-fn session(ledger: &Ledger, row: &Session) -> v1::Session {
+fn session(ledger: &Ledger, row: &Session, gate: &AdmissionGate) -> v1::Session {
     let node = ledger.node(row.node).map(|node| node.name.to_string());
     let is_open = ledger.open_session(row.node).is_some();
+    let problems = gate.network_problems(ledger, row.node);
     v1::Session {
         node: node.unwrap_or_default(),
         epoch: row.epoch.0,
         boot_id: row.boot.to_string(),
         state: if is_open { OPEN } else { "expired" }.into(),
         fenced: row.fences_since.is_some(),
+        network_problems: problems.iter().map(|one| problem(one)).collect(),
         ..Default::default()
     }
 }

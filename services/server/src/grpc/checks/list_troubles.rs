@@ -26,7 +26,7 @@ pub(in crate::grpc) fn encode(trouble: Trouble) -> v1::Trouble {
         kind: trouble.kind,
         namespace: trouble.namespace,
         name: trouble.name,
-        reason: trouble.reason.into(),
+        reason: trouble.reason,
         message: trouble.message,
     }
 }

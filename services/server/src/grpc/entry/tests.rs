@@ -61,6 +61,7 @@ async fn send(
         routes,
         allocator: None,
         queries: None,
+        network: None,
     });
     let (near, far) = tokio::io::duplex(4096);
     tokio::spawn(async move {

@@ -19,7 +19,12 @@ pub(super) fn node(row: &Node) -> String {
         name => format!(", type {name}"),
     };
     let by_itself = if *joined { ", by itself" } else { "" };
-    format!("{identity}, zone {zone}{of_type}, {warm_target} warm{by_itself}")
+    let at = row
+        .endpoint
+        .as_ref()
+        .map(|endpoint| format!(", at {endpoint}"));
+    let at = at.unwrap_or_default();
+    format!("{identity}, zone {zone}{of_type}, {warm_target} warm{by_itself}{at}")
 }
 
 pub(super) fn vswitch(row: &VSwitch) -> String {

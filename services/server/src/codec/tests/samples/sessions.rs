@@ -1,9 +1,9 @@
 //! Sessions and their commands, and what a vSwitch has of them.
 
-use super::{address, boot, key};
+use super::{address, addresses, boot, key};
 use berth_domain::command::*;
 use berth_domain::id::*;
-use berth_domain::row::{Lease, Session};
+use berth_domain::row::{Lease, NodeEndpoint, Session};
 use proptest::option;
 use proptest::prelude::*;
 
@@ -55,17 +55,29 @@ pub fn lending_command(
     prop_oneof![lend, bind]
 }
 
+pub fn node_endpoint() -> impl Strategy<Value = NodeEndpoint> {
+    (addresses(), any::<u16>()).prop_map(|(addresses, vxlan_port)| NodeEndpoint {
+        addresses,
+        vxlan_port,
+    })
+}
+
 /// Any command of a session.
 pub fn session_command() -> impl Strategy<Value = Command> {
-    session_row().prop_map(|row| match row.expired {
-        None => Command::OpenSession(OpenSession {
+    let reported = (session_row(), option::of(node_endpoint()));
+    reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
+        (None, _) => Command::OpenSession(OpenSession {
             node: row.node,
             boot: row.boot,
             after: (row.epoch.0 > 0).then_some(row.epoch),
             fences: row.fences_since.is_some(),
             fenced: row.fenced,
         }),
-        Some(_) => Command::ExpireSession(ExpireSession {
+        (_, Some(endpoint)) => Command::SetNodeEndpoint(SetNodeEndpoint {
+            node: row.node,
+            endpoint,
+        }),
+        _ => Command::ExpireSession(ExpireSession {
             node: row.node,
             epoch: row.epoch,
         }),

@@ -70,5 +70,6 @@ fn node(ledger: &Ledger, row: &Node) -> v1::Node {
             .map_or_else(String::new, |pool| pool.name.to_string()),
         trouble: String::new(),
         joined: row.joined,
+        endpoint: row.endpoint.as_ref().map(crate::network::endpoint),
     }
 }

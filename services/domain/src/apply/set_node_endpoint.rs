@@ -1,0 +1,87 @@
+//! Records the endpoint that a node's agent has reported.
+
+use super::{Context, Decided, Decision};
+use crate::command::SetNodeEndpoint;
+use crate::outcome::Outcome;
+use crate::row::{Change, Node};
+use std::sync::Arc;
+
+pub(super) fn decide(context: &Context, command: &SetNodeEndpoint) -> Decided {
+    let before = &context.node(command.node)?.row;
+    command.endpoint.check()?;
+    if before.endpoint.as_ref() == Some(&command.endpoint) {
+        return Ok(Decision::nothing(Outcome::Done));
+    }
+    let after = Node {
+        endpoint: Some(command.endpoint.clone()),
+        ..(**before).clone()
+    };
+    Ok(Decision {
+        changes: vec![Change::Node {
+            id: command.node,
+            before: Some(Arc::clone(before)),
+            after: Some(Arc::new(after)),
+        }],
+        outcome: Outcome::Done,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Ledger;
+    use crate::apply::testing::*;
+    use crate::command::{Command, SetNodeEndpoint};
+    use crate::outcome::Refusal;
+    use crate::row::NodeEndpoint;
+    use crate::version::{MACHINES, OVERLAY};
+
+    fn set(world: &World, addresses: &[&str]) -> Command {
+        let addresses = addresses.iter().map(|one| one.parse().expect("an address"));
+        Command::SetNodeEndpoint(SetNodeEndpoint {
+            node: world.nodes[0],
+            endpoint: NodeEndpoint {
+                addresses: addresses.collect(),
+                vxlan_port: 4789,
+            },
+        })
+    }
+
+    /// Promise: an endpoint needs version 6, is written once, is hashed, and outlives a new registration and a snapshot.
+    #[test]
+    fn an_endpoint_is_written_once_and_kept() {
+        let mut world = World::new();
+        let command = set(&world, &["192.0.2.1", "2001:db8::1"]);
+        world.raise(MACHINES);
+        let early = world.refused(command.clone());
+        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
+        world.raise(OVERLAY);
+        let (mut other, elsewhere) = (World::new(), set(&world, &["192.0.2.2"]));
+        other.raise(MACHINES);
+        other.raise(OVERLAY);
+        other.done(elsewhere);
+        world.done(command.clone());
+        assert_ne!(world.ledger.chain(), other.ledger.chain());
+        let revision = world.ledger.revision();
+        world.done(command);
+        assert_eq!(world.ledger.revision(), revision);
+        world.warm_target(3);
+        let restored = Ledger::from_records(world.ledger.records()).expect("whole");
+        let node = restored.node(world.nodes[0]).expect("there");
+        assert_eq!(
+            node.endpoint.as_ref().expect("kept").to_string(),
+            "192.0.2.1 2001:db8::1 with VXLAN port 4789"
+        );
+    }
+
+    /// Promise: an endpoint to which nobody could send is refused.
+    #[test]
+    fn an_unusable_endpoint_is_refused() {
+        let mut world = World::new();
+        world.raise(OVERLAY);
+        let two = ["192.0.2.1", "192.0.2.2"];
+        for addresses in [&[][..], &["0.0.0.0"], &["ff02::1"], &two] {
+            let refusal = world.refused(set(&world, addresses));
+            assert!(matches!(refusal, Refusal::Invalid { .. }), "{refusal}");
+        }
+    }
+}

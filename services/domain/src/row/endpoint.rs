@@ -1,0 +1,50 @@
+//! Where other nodes send the packets for a node's pods.
+
+use crate::outcome::Refusal;
+use crate::stored::stored;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+
+stored! {
+    /// A node's own addresses, and the port of its overlay.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NodeEndpoint {
+        /// At most one of each family. Tunnels use the first.
+        pub addresses: Vec<IpAddr> = 1,
+        /// UDP; 0 = the node has no overlay.
+        pub vxlan_port: u16 = 2,
+    }
+}
+
+impl NodeEndpoint {
+    /// Refuses an endpoint to which other nodes could not send.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let is_no_host = |address: &&IpAddr| {
+            address.is_unspecified() || address.is_multicast() || **address == Ipv4Addr::BROADCAST
+        };
+        let ipv4 = self.addresses.iter().filter(|one| one.is_ipv4()).count();
+        let reason = if let Some(address) = self.addresses.iter().find(is_no_host) {
+            format!("{address} is not the address of a host")
+        } else if ipv4 > 1 || self.addresses.len() - ipv4 > 1 {
+            "has several addresses of one family".to_owned()
+        } else if self.addresses.is_empty() && self.vxlan_port != 0 {
+            "has a VXLAN port and no address".to_owned()
+        } else {
+            return Ok(());
+        };
+        let field = "endpoint";
+        Err(Refusal::Invalid { field, reason })
+    }
+}
+
+impl fmt::Display for NodeEndpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for address in &self.addresses {
+            write!(f, "{address} ")?;
+        }
+        match self.vxlan_port {
+            0 => f.write_str("without overlay"),
+            port => write!(f, "with VXLAN port {port}"),
+        }
+    }
+}

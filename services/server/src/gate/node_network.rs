@@ -1,0 +1,60 @@
+//! What an agent reports about its node's network: the endpoint, which goes into the ledger, and problems, which stay in memory.
+
+use super::AdmissionGate;
+use crate::request::proposal;
+use crate::sessions::NetworkProblem;
+use berth_domain::Ledger;
+use berth_domain::command::{Command, SetNodeEndpoint};
+use berth_domain::id::{NodeId, NodeName, Principal, SessionEpoch};
+use berth_domain::row::NodeEndpoint;
+use berth_domain::version::OVERLAY;
+use std::sync::Arc;
+
+/// The command that stores a reported endpoint; none if the ledger has it, or cannot have it yet.
+pub(super) fn endpoint_change(
+    ledger: &Ledger,
+    node: NodeId,
+    reported: Option<&NodeEndpoint>,
+) -> Option<SetNodeEndpoint> {
+    let endpoint = reported.filter(|_| ledger.version() >= OVERLAY)?;
+    (ledger.node(node)?.endpoint.as_ref() != Some(endpoint)).then(|| SetNodeEndpoint {
+        node,
+        endpoint: endpoint.clone(),
+    })
+}
+
+impl AdmissionGate {
+    /// Proposes it in the background, because a renewal must not wait for the log. If it fails, the next renewal tries again.
+    pub fn store_endpoint(&self, principal: &Principal, command: SetNodeEndpoint) {
+        let (gate, node) = (self.clone(), command.node);
+        let proposal = proposal(principal, None, None, Command::SetNodeEndpoint(command));
+        tokio::spawn(async move {
+            if let Err(failure) = gate.propose(proposal).await {
+                tracing::debug!(%node, %failure, "a node's endpoint is not stored yet");
+            }
+        });
+    }
+
+    /// Replaces the problems that the agent of this session reported before.
+    pub fn report_network_problems(&self, session: SessionEpoch, problems: Vec<NetworkProblem>) {
+        self.parts
+            .sessions
+            .report_network_problems(session, problems);
+    }
+
+    /// A node's problems, on the leader. Those that concern a silent peer are left out: that node may just be off.
+    pub fn network_problems(&self, ledger: &Ledger, node: NodeId) -> Vec<Arc<NetworkProblem>> {
+        let sessions = &self.parts.sessions;
+        let session = ledger.open_session(node);
+        let mut problems =
+            session.map_or_else(Vec::new, |row| sessions.network_problems(row.epoch));
+        let is_alive = |peer: &NodeName| {
+            let session = ledger
+                .node_named(peer)
+                .and_then(|row| ledger.open_session(row.id));
+            session.is_some_and(|row| sessions.is_renewing(row.epoch))
+        };
+        problems.retain(|problem| problem.peer.as_ref().is_none_or(is_alive));
+        problems
+    }
+}

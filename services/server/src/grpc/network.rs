@@ -1,0 +1,83 @@
+//! `Network.Watch`, directly on HTTP/2: tonic would encode each update again for every watcher.
+
+use super::allocator::own_node;
+use super::decode::name;
+use super::principal::Caller;
+use crate::failure::Failure;
+use crate::network::{Network, Watcher};
+use berth_client::http2::send_data;
+use berth_domain::id::{NodeName, Revision};
+use berth_proto::v1::WatchNetworkRequest;
+use bytes::Bytes;
+use h2::{Reason, SendStream};
+use http::HeaderMap;
+use std::future::poll_fn;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::Status;
+
+/// The method's path.
+pub const WATCH: &str = "/berth.v1.Network/Watch";
+
+/// A caller that takes nothing for this long loses its stream, and with it the messages that the server keeps for it.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// In the extensions of a call to [`WATCH`]. Its sender is dropped when the connection is to close, which it cannot while a stream
+/// is open.
+#[derive(Clone)]
+pub struct Closing(pub watch::Receiver<()>);
+
+/// Checks the request. A node watches only as itself.
+pub(super) async fn begin(
+    network: &Network,
+    caller: &Caller,
+    request: WatchNetworkRequest,
+) -> Result<Watcher, Failure> {
+    let node = name("node", &request.node, NodeName::said)?;
+    own_node(caller, &node)?;
+    network
+        .watch(node, request.origin, Revision(request.revision))
+        .await
+}
+
+/// Streams until the caller goes away, or this replica ends the stream with the reason.
+pub(super) async fn stream(
+    network: &Network,
+    mut watcher: Watcher,
+    Closing(mut closing): Closing,
+    mut stream: SendStream<Bytes>,
+) -> Option<()> {
+    let failure = tokio::select! {
+        failure = send(&mut watcher, &mut stream) => failure?,
+        failure = network.deposed() => failure,
+        _ = closing.changed() => Failure::Unavailable {
+            reason: "this connection is closing, watch again".into(),
+        },
+    };
+    let mut trailers = HeaderMap::new();
+    Status::from(failure).add_header(&mut trailers).ok()?;
+    stream.send_trailers(trailers).ok()
+}
+
+/// None if nobody is there to hear why it ended.
+async fn send(watcher: &mut Watcher, stream: &mut SendStream<Bytes>) -> Option<Failure> {
+    loop {
+        let messages = tokio::select! {
+            biased;
+            _ = poll_fn(|context| stream.poll_reset(context)) => return None,
+            messages = watcher.next() => messages,
+        };
+        let messages = match messages {
+            Ok(messages) => messages,
+            Err(failure) => return Some(failure),
+        };
+        for message in messages {
+            let sent = timeout(SEND_TIMEOUT, send_data(stream, message)).await;
+            if !matches!(sent, Ok(Ok(()))) {
+                stream.send_reset(Reason::CANCEL);
+                return None;
+            }
+        }
+    }
+}

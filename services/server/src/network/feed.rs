@@ -1,0 +1,95 @@
+//! Follows the applied changes, and decides when a batch goes out.
+
+use super::Shared;
+use super::backlog::Backlog;
+use super::changes::{Reload, Tracker};
+use berth_domain::event::EventGroup;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Log entries that may wait for the feed. If it misses some, it starts again from the ledger; the raft thread never waits.
+pub const APPLIED_MAX: usize = 8_192;
+
+/// A batch costs one write per watcher, so the pause after it grows with their number.
+const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
+/// Under load the feed wakes no more often than this.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// An agent's ADD waits a second for its address to appear in the stream.
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// Without watchers nobody waits for a batch.
+const PAUSE_UNWATCHED: Duration = Duration::from_millis(50);
+/// Each report during a recovery makes a new snapshot for all nodes, but no more often than this.
+const PARTIAL_EVERY: Duration = Duration::from_secs(1);
+
+/// What the raft thread tells the feed.
+#[derive(Clone, Debug)]
+pub enum Applied {
+    /// The groups of one log entry.
+    Groups(Arc<[EventGroup]>),
+    /// Another replica's snapshot has replaced the ledger.
+    Snapshot,
+}
+
+/// Runs until it is aborted, or the replica is gone.
+pub async fn run(shared: Arc<Shared>, mut applied: Receiver<Applied>) {
+    loop {
+        let Ok(ledger) = shared.gate.read_stale(|ledger, _| ledger.clone()).await else {
+            sleep(PAUSE_MAX).await;
+            continue;
+        };
+        let mut tracker = Tracker::new(&ledger);
+        shared
+            .backlog
+            .send_replace(Backlog::new(tracker.head(), &ledger));
+        shared.fed.send_replace(Some(ledger.revision()));
+        drop(ledger);
+        let loaded = Instant::now();
+        loop {
+            match gather(&mut tracker, &mut applied).await {
+                Some(Ok(())) => sleep(publish(&shared, &mut tracker)).await,
+                Some(Err(Reload)) => break,
+                None => return,
+            }
+        }
+        if tracker.head().is_partial {
+            sleep_until(loaded + PARTIAL_EVERY).await;
+        }
+        // The ledger that is read next has all that waits here.
+        applied = applied.resubscribe();
+    }
+}
+
+/// Waits for an entry, and takes all that wait with it. None if the replica is gone.
+async fn gather(
+    tracker: &mut Tracker,
+    applied: &mut Receiver<Applied>,
+) -> Option<Result<(), Reload>> {
+    for _ in 0..applied.len().max(1) {
+        let followed = match applied.recv().await {
+            Ok(Applied::Groups(groups)) => groups.iter().try_for_each(|one| tracker.follow(one)),
+            Ok(Applied::Snapshot) | Err(RecvError::Lagged(_)) => Err(Reload),
+            Err(RecvError::Closed) => return None,
+        };
+        if followed.is_err() {
+            return Some(followed);
+        }
+    }
+    Some(Ok(()))
+}
+
+/// Hands the gathered changes to the watchers. Returns how long the next ones must wait.
+fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
+    let (revision, changes) = (tracker.head().revision, tracker.take());
+    let is_sent = shared
+        .backlog
+        .send_if_modified(|backlog| backlog.push(revision, &changes));
+    shared.fed.send_replace(Some(revision));
+    match u32::try_from(shared.backlog.receiver_count()).unwrap_or(u32::MAX) {
+        0 => PAUSE_UNWATCHED,
+        watchers if is_sent => (PAUSE_PER_WATCHER * watchers).clamp(PAUSE_MIN, PAUSE_MAX),
+        _ => PAUSE_MIN,
+    }
+}

@@ -1,0 +1,135 @@
+//! Encodes changes as gRPC messages, once for all watchers.
+
+use super::changes::{Changes, Head, Location};
+use berth_client::http2::encode;
+use berth_domain::row::{Node, NodeEndpoint};
+use berth_proto::v1;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// With the longest names, or each address on another node, a message stays below 1 MB.
+const NODES_MAX: usize = 2_000;
+const ADDRESSES_MAX: usize = 16_384;
+
+/// The changes up to one revision.
+#[derive(Debug)]
+pub struct Batch {
+    /// None is `synced`, for a watcher that gets further batches at once. Never empty.
+    pub messages: Vec<Bytes>,
+    /// The last of them again, as `synced`.
+    pub synced: Bytes,
+}
+
+impl Batch {
+    pub fn new(head: &Head, changes: &Changes) -> Self {
+        let mut updates = updates(head, changes);
+        let messages = updates.iter().map(encode).collect();
+        let synced = encode(&v1::NetworkUpdate {
+            synced: true,
+            ..updates.pop().unwrap_or_default()
+        });
+        Self { messages, synced }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.messages.iter().map(Bytes::len).sum::<usize>() + self.synced.len()
+    }
+}
+
+/// None is `synced`: a shared snapshot is seconds old, and what came since must follow before the node removes anything.
+pub fn snapshot(head: &Head, everything: &Changes) -> Vec<Bytes> {
+    let mut updates = updates(head, everything);
+    updates[0].begins_snapshot = true;
+    updates.iter().map(encode).collect()
+}
+
+/// An update without changes.
+pub fn synced(head: &Head) -> Bytes {
+    encode(&v1::NetworkUpdate {
+        synced: true,
+        ..empty(head)
+    })
+}
+
+/// As the API has it.
+pub fn endpoint(endpoint: &NodeEndpoint) -> v1::NodeEndpoint {
+    v1::NodeEndpoint {
+        addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
+        vxlan_port: endpoint.vxlan_port.into(),
+    }
+}
+
+fn empty(head: &Head) -> v1::NetworkUpdate {
+    v1::NetworkUpdate {
+        origin: head.origin.clone(),
+        revision: head.revision.0,
+        partial: head.is_partial,
+        ..Default::default()
+    }
+}
+
+/// At least one. Nodes come before their addresses, and are removed after them.
+fn updates(head: &Head, changes: &Changes) -> Vec<v1::NetworkUpdate> {
+    let nodes: Vec<_> = changes
+        .nodes
+        .values()
+        .flatten()
+        .map(|row| peer(row))
+        .collect();
+    let mut addresses: Vec<_> = changes
+        .locations
+        .iter()
+        .map(|(one, at)| (*at, *one))
+        .collect();
+    addresses.sort_unstable();
+    let mut updates = Vec::new();
+    let mut update = v1::NetworkUpdate {
+        subnets: changes.subnets.clone(),
+        ..empty(head)
+    };
+    for some in nodes.chunks(NODES_MAX) {
+        if !update.nodes.is_empty() {
+            updates.push(std::mem::replace(&mut update, empty(head)));
+        }
+        update.nodes = some.to_vec();
+    }
+    for some in addresses.chunks(ADDRESSES_MAX) {
+        if !update.locations.is_empty() || some.len() == ADDRESSES_MAX {
+            updates.push(std::mem::replace(&mut update, empty(head)));
+        }
+        update.locations = locations(some);
+    }
+    let removed = changes.nodes.iter().filter(|(_, row)| row.is_none());
+    update.removed_nodes = removed.map(|(id, _)| id.0).collect();
+    updates.push(update);
+    updates
+}
+
+fn peer(row: &Node) -> v1::PeerNode {
+    v1::PeerNode {
+        id: row.id.0,
+        name: row.name.to_string(),
+        endpoint: row.endpoint.as_ref().map(endpoint),
+    }
+}
+
+fn locations(addresses: &[(Location, IpAddr)]) -> Vec<v1::AddressLocations> {
+    let mut packed: BTreeMap<Location, (Vec<u8>, Vec<u8>)> = BTreeMap::new();
+    for (at, address) in addresses {
+        let (ipv4, ipv6) = packed.entry(*at).or_default();
+        match address {
+            IpAddr::V4(address) => ipv4.extend(address.octets()),
+            IpAddr::V6(address) => ipv6.extend(address.octets()),
+        }
+    }
+    let located = packed
+        .into_iter()
+        .map(|(at, (ipv4, ipv6))| v1::AddressLocations {
+            node: at.node,
+            is_static: at.is_static,
+            ipv4: ipv4.into(),
+            ipv6: ipv6.into(),
+        });
+    located.collect()
+}

@@ -1,0 +1,245 @@
+//! The stream that tells a node about its cluster, over the wire.
+
+use crate::harness::*;
+use crate::three::{Plan, leader};
+use berth_client::{Client, Options};
+use berth_proto::v1::{self, NetworkUpdate, RefusalCode};
+use std::net::Ipv4Addr;
+use tokio::time::timeout;
+use tonic::Streaming;
+
+pub fn client(endpoints: &[&Berthd]) -> Client {
+    let options = Options::endpoints(endpoints.iter().map(|one| &one.client));
+    Client::new(options).expect("a client").within(PATIENCE)
+}
+
+/// Opens a node's session, and returns its renewal.
+pub async fn agent(client: &Client, node: &str) -> v1::RenewSessionRequest {
+    let (node, boot_id) = (node.to_owned(), format!("boot-of-{node}"));
+    let opening = v1::OpenSessionRequest {
+        node: node.clone(),
+        boot_id: boot_id.clone(),
+        ..Default::default()
+    };
+    let epoch = client.open_session(opening).await.expect("a session").epoch;
+    v1::RenewSessionRequest {
+        node,
+        boot_id,
+        epoch,
+        ..Default::default()
+    }
+}
+
+/// As worker-1, which has everything up to `after`.
+async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<NetworkUpdate> {
+    let request = v1::WatchNetworkRequest {
+        node: "worker-1".into(),
+        origin: after.map(|last| last.origin.clone()).unwrap_or_default(),
+        revision: after.map_or(0, |last| last.revision),
+    };
+    client.watch_network(request).await.expect("a stream")
+}
+
+/// All updates up to the next synced one, as one.
+async fn synced(stream: &mut Streaming<NetworkUpdate>) -> NetworkUpdate {
+    let mut all = NetworkUpdate::default();
+    while !all.synced {
+        let next = timeout(PATIENCE, stream.message()).await.expect("in time");
+        let bytes = prost::Message::encode_to_vec(&next.expect("no error").expect("no end"));
+        prost::Message::merge(&mut all, &bytes[..]).expect("an update");
+    }
+    all
+}
+
+async fn end(stream: &mut Streaming<NetworkUpdate>) -> RefusalCode {
+    let ended = async {
+        loop {
+            if let Err(status) = stream.message().await.map(|one| one.expect("no plain end")) {
+                return refusal(&status).code();
+            }
+        }
+    };
+    timeout(PATIENCE, ended).await.expect("the stream ends")
+}
+
+fn locations(update: &NetworkUpdate) -> Vec<(String, u64)> {
+    let all = update.locations.iter().flat_map(|at| {
+        let addresses = at.ipv4.as_chunks::<4>().0.iter();
+        addresses.map(|one| (Ipv4Addr::from(*one).to_string(), at.node))
+    });
+    all.collect()
+}
+
+async fn furnish(client: &Client) -> u64 {
+    let pods = vswitch("pods", "10.0.3.0/24");
+    client.create_vswitch(pods).await.expect("a vSwitch");
+    client
+        .register_node(node("worker-1"))
+        .await
+        .expect("a node")
+        .id
+}
+
+async fn bind(client: &Client, container: &str) -> String {
+    let mut bound = client.allocate(add(container)).await.expect("an address");
+    bound.addresses.remove(0).address
+}
+
+/// Promise: a node gets a snapshot and then changes; it resumes without a snapshot, unless its revision is not of this ledger.
+#[tokio::test]
+async fn a_snapshot_then_changes() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let (client, watcher) = (client(&[&berthd]), client(&[&berthd]));
+    let id = furnish(&client).await;
+    let first = bind(&client, "first").await;
+    let mut stream = watch(&watcher, None).await;
+    let snapshot = synced(&mut stream).await;
+    assert!(snapshot.begins_snapshot && !snapshot.partial);
+    assert_eq!(locations(&snapshot), [(first.clone(), id)]);
+    let subnet = &snapshot.subnets.as_ref().expect("subnets").subnets[0];
+    assert_eq!(
+        (&*subnet.cidr, &*subnet.networks[0]),
+        ("10.0.3.0/24", "pods")
+    );
+
+    // The connection has moved to another thread, and still serves other calls.
+    let second = bind(&watcher, "second").await;
+    let change = synced(&mut stream).await;
+    assert_eq!(
+        (locations(&change), &change.subnets),
+        (vec![(second, id)], &None)
+    );
+    client.release(del("first")).await.expect("released");
+    let resumed = synced(&mut watch(&client, Some(&change)).await).await;
+    assert_eq!(
+        (resumed.begins_snapshot, locations(&resumed)),
+        (false, vec![(first, 0)])
+    );
+    let unchanged = synced(&mut watch(&client, Some(&resumed)).await).await;
+    assert_eq!(
+        (unchanged.begins_snapshot, locations(&unchanged)),
+        (false, vec![])
+    );
+    let ahead = NetworkUpdate {
+        revision: 1 << 30,
+        ..resumed.clone()
+    };
+    let foreign = NetworkUpdate {
+        origin: "another".into(),
+        ..resumed
+    };
+    for last in [ahead, foreign] {
+        assert!(
+            synced(&mut watch(&client, Some(&last)).await)
+                .await
+                .begins_snapshot
+        );
+    }
+    let (is_clean, said) = tokio::task::spawn_blocking(|| berthd.stop())
+        .await
+        .expect("stopped");
+    assert!(is_clean && !said.contains("cut off"), "{said}");
+    assert_eq!(end(&mut stream).await, RefusalCode::Unavailable);
+}
+
+/// Promise: a renewal's endpoint is stored once and streamed; an unusable one is a warning, and one that comes too early is dropped.
+#[tokio::test]
+async fn a_renewal_brings_the_endpoint() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &["--hold-cluster-version", "5"]);
+    let client = client(&[&berthd]);
+    furnish(&client).await;
+    let renewal = agent(&client, "worker-1").await;
+    let endpoint = |address: &str| {
+        Some(v1::NodeEndpoint {
+            addresses: vec![address.into()],
+            vxlan_port: 4789,
+        })
+    };
+    let renew = async |endpoint| {
+        let renewal = v1::RenewSessionRequest {
+            endpoint,
+            ..renewal.clone()
+        };
+        client.renew_session(renewal).await.expect("renewed")
+    };
+    assert!(renew(endpoint("192.0.2.9")).await.warnings.is_empty());
+    let raise = v1::SetClusterVersionRequest {
+        to: 6,
+        ..Default::default()
+    };
+    client.set_cluster_version(raise).await.expect("raised");
+    let mut stream = watch(&client, None).await;
+    assert_eq!(synced(&mut stream).await.nodes[0].endpoint, None);
+
+    for unusable in ["0.0.0.0", "worker-1"] {
+        assert!(renew(endpoint(unusable)).await.warnings[0].contains("--node-ip"));
+    }
+    renew(endpoint("192.0.2.1")).await;
+    let stored = synced(&mut stream).await;
+    assert_eq!(stored.nodes[0].endpoint, endpoint("192.0.2.1"));
+    renew(endpoint("192.0.2.1")).await;
+    renew(None).await;
+    let name = "worker-1".into();
+    let shown = client
+        .get_node(v1::GetNodeRequest { name, stale: false })
+        .await
+        .expect("a node");
+    assert_eq!(
+        (shown.endpoint, shown.revision),
+        (endpoint("192.0.2.1"), stored.revision)
+    );
+}
+
+/// Promise: only a registered node watches, and its stream ends when it is removed.
+#[tokio::test]
+async fn only_a_registered_node_watches() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let client = client(&[&berthd]);
+    furnish(&client).await;
+    let mut stream = watch(&client, None).await;
+    synced(&mut stream).await;
+    let removal = v1::RemoveNodeRequest {
+        name: "worker-1".into(),
+        ..Default::default()
+    };
+    client.remove_node(removal).await.expect("removed");
+    assert_eq!(end(&mut stream).await, RefusalCode::NotFound);
+    let request = v1::WatchNetworkRequest {
+        node: "worker-1".into(),
+        ..Default::default()
+    };
+    let refused = client.watch_network(request).await.expect_err("it is gone");
+    assert!(
+        matches!(refused, berth_client::Error::Refused(why) if why.code() == RefusalCode::NotFound)
+    );
+}
+
+/// Promise: a leader that is cut off ends its streams, and the client resumes at the next leader without a snapshot.
+#[tokio::test]
+async fn a_stream_resumes_at_the_next_leader() {
+    let plan = Plan::new(3);
+    let mut all = plan.begin();
+    let old = all.remove(leader(&all.iter().collect::<Vec<_>>()).await);
+    let (client, watcher) = (
+        client(&[&all[0], &all[1]]),
+        client(&[&all[0], &old, &all[1]]),
+    );
+    let id = furnish(&client).await;
+    let mut stream = watch(&watcher, None).await;
+    let snapshot = synced(&mut stream).await;
+
+    all.iter().for_each(|one| one.signal("STOP"));
+    assert_eq!(end(&mut stream).await, RefusalCode::NotLeader);
+    old.signal("STOP");
+    all.iter().for_each(|one| one.signal("CONT"));
+    let address = bind(&client, "meanwhile").await;
+    old.signal("CONT");
+    let resumed = synced(&mut watch(&watcher, Some(&snapshot)).await).await;
+    assert_eq!(
+        (resumed.begins_snapshot, locations(&resumed)),
+        (false, vec![(address, id)])
+    );
+}

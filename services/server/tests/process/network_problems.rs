@@ -1,0 +1,87 @@
+//! The problems that agents report of their networks.
+
+use crate::harness::*;
+use crate::network::{agent, client};
+use berth_client::Client;
+use berth_proto::v1;
+use std::time::{Duration, Instant};
+
+fn problem(reason: &str, message: &str, peer: &str) -> v1::NetworkProblem {
+    v1::NetworkProblem {
+        reason: reason.into(),
+        message: message.into(),
+        peer: peer.into(),
+    }
+}
+
+async fn events(client: &Client) -> Vec<String> {
+    let listed = client
+        .list_troubles(Default::default())
+        .await
+        .expect("a list");
+    let troubles = listed.troubles.iter();
+    troubles
+        .map(|one| format!("{} {} {}: {}", one.kind, one.name, one.reason, one.message))
+        .collect()
+}
+
+/// Promise: a problem shows as an event, in the session and in a gauge, as plain and bounded text, while its peer's agent is alive.
+#[tokio::test]
+async fn problems_show_while_their_peer_is_alive() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &["--session-ttl-s", "10"]);
+    let client = client(&[&berthd]);
+    for name in ["worker-1", "worker-2"] {
+        client.register_node(node(name)).await.expect("a node");
+    }
+    let (own, peer) = (
+        agent(&client, "worker-1").await,
+        agent(&client, "worker-2").await,
+    );
+    let report = async |network_problems| {
+        let renewal = v1::RenewSessionRequest {
+            network_problems,
+            ..own.clone()
+        };
+        client.renew_session(renewal).await.expect("renewed");
+    };
+    let problems = vec![
+        problem("Fire wall", "open\x1b\nit", ""),
+        problem("PeerUnreachable", "allow UDP 4789", "worker-2"),
+        problem("MtuTooLarge", "lower it", "worker-9"),
+    ];
+    let firewall = "Node worker-1 Firewall: open  it";
+    client.renew_session(peer).await.expect("renewed");
+    report(problems.clone()).await;
+    assert_eq!(
+        events(&client).await,
+        [firewall, "Node worker-1 PeerUnreachable: allow UDP 4789"]
+    );
+    assert!(
+        berthd
+            .scrape()
+            .contains("berth_nodes_with_network_problems 1")
+    );
+
+    let end = Instant::now() + PATIENCE;
+    while events(&client).await != [firewall] {
+        assert!(Instant::now() < end, "a silent peer's problem stays");
+        report(problems.clone()).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    report(vec![problem("Firewall", &"€".repeat(400), ""); 30]).await;
+    let listed = client
+        .list_sessions(Default::default())
+        .await
+        .expect("a list");
+    let kept = &listed.sessions[0].network_problems;
+    assert_eq!((kept.len(), kept[0].message.len()), (20, 900));
+    assert!(events(&client).await[0].ends_with("(and 19 more: see `berthctl check`)"));
+    report(Vec::new()).await;
+    assert_eq!(events(&client).await, [""; 0]);
+    assert!(
+        berthd
+            .scrape()
+            .contains("berth_nodes_with_network_problems 0")
+    );
+}
