@@ -3,6 +3,7 @@
 mod fill;
 mod hand_over;
 mod history;
+mod network;
 mod plugins;
 mod ready;
 mod storm;
@@ -16,6 +17,7 @@ use clap::{Args, Parser, Subcommand};
 pub use fill::FillArguments;
 pub use hand_over::HandOverArguments;
 pub use history::HistoryArguments;
+pub use network::NetworkArguments;
 pub use plugins::PluginsArguments;
 pub use ready::ReadyArguments;
 pub use storm::StormArguments;
@@ -30,6 +32,7 @@ Examples:
   berth-loadtest fill --allocations 1000000
   berth-loadtest hand-over --cycles 20 --endpoints http://127.0.0.1:7400
   berth-loadtest storm --nodes 50 --dying 10 --pods 1000
+  berth-loadtest network --nodes 1000 --pods 30000
   berth-loadtest plugins --berth-cni target/release/berth-cni --levels 0,1000,full
   berth-loadtest ready --endpoint http://127.0.0.1:7400
 
@@ -58,6 +61,8 @@ pub enum Command {
     /// Nodes die at once, and their static pods start on others: times the way from the word to the address, and compares clients,
     /// ledger and history. One storm for each cluster
     Storm(StormArguments),
+    /// Many nodes watch a new cluster: times a change until all have it, or counts the ADDs beside them
+    Network(NetworkArguments),
     /// Times CNI plugins as whole processes, with more and more addresses in use
     Plugins(PluginsArguments),
     /// Waits until a server's health says SERVING, and says when that was and how much is bound

@@ -24,6 +24,7 @@ pub mod report;
 pub mod fill;
 pub mod hand_over;
 pub mod history;
+pub mod network;
 pub mod plugins;
 pub mod ready;
 pub mod storm;

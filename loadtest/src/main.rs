@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use berth_loadtest::plugins::{self, resident};
-use berth_loadtest::{Error, fill, hand_over, history, ready, run, storm};
+use berth_loadtest::{Error, fill, hand_over, history, network, ready, run, storm};
 use clap::Parser;
 use serde::Serialize;
 
@@ -36,6 +36,7 @@ fn main() -> ExitCode {
         Command::HandOver(arguments) => handed_over(&arguments),
         Command::History(arguments) => asked(&arguments),
         Command::Storm(arguments) => stormed(&arguments),
+        Command::Network(arguments) => watched(&arguments),
         Command::Plugins(arguments) => plugged(&arguments),
         Command::Ready(arguments) => waited(&arguments),
     }
@@ -86,6 +87,12 @@ fn stormed(arguments: &StormArguments) -> Result<ExitCode, Error> {
     let report = storm::measure(&arguments.plan())?;
     write(&report, arguments.json.as_deref())?;
     Ok(shown(report.holds(), &report.text()))
+}
+
+fn watched(arguments: &arguments::NetworkArguments) -> Result<ExitCode, Error> {
+    let report = network::measure(&arguments.plan())?;
+    write(&report, arguments.json.as_deref())?;
+    Ok(shown(report.faults.is_empty(), &report.text()))
 }
 
 fn plugged(arguments: &PluginsArguments) -> Result<ExitCode, Error> {

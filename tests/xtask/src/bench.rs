@@ -13,6 +13,7 @@ mod idle;
 mod load;
 mod machine;
 mod moves;
+mod network;
 mod page;
 mod paths;
 mod progress;
@@ -105,6 +106,7 @@ struct Reports {
     moves: Option<Value>,
     paths: Option<Value>,
     history: Option<Value>,
+    network: Option<Value>,
 }
 
 /// Everything that a part needs.
@@ -199,6 +201,7 @@ impl Bench<'_> {
                     )?);
                 }
                 Part::History => self.history(&mut reports)?,
+                Part::Network => self.network(&mut reports)?,
                 Part::Moves => self.moves(&mut reports)?,
             }
         }
@@ -316,6 +319,15 @@ impl Bench<'_> {
         Ok(())
     }
 
+    fn network(&self, reports: &mut Reports) -> Result<()> {
+        let (seconds, turn) = (network::seconds(self.settings), || network::measure(self));
+        reports.network = Some(
+            self.progress
+                .piece("the stream to the nodes", seconds, turn)?,
+        );
+        Ok(())
+    }
+
     fn storm(&self, reports: &mut Reports) -> Result<()> {
         let seconds = self.settings.storm_seconds();
         let turn = || storm::measure(self);
@@ -367,6 +379,7 @@ fn tell(
         "moves": reports.moves,
         "paths": reports.paths,
         "history": reports.history,
+        "network": reports.network,
     });
     write(&path, &format!("{document:#}\n"))?;
     println!("Everything that was measured: {}", path.display());

@@ -1,6 +1,6 @@
 //! Berth as people get it, with optimisation, one replica or three.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -91,6 +91,28 @@ pub fn start(
 /// Starts three replicas that can be started again, one by one.
 pub fn start_three(programs: &Programs, data: &Path) -> Result<(Servers, Vec<Server>)> {
     start_all(programs, 3, data, None)
+}
+
+/// Starts three replicas that listen for clients on this address, which nobody else may reach.
+pub fn start_three_at(
+    programs: &Programs,
+    data: &Path,
+    tls: Option<&Authority>,
+    address: IpAddr,
+) -> Result<Servers> {
+    let mut servers = Servers::new("berth", data)?;
+    let mut all = all(3, &servers, tls::scheme(tls))?;
+    for server in &mut all {
+        server.listeners[0].set_ip(address);
+        server.endpoint = format!("{}://{}", tls::scheme(tls), server.listeners[0]);
+    }
+    for server in &all {
+        let mut command = server.in_cluster(programs, &all);
+        command.args(tls::arguments(tls, ("member", &server.name), &TLS_FLAGS)?);
+        command.args(tls.is_none().then_some("--insecure-listen"));
+        servers.start(&server.name, server.endpoint.clone(), &mut command)?;
+    }
+    Ok(servers)
 }
 
 /// Starts one replica that can be started again.

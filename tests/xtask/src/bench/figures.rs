@@ -103,6 +103,7 @@ pub fn faults(reports: &Reports) -> Vec<String> {
     faults.extend(catch_up.into_iter().flat_map(catch_up::faults));
     faults.extend(reports.storm.as_ref().into_iter().flat_map(storm::faults));
     faults.extend(reports.moves.as_ref().into_iter().flat_map(moves::faults));
+    faults.extend(reports.network.iter().flat_map(super::network::faults));
     faults
 }
 
@@ -118,6 +119,7 @@ pub fn figures(reports: &Reports) -> Vec<Figure> {
     figures.extend(reports.storm.as_ref().into_iter().flat_map(of_storm));
     figures.extend(reports.moves.as_ref().into_iter().flat_map(of_moves));
     figures.extend(reports.history.iter().flat_map(super::history::figures));
+    figures.extend(reports.network.iter().flat_map(super::network::figures));
     figures.extend(
         reports
             .paths

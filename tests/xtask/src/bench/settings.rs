@@ -30,10 +30,12 @@ pub enum Part {
     Paths,
     /// Questions to ten million events, and the map in a browser
     History,
+    /// The stream to 1,000 and 5,000 nodes; its one real agent needs root
+    Network,
 }
 
 /// All parts.
-pub const ALL: [Part; 11] = [
+pub const ALL: [Part; 12] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -45,6 +47,7 @@ pub const ALL: [Part; 11] = [
     Part::Moves,
     Part::Paths,
     Part::History,
+    Part::Network,
 ];
 
 /// The numbers of a run.
@@ -73,6 +76,8 @@ pub struct Settings {
     pub moves: u32,
     /// Whether the map is measured in a browser.
     pub browser: bool,
+    /// Nodes and pods of the two clusters whose nodes watch.
+    pub network_sizes: [(u32, u64); 2],
 }
 
 /// The figures are for so many.
@@ -149,6 +154,7 @@ impl Settings {
             tls: true,
             moves: 5,
             browser: true,
+            network_sizes: super::network::SIZES,
         }
     }
 
@@ -166,6 +172,7 @@ impl Settings {
             failovers: 2,
             windows: 2,
             moves: 1,
+            network_sizes: super::network::QUICK_SIZES,
             ..Self::whole()
         }
     }
@@ -263,6 +270,7 @@ impl Settings {
             Part::Storm => self.storm_seconds(),
             Part::Paths => super::paths::SECONDS,
             Part::History => super::history::seconds(self),
+            Part::Network => super::network::seconds(self),
             Part::Moves => self.moves_seconds(),
         };
         self.parts.iter().map(of).sum()

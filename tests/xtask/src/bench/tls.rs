@@ -1,10 +1,14 @@
 //! Certificates for one run. `openssl` makes them, so that `cargo xtask` compiles no library for it.
 
 use std::ffi::OsString;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::error::{Error, Result};
+
+/// Servers listen on loopback, or on this address in a namespace of their own.
+pub const VETH_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
 
 const AUTHORITY: &str = "authority";
 const REQUEST: &str =
@@ -51,10 +55,17 @@ impl Authority {
         Ok(authority)
     }
 
+    /// Its certificate and its key.
+    pub fn own_files(&self) -> [PathBuf; 2] {
+        self.files(AUTHORITY)
+    }
+
     /// The files of the authority, a new certificate and its key.
     fn issue(&self, role: &str, name: &str) -> Result<[PathBuf; 3]> {
         let ([ca, ca_key], [own, key]) = (self.files(AUTHORITY), self.files(name));
-        let names = format!("subjectAltName=IP:127.0.0.1,URI:spiffe://bench/berth/{role}/{name}");
+        let names = format!(
+            "subjectAltName=IP:127.0.0.1,IP:{VETH_ADDRESS},URI:spiffe://bench/berth/{role}/{name}"
+        );
         let mut request = self.request(name);
         request.arg("-CA").arg(&ca).arg("-CAkey").arg(ca_key);
         run(request.args(["-addext", &names]))?;

@@ -1,0 +1,212 @@
+//! Many nodes watch the cluster: how soon a change reaches all of them, and what that costs the servers' rate of ADDs.
+
+mod changes;
+mod identities;
+mod nodes;
+
+pub use identities::Authority;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Resource, getrlimit, setrlimit};
+use serde::Serialize;
+
+use crate::Error;
+use crate::load::{self, Length};
+use crate::recorder::Latency;
+use crate::setup::{self, Prepared, Wanted};
+use crate::target::BerthAdd;
+use changes::Changes;
+use identities::Identities;
+use nodes::Watchers;
+
+/// One subnet for all nodes, with room for the ADDs of a round.
+const POD_CIDR: &str = "10.64.0.0/10";
+const IN_FLIGHT: u32 = 256;
+
+/// What to do.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// Client endpoints of a new cluster.
+    pub endpoints: Vec<String>,
+    /// For https endpoints.
+    pub authority: Option<Authority>,
+    /// Each reports an endpoint, and watches on a connection of its own.
+    pub nodes: u32,
+    /// Bound before anybody watches.
+    pub pods: u64,
+    /// How long it is measured.
+    pub length: Duration,
+    /// What is measured.
+    pub load: Load,
+}
+
+/// What the servers do meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Load {
+    /// 100 ADDs and DELs a second, each timed until it has reached every node
+    Changes,
+    /// As many ADDs as the servers make
+    Adds,
+    /// The same while no node watches
+    AddsUnwatched,
+}
+
+/// What came of it.
+#[derive(Debug, Default, Serialize)]
+pub struct Report {
+    /// As planned.
+    pub nodes: u32,
+    /// Bound at the end.
+    pub pods: u64,
+    /// Registered too, and left for a real agent.
+    pub spare_node: String,
+    /// The pods' subnet.
+    pub pod_cidr: &'static str,
+    /// From the first watch until every node had its snapshot.
+    pub snapshots_seconds: f64,
+    /// Streams that ended and were resumed.
+    pub resumed: u64,
+    /// From a change's answer until the last node had it.
+    pub reached_all: Option<Latency>,
+    /// Answered while it was measured.
+    pub calls_per_second: f64,
+    /// What went wrong; must be empty.
+    pub faults: Vec<String>,
+}
+
+/// Makes nodes and pods, lets the nodes watch, and measures.
+pub fn measure(plan: &Plan) -> Result<Report, Error> {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).map_err(std::io::Error::from)?;
+    berth_client::block_on(measured(plan))?
+}
+
+async fn measured(plan: &Plan) -> Result<Report, Error> {
+    let identities = Identities::new(plan.authority.as_ref())?;
+    let (prepared, spare_node) = prepare(plan, &identities).await?;
+    let (clients, nodes) = nodes::join(&prepared, &identities).await?;
+    let (adds, next) = (
+        BerthAdd::connect(Arc::clone(&prepared)).await?,
+        Rc::new(Cell::new(0)),
+    );
+    let filled = load::counted(adds.clone(), IN_FLIGHT, plan.pods, Rc::clone(&next)).await;
+    let mut report = Report {
+        nodes: plan.nodes,
+        spare_node,
+        pod_cidr: POD_CIDR,
+        ..Report::default()
+    };
+    report.note_failures(filled.recorder.failures());
+
+    let begun = Instant::now();
+    let watchers = Watchers::start(if plan.load == Load::AddsUnwatched {
+        Vec::new()
+    } else {
+        nodes
+    })
+    .await?;
+    report.snapshots_seconds = begun.elapsed().as_secs_f64();
+    let length = Length {
+        warm_up: Duration::from_secs(1),
+        measured: plan.length,
+    };
+    let changes = Changes::new(Arc::clone(&prepared), clients, plan.pods);
+    let measured = match plan.load {
+        Load::Changes => {
+            load::open(changes.clone(), changes::PER_SECOND, length, next, || ()).await
+        }
+        _ => load::closed(adds, IN_FLIGHT, length, next, || ()).await,
+    };
+    report.calls_per_second =
+        measured.recorder.latency().count as f64 / measured.lasted.as_secs_f64();
+    report.note_failures(measured.recorder.failures());
+
+    let (revision, pods) = ledger(&prepared).await?;
+    report.pods = pods;
+    let seen = watchers.until(revision).await?;
+    report.resumed = seen.resumed;
+    if let Some(located) = seen.located.filter(|located| *located != pods) {
+        report.faults.push(format!(
+            "a node knows {located} addresses, and the ledger has {pods}"
+        ));
+    }
+    report.reached_all = (plan.load == Load::Changes).then(|| changes.reached_all(&seen.arrivals));
+    Ok(report)
+}
+
+/// Nodes keep no warm addresses, so every ADD and DEL changes a location.
+async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>, String), Error> {
+    let wanted = Wanted {
+        prefix: setup::PREFIX,
+        cidrs: &[POD_CIDR.to_owned()],
+        nodes: plan.nodes + 1,
+        warm_target: 0,
+        cooling_ms: 0,
+        seed: 1,
+        facts: None,
+    };
+    let options = identities.options(&plan.endpoints, "admin", "load")?;
+    let mut prepared = setup::prepare_with(options, wanted).await?;
+    let spare = prepared
+        .nodes
+        .pop()
+        .map(|node| node.name)
+        .unwrap_or_default();
+    Ok((Arc::new(prepared), spare))
+}
+
+/// The ledger's revision, and its bound addresses.
+async fn ledger(prepared: &Prepared) -> Result<(u64, u64), Error> {
+    let mut request = berth_proto::v1::ListNodesRequest {
+        page_size: 500,
+        ..Default::default()
+    };
+    let mut pods = 0;
+    loop {
+        let page = prepared.client.list_nodes(request.clone()).await;
+        let page = page.map_err(|source| setup::failed("list the nodes", source))?;
+        pods += page
+            .nodes
+            .iter()
+            .map(|node| u64::from(node.allocations))
+            .sum::<u64>();
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return Ok((page.revision, pods));
+        }
+    }
+}
+
+impl Report {
+    fn note_failures(&mut self, failures: BTreeMap<String, u64>) {
+        let failures = failures.into_iter();
+        self.faults
+            .extend(failures.map(|(reason, count)| format!("{count} calls failed: {reason}")));
+    }
+
+    /// For people.
+    pub fn text(&self) -> String {
+        let reached = self.reached_all.as_ref().map(|took| {
+            let (p50, p99) = (took.p50_us / 1_000, took.p99_us / 1_000);
+            format!("; a change reached every node after {p50} ms (p50), {p99} ms (p99)")
+        });
+        let faults: String = self
+            .faults
+            .iter()
+            .map(|one| format!("WRONG: {one}\n"))
+            .collect();
+        format!(
+            "{} nodes, {} pods, {:.0} calls a second{}\n{faults}",
+            self.nodes,
+            self.pods,
+            self.calls_per_second,
+            reached.unwrap_or_default()
+        )
+    }
+}

@@ -1,0 +1,82 @@
+//! A certificate for each simulated node, because a node may watch only as itself.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use berth_client::{Options, TlsFiles};
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+
+use crate::Error;
+
+/// The authority that the servers trust.
+#[derive(Clone, Debug)]
+pub struct Authority {
+    /// Its certificate, PEM.
+    pub certificate: PathBuf,
+    /// Its key, PEM.
+    pub key: PathBuf,
+    /// An existing folder for the certificates that it signs.
+    pub folder: PathBuf,
+}
+
+/// Without an authority everybody calls in clear text.
+pub(super) struct Identities(Option<(Authority, Issuer<'static, KeyPair>)>);
+
+impl Identities {
+    pub fn new(authority: Option<&Authority>) -> Result<Self, Error> {
+        let Some(files) = authority else {
+            return Ok(Self(None));
+        };
+        let read = |path: &Path| fs::read_to_string(path).map_err(failed(path));
+        let key = KeyPair::from_pem(&read(&files.key)?).map_err(unusable(&files.key))?;
+        let issuer = Issuer::from_ca_cert_pem(&read(&files.certificate)?, key);
+        Ok(Self(Some((
+            files.clone(),
+            issuer.map_err(unusable(&files.certificate))?,
+        ))))
+    }
+
+    /// For a client with this role and name.
+    pub fn options(&self, endpoints: &[String], role: &str, name: &str) -> Result<Options, Error> {
+        let mut options = Options::endpoints(endpoints);
+        let Some((files, issuer)) = &self.0 else {
+            return Ok(options);
+        };
+        let mut parameters = CertificateParams::default();
+        parameters
+            .distinguished_name
+            .push(DnType::CommonName, format!("{role}/{name}"));
+        let key = KeyPair::generate().map_err(unusable(&files.key))?;
+        let certificate = parameters
+            .signed_by(&key, issuer)
+            .map_err(unusable(&files.key))?;
+        let write = |kind: &str, text: String| {
+            let path = files.folder.join(format!("{name}.{kind}"));
+            fs::write(&path, text).map_err(failed(&path))?;
+            Ok::<_, Error>(path)
+        };
+        options.tls = Some(TlsFiles {
+            authority: files.certificate.clone(),
+            identity: Some((
+                write("crt", certificate.pem())?,
+                write("key", key.serialize_pem())?,
+            )),
+            server_name: None,
+        });
+        Ok(options)
+    }
+}
+
+fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> Error {
+    let path = path.to_owned();
+    move |source| Error::File { path, source }
+}
+
+fn unusable(path: &Path) -> impl FnOnce(rcgen::Error) -> Error {
+    let failed = failed(path);
+    move |error| {
+        failed(std::io::Error::other(format!(
+            "{error}; name an authority's PEM certificate and PKCS #8 key"
+        )))
+    }
+}
