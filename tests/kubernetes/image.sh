@@ -14,6 +14,7 @@ for program in berthd berthctl berth-{agent,cni,operator}; do
   strip -o "root/usr/local/bin/$program" "$programs/$program"
 done
 cp /usr/sbin/{nft,iptables-legacy,ip6tables-legacy} root/usr/sbin/
+cp --recursive --parents /usr/lib/*/xtables root/
 # ldd fails for a static program.
-{ ldd root/usr/{local/bin,sbin}/* || true; } | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp --dereference --parents --target-directory root
+{ ldd root/usr/{local/bin,sbin,lib/*/xtables}/* || true; } | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp --dereference --parents --target-directory root
 pack_image root "localhost/berth:$tag" '["berthd"]'

@@ -1,5 +1,5 @@
-//! What the image needs beside our programs, taken from this machine's Debian packages: `nft` for the agent's fence, the C library and
-//! others that `ldd` names, the authorities that clouds and collectors are trusted by, and the licences of all of these.
+//! What the image needs beside our programs, taken from this machine's Debian packages: iptables-legacy for hosts whose firewall uses
+//! it, the C library and others that `ldd` names, the authorities that clouds and collectors are trusted by, and the licences of all of these.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,7 +10,11 @@ use super::files::Files;
 use crate::build::Paths;
 use crate::error::{Error, Result};
 
-const NFT: &str = "/usr/sbin/nft";
+const TOOLS: [&str; 3] = [
+    "/usr/sbin/nft",
+    "/usr/sbin/iptables-legacy",
+    "/usr/sbin/ip6tables-legacy",
+];
 /// What the package ships. The bundle in /etc/ssl also has what this machine's administrator trusts.
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
@@ -32,12 +36,11 @@ pub fn files(programs: &Paths) -> Result<Files> {
     files.folder("tmp", 0o1777, 0);
     files.file(BUNDLE, 0o644, authorities()?);
     files.file(NAMES.0, 0o644, NAMES.1);
-    let mut taken = BTreeSet::from([NFT.to_owned()]);
-    for program in programs
-        .values()
-        .map(PathBuf::as_path)
-        .chain([NFT.as_ref()])
-    {
+    let mut tools = iptables_extensions()?;
+    tools.extend(TOOLS.map(str::to_owned));
+    let mut taken = BTreeSet::from_iter(tools.clone());
+    let ours = programs.values().map(PathBuf::as_path);
+    for program in ours.chain(tools.iter().map(Path::new)) {
         taken.extend(libraries(program)?);
     }
     for path in &taken {
@@ -49,6 +52,14 @@ pub fn files(programs: &Paths) -> Result<Files> {
         files.file(&licence[1..], 0o644, read(&licence)?);
     }
     Ok(files)
+}
+
+/// iptables loads one for each kind of match and target, also to list rules that others wrote.
+fn iptables_extensions() -> Result<Vec<String>> {
+    let folder = format!("/usr/lib/{}-linux-gnu/xtables", std::env::consts::ARCH);
+    let entries = fs::read_dir(&folder).map_err(|error| missing(&folder, &error))?;
+    let paths = entries.filter_map(|entry| entry.ok()?.path().into_os_string().into_string().ok());
+    Ok(paths.collect())
 }
 
 /// The oldest release of the GNU C library that has all that these programs use: "2.34"; none for static ones.
@@ -126,7 +137,7 @@ fn read(path: &str) -> Result<Vec<u8>> {
 fn missing(path: &str, error: &std::io::Error) -> Error {
     Error::system(
         format!(
-            "the image takes {path} from a Debian or Ubuntu with the packages nftables and ca-certificates; \
+            "the image takes {path} from a Debian or Ubuntu with the packages iptables and ca-certificates; \
              elsewhere leave it out with `--only tarball --only deb`"
         ),
         error,
