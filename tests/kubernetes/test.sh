@@ -85,6 +85,9 @@ kubectl wait --for=condition=Ready node --all --timeout=240s >/dev/null
 step "every path"
 "$HARNESS/paths.sh"
 
+step "a pod's loopback"
+answers_from ok client 127.0.0.1
+
 step "a static pod moves from n1 to n2"
 start_static_pod n1
 before=$(static_addresses)
