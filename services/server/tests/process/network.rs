@@ -5,6 +5,8 @@ use crate::three::{Plan, leader};
 use berth_client::{Client, Options};
 use berth_proto::v1::{self, NetworkUpdate, RefusalCode};
 use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::Command;
 use tokio::time::timeout;
 use tonic::Streaming;
 
@@ -240,6 +242,77 @@ async fn a_stream_resumes_at_the_next_leader() {
     let resumed = synced(&mut watch(&watcher, Some(&snapshot)).await).await;
     assert_eq!(
         (resumed.begins_snapshot, locations(&resumed)),
+        (false, vec![(address, id)])
+    );
+}
+
+/// Restores a backup of this server into a new directory in `folder`, and serves that.
+async fn restored(berthd: &Berthd, folder: &Path) -> Berthd {
+    let mut backup = client(&[berthd])
+        .save_snapshot(Default::default())
+        .await
+        .expect("a backup");
+    let mut bytes = Vec::new();
+    while let Some(part) = backup.message().await.expect("a part") {
+        bytes.extend(part.frames);
+    }
+    let (file, data) = (folder.join("backup"), folder.join("data"));
+    std::fs::write(&file, bytes).expect("written");
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_berthd"));
+    restore.args([
+        "snapshot",
+        "restore",
+        "--reason",
+        "a drill",
+        "--no-unknown-nodes",
+    ]);
+    restore
+        .args(["--cluster-id", "dev-restored", "--into"])
+        .args([&data, &file]);
+    let output = restore.output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    Berthd::dev(&data, &[])
+}
+
+/// Promise: a restored cluster has a new origin and sends a partial snapshot; the last node's report brings the complete one.
+#[tokio::test]
+async fn a_restored_cluster_is_partial_until_all_have_reported() {
+    let (first, second) = (directory(), directory());
+    let lost = Berthd::dev(first.path(), &[]);
+    let before = client(&[&lost]);
+    let id = furnish(&before).await;
+    let address = bind(&before, "one").await;
+    let last = synced(&mut watch(&before, None).await).await;
+    let berthd = restored(&lost, second.path()).await;
+    let client = client(&[&berthd]);
+    let mut stream = watch(&client, Some(&last)).await;
+    let partial = synced(&mut stream).await;
+    assert!(partial.begins_snapshot && partial.partial && partial.origin != last.origin);
+    assert_eq!((partial.nodes.len(), locations(&partial)), (1, vec![]));
+
+    let one = add("one");
+    let live = vec![v1::LiveSandbox {
+        attachment: one.attachment,
+        pod: one.pod,
+        addresses: vec![address.clone()],
+        ..Default::default()
+    }];
+    let report = v1::NodeReportRequest {
+        node: one.node,
+        boot_id: one.boot_id,
+        live,
+        ..Default::default()
+    };
+    client.node_report(report).await.expect("taken");
+    let complete = loop {
+        let next = synced(&mut stream).await;
+        if next.begins_snapshot {
+            break next;
+        }
+        assert!(next.partial, "only a snapshot ends it");
+    };
+    assert_eq!(
+        (complete.partial, locations(&complete)),
         (false, vec![(address, id)])
     );
 }

@@ -256,7 +256,7 @@ fn a_relabelled_node_changes_with_its_next_boot() {
         );
         let found = troubles::list(&gate, None).await.expect("it leads");
         let found: Vec<_> = { found.iter() }
-            .map(|one| (&*one.name, one.reason))
+            .map(|one| (&*one.name, &*one.reason))
             .collect();
         assert_eq!(found, [("w-1", troubles::RELABELLED)]);
         let again = asks(&gate, "w-1", "boot-1").await.expect("as before");

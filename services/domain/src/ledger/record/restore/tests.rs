@@ -103,9 +103,9 @@ fn damaged_snapshots() {
         matches!(
             refused,
             Error::StateVersion {
-                found: 6,
+                found: 7,
                 oldest: 1,
-                newest: 5
+                newest: 6
             }
         ),
         "{refused:?}"
