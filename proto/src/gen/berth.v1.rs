@@ -367,13 +367,13 @@ pub struct AllocateRequest {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LinkOptions {
-    /// "routed", or a mode of Carrier; the agent refuses a node that has another one. Empty = whichever the node has.
+    /// "overlay", "routed", or a mode of Carrier; the agent refuses a node that has another one. Empty = that of the node's pool, else "routed".
     #[prost(string, tag = "1")]
     pub mode: ::prost::alloc::string::String,
     /// 0 = that of the ENI or the uplink.
     #[prost(uint32, tag = "2")]
     pub mtu: u32,
-    /// The node's link to the other nodes; empty = that of its default route.
+    /// The node's link to the other nodes; empty = the agent chooses.
     #[prost(string, tag = "3")]
     pub uplink: ::prost::alloc::string::String,
     /// Destinations that the node handles, such as Services and node-local DNS.
@@ -385,12 +385,29 @@ pub struct LinkOptions {
     /// "ipv4", "ipv6" or "dual"; empty = all that the vSwitch has.
     #[prost(string, tag = "6")]
     pub ip_stack: ::prost::alloc::string::String,
-    /// Packets that leave the pods' subnets get the node's address. Only for routed pods.
+    /// Packets that leave the pods' subnets get the node's address. Only for routed and overlay pods.
     #[prost(bool, tag = "7")]
     pub masquerade: bool,
     /// Another plugin makes the interface. The agent only adds a trunk member's VLAN beside it, and nothing for other pods.
     #[prost(bool, tag = "8")]
     pub vlan_only: bool,
+    #[prost(message, repeated, tag = "9")]
+    pub port_mappings: ::prost::alloc::vec::Vec<PortMapping>,
+}
+/// A port of the node that leads to the pod.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PortMapping {
+    /// "tcp", "udp" or "sctp".
+    #[prost(string, tag = "1")]
+    pub protocol: ::prost::alloc::string::String,
+    /// Empty = all addresses of the node.
+    #[prost(string, tag = "2")]
+    pub host_address: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub host_port: u32,
+    #[prost(uint32, tag = "4")]
+    pub container_port: u32,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
+use crate::cluster::Cluster;
 use crate::kernel::Kernel;
 use crate::metrics::Metrics;
 use crate::pods::Pods;
@@ -18,6 +19,7 @@ pub struct Agent {
     pub identity: Identity,
     pub session: Arc<Session>,
     pub pods: Pods,
+    pub cluster: Cluster,
     pub kernel: Kernel,
     pub metrics: Metrics,
 }

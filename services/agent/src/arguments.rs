@@ -1,10 +1,12 @@
 //! The command line. Every option has a variable, for the service's unit.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_datapath::{OverlaySettings, Settings};
 use clap::{Parser, ValueEnum};
+use ipnet::IpNet;
 
 /// Berth's node agent: one on each node, between the CNI plugin and the servers.
 ///
@@ -53,13 +55,32 @@ pub struct Arguments {
         value_parser = clap::value_parser!(u64).range(..=5_000)
     )]
     pub probe_ms: u64,
-    /// A subnet of routed pods, if berth-cni is the main plugin: the node reaches it also while it has no pod in it. Repeat it, or
+    /// A subnet of routed or overlay pods, if berth-cni is the main plugin: the node reaches it also while it has no pod in it. Repeat it, or
     /// separate by commas
     #[arg(long = "pod-cidr", env = "BERTH_AGENT_POD_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = berth_address::parse::network)]
-    pub pod_cidrs: Vec<ipnet::IpNet>,
-    /// The node's link to the other nodes, if berth-cni is the main plugin [default: the link of the default route]
+    pub pod_cidrs: Vec<IpNet>,
+    /// The node's link to the other nodes, if berth-cni is the main plugin [default: the link that has --node-ip; else, with
+    /// an overlay, the one that leads to the servers; else that of the default route]
     #[arg(long, env = "BERTH_AGENT_UPLINK", value_name = "NAME")]
     pub uplink: Option<String>,
+    /// The addresses by which Kubernetes knows this node, the primary one first. Repeat it, or separate by commas
+    #[arg(long = "node-ip", env = "BERTH_AGENT_NODE_IPS", value_delimiter = ',', value_name = "ADDRESS", value_parser = optional_address)]
+    pub node_ips: Vec<OptionalAddress>,
+    /// How the node reaches other nodes' pods whose conflist has "mode": "overlay"
+    #[arg(long, env = "BERTH_AGENT_OVERLAY", value_enum, ignore_case = true, default_value_t = Overlay::Off)]
+    pub overlay: Overlay,
+    /// The name of a conflist whose subnets the overlay carries, beside --pod-cidr. Repeat it, or separate by commas
+    #[arg(
+        long = "overlay-network",
+        env = "BERTH_AGENT_OVERLAY_NETWORKS",
+        value_delimiter = ',',
+        value_name = "NAME",
+        default_value = "pods"
+    )]
+    pub overlay_networks: Vec<String>,
+    /// The overlay's UDP port, the same on all nodes
+    #[arg(long, env = "BERTH_AGENT_VXLAN_PORT", value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u16).range(1..))]
+    pub vxlan_port: u16,
     /// Terway's ConfigMap eni-config: its mounted folder, its JSON, or eni_conf alone. The log says what each key became
     #[arg(long, env = "BERTH_AGENT_ENI_CONFIG", value_name = "PATH")]
     pub eni_config: Option<PathBuf>,
@@ -104,6 +125,26 @@ pub struct Arguments {
     pub log_filter: Option<String>,
 }
 
+/// Kubernetes leaves the variable empty until it knows the node's address.
+type OptionalAddress = Option<IpAddr>;
+
+/// See `--overlay`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Overlay {
+    /// The node has no overlay
+    Off,
+    /// By VXLAN
+    Vxlan,
+    /// By plain routes to nodes on the same link, and by VXLAN to the others
+    Direct,
+}
+
+fn optional_address(text: &str) -> Result<OptionalAddress, String> {
+    let text = Some(text.trim()).filter(|text| !text.is_empty());
+    let parsed = text.map(berth_address::parse::address).transpose();
+    parsed.map_err(|error| error.to_string())
+}
+
 /// How log lines look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
@@ -116,6 +157,31 @@ pub enum LogFormat {
 // === impl Arguments ===
 
 impl Arguments {
+    /// For the data path. It may look the servers' names up.
+    pub fn settings(&self) -> Settings {
+        let overlay = (self.overlay != Overlay::Off).then(|| OverlaySettings {
+            direct_routes: self.overlay == Overlay::Direct,
+            port: self.vxlan_port,
+            networks: self
+                .overlay_networks
+                .iter()
+                .map(|name| name.trim().to_owned())
+                .collect(),
+        });
+        let node_ips: Vec<IpAddr> = self.node_ips.iter().flatten().copied().collect();
+        let endpoints = self
+            .endpoints
+            .iter()
+            .filter(|_| overlay.is_some() && node_ips.is_empty());
+        Settings {
+            pod_cidrs: self.pod_cidrs.iter().map(IpNet::trunc).collect(),
+            uplink: self.uplink.clone().filter(|name| !name.is_empty()),
+            servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
+            node_ips,
+            overlay,
+        }
+    }
+
     /// Whether /metrics is answered without TLS, if at all.
     pub fn is_clear(&self) -> bool {
         let is_loopback = self.listen.is_none_or(|listen| listen.ip().is_loopback());
@@ -126,6 +192,12 @@ impl Arguments {
     pub fn probe(&self) -> Option<Duration> {
         (self.probe_ms > 0).then(|| Duration::from_millis(self.probe_ms))
     }
+}
+
+fn resolve(endpoint: &str) -> Option<IpAddr> {
+    let uri: tonic::transport::Uri = endpoint.trim().parse().ok()?;
+    let host = uri.host()?.trim_matches(['[', ']']);
+    Some((host, 0).to_socket_addrs().ok()?.next()?.ip())
 }
 
 #[cfg(test)]

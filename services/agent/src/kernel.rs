@@ -8,8 +8,7 @@ pub mod neighbour;
 
 use std::io;
 
-use berth_datapath::{Node, Settings};
-use ipnet::IpNet;
+use berth_datapath::{Fence, Node, Settings};
 use tracing::{info, warn};
 
 use crate::arguments::Arguments;
@@ -30,14 +29,15 @@ pub struct Kernel {
 
 impl Kernel {
     /// Takes over the links that an earlier run recorded. Changes nothing in the kernel.
-    pub fn open(arguments: &Arguments, config: EniConfig, pods: &Pods) -> io::Result<Self> {
+    pub fn open(
+        arguments: &Arguments,
+        settings: Settings,
+        config: EniConfig,
+        pods: &Pods,
+    ) -> io::Result<Self> {
         for line in &config.report {
             info!("eni-config: {line}");
         }
-        let settings = Settings {
-            pod_cidrs: arguments.pod_cidrs.iter().map(IpNet::trunc).collect(),
-            uplink: arguments.uplink.clone().filter(|name| !name.is_empty()),
-        };
         let found = pods.attachments().links().cloned().collect();
         let node = Node::open(pods.link_records(), found, pods.has_made_links(), settings)?;
         Ok(Self {
@@ -59,7 +59,7 @@ impl Kernel {
 }
 
 fn fences() -> Option<Fences> {
-    match fence::try_out() {
+    match Fence::check_support() {
         Ok(()) => Some(Fences::default()),
         Err(reason) => {
             warn!(fence = "none", %reason, "static addresses on networks with fencing \"lease\" cannot be silenced here: they move as with \"manual\"");

@@ -1,5 +1,5 @@
-//! The node's one connection to the cluster: it forwards what CNI shims ask, speaks for the node for a time, keeps DELs while the
-//! servers are away, and silences addresses that may have gone to another node.
+//! The node's agent: it answers the CNI plugin, keeps the node's session and its pods' links, routes to other nodes' pods, and fences
+//! addresses that may have moved to another node.
 //!
 //! Knows nothing of Kubernetes, of clouds, or of which addresses are free: the servers decide, the kernel enforces. Read `OVERVIEW.md`
 //! first.
@@ -20,6 +20,8 @@ mod cni;
 mod session;
 
 mod pods;
+
+mod cluster;
 
 mod kernel;
 

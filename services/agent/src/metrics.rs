@@ -44,6 +44,7 @@ pub struct Metrics {
     warm: Gauge,
     waiting: Gauge,
     certificate: Gauge,
+    problems: Gauge,
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -107,6 +108,11 @@ impl Metrics {
                 Unit::Seconds,
                 "Until the node's certificate expires; 0 = it has expired, or there is none",
             ),
+            problems: gauge(
+                "agent_network_problems",
+                Unit::None,
+                "Known problems of the node's network, including peers that are off; the agent's log names them",
+            ),
             registry,
         }
     }
@@ -127,6 +133,8 @@ impl Metrics {
         let left = left.and_then(|all| all.current().time_left());
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));
+        self.problems
+            .set(agent.cluster.for_renewal().1.len() as f64);
         self.registry.encode()
     }
 }

@@ -18,12 +18,13 @@ use tracing::{info, warn};
 use crate::agent::{Agent, Identity};
 use crate::arguments::{Arguments, LogFormat};
 use crate::clock;
+use crate::cluster::{Cluster, health, routes, stream};
 use crate::cni::{Service, socket, spool};
 use crate::kernel::eni_config::EniConfig;
 use crate::kernel::{Kernel, dad, links};
 use crate::metrics::{self, Metrics};
 use crate::pods::{Pods, drift};
-use crate::session::{Session, delivery, keepalive};
+use crate::session::{RenewalRequests, Session, delivery, keepalive};
 
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
@@ -109,8 +110,11 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let pods = Pods::open(state_dir, &identity.boot_id, session.boot.is_copy());
     let pods = pods.map_err(at(state_dir))?;
     pods.update(|attachments| session.outbox.replay(&identity.boot_id, attachments));
+    let settings = arguments.settings();
     let agent = Arc::new(Agent {
-        kernel: Kernel::open(arguments, eni_config(arguments)?, &pods)?,
+        cluster: Cluster::open(state_dir, &identity.node, settings.clone())
+            .map_err(io::Error::other)?,
+        kernel: Kernel::open(arguments, settings, eni_config(arguments)?, &pods)?,
         identity,
         session: Arc::new(session),
         pods,
@@ -123,22 +127,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         .map_err(at(&arguments.socket))?;
     spool::begin(&agent, &arguments.state_dir, &arguments.socket).await;
     info!(socket = %arguments.socket.display(), node = agent.identity.node, "ready");
-    let mut hangup = signal(SignalKind::hangup())?;
-    let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
-    tokio::spawn(berth_client::renew(
-        agent.session.client.certificates().into_iter().collect(),
-        hangups,
-    ));
-    if let Some(address) = arguments.listen {
-        let certificates = agent.session.client.certificates();
-        let certificates = certificates.filter(|_| !arguments.is_clear());
-        tokio::spawn(metrics::serve(Arc::clone(&agent), address, certificates));
-    }
-    tokio::spawn(keepalive::run(Arc::clone(&agent), asked));
-    tokio::spawn(delivery::run(Arc::clone(&agent)));
-    tokio::spawn(links::run(Arc::clone(&agent)));
-    tokio::spawn(dad::run(Arc::clone(&agent)));
-    tokio::spawn(drift::run(Arc::clone(&agent)));
+    spawn_tasks(&agent, arguments, asked)?;
     let (stop, mut stopped) = watch::channel(false);
     let serving = Server::builder()
         .add_service(AllocatorServer::new(Service::new(Arc::clone(&agent))))
@@ -163,6 +152,35 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),
     }
+}
+
+/// Everything that runs beside the plugin's calls.
+fn spawn_tasks(
+    agent: &Arc<Agent>,
+    arguments: &Arguments,
+    asked: RenewalRequests,
+) -> Result<(), Error> {
+    let mut certificates = Vec::from_iter(agent.session.client.certificates());
+    if let Some(address) = arguments.listen {
+        let own = certificates.first().filter(|_| !arguments.is_clear());
+        tokio::spawn(metrics::serve(Arc::clone(agent), address, own.cloned()));
+    }
+    if agent.cluster.is_needed() {
+        let client = client(arguments)?;
+        certificates.extend(client.certificates());
+        tokio::spawn(stream::run(Arc::clone(agent), client));
+        tokio::spawn(routes::run(Arc::clone(agent)));
+    }
+    let mut hangup = signal(SignalKind::hangup())?;
+    let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
+    tokio::spawn(berth_client::renew(certificates, hangups));
+    tokio::spawn(health::run(Arc::clone(agent)));
+    tokio::spawn(keepalive::run(Arc::clone(agent), asked));
+    tokio::spawn(delivery::run(Arc::clone(agent)));
+    tokio::spawn(links::run(Arc::clone(agent)));
+    tokio::spawn(dad::run(Arc::clone(agent)));
+    tokio::spawn(drift::run(Arc::clone(agent)));
+    Ok(())
 }
 
 /// Held while the agent runs; the kernel lets it go, however the agent ends.

@@ -27,6 +27,8 @@ pub struct Mac(pub [u8; 6]);
 pub enum Mode {
     /// By a veth and the node's uplink.
     Routed,
+    /// By a veth and the overlay.
+    Overlay,
     /// By a veth and this ENI.
     Shared(Mac),
     /// By an ipvlan link on this ENI.
@@ -75,6 +77,28 @@ pub struct Route {
     pub via_node: bool,
 }
 
+/// A port of the node that leads to the pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPort {
+    /// Of both ports.
+    pub transport: Transport,
+    /// None = all of the node's. An unspecified address = all of its family.
+    pub host_address: Option<IpAddr>,
+    /// On the node.
+    pub host_port: u16,
+    /// In the pod.
+    pub pod_port: u16,
+}
+
+/// With its IP protocol number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs)]
+pub enum Transport {
+    Tcp = 6,
+    Udp = 17,
+    Sctp = 132,
+}
+
 /// What an ADD asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
@@ -100,13 +124,16 @@ pub struct Request {
     pub routes: Vec<Route>,
     /// None = that of the ENI or the uplink.
     pub mtu: Option<u32>,
-    /// None = the link of the node's default route.
+    /// None = the agent chooses.
     pub uplink: Option<String>,
     /// Packets that leave the pods' subnets get the node's address.
     pub masquerade: bool,
     /// Another plugin makes the owner's interface, and the pod gets its trunk member's VLAN beside that.
     #[serde(default)]
     pub vlan_only: bool,
+    /// From the runtime's `portMappings`.
+    #[serde(default)]
+    pub host_ports: Vec<HostPort>,
 }
 
 /// A request that the node has accepted.
@@ -172,6 +199,15 @@ impl Mac {
     }
 }
 
+/// Whether it looks like the node's end of a pod's veth.
+pub(crate) fn is_veth_name(name: &str) -> bool {
+    let mut rests = [MAIN_PREFIX, SIDE_PREFIX].into_iter();
+    rests.any(|prefix| {
+        name.strip_prefix(prefix)
+            .is_some_and(|rest| rest.len() == 10)
+    })
+}
+
 impl fmt::Display for Mac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
@@ -182,7 +218,7 @@ impl Mode {
     /// The ENI that the node's kernel must show before the ADD.
     pub fn eni(self) -> Option<Mac> {
         match self {
-            Self::Routed => None,
+            Self::Routed | Self::Overlay => None,
             Self::Shared(eni)
             | Self::Ipvlan(eni)
             | Self::Exclusive(eni)
@@ -198,8 +234,8 @@ impl Mode {
     /// The MAC of a pod's interface that bypasses the node's routing.
     pub(crate) fn direct(self) -> Option<Mac> {
         match self {
-            Self::Routed | Self::Shared(_) => None,
-            Self::Ipvlan(mac) | Self::Exclusive(mac) | Self::Trunk { member: mac, .. } => Some(mac),
+            Self::Routed | Self::Overlay | Self::Shared(_) => None,
+            Self::Ipvlan(mac) | Self::Exclusive(mac) | Self::Trunk { trunk: mac, .. } => Some(mac),
         }
     }
 }

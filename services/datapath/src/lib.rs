@@ -1,25 +1,47 @@
-//! The node's data path: the links, routes and rules that carry a pod's packets.
+//! The node's data path: everything that Berth puts into a node's kernel to carry pods' packets, or to stop them.
 //!
 //! Knows nothing of CNI, gRPC or who may have which address. Read `OVERVIEW.md` first.
 
+mod settings;
+pub use settings::{OverlaySettings, Settings};
+
 mod attachment;
-pub use attachment::{Address, Attachment, Mac, Mode, Owner, Request, Route};
+pub use attachment::{Address, Attachment, HostPort, Mac, Mode, Owner, Request, Route, Transport};
 
 mod node;
-pub use node::{Held, Node, Settings};
+pub use node::{ClusterSubnets, Held, Node};
+
+mod records;
+pub use records::Records;
 
 mod survey;
 
 mod links;
 
 mod plan;
+pub use plan::GATEWAY_IPV4;
 
 mod netfilter;
 
-mod records;
-pub use records::Records;
+mod cluster;
+pub use cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
+
+mod overlay;
+pub use overlay::{DEVICE, Overlay, Path};
+
+mod uplink;
+pub use uplink::Uplink;
+
+mod firewall;
+pub use firewall::Firewall;
+
+mod fence;
+pub use fence::{Fence, Side};
+
+mod host;
 
 mod kernel;
+pub use kernel::Namespace;
 
 mod error;
 pub use error::Error;

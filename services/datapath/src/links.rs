@@ -4,6 +4,7 @@ use rustix::io::Errno;
 
 use crate::Error;
 use crate::attachment::{Attachment, LinkState, Mode};
+use crate::error::During;
 use crate::kernel::{Item, Kernel, Link, Namespace, Stacked};
 use crate::plan::{self, Items};
 
@@ -21,8 +22,8 @@ impl Attachment {
         self.request.mode.direct()?;
         node.link(&self.request.veth()?.node_name).ok()??;
         let processes = std::fs::read_dir("/proc").ok()?.flatten();
-        let mut all = processes
-            .filter_map(|process| Namespace::at(process.path().join("ns/net").to_str()?).ok());
+        let mut all =
+            processes.filter_map(|process| Namespace::at(process.path().join("ns/net")).ok());
         all.find(|found| found.inode == self.netns_inode)
     }
 
@@ -42,9 +43,7 @@ pub fn make(
     match (attachment.request.mode, eni) {
         (Mode::Exclusive(_), Some(eni)) => node.move_link(eni, pod, &name)?,
         (Mode::Ipvlan(_), Some(eni)) => stack(node, Stacked::Ipvlan, &name, eni, pod)?,
-        (Mode::Trunk { member, vlan, .. }, Some(eni)) => {
-            stack(node, Stacked::Vlan(vlan, member), &name, eni, pod)?
-        }
+        (Mode::Trunk { vlan, .. }, Some(eni)) => stack(node, Stacked::Vlan(vlan), &name, eni, pod)?,
         _ => {}
     }
     match attachment.request.veth() {
@@ -99,13 +98,37 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
     Ok(plan::in_pod(attachment, &own, veth.as_ref()))
 }
 
+/// CHECK: what the pod needs and lacks. Later plugins may have moved its routes to another table, or replaced its default route.
+pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
+    let (present, has_default) = (pod.items()?, pod.default_link()?.is_some());
+    let destination = |item: &Item| match *item {
+        Item::Route { to, link, .. } => Some((to, link)),
+        _ => None,
+    };
+    let routes: Vec<_> = present.iter().filter_map(destination).collect();
+    let is_lacking = |item: &Item| match *item {
+        Item::Route {
+            via: Some(_),
+            to,
+            link,
+            ..
+        } => !(routes.contains(&(to, link)) || to.prefix_len() == 0 && has_default),
+        Item::Route { .. } | Item::Neighbour { .. } | Item::Setting { .. } => false,
+        _ => !present.contains(item),
+    };
+    Ok(wanted(pod, attachment)?
+        .into_iter()
+        .filter(is_lacking)
+        .collect())
+}
+
 /// Works on whatever is left of it.
 pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     if let Some(pod) = attachment
         .namespace()
         .or_else(|| attachment.leaked_namespace(node))
     {
-        let home = Namespace::current()?;
+        let home = Namespace::current().during("open the node's network namespace")?;
         pod.inside(|pod| leave(pod, attachment, &home))?;
     }
     let veth = attachment
@@ -126,14 +149,13 @@ fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<
         .filter(|item| matches!(item, Item::Rule { .. }))
         .try_for_each(|rule| pod.remove(rule))?;
     let passing = attachment.passing_name();
+    let is_named = |link: &Link| [&passing, &request.interface()].contains(&&link.name);
     let is_it = |link: &Link| match request.mode {
-        Mode::Routed | Mode::Shared(_) => false,
-        // All ipvlan links of one ENI have its MAC.
-        Mode::Ipvlan(mac) => {
-            link.mac == mac && [&passing, &request.owner.interface].contains(&&link.name)
-        }
+        Mode::Routed | Mode::Overlay | Mode::Shared(_) => false,
+        // All ipvlan and VLAN links of one ENI have its MAC.
+        Mode::Ipvlan(_) => link.is_stacked && is_named(link),
         Mode::Exclusive(mac) => link.is_eni(mac),
-        Mode::Trunk { member, .. } => link.mac == member,
+        Mode::Trunk { member, .. } => link.mac == member || link.is_stacked && is_named(link),
     };
     match (pod.links()?.into_iter().find(is_it), request.mode) {
         (Some(link), Mode::Exclusive(_)) => pod.move_link(&link, home, &passing),

@@ -1,108 +1,198 @@
-//! The node's one nftables table. It keeps translated connections on a way that the VPC accepts, and has no rule for a single pod.
+//! The nftables table of the node's pods: masquerading, host ports, and marks that keep translated connections on a way that works. Pure.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
-use std::process::{Command, Stdio};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
-use crate::attachment::{MAIN_PREFIX, Mode, Request, SIDE_PREFIX};
-use crate::error::{During, Error};
+use crate::attachment::{HostPort, Mode, Request};
 use crate::kernel::MARK;
+use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
+use crate::overlay::DEVICE;
+use crate::plan::is_like;
 
-pub const TABLE: &str = "inet berth";
+pub const POD_LINKS: &str = "berth*";
+const SIDE_LINKS: &str = "bside*";
+/// Bits of a connection's status.
+const SNAT: u32 = 0x10;
+pub const DNAT: u32 = 0x20;
+/// A packet's direction in its connection.
+pub const REPLY: u8 = 1;
 /// kube-proxy (0x4000) and portmap (0x2000) mark the first packet of a connection that they will masquerade.
 const TO_BE_MASQUERADED: u32 = 0x6000;
+/// RTN_LOCAL
+const LOCAL: u32 = 2;
+const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
 
-/// The table's chains for these pods; empty = they need no table.
-pub fn chains<'a>(
-    requests: impl Iterator<Item = &'a Request> + Clone,
-    pod_cidrs: &[IpNet],
-) -> String {
-    let mut chains = String::new();
-    if requests
-        .clone()
-        .any(|one| matches!(one.mode, Mode::Shared(_)))
-    {
-        // These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
-        let mark = format!("meta mark set meta mark | {MARK}");
-        chains += &format!(
-            "chain by_node {{ type filter hook prerouting priority -90; ct status & (snat | dnat) == 0 accept; \
-             iifname \"{SIDE_PREFIX}*\" {mark}; iifname != \"{MAIN_PREFIX}*\" accept; \
-             ct direction reply {mark}; ct status snat {mark}; meta mark & {TO_BE_MASQUERADED} != 0 {mark}; }}\n"
-        );
-    }
-    let mut rules = masquerades(requests.clone(), pod_cidrs);
-    if requests.clone().any(|one| one.mode.direct().is_some()) {
-        // Else the answer would bypass the node, and nobody would translate it back.
-        rules.extend(
-            ["iifname", "oifname"]
-                .map(|side| format!("{side} \"{SIDE_PREFIX}*\" ct status dnat masquerade;")),
-        );
-    }
-    if !rules.is_empty() {
-        chains += &format!(
-            "chain source {{ type nat hook postrouting priority 110; {} }}\n",
-            rules.join(" ")
-        );
-    }
-    chains
+/// Subnets of routed pods, each with the name of its uplink.
+pub type OnLink = BTreeSet<(String, IpNet)>;
+
+pub fn id() -> TableId {
+    TableId::new(Family::Inet, "berth")
 }
 
-fn masquerades<'a>(
-    requests: impl Iterator<Item = &'a Request>,
-    pod_cidrs: &[IpNet],
-) -> Vec<String> {
+/// Without chains if these pods need none. `pod_cidrs`: more subnets in which pods keep their own addresses.
+pub fn table(requests: &[&Request], pod_cidrs: &[IpNet], on_link: &OnLink) -> Table {
+    let ports = host_ports(requests);
+    let mut raw: Vec<Rule> = on_link.iter().map(transit).collect();
+    let mut source = masquerades(requests, pod_cidrs);
+    let mut to_ports = Vec::new();
+    if !ports.is_empty() {
+        raw.extend(loopback_guards());
+        source.extend(hairpins(requests));
+        let is_local = Field::DestinationType.is(&LOCAL.to_ne_bytes());
+        to_ports.push(Rule::from([is_local, Step::Jump("host_ports")]));
+    }
+    if requests.iter().any(|one| one.mode.direct().is_some()) {
+        // Else the answer would bypass the node, and nobody would translate it back.
+        source.extend([Field::InputName, Field::OutputName].map(|side| {
+            let is_translated = Field::ConnectionStatus.has_any(DNAT);
+            Rule::from([side.is_named(SIDE_LINKS), is_translated, Step::Masquerade])
+        }));
+    }
+    let mut chains = vec![
+        Chain::filter("raw", Hook::Prerouting, -300, raw),
+        Chain::filter("by_node", Hook::Prerouting, -90, marks(requests)),
+        // Behind kube-proxy's Services.
+        Chain::nat("arriving", Hook::Prerouting, -99, to_ports.clone()),
+        Chain::nat("own", Hook::Output, -99, to_ports),
+        Chain::nat("source", Hook::Postrouting, 110, source),
+        Chain {
+            name: "host_ports",
+            base: None,
+            rules: ports,
+        },
+    ];
+    chains.retain(|chain| !chain.rules.is_empty());
+    let (id, sets) = (id(), Vec::new());
+    Table { id, sets, chains }
+}
+
+/// Whether the pod cannot work without the table.
+pub fn is_needed_by(request: &Request) -> bool {
+    !table(&[request], &[], &OnLink::new()).chains.is_empty()
+}
+
+/// Matches that hold if a packet's source or destination is in none of the subnets of its family.
+pub fn outside(subnets: &[IpNet], is_ipv6: bool, side: fn(IpNet) -> Step) -> Vec<Step> {
+    let same = subnets
+        .iter()
+        .filter(|subnet| subnet.addr().is_ipv6() == is_ipv6);
+    same.map(|subnet| !side(*subnet)).collect()
+}
+
+/// A router may send all pods' packets to one node. That node never sees the answers, so kube-proxy would drop the rest as INVALID.
+fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
+    Rule::from([
+        Field::InputName.is_named(uplink),
+        Step::family(subnet.addr().is_ipv6()),
+        Step::destination(*subnet),
+        Field::RouteOutputName.is_named(uplink),
+        Step::NoTrack,
+    ])
+}
+
+/// These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
+fn marks(requests: &[&Request]) -> Vec<Rule> {
+    if !requests
+        .iter()
+        .any(|one| matches!(one.mode, Mode::Shared(_)))
+    {
+        return Vec::new();
+    }
+    let mark = |condition| Rule::from([condition, Step::AddMark(MARK)]);
+    vec![
+        Rule::from([!Field::ConnectionStatus.has_any(SNAT | DNAT), Step::Accept]),
+        mark(Field::InputName.is_named(SIDE_LINKS)),
+        Rule::from([!Field::InputName.is_named(POD_LINKS), Step::Accept]),
+        mark(Field::ConnectionDirection.is(&[REPLY])),
+        mark(Field::ConnectionStatus.has_any(SNAT)),
+        mark(Field::Mark.has_any(TO_BE_MASQUERADED)),
+    ]
+}
+
+fn masquerades(requests: &[&Request], pod_cidrs: &[IpNet]) -> Vec<Rule> {
     let addresses = requests
+        .iter()
         .filter(|one| one.masquerade)
         .flat_map(|one| &one.addresses);
     let subnets: BTreeSet<IpNet> = addresses.map(|one| one.address.trunc()).collect();
+    let pods: BTreeSet<IpNet> = subnets.iter().chain(pod_cidrs).copied().collect();
     let rule = |subnet: &IpNet| {
-        let ip = if subnet.addr().is_ipv6() { "ip6" } else { "ip" };
-        let pods = subnets
-            .iter()
-            .chain(pod_cidrs)
-            .filter(|other| other.addr().is_ipv6() == subnet.addr().is_ipv6());
-        let elsewhere: Vec<String> = pods.map(|other| format!("{ip} daddr != {other}")).collect();
-        format!("{ip} saddr {subnet} {} masquerade;", elsewhere.join(" "))
+        let is_ipv6 = subnet.addr().is_ipv6();
+        let mut steps = vec![Step::family(is_ipv6), Step::source(*subnet)];
+        steps.extend(outside(
+            &Vec::from_iter(pods.clone()),
+            is_ipv6,
+            Step::destination,
+        ));
+        steps.extend([!Field::OutputName.is_named(DEVICE), Step::Masquerade]);
+        Rule::from(steps)
     };
     subnets.iter().map(rule).collect()
 }
 
-/// Replaces the table in one transaction.
-pub fn install(chains: &str) -> Result<(), Error> {
-    let mut script = format!("add table {TABLE}\ndelete table {TABLE}\n");
-    if !chains.is_empty() {
-        script += &format!("table {TABLE} {{\n{chains}}}\n");
+/// The newest sandbox first, because an older one with the same port is on its way out.
+fn host_ports(requests: &[&Request]) -> Vec<Rule> {
+    let mut requests = requests.to_vec();
+    requests.sort_by_key(|one| std::cmp::Reverse(one.invoked_at_ms));
+    let mut rules = Vec::new();
+    for request in requests {
+        for port in &request.host_ports {
+            let fits = |pod: &_| port.host_address.is_none_or(|host| is_like(host, *pod));
+            let targets = request.ips().filter(fits);
+            rules.extend(targets.map(|pod| host_port(port, (pod, port.pod_port).into())));
+        }
     }
-    nft(&script).map(drop).during(format_args!(
-        "write table {TABLE} with nft, of the package nftables"
-    ))
+    rules
 }
 
-/// A flushed table keeps its chains, so this looks for a rule.
-pub fn is_installed() -> bool {
-    nft(&format!("list table {TABLE}\n"))
-        .is_ok_and(|listed| listed.contains("masquerade") || listed.contains("mark set"))
+fn host_port(port: &HostPort, pod: SocketAddr) -> Rule {
+    let mut steps = vec![Step::family(pod.is_ipv6())];
+    match port.host_address.filter(|host| !host.is_unspecified()) {
+        Some(host) => steps.push(Step::destination(host.into())),
+        // IPv6 cannot route a packet from ::1 to another link.
+        None if pod.is_ipv6() => {
+            steps.push(!Step::destination(IpNet::V6(Ipv6Addr::LOCALHOST.into())))
+        }
+        None => {}
+    }
+    steps.extend([
+        Field::Protocol.is(&[port.transport as u8]),
+        Field::DestinationPort.is(&port.host_port.to_be_bytes()),
+        Step::Dnat(pod),
+    ]);
+    steps.into()
 }
 
-fn nft(script: &str) -> io::Result<String> {
-    let mut child = Command::new("nft")
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()?;
-    let written = child
-        .stdin
-        .take()
-        .map(|mut input| input.write_all(script.as_bytes()));
-    let output = child.wait_with_output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(
-            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-        ));
-    }
-    written.transpose()?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+/// A pod cannot answer its own address through the node, nor 127.0.0.1.
+fn hairpins(requests: &[&Request]) -> Vec<Rule> {
+    let pods = requests.iter().filter(|one| !one.host_ports.is_empty());
+    let rules = pods.flat_map(|one| one.ips()).flat_map(|pod| {
+        let sources = [Some(pod.into()), pod.is_ipv4().then_some(LOOPBACK)];
+        sources.into_iter().flatten().map(move |source| {
+            let to_pod = Step::destination(pod.into());
+            Rule::from([
+                Step::family(pod.is_ipv6()),
+                Step::source(source),
+                to_pod,
+                Step::Masquerade,
+            ])
+        })
+    });
+    rules.collect()
+}
+
+/// A host port on 127.0.0.1 needs `route_localnet` on the pod's link, which would also let the pod reach the node's loopback.
+fn loopback_guards() -> impl Iterator<Item = Rule> {
+    [POD_LINKS, SIDE_LINKS].into_iter().flat_map(|links| {
+        [Step::source, Step::destination].map(|side| {
+            Rule::from([
+                Field::InputName.is_named(links),
+                Step::family(false),
+                side(LOOPBACK),
+                Step::Drop,
+            ])
+        })
+    })
 }

@@ -1,34 +1,26 @@
 //! All attachments of a node: ADD, CHECK and DEL. Every method blocks.
 
+mod table;
 mod upkeep;
 
-pub use upkeep::Held;
+pub use upkeep::{ClusterSubnets, Held};
 
 use std::collections::BTreeMap;
 use std::io;
 
-use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
 use tracing::warn;
 
-use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Owner, Request, SIDE_PREFIX};
+use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::error::During;
-use crate::kernel::{Item, Kernel, Link, Namespace, setting};
+use crate::kernel::{Item, Kernel, Link, Namespace, conntrack, setting};
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
-use crate::{Error, links, netfilter, survey};
+use crate::{Error, Settings, Transport, Uplink, host, links, netfilter, survey, uplink};
+use table::WrittenTable;
 
 /// An exclusive ENI that is not back by then was detached in the cloud.
 const RETURNS_WITHIN_MS: u64 = 3_600_000;
-
-/// What holds for the node, whether or not it has pods.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    /// Subnets of routed pods.
-    pub pod_cidrs: Vec<IpNet>,
-    /// None = the link of the default route.
-    pub uplink: Option<String>,
-}
 
 /// The data path of the calling thread's network namespace.
 #[derive(Debug)]
@@ -41,12 +33,14 @@ pub struct Node {
     planned: BTreeMap<Owner, Items>,
     /// Routes to `pod_cidrs`.
     subnets: Items,
+    /// The subnets that have a route on an uplink, for the pods or for `pod_cidrs`.
+    on_link: netfilter::OnLink,
+    cluster: ClusterSubnets,
     /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
     enis: BTreeMap<Mac, u32>,
     /// A pod runs whose record was lost. It may need anything that pods share.
     has_unrecorded: bool,
-    /// What this run has written into the nftables table.
-    chains: String,
+    table: WrittenTable,
 }
 
 impl Node {
@@ -67,14 +61,12 @@ impl Node {
                 .collect(),
             planned: BTreeMap::new(),
             subnets: Items::new(),
+            on_link: netfilter::OnLink::new(),
+            cluster: ClusterSubnets::default(),
             enis: BTreeMap::new(),
             has_unrecorded: false,
-            chains: String::new(),
+            table: WrittenTable::Unknown,
         };
-        if !node.wanted_chains().is_empty() {
-            // Never what is wanted: an earlier release, or other options, may have written the table.
-            node.chains = "unknown".into();
-        }
         if node.is_used() {
             Kernel::open()
                 .and_then(|mut kernel| node.plan_all(&mut kernel))
@@ -85,15 +77,20 @@ impl Node {
 
     /// False where Berth only assigns addresses. Then nothing on the node is this agent's.
     pub fn is_used(&self) -> bool {
-        self.has_made_links || !self.settings.pod_cidrs.is_empty()
+        self.has_made_links
+            || !self.settings.pod_cidrs.is_empty()
+            || self.settings.overlay.is_some()
     }
 
     /// Those that have not ended.
+    pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
+        let all = self.attachments.values();
+        all.filter(|one| one.ended_at_ms.is_none())
+    }
+
+    /// What they were asked for.
     pub fn requests(&self) -> impl Iterator<Item = &Request> + Clone {
-        self.attachments
-            .values()
-            .filter(|one| one.ended_at_ms.is_none())
-            .map(|one| &one.request)
+        self.attachments().map(|one| &one.request)
     }
 
     fn living(&self, owner: &Owner) -> Option<Attachment> {
@@ -118,6 +115,9 @@ impl Node {
     pub fn attach(&mut self, mut request: Request) -> Result<Attachment, Error> {
         let kernel = &mut Kernel::open()?;
         request.uplink = request.uplink.or_else(|| self.settings.uplink.clone());
+        if request.mode == Mode::Overlay {
+            survey::check_overlay(&request, &self.settings)?;
+        }
         if let Some(known) = self.repeat(kernel, &request)? {
             return Ok(known);
         }
@@ -129,7 +129,11 @@ impl Node {
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
         let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
-        let attachment = survey::accept(kernel, request, eni.as_ref(), &pod)?;
+        let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
+        if let Some(eni) = eni.as_ref().filter(|eni| eni.index != uplink.link.index) {
+            host::clear_eni(kernel, eni)?;
+        }
+        let attachment = survey::accept(kernel, request, (uplink, eni.as_ref()), &pod)?;
         // First, so that a DEL after a crash finds what was begun.
         self.remember(attachment.clone())?;
         let made = links::make(kernel, &attachment, eni.as_ref(), &pod)
@@ -191,20 +195,23 @@ impl Node {
         pod: &Namespace,
     ) -> Result<(), Error> {
         let request = &attachment.request;
-        let path = format!("ipv6/conf/{}/accept_ra", attachment.uplink);
-        if request.ips().any(|address| address.is_ipv6())
-            && setting(&path).as_deref() == Some("1")
-            && setting("ipv6/conf/all/forwarding").as_deref() == Some("0")
-        {
-            // Else the node loses its own default route when it begins to forward.
-            kernel.add(&Item::Setting { path, value: "2" })?;
+        let links = self.links(kernel, attachment)?;
+        let items = plan::on_node(attachment, &links);
+        self.on_link.extend(upkeep::on_link(request, &links));
+        // First, because it guards what a setting of the link opens.
+        match self.write_table() {
+            Err(error) if netfilter::is_needed_by(request) => return Err(error),
+            Err(reason) => {
+                warn!(%reason, "the pod works without the table, but its node cannot be a router's next hop")
+            }
+            Ok(()) => {}
         }
-        let items = plan::on_node(attachment, &self.links(kernel, attachment)?);
         let added = items.iter().try_for_each(|item| kernel.add(item));
         self.planned.insert(request.owner.clone(), items);
         added?;
         pod.inside(|pod| links::configure(pod, attachment))?;
-        self.write_chains()
+        forget_udp_flows(request);
+        Ok(())
     }
 
     /// CHECK: names everything that is missing.
@@ -217,20 +224,19 @@ impl Node {
             .namespace()
             .ok_or_else(|| broken("the pod's network namespace is gone"))?;
         let kernel = &mut Kernel::open()?;
-        let mut found = pod.inside(|pod| {
-            let wanted = links::wanted(pod, &attachment)?;
-            lacking(pod, "pod", &wanted)
-        })?;
-        let links = self.links(kernel, &attachment)?;
-        found.extend(lacking(
-            kernel,
-            "node",
-            &plan::on_node(&attachment, &links),
-        )?);
-        if !self.chains.is_empty() && !netfilter::is_installed() {
+        let in_pod = pod.inside(|pod| links::lacking(pod, &attachment))?;
+        let mut on_node = plan::on_node(&attachment, &self.links(kernel, &attachment)?);
+        let present = kernel.items()?;
+        on_node.retain(|item| !item.is_among(&present));
+        let lacks = |who: &'static str| move |item: Item| format!("the {who} lacks {item}");
+        let in_pod = in_pod.into_iter().map(lacks("pod"));
+        let mut found: Vec<String> = in_pod
+            .chain(on_node.into_iter().map(lacks("node")))
+            .collect();
+        if netfilter::is_needed_by(&attachment.request) && !self.table.is_intact() {
             found.push(format!(
                 "the node lacks the nftables table {}",
-                netfilter::TABLE
+                netfilter::id()
             ));
         }
         if found.is_empty() {
@@ -273,7 +279,8 @@ impl Node {
         let Some(mut attachment) = self.attachments.get(owner).cloned() else {
             return Ok(());
         };
-        if attachment.ended_at_ms.is_none() {
+        let was_living = attachment.ended_at_ms.is_none();
+        if was_living {
             let own = self.planned.remove(owner).unwrap_or_default();
             let is_shared = |item: &&Item| {
                 self.planned
@@ -285,7 +292,7 @@ impl Node {
             };
             own.iter()
                 .rev()
-                .filter(|item| !is_shared(item))
+                .filter(|item| item.has_protocol() && !is_shared(item))
                 .try_for_each(|item| kernel.remove(item))?;
             links::unmake(kernel, &attachment)?;
         }
@@ -297,11 +304,15 @@ impl Node {
                 .during("remove the link's record")?;
             self.attachments.remove(owner);
         } else {
-            self.remember(attachment)?;
+            self.remember(attachment.clone())?;
         }
         // A runtime repeats a DEL until it succeeds, and rules that match nothing do no harm.
-        if let Err(reason) = self.write_chains() {
+        if let Err(reason) = self.write_table() {
             warn!(%reason, "the node's nftables table stays as it is for now");
+        }
+        // Last, when no rule can make a new one.
+        if was_living {
+            forget_connections(&attachment.request);
         }
         Ok(())
     }
@@ -334,19 +345,36 @@ impl Node {
             .eni_on_node()
             .map(|mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac)))
             .transpose()?;
-        let mut find = |name: &str| {
-            kernel
-                .link(name)?
-                .ok_or_else(|| Error::Broken(vec![format!("the node lacks link {name}")]))
-        };
+        let lacks = |name: &str| Error::Broken(vec![format!("the node lacks link {name}")]);
+        let find = |name: String| kernel.link(&name)?.ok_or_else(|| lacks(&name));
+        let veth = request
+            .veth()
+            .map(|veth| veth.node_name)
+            .map(find)
+            .transpose()?;
+        let uplink = self.uplink_of(kernel, attachment)?;
         Ok(NodeLinks {
-            veth: request
-                .veth()
-                .map(|veth| find(&veth.node_name))
-                .transpose()?,
-            uplink: Some(find(&attachment.uplink)?),
+            veth,
+            uplink: Some(uplink.ok_or_else(|| lacks(&attachment.uplink))?),
             eni,
+            has_ipv6: has_ipv6(),
         })
+    }
+
+    /// The link that the pod began with, or the bridge that it has joined. If that is gone, the one that a new pod would get.
+    fn uplink_of(
+        &self,
+        kernel: &mut Kernel,
+        attachment: &Attachment,
+    ) -> Result<Option<Link>, Error> {
+        let (addresses, named) = (kernel.addresses()?, attachment.request.uplink.as_deref());
+        let known = uplink::named(kernel, &attachment.uplink, &addresses)?;
+        let has_address = |link: &Link| addresses.iter().any(|(index, _)| *index == link.index);
+        if known.as_ref().is_some_and(has_address) {
+            return Ok(known);
+        }
+        let chosen = Uplink::choose(kernel, &self.settings, named);
+        Ok(chosen.ok().map(|uplink| uplink.link).or(known))
     }
 
     /// Whether the kernel shows this ENI, on the node or in the pod that has it.
@@ -380,28 +408,28 @@ impl Node {
         self.enis.extend(found.iter().map(|link| (mac, link.index)));
         Ok(found)
     }
+}
 
-    fn wanted_chains(&self) -> String {
-        netfilter::chains(self.requests(), &self.settings.pod_cidrs)
-    }
+fn has_ipv6() -> bool {
+    setting("ipv6/conf/all/forwarding").is_some()
+}
 
-    fn write_chains(&mut self) -> Result<(), Error> {
-        let wanted = self.wanted_chains();
-        if wanted != self.chains && !(wanted.is_empty() && self.has_unrecorded) {
-            netfilter::install(&wanted)?;
-            self.chains = wanted;
-        }
-        Ok(())
+/// The address's next holder must not get this pod's packets.
+fn forget_connections(request: &Request) {
+    if let Err(reason) = request.ips().try_for_each(conntrack::delete_address) {
+        warn!(%reason, pod = request.pod, "the pod's tracked connections stay until they expire; load the module nf_conntrack_netlink");
     }
 }
 
-fn lacking(kernel: &mut Kernel, who: &str, wanted: &Items) -> Result<Vec<String>, Error> {
-    let present = kernel.items()?;
-    Ok(wanted
-        .iter()
-        .filter(|item| !item.is_among(&present))
-        .map(|item| format!("the {who} lacks {item}"))
-        .collect())
+fn forget_udp_flows(request: &Request) {
+    let ports = request.host_ports.iter();
+    for port in ports.filter(|port| port.transport == Transport::Udp) {
+        let forget =
+            |ip: std::net::IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
+        if let Err(reason) = request.ips().try_for_each(forget) {
+            warn!(%reason, port = port.host_port, "clients that already send to this host port reach the pod only after a pause");
+        }
+    }
 }
 
 fn boot_time_ms() -> u64 {

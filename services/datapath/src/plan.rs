@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 
 use crate::attachment::{Address, Attachment, Mode, Request};
-use crate::kernel::{Item, Link, MAIN, Selector};
+use crate::kernel::{Item, Link, MAIN, Selector, set};
 
 /// Priorities of rules; the first and the last are Terway's.
 const TO_POD: u32 = 512;
@@ -15,9 +15,12 @@ const FROM_POD: u32 = 2048;
 /// The table of the node's shared pods. A link's table is this plus its index.
 const TABLES: u32 = 98_000;
 /// IPv6's default. IPv4 routes have it too, so that a pod's own routes can go before or behind them.
-const METRIC: u32 = 1024;
+pub const METRIC: u32 = 1024;
 /// Behind any route that the node has for the pods' subnet.
 const SUBNET_METRIC: u32 = 9_800;
+
+/// The pods' IPv4 gateway. Every node has it on each pod's veth.
+pub const GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 
 pub type Items = BTreeSet<Item>;
 
@@ -27,18 +30,28 @@ pub struct NodeLinks {
     pub veth: Option<Link>,
     pub eni: Option<Link>,
     pub uplink: Option<Link>,
+    /// False if the kernel was booted without it.
+    pub has_ipv6: bool,
 }
 
-/// The pod's name for the node. Nobody has this address: a permanent neighbour leads to the veth's other end.
+/// The pod's gateway: the other end of its veth.
 pub fn node_hop(like: IpAddr) -> IpAddr {
     match like {
-        IpAddr::V4(_) => Ipv4Addr::new(169, 254, 1, 1).into(),
+        IpAddr::V4(_) => GATEWAY_IPV4.into(),
         IpAddr::V6(_) => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1).into(),
     }
 }
 
 pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
     let mut items = Items::new();
+    if let Some(veth) = links.veth.as_ref().filter(|_| links.has_ipv6) {
+        // Also for a pod without IPv6, which could else make itself the node's router.
+        items.insert(set("ipv6/conf", &veth.name, "accept_ra", "0"));
+    }
+    if let Some(eni) = links.eni.as_ref().filter(|eni| eni.mtu < attachment.mtu) {
+        let (link, mtu) = (eni.index, attachment.mtu);
+        items.insert(Item::Mtu { link, mtu });
+    }
     for address in &attachment.request.addresses {
         let ip = address.address.addr();
         if let Some(veth) = &links.veth {
@@ -65,19 +78,20 @@ fn to_pod(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &Li
         Item::Up { link },
         on_link(address.into(), link, MAIN, METRIC),
     ]);
-    items.extend(attachment.request.veth().map(|veth| Item::Neighbour {
+    // Both sides use ARP and ND, because later plugins and virtual machines change the pod's MAC, or move its address elsewhere.
+    items.insert(Item::Address {
         link,
-        address,
-        mac: veth.pod_mac,
-    }));
+        address: node_hop(address),
+    });
+    forwarding(items, address.is_ipv6(), veth);
     if address.is_ipv6() {
         enable_ipv6(items, veth);
-        items.insert(set("ipv6/conf", "all", "forwarding", "1"));
     } else {
-        items.extend([
-            set("ipv4/conf", "all", "forwarding", "1"),
-            set("ipv4/conf", &veth.name, "rp_filter", "1"),
-        ]);
+        items.insert(set("ipv4/conf", &veth.name, "rp_filter", "1"));
+        items.insert(set("ipv4/conf", &veth.name, "arp_ignore", "0"));
+        if !attachment.request.host_ports.is_empty() {
+            items.insert(set("ipv4/conf", &veth.name, "route_localnet", "1"));
+        }
     }
     if attachment.request.mode.direct().is_some() {
         if address.is_ipv4() {
@@ -117,6 +131,9 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
     if let (Some(eni), Some(gateway)) = (&links.eni, address.gateway) {
         by_source(items, ip, gateway, eni.index);
     }
+    for link in links.eni.iter().chain(&links.uplink) {
+        forwarding(items, ip.is_ipv6(), link);
+    }
     if ip.is_ipv4() {
         // A packet for a host port comes in by the uplink, while the way back from the pod seems to be its ENI.
         let both = links.eni.iter().chain(&links.uplink);
@@ -133,6 +150,7 @@ fn routed(items: &mut Items, address: &Address, uplink: &Link) {
             address: ip,
         },
     ]);
+    forwarding(items, ip.is_ipv6(), uplink);
     // By default the kernel delays a proxy's answer by up to 0.8 s.
     if ip.is_ipv6() {
         items.extend([
@@ -173,6 +191,13 @@ pub fn in_pod(attachment: &Attachment, own: &Link, veth: Option<&Link>) -> Items
         ]);
         if ip.is_ipv6() {
             enable_ipv6(&mut items, own);
+        } else {
+            // A new namespace inherits the node's values, with which the pod might not answer the node's ARP.
+            items.extend(["all", &own.name].map(|link| set("ipv4/conf", link, "arp_ignore", "0")));
+        }
+        if ip.is_ipv4() {
+            // `sbr`, Multus, Kata and KubeVirt add routes through the gateway without `onlink`.
+            items.insert(on_link(hop.into(), own.index, MAIN, usual));
         }
         for route in request
             .routes
@@ -211,6 +236,7 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
     let (request, link, hop) = (&attachment.request, veth.index, node_hop(address));
     items.extend([
         Item::Up { link },
+        // It saves the first ARP, which a node with `arp_ignore` 2 on all links would not answer.
         Item::Neighbour {
             link,
             address: hop,
@@ -229,8 +255,12 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
         .routes
         .iter()
         .filter(|route| route.via_node && is_like(route.to.addr(), address));
+    // Pods stay reachable if another interface takes the default route.
+    let subnets = request.addresses.iter().map(|own| own.address.trunc());
+    let subnets = subnets.filter(|own| request.mode == Mode::Overlay && own.contains(&address));
     for to in routes
         .map(|route| route.to)
+        .chain(subnets)
         .chain(node_address(attachment, address).map(IpNet::from))
     {
         via(items, to, hop, link, (MAIN, METRIC));
@@ -240,7 +270,11 @@ fn to_node(items: &mut Items, attachment: &Attachment, address: IpAddr, veth: &L
 /// Everything from this address leaves by this link.
 fn by_source(items: &mut Items, address: IpAddr, gateway: IpAddr, link: u32) {
     let everywhere = IpNet::new_assert(address, 0).trunc();
-    items.insert(rule(FROM_POD, Selector::From(address), TABLES + link));
+    items.insert(rule(
+        FROM_POD,
+        Selector::From(address.into()),
+        TABLES + link,
+    ));
     via(items, everywhere, gateway, link, (TABLES + link, METRIC));
 }
 
@@ -268,7 +302,7 @@ fn on_link(to: IpNet, link: u32, table: u32, metric: u32) -> Item {
     }
 }
 
-fn rule(priority: u32, selector: Selector, table: u32) -> Item {
+pub fn rule(priority: u32, selector: Selector, table: u32) -> Item {
     Item::Rule {
         priority,
         selector,
@@ -277,17 +311,20 @@ fn rule(priority: u32, selector: Selector, table: u32) -> Item {
 }
 
 /// Usable at once, and configured by nobody else.
-fn enable_ipv6(items: &mut Items, link: &Link) {
+pub fn enable_ipv6(items: &mut Items, link: &Link) {
     items.extend(
         ["accept_dad", "accept_ra", "disable_ipv6"]
             .map(|key| set("ipv6/conf", &link.name, key, "0")),
     );
 }
 
-fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
-    Item::Setting {
-        path: format!("{folder}/{link}/{key}"),
-        value,
+/// IPv4 looks at the input link's own setting, which sysctl files may have turned off.
+pub fn forwarding(items: &mut Items, is_ipv6: bool, link: &Link) {
+    match is_ipv6 {
+        true => items.extend([set("ipv6/conf", "all", "forwarding", "1")]),
+        false => {
+            items.extend(["all", &link.name].map(|link| set("ipv4/conf", link, "forwarding", "1")))
+        }
     }
 }
 
@@ -299,6 +336,9 @@ fn node_address(attachment: &Attachment, like: IpAddr) -> Option<IpAddr> {
         .find(|own| is_like(*own, like))
 }
 
-fn is_like(one: IpAddr, other: IpAddr) -> bool {
+pub fn is_like(one: IpAddr, other: IpAddr) -> bool {
     one.is_ipv6() == other.is_ipv6()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,13 +1,12 @@
 //! Checks a request against the node and the pod before anything is changed.
 
-use std::net::IpAddr;
-
 use ipnet::IpNet;
 use rustix::io::Errno;
 
-use crate::Error;
 use crate::attachment::{Attachment, LinkState, Mode, Request};
+use crate::error::During;
 use crate::kernel::{Kernel, Link, Namespace};
+use crate::{Error, Settings, Uplink, overlay, settings};
 
 /// Below it the kernel turns IPv6 off on a link (RFC 8200 §5).
 const IPV6_MTU_MIN: u32 = 1280;
@@ -20,7 +19,11 @@ pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
             "the node's agent cannot open ({error}); it must see the runtime's mounts"
         ))
     })?;
-    if namespace.inode == Namespace::current()?.inode {
+    if namespace.inode
+        == Namespace::current()
+            .during("open the node's network namespace")?
+            .inode
+    {
         return Err(refused(
             "is the node's own network namespace; name the pod's",
         ));
@@ -43,62 +46,65 @@ pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
     }
 }
 
-pub fn uplink(kernel: &mut Kernel, named: Option<&str>) -> Result<Link, Error> {
-    if let Some(name) = named {
-        return kernel.link(name)?.ok_or_else(|| {
-            Error::Config(format!(
-                "uplink is {name:?}, but the node has no such link; see `ip link`"
-            ))
-        });
+/// What an overlay pod needs of the agent's settings.
+pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error> {
+    let (name, refuse) = (&request.network, |why| Err(Error::Config(why)));
+    let is_carried =
+        |one: &crate::Address| settings.carries(one.address.trunc(), std::slice::from_ref(name));
+    if settings.overlay.is_none() {
+        refuse(
+            "mode is \"overlay\", but the node's agent has none; start it with --overlay vxlan"
+                .into(),
+        )
+    } else if !request.addresses.iter().all(is_carried) {
+        refuse(format!(
+            "the overlay does not carry network {name:?}; start all agents with --overlay-network {name}"
+        ))
+    } else if request.uplink != settings.uplink {
+        refuse("uplink differs from the agent's, which the overlay uses; name it with the agent's --uplink".into())
+    } else {
+        Ok(())
     }
-    let link = kernel
-        .default_link()?
-        .map(|index| kernel.link_at(index))
-        .transpose()?
-        .flatten();
-    link.ok_or_else(|| Error::Config("the node has no default route; name its link to the other nodes as \"uplink\" in the conflist".into()))
 }
 
 pub fn accept(
     kernel: &mut Kernel,
     request: Request,
-    eni: Option<&Link>,
+    (uplink, eni): (Uplink, Option<&Link>),
     pod: &Namespace,
 ) -> Result<Attachment, Error> {
-    let uplink = uplink(kernel, request.uplink.as_deref())?;
     let networks = kernel.addresses()?;
-    check_subnets(kernel, &request, &uplink, &networks)?;
-    let own = networks
-        .iter()
-        .filter(|(link, _)| *link == uplink.index)
-        .map(|(_, net)| net.addr());
-    // The oldest of each family, because floating addresses come later. IPv6 lists the newest first.
-    let first = [
-        own.clone().find(IpAddr::is_ipv4),
-        own.clone().rfind(IpAddr::is_ipv6),
-    ];
+    check_subnets(kernel, &request, &uplink.link, &networks)?;
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
     Ok(Attachment {
-        mtu: mtu(&request, eni.unwrap_or(&uplink))?,
+        mtu: mtu(&request, largest_mtu(request.mode, &uplink, eni))?,
         netns_inode: pod.inode,
-        node_addresses: first.into_iter().flatten().collect(),
+        node_addresses: uplink.addresses,
         before: moves.map(|eni| LinkState {
             name: eni.name.clone(),
             is_up: eni.is_up,
             mtu: eni.mtu,
         }),
         ended_at_ms: None,
-        uplink: uplink.name,
+        uplink: uplink.link.name,
         request,
     })
 }
 
-fn mtu(request: &Request, below: &Link) -> Result<u32, Error> {
-    let mtu = request.mtu.unwrap_or(below.mtu);
-    if mtu > below.mtu {
+/// With the name of the link that sets the limit. Further ENIs come with 1,500 bytes, and are raised to the node's MTU.
+fn largest_mtu<'a>(mode: Mode, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
+    match eni {
+        Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
+        None if mode == Mode::Overlay => (overlay::DEVICE, overlay::mtu(uplink)),
+        None => (uplink.name(), uplink.link.mtu),
+    }
+}
+
+fn mtu(request: &Request, (link, largest): (&str, u32)) -> Result<u32, Error> {
+    let mtu = request.mtu.unwrap_or(largest);
+    if mtu > largest {
         return Err(Error::Config(format!(
-            "mtu is {mtu}, but {} carries only {}; lower it, or leave it out",
-            below.name, below.mtu
+            "mtu is {mtu}, but {link} carries only {largest}; lower it, or leave it out"
         )));
     }
     if mtu < IPV6_MTU_MIN && request.ips().any(|address| address.is_ipv6()) {
@@ -132,8 +138,15 @@ fn check_subnets(
                 route.to
             )));
         }
-        let is_meant = |link: u32, own: IpNet| match request.mode {
+        let mut is_meant = |link: u32, own: IpNet| match request.mode {
             Mode::Routed => request.uplink.is_some() && link == uplink.index,
+            // The bridge of the node's earlier plugin, during a move to the overlay.
+            Mode::Overlay => {
+                let found = kernel.link_at(link).ok().flatten();
+                link != uplink.index
+                    && own.trunc() == subnet
+                    && found.is_some_and(|link| link.is_bridge)
+            }
             // Nodes and pods may share a vSwitch.
             _ => own.trunc() == subnet,
         };
@@ -159,5 +172,5 @@ fn check_subnets(
 
 /// A single address is no network.
 pub fn overlap(own: IpNet, subnet: IpNet) -> bool {
-    own.prefix_len() < own.max_prefix_len() && (own.contains(&subnet) || subnet.contains(&own))
+    own.prefix_len() < own.max_prefix_len() && settings::overlap(own, subnet)
 }

@@ -113,6 +113,19 @@ impl Agent {
         self.through = command.iter().map(|word| (*word).to_owned()).collect();
     }
 
+    /// From its next start on, this word of its options is another.
+    pub fn replace_option(&mut self, old: &str, new: &str) {
+        let words = self.options.iter_mut();
+        words
+            .filter(|word| *word == old)
+            .for_each(|word| *word = new.to_owned());
+    }
+
+    /// From its next start on, it may not change the kernel's network, so it cannot fence.
+    pub fn run_without_net_admin(&mut self) {
+        self.run_through(&["setpriv", "--bounding-set=-net_admin"]);
+    }
+
     /// As after a reboot of its machine, whose pods the test has taken away: the kernel has another boot id.
     pub fn reboot(&mut self) {
         self.kill();

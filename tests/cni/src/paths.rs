@@ -1,7 +1,8 @@
-//! Clusters in which `berth-cni` is the main plugin. Each node is a network namespace, in the simulated VPC or on one link.
+//! Clusters in which `berth-cni` is the main plugin. Each node is a network namespace, in the simulated VPC, on one link, or behind a router.
 
 pub mod demo;
 pub mod node;
+pub mod overlay;
 pub mod packets;
 pub mod speed;
 
@@ -47,6 +48,8 @@ enum Ground {
     Lan {
         _lan: Lan,
     },
+    /// The outside host is the router.
+    Router,
 }
 
 /// The addresses of a host or a pod, IPv4 first.

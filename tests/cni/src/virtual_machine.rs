@@ -1,6 +1,6 @@
-//! Runs this very program again under Debian's kernel, which has VLAN and ipvlan as modules. qemu emulates it, so it needs no KVM.
+//! Runs this very program again under Debian's kernel, which has VLAN, ipvlan and VXLAN as modules. qemu emulates it, so it needs no KVM.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use berth_testkit::namespace::Namespace;
@@ -17,19 +17,56 @@ pub fn load_vlan_and_ipvlan() {
     run("busybox", &["modprobe", "-a", "8021q", "ipvlan"]);
 }
 
+/// The machine starts without it, too.
+pub fn load_vxlan() {
+    run("busybox", &["modprobe", "vxlan"]);
+}
+
 /// Of the kernel that this process runs on.
 pub fn has_vlan_and_ipvlan() -> bool {
-    let trial = Namespace::new("trial");
-    let lines = [
-        "link add name below type veth",
-        "link add link below type vlan id 7",
-        "link add link below type ipvlan",
-    ];
-    trial.inside(|| {
-        lines.iter().all(|line| {
-            try_run("ip", &line.split(' ').collect::<Vec<_>>())
-                .status
-                .success()
+    can_add(&[
+        "name below type veth",
+        "link below type vlan id 7",
+        "link below type ipvlan",
+    ])
+}
+
+/// Of the kernel that this process runs on.
+pub fn has_vxlan() -> bool {
+    can_add(&["type vxlan id 7 dstport 4789"])
+}
+
+/// Runs the calling test. If this kernel lacks VXLAN, it says so and runs the test under Debian's.
+pub fn with_vxlan(test: impl FnOnce()) {
+    if is_inside() {
+        load_vxlan();
+    } else if !has_vxlan() {
+        // Not eprintln, which the test harness would hide.
+        writeln!(
+            std::io::stderr(),
+            "This kernel lacks VXLAN, so the test runs under Debian's, in qemu."
+        )
+        .expect("written");
+        return run_test_again();
+    }
+    test();
+}
+
+/// Runs the calling test under Debian's kernel, where it must pass.
+pub fn run_test_again() {
+    let thread = std::thread::current();
+    let name = thread.name().expect("the harness names a test's thread");
+    let console = run_again(&format!(
+        "--exact {name} --nocapture --color never --test-threads 2"
+    ));
+    assert!(console.is_some_and(|console| console.contains(" 1 passed")));
+}
+
+fn can_add(links: &[&str]) -> bool {
+    Namespace::new("trial").inside(|| {
+        links.iter().all(|link| {
+            let words = ["link", "add"].into_iter().chain(link.split(' '));
+            try_run("ip", &Vec::from_iter(words)).status.success()
         })
     })
 }

@@ -67,7 +67,7 @@ fn a_link_that_stays_is_silenced_first() {
 fn a_link_that_speaks_is_not_said_to_be_gone() {
     on_a_link(static_addresses(), |link| {
         link.agent.kill();
-        link.agent.run_through(&["env", "PATH=/nowhere"]);
+        link.agent.run_without_net_admin();
         link.agent.restart();
         let (_pod, addresses) = left_standing(link);
         assert!(!link_gone(link));

@@ -22,7 +22,7 @@ const DOORS: &[Door] = &[
         tests: &[],
     },
     Door {
-        packages: &["netlink-packet*"],
+        packages: &["netlink-*"],
         folder: "services/datapath",
         file: None,
         tests: &[],

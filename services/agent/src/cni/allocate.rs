@@ -226,7 +226,7 @@ async fn settle(
 /// Whether a renewal opens its fence by then.
 async fn opened(agent: &Arc<Agent>, key: &Key, deadline: Instant) -> bool {
     let (fenced, key) = (Arc::clone(agent), key.clone());
-    // The fences are locked while nft runs: not on the thread that serves.
+    // The fences are locked while the kernel changes their rules: not on the thread that serves.
     let is_open = move || {
         fenced
             .kernel

@@ -76,11 +76,19 @@ async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
 
 async fn attach(call: &Call, key: &Key, request: Request) -> Result<Attachment, Box<Refusal>> {
     let (agent, begun) = (&call.agent, Instant::now());
+    if request.mode == Mode::Overlay && agent.cluster.settings.overlay.is_some() {
+        let (addresses, has_leader) = (Vec::from_iter(request.ips()), !agent.session.is_alone());
+        agent
+            .cluster
+            .wait_for_location(&addresses, has_leader)
+            .await;
+    }
     let mac = loop {
         let (request, key, shared) = (request.clone(), key.clone(), agent.clone());
         // A newer sandbox may have got the address while this one waited.
         let attached = agent.kernel.links.with(move |node| {
             let is_held = shared.pods.attachments().get(&key).is_some();
+            node.set_cluster(shared.cluster.subnets());
             is_held.then(|| node.attach(request)).transpose()
         });
         match attached.await {

@@ -1,25 +1,22 @@
-//! The fence: static addresses on networks with fencing "lease" fall silent by the kernel's own hand when the node's session is not
-//! renewed. `script` says it in nft's language, this file runs nft inside the pods' network namespaces.
+//! Decides when fences are armed, opened and closed. With fencing "lease", the kernel silences a static address when the node's session
+//! is not renewed; `berth_datapath::Fence` has the rules.
 //!
 //! Running pods on other networks are not in here, and no rule is ever made for them. What a DEL leaves standing is silenced on every network.
 
-mod script;
-
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
-use std::process::{Command, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use berth_datapath::{Fence as Rules, Side};
 use nix::net::if_::if_nametoindex;
 use tracing::{debug, info, warn};
 
 use crate::pods::record::Key;
 use crate::pods::sandbox::{Sandbox, inside};
 use crate::session::state::RENEWALS_PER_FENCE;
-use script::{Script, Side};
 
-/// All that this agent has to keep open. Every method blocks while nft runs, some milliseconds for each sandbox.
+/// All that this agent has to keep open. Every method blocks, for some milliseconds for each sandbox.
 #[derive(Debug, Default)]
 pub struct Fences {
     all: Mutex<BTreeMap<Key, Fence>>,
@@ -30,46 +27,13 @@ pub struct Fences {
 #[derive(Debug)]
 struct Fence {
     sandbox: Sandbox,
-    script: Script,
+    rules: Rules,
     /// The side that the rules name.
     open: Side,
     /// When its time began, boot-time clock; none = it was never opened, and nothing is sent.
     open_since_ms: Option<u64>,
     /// When the other side's time began, for the renewal that is under way.
     armed_ms: Option<u64>,
-    /// Whether frames are looked at too, as they leave by the interface.
-    by_interface: bool,
-}
-
-/// Whether a fence can be installed on this node; why not, if so.
-pub fn try_out() -> io::Result<()> {
-    let script = Script {
-        interface: "probe".to_owned(),
-        addresses: vec![IpAddr::from([198, 51, 100, 1])],
-    };
-    // Checked by the kernel, and not done.
-    nft(&["--check"], &script.install(false)).map(drop)
-}
-
-fn nft(options: &[&str], script: &str) -> io::Result<String> {
-    let mut child = Command::new("nft")
-        .args(options)
-        .args(["--file", "-"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(|error| io::Error::new(error.kind(), format!("nft: {error}")))?;
-    if let Some(mut input) = child.stdin.take() {
-        input.write_all(script.as_bytes())?;
-    }
-    let output = child.wait_with_output()?;
-    if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
-    }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let first = said.lines().next().unwrap_or("it failed without a word");
-    Err(io::Error::other(format!("nft: {first}")))
 }
 
 fn is_there(interface: &str) -> bool {
@@ -83,7 +47,7 @@ impl Fences {
     pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
         self.forgive(key, sandbox);
         let is_same =
-            |known: &Fence| known.sandbox == *sandbox && known.script.addresses == addresses;
+            |known: &Fence| known.sandbox == *sandbox && known.rules.addresses == addresses;
         if self.all().get(key).is_some_and(is_same) {
             return Ok(()); // asked twice; the pod may be speaking already
         }
@@ -106,7 +70,7 @@ impl Fences {
     }
 
     /// Lets the kernel's time run for a renewal that is not sent yet: for those that were never opened, and those whose time has run for
-    /// as long as there is between two renewals. So a pod that cannot wait for the next one does not cost two runs of nft for each other.
+    /// as long as there is between two renewals. So a pod that cannot wait for the next one does not cost two transactions for every other pod.
     pub fn arm(&self, timeout_ms: u64, now_ms: u64) {
         let interval_ms = timeout_ms / RENEWALS_PER_FENCE;
         self.all().retain(|key, fence| {
@@ -166,14 +130,8 @@ impl Fences {
     pub fn lift(&self, key: &Key, sandbox: &Sandbox) -> io::Result<()> {
         self.forgive(key, sandbox);
         self.all().remove(key);
-        let script = Fence::new(key, sandbox, &[])?.script;
-        inside(&sandbox.path, || {
-            let rest = script.lift(&nft(&[], "list tables\n")?);
-            match rest.is_empty() {
-                true => Ok(()),
-                false => nft(&[], &rest).map(drop),
-            }
-        })?
+        let rules = Fence::new(key, sandbox, &[]).rules;
+        inside(&sandbox.path, || rules.lift())?
     }
 
     /// Its sandbox is being taken down: it falls silent now.
@@ -181,9 +139,7 @@ impl Fences {
         let Some(fence) = self.all().remove(key) else {
             return;
         };
-        let script = fence.script.close(fence.by_interface);
-        if let Err(reason) = inside(&fence.sandbox.path, || nft(&[], &script)).and_then(|done| done)
-        {
+        if let Err(reason) = inside(&fence.sandbox.path, || fence.rules.close()).flatten() {
             // Mostly because the sandbox, or its interface, is gone already.
             debug!(container = key.container_id, %reason, "not silenced at once");
         }
@@ -250,50 +206,43 @@ impl Fences {
 // === impl Fence ===
 
 impl Fence {
-    fn new(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<Self> {
-        let script = Script {
-            interface: key.interface.clone(),
-            addresses: addresses.to_vec(),
-        };
-        if !script.is_sayable() {
-            let name = &key.interface;
-            return Err(io::Error::other(format!("nft has no word for {name:?}")));
-        }
-        Ok(Self {
+    fn new(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> Self {
+        Self {
             sandbox: sandbox.clone(),
-            script,
+            rules: Rules {
+                interface: key.interface.clone(),
+                addresses: addresses.to_vec(),
+                sees_frames: false,
+            },
             open: Side::A,
             open_since_ms: None,
             armed_ms: None,
-            by_interface: false,
-        })
+        }
     }
 
     fn install(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<Self> {
-        let mut fence = Self::new(key, sandbox, addresses)?;
+        let mut fence = Self::new(key, sandbox, addresses);
         fence.install_again()?;
         Ok(fence)
     }
 
     fn found(key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> Option<Self> {
-        let mut fence = Self::new(key, sandbox, addresses).ok()?;
-        let list = |family: &str| format!("list table {family} {}\n", fence.script.table());
-        let look = || (nft(&[], &list("inet")), nft(&[], &list("netdev")).is_ok());
-        let (listing, by_interface) = inside(&sandbox.path, look).ok()?;
-        fence.open = fence.script.open_side(&listing.ok()?)?;
-        fence.by_interface = by_interface;
+        let mut fence = Self::new(key, sandbox, addresses);
+        fence.open = inside(&sandbox.path, || fence.rules.adopt())
+            .flatten()
+            .ok()??;
         Some(fence)
     }
 
     fn install_again(&mut self) -> io::Result<()> {
-        let script = &self.script;
-        self.by_interface = inside(&self.sandbox.path, || {
-            let by_interface = is_there(&script.interface);
-            // Kernels before 5.16 do not look at frames that leave: IP, ARP and neighbour discovery are stopped all the same.
-            match nft(&[], &script.install(by_interface)) {
-                Err(_) if by_interface => nft(&[], &script.install(false)).map(|_| false),
-                done => done.map(|_| by_interface),
-            }
+        let rules = &mut self.rules;
+        inside(&self.sandbox.path, || {
+            rules.sees_frames = is_there(&rules.interface);
+            // Kernels before 5.16 do not see frames that leave. IP, ARP and neighbour discovery are stopped all the same.
+            rules.install().or_else(|_| {
+                rules.sees_frames = false;
+                rules.install()
+            })
         })??;
         (self.open, self.open_since_ms) = (Side::A, None);
         Ok(())
@@ -301,7 +250,7 @@ impl Fence {
 
     fn arm(&mut self, timeout_ms: u64, now_ms: u64) -> io::Result<()> {
         if self.try_arm(timeout_ms).is_err() {
-            // Somebody in the pod has cleared the rules: closed first, then opened with the others.
+            // A program in the pod has cleared the rules. They come back closed, and open with the others.
             self.install_again()?;
             self.try_arm(timeout_ms)?;
         }
@@ -310,20 +259,21 @@ impl Fence {
     }
 
     fn try_arm(&mut self, timeout_ms: u64) -> io::Result<()> {
-        let (script, side, known) = (&self.script, self.open.other(), self.by_interface);
-        self.by_interface = inside(&self.sandbox.path, || {
-            let made_since =
-                !known && is_there(&script.interface) && nft(&[], &script.add_interface()).is_ok();
-            let by_interface = known || made_since;
-            nft(&[], &script.arm(side, timeout_ms, by_interface)).map(|_| by_interface)
-        })??;
-        Ok(())
+        let (rules, side) = (&mut self.rules, self.open.other());
+        inside(&self.sandbox.path, || {
+            if !rules.sees_frames
+                && is_there(&rules.interface)
+                && let Err(reason) = rules.install_for_frames()
+            {
+                debug!(%reason, "the fence does not see frames that programs build themselves");
+            }
+            rules.arm(side, timeout_ms)
+        })?
     }
 
     fn open_armed(&mut self) -> io::Result<()> {
         let side = self.open.other();
-        let script = self.script.open(side, self.by_interface);
-        inside(&self.sandbox.path, || nft(&[], &script))??;
+        inside(&self.sandbox.path, || self.rules.open(side))??;
         (self.open, self.open_since_ms) = (side, self.armed_ms.take());
         Ok(())
     }

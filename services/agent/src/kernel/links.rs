@@ -3,13 +3,16 @@
 pub mod options;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use berth_datapath::{Error, Held, Mac, Node, Owner, Request};
+use berth_datapath::{Error, Held, Mac, Mode, Node, Owner, Request};
 use berth_proto::v1::{LinkOptions, MissingEni};
+use ipnet::IpNet;
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::agent::Agent;
@@ -29,10 +32,44 @@ pub struct Links {
     node: Arc<tokio::sync::Mutex<Node>>,
     /// For what a conflist leaves out.
     pub defaults: LinkOptions,
-    /// Links with static addresses, as of the last change. A renewal must not wait for the node's lock.
-    statics: Arc<Mutex<BTreeSet<Owner>>>,
+    /// As of the last change, for those who must not wait for the node's lock.
+    summary: Arc<Mutex<Summary>>,
+    keep_up_now: Notify,
     /// By the ENI's id.
     missing: Mutex<BTreeMap<String, Missing>>,
+}
+
+/// What the other parts of the agent need to know about the links.
+#[derive(Clone, Debug, Default)]
+pub struct Summary {
+    /// Links with static addresses.
+    pub statics: BTreeSet<Owner>,
+    pub static_addresses: BTreeSet<IpAddr>,
+    /// Of the pods whose packets the node forwards.
+    pub subnets: BTreeSet<IpNet>,
+    /// The largest; none = the node has no overlay pod.
+    pub overlay_mtu: Option<u32>,
+}
+
+impl Summary {
+    fn of(node: &Node) -> Self {
+        let statics = node.requests().filter(|one| one.is_static);
+        let is_forwarded =
+            |one: &&Request| matches!(one.mode, Mode::Routed | Mode::Overlay | Mode::Shared(_));
+        let forwarded = node
+            .requests()
+            .filter(is_forwarded)
+            .flat_map(|one| &one.addresses);
+        let overlay = node
+            .attachments()
+            .filter(|one| one.request.mode == Mode::Overlay);
+        Self {
+            static_addresses: statics.clone().flat_map(Request::ips).collect(),
+            statics: statics.map(|one| one.owner.clone()).collect(),
+            subnets: forwarded.map(|one| one.address.trunc()).collect(),
+            overlay_mtu: overlay.map(|one| one.mtu).max(),
+        }
+    }
 }
 
 #[derive(Clone)]
@@ -63,9 +100,10 @@ fn detach(node: &mut Node, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
 impl Links {
     pub fn new(node: Node, defaults: LinkOptions) -> Self {
         Self {
+            summary: Arc::new(Mutex::new(Summary::of(&node))),
+            keep_up_now: Notify::new(),
             node: Arc::new(tokio::sync::Mutex::new(node)),
             defaults,
-            statics: Arc::default(),
             missing: Mutex::default(),
         }
     }
@@ -75,15 +113,10 @@ impl Links {
         work: impl FnOnce(&mut Node) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let mut node = Arc::clone(&self.node).lock_owned().await;
-        let statics = Arc::clone(&self.statics);
+        let summary = Arc::clone(&self.summary);
         let done = spawn_blocking(move || {
             let done = work(&mut node);
-            let now = node
-                .requests()
-                .filter(|one| one.is_static)
-                .map(|one| one.owner.clone())
-                .collect();
-            *statics.lock().unwrap_or_else(PoisonError::into_inner) = now;
+            *summary.lock().unwrap_or_else(PoisonError::into_inner) = Summary::of(&node);
             done
         })
         .await;
@@ -95,11 +128,16 @@ impl Links {
         })
     }
 
-    pub fn statics(&self) -> BTreeSet<Owner> {
-        self.statics
+    pub fn summary(&self) -> Summary {
+        self.summary
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
+    }
+
+    /// Starts the next round of the upkeep early.
+    pub fn keep_up_now(&self) {
+        self.keep_up_now.notify_one();
     }
 
     /// None = another plugin has made the link.
@@ -124,7 +162,7 @@ impl Links {
     }
 
     /// The addresses that each link was given, on a thread that may block.
-    pub fn addresses(&self) -> BTreeMap<Owner, Vec<std::net::IpAddr>> {
+    pub fn addresses(&self) -> BTreeMap<Owner, Vec<IpAddr>> {
         self.node
             .blocking_lock()
             .requests()
@@ -187,10 +225,20 @@ impl Links {
 
 /// Restores what was flushed and removes orphans, for ever.
 pub async fn run(agent: Arc<Agent>) {
+    // The first check says which subnets are behind a router. The sender lives as long as the agent.
+    drop(
+        agent
+            .cluster
+            .report
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await,
+    );
     loop {
         let shared = Arc::clone(&agent);
         let round = agent.kernel.links.with(move |node| {
             if node.is_used() {
+                node.set_cluster(shared.cluster.subnets());
                 node.keep_up(held(&shared).as_ref())?;
             }
             shared.kernel.links.look_for_enis(node)
@@ -198,15 +246,17 @@ pub async fn run(agent: Arc<Agent>) {
         if let Err(reason) = round.await {
             warn!(%reason, "the pods' links were not looked after; the agent tries again");
         }
-        sleep(UPKEEP_EVERY).await;
+        drop(timeout(UPKEEP_EVERY, agent.kernel.links.keep_up_now.notified()).await);
     }
 }
 
 fn held(agent: &Agent) -> Option<Held> {
     let has_session = agent.session.right() != Right::None;
     let attachments = agent.pods.attachments();
-    let all = attachments
-        .iter()
-        .map(|(key, one)| (owner(key), has_session || !one.is_fenced()));
+    let all = attachments.iter().map(|(key, one)| {
+        let has_moved = |address: &IpAddr| agent.cluster.has_moved(*address, one.generation);
+        let may_send = (has_session || !one.is_fenced()) && !one.addresses.iter().any(has_moved);
+        (owner(key), may_send)
+    });
     attachments.is_synced().then(|| all.collect())
 }

@@ -6,7 +6,7 @@ mod packet;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -29,6 +29,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// One announcement may be lost, or come while a switch still learns (RFC 5227 §2.3 sends two).
 const ANNOUNCEMENTS: u32 = 3;
 const BETWEEN_ANNOUNCEMENTS: Duration = Duration::from_millis(200);
+const PING_TRIES: u32 = 2;
+const PING_ANSWERED_WITHIN: Duration = Duration::from_millis(300);
+const ETHERNET_HEADER_BYTES: usize = 14;
 /// Longer than any frame that is waited for; the rest of a longer one is cut off.
 const FRAME_BYTES: usize = 128;
 
@@ -69,6 +72,39 @@ pub fn who_has(addresses: &[IpAddr], wait: Duration) -> io::Result<Vec<(IpAddr, 
         link.close();
     }
     Ok(found)
+}
+
+/// Asks hosts by ARP, in packets of at least `bytes`. Each target is an address and, if it is known, its host's MAC. Returns the MAC that
+/// answered for each.
+pub fn ping(
+    interface: &str,
+    source: Ipv4Addr,
+    targets: &[(Ipv4Addr, Option<Mac>)],
+    bytes: usize,
+) -> io::Result<Vec<Option<Mac>>> {
+    let (link, mut answers) = (Link::open(interface, eth::ARP)?, vec![None; targets.len()]);
+    for _ in 0..PING_TRIES {
+        for ((address, mac), _) in targets
+            .iter()
+            .zip(&answers)
+            .filter(|(_, answer)| answer.is_none())
+        {
+            let mut frame = packet::request(link.own, source, *address, *mac);
+            frame.resize(frame.len().max(ETHERNET_HEADER_BYTES + bytes), 0);
+            // A frame that the node itself drops counts as lost.
+            drop(link.send(&frame));
+        }
+        let until = Instant::now() + PING_ANSWERED_WITHIN;
+        while answers.contains(&None)
+            && let Some(frame) = link.receive(until)?
+        {
+            for ((address, mac), answer) in targets.iter().zip(&mut answers) {
+                let sender = packet::claimant(&frame, (*address).into());
+                *answer = answer.or(sender.filter(|sender| mac.is_none_or(|mac| mac == *sender)));
+            }
+        }
+    }
+    Ok(answers)
 }
 
 /// Waits until these addresses stand on the interface, then tells everybody on its link. In the calling thread's namespace. False if

@@ -1,16 +1,14 @@
 //! Pods' network namespaces: entering one, seeing which addresses stand in it, and whether it is there at all.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::thread;
 
+use berth_datapath::Namespace;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// The file system of which every namespace is a file (linux/magic.h).
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
@@ -31,14 +29,7 @@ pub struct Sandbox {
 
 /// Runs `work` on a thread of its own inside a network namespace, and waits for it.
 pub fn inside<T: Send>(path: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
-    let namespace = File::open(path)?;
-    let enter_and_work = || {
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-        Ok(work())
-    };
-    // The thread ends with its work: nobody else is ever in a pod's namespace by mistake.
-    let outcome = thread::scope(|scope| scope.spawn(enter_and_work).join());
-    outcome.unwrap_or_else(|_| Err(io::Error::other("the work in the pod's namespace panicked")))
+    Namespace::at(path)?.run(work)
 }
 
 /// In the calling thread's namespace.
@@ -53,16 +44,15 @@ pub fn standing() -> io::Result<Standing> {
     Ok(getifaddrs()?.filter_map(one).collect())
 }
 
-/// In each of these. None = it is gone or cannot be looked into, or it is the caller's own, which is no pod's. One thread visits all: to make a thread
-/// costs more than to look.
+/// In each of these. None = it is gone or cannot be entered, or it is the caller's own, which is no pod's.
 pub fn standing_in(sandboxes: &[Sandbox]) -> Vec<Option<Standing>> {
-    let own = fs::metadata("/proc/thread-self/ns/net").map(|own| own.ino());
-    let own = own.ok();
-    let look = |sandbox: &Sandbox| enter_and_look(sandbox, own).ok().flatten();
-    let visit = || sandboxes.iter().map(look).collect::<Vec<_>>();
-    // The thread ends with its work: nobody else is ever in a pod's namespace by mistake.
-    let visited = thread::scope(|scope| scope.spawn(visit).join());
-    visited.unwrap_or_default()
+    let own = Namespace::current().map(|own| own.inode).ok();
+    let look = |sandbox: &Sandbox| {
+        let namespace = Namespace::at(&sandbox.path).ok()?;
+        let is_pods = namespace.inode == sandbox.inode && Some(namespace.inode) != own;
+        is_pods.then(|| namespace.run(standing).flatten().ok())?
+    };
+    sandboxes.iter().map(look).collect()
 }
 
 /// In every network namespace of the machine: those that are mounted somewhere, and those that processes live in.
@@ -82,23 +72,17 @@ pub fn standing_in_all() -> io::Result<BTreeSet<IpAddr>> {
             namespaces.insert(found.ino(), path);
         }
     }
-    let visit = || {
-        let mut all = BTreeSet::new();
-        for path in namespaces.values() {
-            let namespace = match File::open(path) {
-                Ok(namespace) => namespace,
-                // Its last process has ended.
-                Err(_) if !path.exists() => continue,
-                Err(reason) => return Err(reason),
-            };
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-            all.extend(standing()?.into_iter().map(|(_, address)| address));
-        }
-        Ok(all)
-    };
-    // The thread ends with its work: nobody else is ever in a pod's namespace by mistake.
-    let visited = thread::scope(|scope| scope.spawn(visit).join());
-    visited.unwrap_or_else(|_| Err(io::Error::other("the look into all namespaces panicked")))
+    let mut all = BTreeSet::new();
+    for path in namespaces.values() {
+        let found = match Namespace::at(path) {
+            Ok(namespace) => namespace.run(standing)??,
+            // Its last process has ended.
+            Err(_) if !path.exists() => continue,
+            Err(reason) => return Err(reason),
+        };
+        all.extend(found.into_iter().map(|(_, address)| address));
+    }
+    Ok(all)
 }
 
 /// Where a line of mountinfo (proc(5)) has a network namespace: "… 0:4 net:[4026532412] /run/netns/a rw … - nsfs nsfs rw".
@@ -108,16 +92,6 @@ fn mounted_namespace(line: &str) -> Option<PathBuf> {
     // A space in a path is written so.
     root.starts_with("net:[")
         .then(|| PathBuf::from(path.replace("\\040", " ")))
-}
-
-fn enter_and_look(sandbox: &Sandbox, own: Option<u64>) -> io::Result<Option<Standing>> {
-    let namespace = File::open(&sandbox.path)?;
-    let inode = namespace.metadata()?.ino();
-    if inode != sandbox.inode || Some(inode) == own {
-        return Ok(None);
-    }
-    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
-    standing().map(Some)
 }
 
 // === impl Sandbox ===

@@ -250,7 +250,9 @@ async fn silence(agent: &Arc<Agent>, waiting: &Pending, is_first: bool) -> bool 
         let is_back = || agent.pods.attachments().get(&key).is_some_and(is_later);
         match &agent.kernel.fences {
             Some(fences) => fences.silence(&key, &sandbox, &addresses, is_back),
-            None => Err(io::Error::other("nft or the kernel cannot do it here")),
+            None => Err(io::Error::other(
+                "this node cannot fence; the agent's log says why at its start",
+            )),
         }
     });
     match silenced.await {

@@ -224,7 +224,8 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
 async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> bool {
     let (absent, living, sent_at_ms) = arm(agent, grant).await;
     let (returned, returned_revision) = agent.session.warm_pool.expect_list();
-    let announced = agent.kernel.links.statics();
+    let announced = agent.kernel.links.summary().statics;
+    let (endpoint, network_problems) = agent.cluster.for_renewal();
     let (open, differences) = {
         let attachments = agent.pods.attachments();
         // The node draws the packets of these, so it must hear of their end as with a fence.
@@ -253,8 +254,8 @@ async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> 
         sent_at_ms,
         living,
         missing_enis: agent.kernel.links.missing_enis(),
-        endpoint: None,
-        network_problems: Vec::new(),
+        endpoint,
+        network_problems,
     };
     // Later than the arming: the kernel's time began first.
     let sent_ms = boot_time_ms();

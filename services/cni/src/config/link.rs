@@ -1,8 +1,9 @@
 //! The keys of `berth-cni` as the main plugin.
 
 use berth_address::parse;
-use berth_proto::v1::LinkOptions;
+use berth_proto::v1::{LinkOptions, PortMapping};
 use ipnet::IpNet;
+use serde_json::Value;
 
 use super::section::Section;
 use super::{Ipam, PLUGIN_TYPE, Route, Server, ipam, spelling};
@@ -17,7 +18,15 @@ const KEYS: [&str; 7] = [
     "ip_stack",
     "ipMasq",
 ];
-const MODES: [&str; 5] = ["routed", "shared", "ipvlan", "exclusive", "trunk"];
+const MODES: [&str; 6] = [
+    "routed",
+    "shared",
+    "ipvlan",
+    "exclusive",
+    "trunk",
+    "overlay",
+];
+const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 const STACKS: [&str; 3] = ["ipv4", "ipv6", "dual"];
 /// What a veth can have.
 const MTU: std::ops::RangeInclusive<u64> = 68..=65_535;
@@ -52,6 +61,58 @@ pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
         ip_stack: one_of(top, "ip_stack", &STACKS)?,
         masquerade: top.truth("ipMasq")?.unwrap_or(false),
         vlan_only: false,
+        port_mappings: port_mappings(top)?,
+    })
+}
+
+/// Runtimes pass them to a plugin that has the capability `portMappings`.
+fn port_mappings(top: &Section<'_>) -> Result<Vec<PortMapping>, Error> {
+    let runtime = top.section("runtimeConfig")?;
+    let Some(listed) = runtime
+        .as_ref()
+        .and_then(|runtime| runtime.value("portMappings"))
+    else {
+        return Ok(Vec::new());
+    };
+    let read = listed
+        .as_array()
+        .and_then(|all| all.iter().map(port_mapping).collect());
+    read.ok_or_else(|| {
+        Error::config(format!(
+            "runtimeConfig.portMappings is {listed}; it must be a list whose entries have a hostPort and a containerPort from 1 to 65535, and may have a hostIP and a protocol ({})",
+            PROTOCOLS.join(", ")
+        ))
+    })
+}
+
+fn port_mapping(entry: &Value) -> Option<PortMapping> {
+    // containerd writes "HostPort" and CRI-O "hostPort"; plugins in Go take both.
+    let value = |key: &str| {
+        let mut all = entry.as_object()?.iter();
+        all.find_map(|(name, value)| {
+            (name.eq_ignore_ascii_case(key) && !value.is_null()).then_some(value)
+        })
+    };
+    let text = |key| value(key).map_or(Some(""), Value::as_str).map(str::trim);
+    let port = |key| {
+        u16::try_from(value(key)?.as_u64()?)
+            .ok()
+            .filter(|port| *port != 0)
+    };
+    let protocol = match text("protocol")? {
+        "" => PROTOCOLS[0],
+        named => PROTOCOLS
+            .into_iter()
+            .find(|known| known.eq_ignore_ascii_case(named))?,
+    };
+    Some(PortMapping {
+        protocol: protocol.to_owned(),
+        host_address: match text("hostIP")? {
+            "" => String::new(),
+            address => parse::address(address).ok()?.to_string(),
+        },
+        host_port: port("hostPort")?.into(),
+        container_port: port("containerPort")?.into(),
     })
 }
 

@@ -1,18 +1,13 @@
-//! Everything beside links that a data path consists of, as values that can be added, listed and removed.
+//! Everything beside links and nftables that a data path consists of, as values that can be added and removed.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::{fmt, fs};
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
-use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
-use netlink_packet_route::neighbour::{NeighbourFlags, NeighbourMessage};
-use netlink_packet_route::route::RouteMessage;
-use netlink_packet_route::rule::RuleMessage;
 use rustix::io::Errno;
 
-use super::message::{family, host_address, neighbour, read, route, rule};
+use super::message::{any_route, encode};
 use super::{Kernel, Message};
 use crate::Mac;
 use crate::error::{During, Error};
@@ -22,6 +17,13 @@ pub const MAIN: u32 = 254;
 /// Packets with this bit leave by the node's own routes. AWS's plugin uses it for the same, so other programs avoid it.
 pub const MARK: u32 = 0x80;
 
+/// Marks routes, rules and proxy entries as Berth's: `ip route show table all proto 98`. Each part removes only its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    Overlay = 97,
+    Pods = 98,
+}
+
 /// They sort in an order in which they can be added.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
@@ -30,12 +32,22 @@ pub enum Item {
         path: String,
         value: &'static str,
     },
+    Mtu {
+        link: u32,
+        mtu: u32,
+    },
     Up {
         link: u32,
     },
     Address {
         link: u32,
         address: IpAddr,
+    },
+    /// A VXLAN device sends frames for this MAC to that node.
+    Fdb {
+        link: u32,
+        mac: Mac,
+        node: IpAddr,
     },
     Neighbour {
         link: u32,
@@ -47,6 +59,11 @@ pub enum Item {
         to: IpNet,
         link: u32,
         table: u32,
+        metric: u32,
+    },
+    /// A route in the main table that refuses packets.
+    Unreachable {
+        to: IpNet,
         metric: u32,
     },
     Rule {
@@ -63,7 +80,8 @@ pub enum Item {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Selector {
-    From(IpAddr),
+    From(IpNet),
+    To(IpNet),
     All { is_ipv6: bool },
     Marked { is_ipv6: bool },
 }
@@ -74,169 +92,66 @@ pub fn setting(path: &str) -> Option<String> {
     Some(text.trim().to_owned())
 }
 
+/// A setting of one link, or of "all".
+pub fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
+    let path = format!("{folder}/{link}/{key}");
+    Item::Setting { path, value }
+}
+
 impl Kernel {
-    /// What is there already is no error.
+    /// An item that exists already is no error.
     pub fn add(&mut self, item: &Item) -> Result<(), Error> {
-        let (message, flags) = match *item {
+        let flags = match *item {
             // A write has side effects even if nothing changes.
             Item::Setting { ref path, value } if setting(path).as_deref() == Some(value) => {
                 return Ok(());
             }
             Item::Setting { ref path, value } => {
+                if path == "ipv6/conf/all/forwarding" {
+                    crate::host::keep_router_advertisements(self);
+                }
                 return fs::write(format!("/proc/sys/net/{path}"), value)
                     .during(format_args!("write {item}"));
             }
+            Item::Mtu { link, mtu } => return self.set_mtu(link, mtu),
             Item::Up { link } => return self.set_up(link, true),
-            Item::Address { link, address } => {
-                (Message::NewAddress(host_address(link, address)), NLM_F_EXCL)
-            }
-            Item::Neighbour { link, address, mac } => (
-                Message::NewNeighbour(neighbour(link, address, Some(mac))),
-                NLM_F_REPLACE,
-            ),
-            Item::Proxy { link, address } => (
-                Message::NewNeighbour(neighbour(link, address, None)),
-                NLM_F_REPLACE,
-            ),
-            Item::Route {
-                via,
-                to,
-                link,
-                table,
-                metric,
-            } => (Message::NewRoute(route(via, to, link, table, metric)), 0),
-            Item::Rule {
-                priority,
-                selector,
-                table,
-            } => (
-                Message::NewRule(rule(priority, selector, table)),
-                NLM_F_EXCL,
-            ),
+            Item::Address { .. } | Item::Rule { .. } => NLM_F_EXCL,
+            Item::Fdb { .. } | Item::Neighbour { .. } | Item::Proxy { .. } => NLM_F_REPLACE,
+            // The overlay has its tables to itself, and a moved address must never be without a route.
+            Item::Route { .. } if self.protocol == Protocol::Overlay => NLM_F_REPLACE,
+            Item::Route { .. } | Item::Unreachable { .. } => 0,
         };
-        match self
-            .ask(message, NLM_F_CREATE | flags)
-            .during(format_args!("add {item}"))
-        {
+        let Some(message) = encode(item, self.protocol, true) else {
+            return Ok(());
+        };
+        let added = self.ask(message, NLM_F_CREATE | flags);
+        match added.during(format_args!("add {item}")) {
             Err(error) if !error.is(Errno::EXIST) => Err(error),
             _ => Ok(()),
         }
     }
 
-    /// What is gone already is no error. Addresses and neighbours go with their link; others may rely on a setting by now.
+    /// An item that is gone already is no error. Settings stay, because other programs may rely on them by now.
     pub fn remove(&mut self, item: &Item) -> Result<(), Error> {
-        let message = match *item {
-            Item::Proxy { link, address } => Message::DelNeighbour(neighbour(link, address, None)),
-            Item::Route {
-                via,
-                to,
-                link,
-                table,
-                metric,
-            } => Message::DelRoute(route(via, to, link, table, metric)),
-            Item::Rule {
-                priority,
-                selector,
-                table,
-            } => Message::DelRule(rule(priority, selector, table)),
-            _ => return Ok(()),
-        };
-        match self.ask(message, 0).during(format_args!("remove {item}")) {
-            Err(error)
-                if ![Errno::NOENT, Errno::SRCH, Errno::NODEV]
-                    .iter()
-                    .any(|gone| error.is(*gone)) =>
-            {
-                Err(error)
-            }
+        encode(item, self.protocol, false).map_or(Ok(()), |message| self.delete(message, item))
+    }
+
+    /// Removes the route to one address, whatever its next hop.
+    pub fn remove_route(&mut self, to: IpAddr, table: u32) -> Result<(), Error> {
+        let message = Message::DelRoute(any_route(to.into(), table, self.protocol));
+        self.delete(message, format_args!("route {to}"))
+    }
+
+    pub(super) fn delete(
+        &mut self,
+        message: Message,
+        what: impl fmt::Display,
+    ) -> Result<(), Error> {
+        let gone = [Errno::NOENT, Errno::SRCH, Errno::NODEV, Errno::ADDRNOTAVAIL];
+        match self.ask(message, 0).during(format_args!("remove {what}")) {
+            Err(error) if !gone.iter().any(|errno| error.is(*errno)) => Err(error),
             _ => Ok(()),
         }
-    }
-
-    /// All but settings, and whether each has Berth's mark.
-    pub fn items(&mut self) -> Result<BTreeMap<Item, bool>, Error> {
-        let mut proxies = NeighbourMessage::default();
-        proxies.header.flags = NeighbourFlags::Proxy;
-        let mut items = BTreeMap::new();
-        for question in [
-            Message::GetRoute(RouteMessage::default()),
-            Message::GetRule(RuleMessage::default()),
-            Message::GetNeighbour(NeighbourMessage::default()),
-            Message::GetNeighbour(proxies),
-        ] {
-            for (item, is_own) in self.dump(question)?.into_iter().filter_map(read) {
-                *items.entry(item).or_default() |= is_own;
-            }
-        }
-        let addresses = self
-            .addresses()?
-            .into_iter()
-            .map(|(link, net)| Item::Address {
-                link,
-                address: net.addr(),
-            });
-        let up = self
-            .links()?
-            .into_iter()
-            .filter(|link| link.is_up)
-            .map(|link| Item::Up { link: link.index });
-        items.extend(addresses.chain(up).map(|item| (item, false)));
-        Ok(items)
-    }
-
-    /// Global ones, each with its link.
-    pub fn addresses(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
-        let global = |message| {
-            let Message::NewAddress(AddressMessage {
-                header, attributes, ..
-            }) = message
-            else {
-                return None;
-            };
-            // The local one follows the peer's, if both are there.
-            let address = attributes
-                .into_iter()
-                .rev()
-                .find_map(|attribute| match attribute {
-                    AddressAttribute::Address(address) | AddressAttribute::Local(address) => {
-                        Some(address)
-                    }
-                    _ => None,
-                });
-            let net = IpNet::new(address?, header.prefix_len).ok()?;
-            (header.scope == AddressScope::Universe).then_some((header.index, net))
-        };
-        Ok(self
-            .dump(Message::GetAddress(AddressMessage::default()))?
-            .into_iter()
-            .filter_map(global)
-            .collect())
-    }
-
-    /// The link of the best default route, of IPv4 if there is one.
-    pub fn default_link(&mut self) -> Result<Option<u32>, Error> {
-        for is_ipv6 in [false, true] {
-            let mut question = RouteMessage::default();
-            question.header.address_family = family(is_ipv6);
-            let routes = self
-                .dump(Message::GetRoute(question))?
-                .into_iter()
-                .filter_map(read);
-            let defaults = routes.filter_map(|(item, _)| match item {
-                Item::Route {
-                    to,
-                    link,
-                    table: MAIN,
-                    metric,
-                    ..
-                } if to.prefix_len() == 0 => Some((metric, link)),
-                _ => None,
-            });
-            if let Some((_, link)) = defaults.min() {
-                return Ok(Some(link));
-            }
-        }
-        Ok(None)
     }
 }
 
@@ -244,20 +159,28 @@ impl Item {
     /// Whether it serves only the pod that has this address.
     pub fn is_for(&self, pod: IpAddr) -> bool {
         match self {
-            Self::Proxy { address, .. }
+            Self::Proxy { address, .. } => *address == pod,
+            Self::Route { to: network, .. }
             | Self::Rule {
-                selector: Selector::From(address),
+                selector: Selector::From(network),
                 ..
-            } => *address == pod,
-            Self::Route { to, .. } => *to == IpNet::from(pod),
+            } => *network == IpNet::from(pod),
             _ => false,
         }
     }
 
-    pub fn is_among(&self, present: &BTreeMap<Self, bool>) -> bool {
+    /// Whether the kernel stores it with a [`Protocol`].
+    pub fn has_protocol(&self) -> bool {
+        matches!(
+            self,
+            Self::Route { .. } | Self::Unreachable { .. } | Self::Rule { .. } | Self::Proxy { .. }
+        )
+    }
+
+    pub fn is_among(&self, present: &std::collections::BTreeSet<Self>) -> bool {
         match self {
             Self::Setting { path, value } => setting(path).as_deref() == Some(value),
-            item => present.contains_key(item),
+            item => present.contains(item),
         }
     }
 }
@@ -267,8 +190,10 @@ impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { path, value } => write!(f, "sysctl net/{path}={value}"),
+            Self::Mtu { link, mtu } => write!(f, "mtu {mtu} of link {link}"),
             Self::Up { link } => write!(f, "state UP of link {link}"),
             Self::Address { address, .. } => write!(f, "address {address}"),
+            Self::Fdb { mac, node, .. } => write!(f, "fdb {mac} dst {node}"),
             Self::Neighbour { address, mac, .. } => write!(f, "neighbour {address} lladdr {mac}"),
             Self::Proxy { address, .. } => write!(f, "proxy neighbour {address}"),
             Self::Route {
@@ -278,14 +203,14 @@ impl fmt::Display for Item {
                 ..
             } => write!(f, "route {to} via {via} table {table}"),
             Self::Route { to, table, .. } => write!(f, "route {to} table {table}"),
+            Self::Unreachable { to, .. } => write!(f, "route unreachable {to}"),
             Self::Rule {
                 priority,
                 selector,
                 table,
             } => match selector {
-                Selector::From(address) => {
-                    write!(f, "rule {priority} from {address} lookup {table}")
-                }
+                Selector::From(from) => write!(f, "rule {priority} from {from} lookup {table}"),
+                Selector::To(to) => write!(f, "rule {priority} to {to} lookup {table}"),
                 Selector::All { .. } => write!(f, "rule {priority} lookup {table}"),
                 Selector::Marked { .. } => {
                     write!(f, "rule {priority} fwmark {MARK:#x} lookup {table}")

@@ -1,11 +1,12 @@
 //! Finds, makes, moves and deletes links.
 
+use std::net::IpAddr;
 use std::os::fd::AsRawFd;
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::link::{
-    InfoData, InfoIpVlan, InfoKind, InfoVeth, InfoVlan, IpVlanMode, LinkAttribute as Attribute,
-    LinkFlags, LinkInfo, LinkMessage,
+    InfoData, InfoIpVlan, InfoKind, InfoVeth, InfoVlan, InfoVxlan, IpVlanMode,
+    LinkAttribute as Attribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use rustix::io::Errno;
 
@@ -13,22 +14,39 @@ use super::{Kernel, Message, Namespace};
 use crate::attachment::{Mac, Veth};
 use crate::error::{During, Error};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     pub index: u32,
     pub name: String,
     pub mac: Mac,
     pub mtu: u32,
     pub is_up: bool,
+    pub is_loopback: bool,
     /// It may have the MAC of a link below it, so it is no ENI.
     pub is_stacked: bool,
+    pub is_bridge: bool,
+    /// 0 = the driver names no limit.
+    pub max_mtu: u32,
+    /// The bridge or bond of which it is a port.
+    pub controller: Option<u32>,
+    pub vxlan: Option<Vxlan>,
+}
+
+/// What cannot be changed of a VXLAN device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Vxlan {
+    pub vni: u32,
+    pub port: u16,
+    /// The source of its packets.
+    pub local: IpAddr,
 }
 
 /// A link on top of an ENI.
 #[derive(Clone, Copy, Debug)]
 pub enum Stacked {
     Ipvlan,
-    Vlan(u16, Mac),
+    /// It has the trunk's MAC, the only source that the VPC is known to accept.
+    Vlan(u16),
 }
 
 impl Link {
@@ -39,6 +57,7 @@ impl Link {
         let mut link = Self {
             index: message.header.index,
             is_up: message.header.flags.contains(LinkFlags::Up),
+            is_loopback: message.header.flags.contains(LinkFlags::Loopback),
             ..Self::default()
         };
         let is_stacked =
@@ -48,15 +67,45 @@ impl Link {
                 Attribute::IfName(name) => link.name = name,
                 Attribute::Mtu(mtu) => link.mtu = mtu,
                 Attribute::Address(bytes) => link.mac = Mac(bytes.try_into().unwrap_or_default()),
-                Attribute::LinkInfo(infos) => link.is_stacked = infos.iter().any(is_stacked),
+                Attribute::MaxMtu(mtu) => link.max_mtu = mtu,
+                Attribute::Controller(index) => link.controller = Some(index),
+                Attribute::LinkInfo(infos) => {
+                    link.is_stacked = infos.iter().any(is_stacked);
+                    link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
+                    link.vxlan = infos.iter().find_map(Vxlan::of);
+                }
                 _ => {}
             }
         }
         Some(link)
     }
 
+    /// Such links may have a copy of the node's address.
+    pub fn is_berths(&self) -> bool {
+        self.mac.marks(&self.name) || self.name == crate::DEVICE
+    }
+
     pub fn is_eni(&self, mac: Mac) -> bool {
         self.mac == mac && !self.is_stacked
+    }
+}
+
+impl Vxlan {
+    fn of(info: &LinkInfo) -> Option<Self> {
+        let LinkInfo::Data(InfoData::Vxlan(infos)) = info else {
+            return None;
+        };
+        let (mut vni, mut port, mut local) = (0, 0, None);
+        for info in infos {
+            match *info {
+                InfoVxlan::Id(id) => vni = id,
+                InfoVxlan::Port(number) => port = number,
+                InfoVxlan::Local(address) => local = Some(address.into()),
+                InfoVxlan::Local6(address) => local = Some(address.into()),
+                _ => {}
+            }
+        }
+        local.map(|local| Self { vni, port, local })
     }
 }
 
@@ -77,8 +126,7 @@ fn within(namespace: &Namespace) -> Attribute {
 
 impl Kernel {
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
-        let all = self.dump(Message::GetLink(LinkMessage::default()))?;
-        Ok(all.into_iter().filter_map(Link::of).collect())
+        self.dump(Message::GetLink(LinkMessage::default()), Link::of)
     }
 
     pub fn link(&mut self, name: &str) -> Result<Option<Link>, Error> {
@@ -145,12 +193,38 @@ impl Kernel {
                 InfoKind::IpVlan,
                 InfoData::IpVlan(vec![InfoIpVlan::Mode(IpVlanMode::L2)]),
             )),
-            Stacked::Vlan(id, mac) => attributes.extend([
-                Attribute::Address(mac.0.to_vec()),
-                kind(InfoKind::Vlan, InfoData::Vlan(vec![InfoVlan::Id(id)])),
-            ]),
+            Stacked::Vlan(id) => {
+                attributes.push(kind(InfoKind::Vlan, InfoData::Vlan(vec![InfoVlan::Id(id)])));
+            }
         }
         self.create(message(0, attributes), name)
+    }
+
+    pub fn add_vxlan(&mut self, name: &str, mac: Mac, vxlan: Vxlan) -> Result<(), Error> {
+        let infos = vec![
+            InfoVxlan::Id(vxlan.vni),
+            InfoVxlan::Port(vxlan.port),
+            InfoVxlan::Learning(false),
+            match vxlan.local {
+                IpAddr::V4(local) => InfoVxlan::Local(local),
+                IpAddr::V6(local) => InfoVxlan::Local6(local),
+            },
+        ];
+        let attributes = vec![
+            Attribute::IfName(name.to_owned()),
+            Attribute::Address(mac.0.to_vec()),
+            kind(InfoKind::Vxlan, InfoData::Vxlan(infos)),
+        ];
+        self.create(message(0, attributes), name)
+    }
+
+    pub fn set_mtu(&mut self, index: u32, mtu: u32) -> Result<(), Error> {
+        self.ask(
+            Message::SetLink(message(index, vec![Attribute::Mtu(mtu)])),
+            0,
+        )
+        .map(drop)
+        .during(format_args!("set the MTU of link {index} to {mtu}"))
     }
 
     fn create(&mut self, link: LinkMessage, name: &str) -> Result<(), Error> {

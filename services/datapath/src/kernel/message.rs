@@ -4,20 +4,18 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage};
+use netlink_packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, AddressScope};
 use netlink_packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    RouteVia,
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::{Item, MAIN, MARK, Message, Selector};
+use super::{Item, MAIN, MARK, Message, Protocol, Selector};
 use crate::Mac;
-
-/// Marks routes, rules and proxy entries as Berth's: `ip route show table all proto 98`.
-const OWN: RouteProtocol = RouteProtocol::Other(98);
 
 pub fn family(is_ipv6: bool) -> AddressFamily {
     if is_ipv6 {
@@ -27,82 +25,156 @@ pub fn family(is_ipv6: bool) -> AddressFamily {
     }
 }
 
-fn bits(address: IpAddr) -> u8 {
-    IpNet::from(address).prefix_len()
+pub fn protocol(own: Protocol) -> RouteProtocol {
+    RouteProtocol::from(own as u8)
+}
+
+pub fn ip(address: RouteAddress) -> Option<IpAddr> {
+    match address {
+        RouteAddress::Inet(address) => Some(address.into()),
+        RouteAddress::Inet6(address) => Some(address.into()),
+        _ => None,
+    }
+}
+
+/// The message that adds or removes the item; none for settings and a link's state.
+pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
+    use Message::*;
+    fn either<T>(adds: bool, [add, remove]: [fn(T) -> Message; 2], body: T) -> Option<Message> {
+        Some(if adds { add(body) } else { remove(body) })
+    }
+    let neighbours = [NewNeighbour, DelNeighbour];
+    match *item {
+        Item::Setting { .. } | Item::Mtu { .. } | Item::Up { .. } => None,
+        Item::Address { link, address: ip } => {
+            either(adds, [NewAddress, DelAddress], address(link, ip.into()))
+        }
+        Item::Fdb { link, mac, node } => {
+            let mut entry = neighbour(link, node, link_layer(mac));
+            (entry.header.family, entry.header.flags) =
+                (AddressFamily::Bridge, NeighbourFlags::Own);
+            either(adds, neighbours, entry)
+        }
+        Item::Neighbour { link, address, mac } => {
+            either(adds, neighbours, neighbour(link, address, link_layer(mac)))
+        }
+        Item::Proxy { link, address } => {
+            let mut entry = neighbour(link, address, NeighbourAttribute::Protocol(protocol(own)));
+            entry.header.flags = NeighbourFlags::Proxy;
+            either(adds, neighbours, entry)
+        }
+        Item::Route {
+            via,
+            to,
+            link,
+            table,
+            metric,
+        } => {
+            let mut route = through(any_route(to, table, own), via, link);
+            route.attributes.push(RouteAttribute::Priority(metric));
+            either(adds, [NewRoute, DelRoute], route)
+        }
+        Item::Unreachable { to, metric } => {
+            let mut route = any_route(to, MAIN, own);
+            (route.header.kind, route.header.scope) =
+                (RouteType::Unreachable, RouteScope::Universe);
+            route.attributes.push(RouteAttribute::Priority(metric));
+            either(adds, [NewRoute, DelRoute], route)
+        }
+        Item::Rule {
+            priority,
+            selector,
+            table,
+        } => either(
+            adds,
+            [NewRule, DelRule],
+            rule(priority, selector, table, own),
+        ),
+    }
 }
 
 /// The ledger has made sure that it is unique; duplicate address detection would only cost a second.
-pub fn host_address(link: u32, address: IpAddr) -> AddressMessage {
-    let mut message = AddressMessage::default();
+pub fn address(link: u32, network: IpNet) -> AddressMessage {
+    let (address, mut message) = (network.addr(), AddressMessage::default());
     message.header.family = family(address.is_ipv6());
-    message.header.prefix_len = bits(address);
+    message.header.prefix_len = network.prefix_len();
     message.header.index = link;
-    let flags = AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute);
+    if matches!(address, IpAddr::V4(address) if address.is_link_local()) {
+        // The node answers ARP for the pods' gateway, but must never choose it as a source.
+        message.header.scope = AddressScope::Host;
+    }
     message.attributes = vec![
         AddressAttribute::Local(address),
         AddressAttribute::Address(address),
-        flags,
+        AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute),
     ];
     message
 }
 
-/// Without a MAC it is a proxy entry.
-pub fn neighbour(link: u32, address: IpAddr, mac: Option<Mac>) -> NeighbourMessage {
+fn link_layer(mac: Mac) -> NeighbourAttribute {
+    NeighbourAttribute::LinkLayerAddress(mac.0.to_vec())
+}
+
+fn neighbour(link: u32, address: IpAddr, more: NeighbourAttribute) -> NeighbourMessage {
     let mut message = NeighbourMessage::default();
     message.header.family = family(address.is_ipv6());
     message.header.ifindex = link;
     message.header.state = NeighbourState::Permanent;
-    message
-        .header
-        .flags
-        .set(NeighbourFlags::Proxy, mac.is_none());
     let destination = match address {
         IpAddr::V4(address) => NeighbourAddress::Inet(address),
         IpAddr::V6(address) => NeighbourAddress::Inet6(address),
     };
-    let more = mac.map_or(NeighbourAttribute::Protocol(OWN), |mac| {
-        NeighbourAttribute::LinkLayerAddress(mac.0.to_vec())
-    });
     message.attributes = vec![NeighbourAttribute::Destination(destination), more];
     message
 }
 
-pub fn route(via: Option<IpAddr>, to: IpNet, link: u32, table: u32, metric: u32) -> RouteMessage {
+/// Without a next hop and a scope. In a deletion it matches any.
+pub fn any_route(to: IpNet, table: u32, own: Protocol) -> RouteMessage {
     let mut message = RouteMessage::default();
-    let header = &mut message.header;
-    header.address_family = family(to.addr().is_ipv6());
-    header.destination_prefix_length = to.prefix_len();
-    header.protocol = OWN;
-    header.kind = RouteType::Unicast;
-    header.scope = via.map_or(RouteScope::Link, |_| RouteScope::Universe);
-    header
-        .flags
-        .set(RouteFlags::Onlink, via.is_some_and(|via| via.is_ipv4()));
+    message.header.address_family = family(to.addr().is_ipv6());
+    message.header.destination_prefix_length = to.prefix_len();
+    message.header.protocol = protocol(own);
+    (message.header.kind, message.header.scope) = (RouteType::Unicast, RouteScope::NoWhere);
     message.attributes = vec![
         RouteAttribute::Destination(to.network().into()),
-        RouteAttribute::Oif(link),
         RouteAttribute::Table(table),
-        RouteAttribute::Priority(metric),
     ];
-    message
-        .attributes
-        .extend(via.map(|via| RouteAttribute::Gateway(via.into())));
     message
 }
 
-pub fn rule(priority: u32, selector: Selector, table: u32) -> RuleMessage {
+fn through(mut route: RouteMessage, via: Option<IpAddr>, link: u32) -> RouteMessage {
+    let header = &mut route.header;
+    header.scope = via.map_or(RouteScope::Link, |_| RouteScope::Universe);
+    let is_onlink = via.is_some_and(|via| via.is_ipv4());
+    header.flags.set(RouteFlags::Onlink, is_onlink);
+    let gateway = via.map(|via| match via {
+        IpAddr::V6(via) if header.address_family == AddressFamily::Inet => {
+            RouteAttribute::Via(RouteVia::Inet6(via))
+        }
+        via => RouteAttribute::Gateway(via.into()),
+    });
+    route.attributes.extend(gateway);
+    route.attributes.push(RouteAttribute::Oif(link));
+    route
+}
+
+fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMessage {
     let mut message = RuleMessage::default();
     let (header, attributes) = (&mut message.header, &mut message.attributes);
     header.action = RuleAction::ToTable;
     attributes.extend([
         RuleAttribute::Priority(priority),
         RuleAttribute::Table(table),
-        RuleAttribute::Protocol(OWN),
+        RuleAttribute::Protocol(protocol(own)),
     ]);
     match selector {
-        Selector::From(address) => {
-            (header.family, header.src_len) = (family(address.is_ipv6()), bits(address));
-            attributes.push(RuleAttribute::Source(address));
+        Selector::From(from) => {
+            (header.family, header.src_len) = (family(from.addr().is_ipv6()), from.prefix_len());
+            attributes.push(RuleAttribute::Source(from.addr()));
+        }
+        Selector::To(to) => {
+            (header.family, header.dst_len) = (family(to.addr().is_ipv6()), to.prefix_len());
+            attributes.push(RuleAttribute::Destination(to.addr()));
         }
         Selector::All { is_ipv6 } => header.family = family(is_ipv6),
         Selector::Marked { is_ipv6 } => {
@@ -113,21 +185,17 @@ pub fn rule(priority: u32, selector: Selector, table: u32) -> RuleMessage {
     message
 }
 
-pub fn read(message: Message) -> Option<(Item, bool)> {
+/// None for a route, rule or proxy entry of another protocol.
+pub fn read(message: Message, own: Protocol) -> Option<Item> {
     match message {
-        Message::NewRoute(route) if route.header.kind == RouteType::Unicast => read_route(route),
-        Message::NewRule(rule) => read_rule(rule),
-        Message::NewNeighbour(neighbour) => read_neighbour(neighbour),
+        Message::NewRoute(route) if route.header.protocol == protocol(own) => read_route(route),
+        Message::NewRule(rule) => read_rule(rule, own),
+        Message::NewNeighbour(neighbour) => read_neighbour(neighbour, own),
         _ => None,
     }
 }
 
-fn read_route(message: RouteMessage) -> Option<(Item, bool)> {
-    let ip = |address| match address {
-        RouteAddress::Inet(address) => Some(IpAddr::from(address)),
-        RouteAddress::Inet6(address) => Some(IpAddr::from(address)),
-        _ => None,
-    };
+fn read_route(message: RouteMessage) -> Option<Item> {
     let mut to = match message.header.address_family {
         AddressFamily::Inet => IpAddr::from(Ipv4Addr::UNSPECIFIED),
         AddressFamily::Inet6 => IpAddr::from(Ipv6Addr::UNSPECIFIED),
@@ -138,6 +206,7 @@ fn read_route(message: RouteMessage) -> Option<(Item, bool)> {
         match attribute {
             RouteAttribute::Destination(address) => to = ip(address)?,
             RouteAttribute::Gateway(address) => via = ip(address),
+            RouteAttribute::Via(RouteVia::Inet6(address)) => via = Some(address.into()),
             RouteAttribute::Oif(index) => link = Some(index),
             RouteAttribute::Table(number) => table = number,
             RouteAttribute::Priority(number) => metric = number,
@@ -145,68 +214,79 @@ fn read_route(message: RouteMessage) -> Option<(Item, bool)> {
         }
     }
     let to = IpNet::new(to, message.header.destination_prefix_length).ok()?;
-    Some((
-        Item::Route {
-            via,
-            to,
-            link: link?,
-            table,
-            metric,
-        },
-        message.header.protocol == OWN,
-    ))
+    if message.header.kind == RouteType::Unreachable {
+        return Some(Item::Unreachable { to, metric });
+    }
+    link.map(|link| Item::Route {
+        via,
+        to,
+        link,
+        table,
+        metric,
+    })
 }
 
-/// Only Berth's: another's rule may select by more than [`Selector`] can say.
-fn read_rule(message: RuleMessage) -> Option<(Item, bool)> {
-    let is_ipv6 = message.header.family == AddressFamily::Inet6;
-    let (mut selector, mut priority, mut table, mut is_own) = (None, 0, 0, false);
+fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
+    let (header, is_ipv6) = (
+        &message.header,
+        message.header.family == AddressFamily::Inet6,
+    );
+    let (mut selector, mut priority, mut table) = (Selector::All { is_ipv6 }, 0, 0);
+    let mut is_own = false;
     for attribute in message.attributes {
         match attribute {
-            RuleAttribute::Source(address) => selector = Some(Selector::From(address)),
-
-            RuleAttribute::FwMark(MARK) => selector = Some(Selector::Marked { is_ipv6 }),
+            RuleAttribute::Source(from) => {
+                selector = Selector::From(IpNet::new(from, header.src_len).ok()?);
+            }
+            RuleAttribute::Destination(to) => {
+                selector = Selector::To(IpNet::new(to, header.dst_len).ok()?);
+            }
+            RuleAttribute::FwMark(MARK) => selector = Selector::Marked { is_ipv6 },
             RuleAttribute::Priority(number) => priority = number,
             RuleAttribute::Table(number) => table = number,
-            RuleAttribute::Protocol(protocol) => is_own = protocol == OWN,
+            RuleAttribute::Protocol(found) => is_own = found == protocol(own),
             _ => {}
         }
     }
-    is_own.then_some((
-        Item::Rule {
-            priority,
-            selector: selector.unwrap_or(Selector::All { is_ipv6 }),
-            table,
-        },
-        true,
-    ))
+    is_own.then_some(Item::Rule {
+        priority,
+        selector,
+        table,
+    })
 }
 
-fn read_neighbour(message: NeighbourMessage) -> Option<(Item, bool)> {
+fn read_neighbour(message: NeighbourMessage, own: Protocol) -> Option<Item> {
     let (mut address, mut mac, mut is_own) = (None, None, false);
     for attribute in message.attributes {
         match attribute {
-            NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => {
-                address = Some(IpAddr::from(found))
-            }
-            NeighbourAttribute::Destination(NeighbourAddress::Inet6(found)) => {
-                address = Some(IpAddr::from(found))
-            }
+            NeighbourAttribute::Destination(found) => address = neighbour_ip(found),
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.try_into().ok().map(Mac),
-            NeighbourAttribute::Protocol(protocol) => is_own = protocol == OWN,
+            NeighbourAttribute::Protocol(found) => is_own = found == protocol(own),
             _ => {}
         }
     }
-    let (link, address) = (message.header.ifindex, address?);
-    if message.header.flags.contains(NeighbourFlags::Proxy) {
-        return Some((Item::Proxy { link, address }, is_own));
+    let (header, address) = (message.header, address?);
+    let link = header.ifindex;
+    if header.flags.contains(NeighbourFlags::Proxy) {
+        return is_own.then_some(Item::Proxy { link, address });
     }
-    (message.header.state == NeighbourState::Permanent).then_some((
-        Item::Neighbour {
-            link,
-            address,
-            mac: mac?,
-        },
-        false,
-    ))
+    if header.family == AddressFamily::Bridge {
+        let node = address;
+        return mac.map(|mac| Item::Fdb { link, mac, node });
+    }
+    let mac = mac.filter(|_| header.state == NeighbourState::Permanent)?;
+    Some(Item::Neighbour { link, address, mac })
+}
+
+fn neighbour_ip(address: NeighbourAddress) -> Option<IpAddr> {
+    match address {
+        NeighbourAddress::Inet(address) => Some(address.into()),
+        NeighbourAddress::Inet6(address) => Some(address.into()),
+        // In an FDB only the length tells the family.
+        NeighbourAddress::Other(bytes) => <[u8; 4]>::try_from(&bytes[..])
+            .map(IpAddr::from)
+            .or(<[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from))
+            .ok(),
+        _ => None,
+    }
 }

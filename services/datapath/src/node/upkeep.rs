@@ -1,23 +1,40 @@
-//! Restores what somebody removed, and removes what Berth left behind.
+//! Restores what another program removed, and removes what Berth left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
-use crate::attachment::{Attachment, Mac, Owner, Request};
-use crate::kernel::{Item, Kernel, Link};
+use crate::attachment::{Attachment, Mac, Mode, Owner, Request};
+use crate::kernel::{Kernel, Link};
 use crate::plan::{self, Items, NodeLinks};
-use crate::{Error, links, netfilter, survey};
+use crate::{Error, Uplink, host, survey};
 
 /// What the ledger has bound on this node, and whether each may send.
 pub type Held = BTreeMap<Owner, bool>;
 
+/// What the rest of the cluster means for this node's pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterSubnets {
+    /// The overlay carries them. Packets to them are not masqueraded.
+    pub overlay: Vec<IpNet>,
+    /// Their pods are all behind a router, so they get no route on the uplink.
+    pub off_link: BTreeSet<IpNet>,
+}
+
 impl Node {
+    /// It takes effect with the next ADD or upkeep.
+    pub fn set_cluster(&mut self, cluster: ClusterSubnets) {
+        self.cluster = cluster;
+    }
+
     /// One round. `held`: none while the servers have not said it; then nothing counts as an orphan.
     pub fn keep_up(&mut self, held: Option<&Held>) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
+        host::enlarge_neighbour_tables(kernel);
+        self.clear_enis(kernel, &links)?;
         self.end_lost(kernel, &links);
         let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());
         for request in self.requests() {
@@ -35,85 +52,89 @@ impl Node {
                 wanted.extend(items)
             }
         }
+        // Before the links' settings, which it guards.
+        let written = self.restore_table();
         let present = kernel.items()?;
         for item in wanted.iter().filter(|item| !item.is_among(&present)) {
             tell(kernel.add(item), "restored", item);
         }
         let knows_all = held.is_some_and(|held| self.delete_orphans(kernel, &links, held));
-        for (item, is_own) in present
-            .iter()
-            .rev()
-            .filter(|(item, _)| !wanted.contains(item))
-        {
-            if *is_own && (knows_all || withdrawn.contains(item)) {
+        let own = present.iter().rev().filter(|item| item.has_protocol());
+        for item in own.filter(|item| !wanted.contains(item)) {
+            if knows_all || withdrawn.contains(item) {
                 tell(kernel.remove(item), "removed", item);
             }
         }
-        self.attachments
-            .values()
-            .filter(|one| one.ended_at_ms.is_none())
-            .for_each(restore_neighbours);
-        if !self.chains.is_empty() && !netfilter::is_installed() {
-            self.chains.clear();
-        }
-        self.write_chains()
+        written
+    }
+
+    fn clear_enis(&self, kernel: &mut Kernel, links: &[Link]) -> Result<(), Error> {
+        let used = self.attachments().filter_map(|one| {
+            let mac = one.request.mode.eni_on_node()?;
+            let eni = links
+                .iter()
+                .find(|link| link.is_eni(mac) && link.name != one.uplink)?;
+            Some((eni.index, eni))
+        });
+        let used: BTreeMap<u32, &Link> = used.collect();
+        used.values()
+            .try_for_each(|eni| host::clear_eni(kernel, eni))
     }
 
     /// Plans for the links that the node has now, and returns them.
     pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Vec<Link>, Error> {
         let links = kernel.links()?;
-        let named = |name: &str| links.iter().find(|link| link.name == name).cloned();
-        let plan = |(owner, one): (&Owner, &Attachment)| {
-            let eni = one
-                .request
-                .mode
-                .eni_on_node()
-                .and_then(|mac| links.iter().find(|link| link.is_eni(mac)).cloned());
-            let veth = one.request.veth().and_then(|veth| named(&veth.node_name));
-            (
-                owner.clone(),
-                plan::on_node(
-                    one,
-                    &NodeLinks {
-                        veth,
-                        eni,
-                        uplink: named(&one.uplink),
-                    },
-                ),
-            )
-        };
-        self.planned = self
-            .attachments
-            .iter()
-            .filter(|(_, one)| one.ended_at_ms.is_none())
-            .map(plan)
-            .collect();
+        let (mut planned, mut uplinks) = (BTreeMap::new(), BTreeMap::new());
+        let (mut subnets, has_ipv6) = (BTreeSet::new(), super::has_ipv6());
+        for one in self.attachments() {
+            let request = &one.request;
+            if !uplinks.contains_key(&one.uplink) {
+                uplinks.insert(&one.uplink, self.uplink_of(kernel, one)?);
+            }
+            let (eni, veth) = (request.mode.eni_on_node(), request.veth());
+            let own = NodeLinks {
+                veth: veth.and_then(|veth| {
+                    links
+                        .iter()
+                        .find(|link| link.name == veth.node_name)
+                        .cloned()
+                }),
+                eni: eni.and_then(|mac| links.iter().find(|link| link.is_eni(mac)).cloned()),
+                uplink: uplinks[&one.uplink].clone(),
+                has_ipv6,
+            };
+            subnets.extend(on_link(request, &own));
+            planned.insert(request.owner.clone(), plan::on_node(one, &own));
+        }
+        (self.planned, self.on_link) = (planned, subnets);
         self.enis
             .retain(|mac, _| links.iter().any(|link| link.is_eni(*mac)));
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();
         self.has_unrecorded = links
             .iter()
             .any(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac));
-        match self.plan_subnets(kernel) {
-            Ok(subnets) => self.subnets = subnets,
-            Err(reason) => warn!(%reason, "the node has no route to --pod-cidr"),
+        if let Err(reason) = self.plan_subnets(kernel) {
+            warn!(%reason, "the node has no route to --pod-cidr");
         }
         Ok(links)
     }
 
     /// Never for a network that the node has an address in: the route could take that network's packets elsewhere.
-    fn plan_subnets(&self, kernel: &mut Kernel) -> Result<Items, Error> {
-        if self.settings.pod_cidrs.is_empty() {
-            return Ok(Items::new());
+    fn plan_subnets(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
+        if self.settings.pod_cidrs.is_empty() || self.settings.overlay.is_some() {
+            return Ok(());
         }
-        let uplink = survey::uplink(kernel, self.settings.uplink.as_deref())?;
+        let uplink = Uplink::choose(kernel, &self.settings, self.settings.uplink.as_deref())?;
         let own = kernel.addresses()?;
-        let apart = self
-            .settings
-            .pod_cidrs
-            .iter()
-            .filter(|subnet| !own.iter().any(|(_, own)| survey::overlap(*own, **subnet)));
-        Ok(apart.map(|subnet| plan::subnet(*subnet, &uplink)).collect())
+        self.subnets.clear();
+        for &subnet in &self.settings.pod_cidrs {
+            let is_own = own.iter().any(|(_, own)| survey::overlap(*own, subnet));
+            if !is_own && !self.cluster.off_link.contains(&subnet) {
+                self.subnets.insert(plan::subnet(subnet, &uplink.link));
+                self.on_link.insert((uplink.name().to_owned(), subnet));
+            }
+        }
+        Ok(())
     }
 
     /// Sandboxes that went without a DEL. A namespace that has only lost its path still has its veth.
@@ -159,18 +180,12 @@ fn has_left(request: &Request, held: &Held) -> bool {
     request.is_static && held.get(&request.owner) != Some(&true)
 }
 
-/// Nothing else in a pod: one that may change its routes has a reason to.
-fn restore_neighbours(attachment: &Attachment) {
-    let restore = |pod: &mut Kernel| {
-        let wanted = links::wanted(pod, attachment)?;
-        wanted
-            .iter()
-            .filter(|item| matches!(item, Item::Neighbour { .. }))
-            .try_for_each(|item| pod.add(item))
-    };
-    if let Some(Err(reason)) = attachment.namespace().map(|pod| pod.inside(restore)) {
-        tracing::debug!(%reason, pod = attachment.request.pod, "its neighbours are not restored");
-    }
+/// The subnets of a routed pod, each with its uplink's name.
+pub(super) fn on_link(request: &Request, links: &NodeLinks) -> Vec<(String, IpNet)> {
+    let uplink = links.uplink.iter().filter(|_| request.mode == Mode::Routed);
+    let subnets = || request.addresses.iter().map(|one| one.address.trunc());
+    let pairs = uplink.flat_map(|uplink| subnets().map(|subnet| (uplink.name.clone(), subnet)));
+    pairs.collect()
 }
 
 fn tell(outcome: Result<(), Error>, done: &str, what: &impl std::fmt::Display) {

@@ -24,6 +24,8 @@ pub struct Node {
     /// Its network.
     pub namespace: Namespace,
     plugins: TempDir,
+    /// Keys of its pods' configuration, beside the usual ones.
+    pub keys: Value,
 }
 
 /// A pod whose ADD succeeded.
@@ -49,6 +51,28 @@ pub fn given(result: &Value) -> Vec<IpAddr> {
         .iter()
         .filter_map(|text| text.split('/').next()?.parse().ok())
         .collect()
+}
+
+/// See [`Node::serve`].
+pub fn service_rules(service: SocketAddr, backend: IpAddr, masquerade: bool) -> String {
+    let family = if backend.is_ipv6() { "ip6" } else { "ip" };
+    let mark = if masquerade {
+        "meta mark set meta mark | 0x4000"
+    } else {
+        ""
+    };
+    let rule = format!(
+        "{family} daddr {} tcp dport {} {mark} dnat {family} to {}",
+        service.ip(),
+        service.port(),
+        SocketAddr::new(backend, PORT)
+    );
+    format!(
+        "add table inet services; delete table inet services; table inet services {{ \
+         chain passing {{ type nat hook prerouting priority -100; {rule}; }}; \
+         chain own {{ type nat hook output priority -100; {rule}; }}; \
+         chain source {{ type nat hook postrouting priority 100; meta mark & 0x4000 != 0 meta mark set meta mark ^ 0x4000 masquerade; }}; }}"
+    )
 }
 
 /// Nearly everything that is done with a pod is done in its namespace.
@@ -84,6 +108,7 @@ impl Node {
             agent,
             namespace,
             plugins: plugins(),
+            keys: Value::Null,
         }
     }
 
@@ -94,7 +119,11 @@ impl Node {
             "node_cidrs": ["172.16.0.0/16", "fd00:16::/112", LOCAL_DNS],
             "ipam": {"socket": self.agent.socket(), "deadline_ms": 100_000},
         });
-        for (key, value) in more.as_object().into_iter().flatten() {
+        for (key, value) in [&self.keys, more]
+            .into_iter()
+            .filter_map(Value::as_object)
+            .flatten()
+        {
             match (config[key].as_object_mut(), value) {
                 (Some(known), Value::Object(added)) => known.extend(added.clone()),
                 _ => config[key] = value.clone(),
@@ -152,24 +181,7 @@ impl Node {
 
     /// Replaces the node's Services with one, by the rules that kube-proxy writes. It masquerades a NodePort.
     pub fn serve(&self, service: SocketAddr, backend: IpAddr, masquerade: bool) {
-        let family = if backend.is_ipv6() { "ip6" } else { "ip" };
-        let mark = if masquerade {
-            "meta mark set meta mark | 0x4000"
-        } else {
-            ""
-        };
-        let rule = format!(
-            "{family} daddr {} tcp dport {} {mark} dnat {family} to {}",
-            service.ip(),
-            service.port(),
-            SocketAddr::new(backend, PORT)
-        );
-        self.nft(&format!(
-            "add table inet services; delete table inet services; table inet services {{ \
-             chain passing {{ type nat hook prerouting priority -100; {rule}; }}; \
-             chain own {{ type nat hook output priority -100; {rule}; }}; \
-             chain source {{ type nat hook postrouting priority 100; meta mark & 0x4000 != 0 masquerade; }}; }}"
-        ));
+        self.nft(&service_rules(service, backend, masquerade));
     }
 
     /// Its veths, rules, routes, permanent neighbours and nftables. Without what the kernel gives every link that is up, as ENIs stay.

@@ -1,4 +1,4 @@
-//! A pod on a shared ENI against Debian's plugins, in alternating rounds. Both kinds of node have a Service, as under kube-proxy.
+//! A pod on a shared ENI against Debian's plugins, and the overlay against plain VXLAN, in alternating rounds. All nodes have a Service, as under kube-proxy.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::World;
 use super::node::{Node, Running, given, succeeded};
+use super::overlay::{Underlay, plain_vxlan};
 use super::packets::{PORT, connect};
 use crate::admin::until;
 use crate::chain::Pod;
@@ -28,6 +29,17 @@ pub struct Speed {
     pub gigabits_per_s: [f64; 2],
     /// One byte there and back: berth-cni, ptp.
     pub round_trip_us: [f64; 2],
+    /// None = the kernel has no VXLAN.
+    pub overlay: Option<OverlaySpeed>,
+}
+
+/// Between pods of two nodes: Berth's overlay, a plain VXLAN device with static routes, and the same behind a bridge with Flannel's rules.
+#[derive(Debug, Serialize)]
+pub struct OverlaySpeed {
+    /// One byte there and back.
+    pub round_trip_us: [f64; 3],
+    /// 60 kB there and back.
+    pub bulk_us: [f64; 3],
 }
 
 /// IPv4 only: with IPv6 the other plugins wait a second for duplicate address detection.
@@ -72,6 +84,37 @@ pub fn measure() -> Speed {
         gigabits_per_s: medians(ROUNDS, |at| {
             exchanges_per_s(&mut ends[at], 60_000) * 2.0 * 60_000.0 * 8.0 / 1e9
         }),
+        overlay: crate::virtual_machine::has_vxlan().then(overlay),
+    }
+}
+
+fn overlay() -> OverlaySpeed {
+    let world = World::overlay(2, Underlay::Ipv4, &[]);
+    let ipv4 = json!({"ip_stack": "ipv4"});
+    let pods =
+        |node: &Node| {
+            Vec::from_iter((0..PODS).map(|at| {
+                node.run_with(Pod::new(&format!("{}-{at}", node.namespace.name())), &ipv4)
+            }))
+        };
+    let [near, far] = [0, 1].map(|at| pods(&world.nodes[at]));
+    world
+        .nodes
+        .iter()
+        .for_each(|node| node.serve(([172, 16, 0, 1], 80).into(), OUTSIDE_IPV4.into(), false));
+    let others = [(3, false), (5, true)]
+        .map(|(first, as_flannel)| plain_vxlan(&world.outside, first, as_flannel));
+    let [plain, flannel] = others
+        .each_ref()
+        .map(|[(_, near, _), (_, far, address)]| connect(near, far, (*address, PORT)));
+    let mut ends = [
+        connect(&near[0], &far[0], (far[0].addresses[0], PORT)),
+        plain,
+        flannel,
+    ];
+    OverlaySpeed {
+        round_trip_us: medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1)),
+        bulk_us: medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 60_000)),
     }
 }
 

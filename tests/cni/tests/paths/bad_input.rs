@@ -1,5 +1,8 @@
 //! What cannot work is named, has its CNI code, and leaves nothing half made.
 
+use std::io::Write;
+use std::process::{Command, Stdio};
+
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::Node;
@@ -51,6 +54,12 @@ fn mistakes_are_named() {
             "the node's pool gives \"shared\"",
         ),
         (json!({"mode": "bridge"}), 7, "one of routed, shared"),
+        (json!({"mode": "overlay"}), 7, "the node's pool gives"),
+        (
+            json!({"runtimeConfig": {"portMappings": [{"hostPort": 70000, "containerPort": 80}]}}),
+            7,
+            "from 1 to 65535",
+        ),
         (json!({"mtu": 9000}), 7, "carries only 1500"),
         (json!({"mtu": 1000}), 7, "IPv6 needs 1280"),
         (json!({"uplink": "eth9"}), 7, "no such link"),
@@ -103,22 +112,29 @@ fn an_overlap_must_be_meant() {
     talk(&world.outside, &pod, (pod.addresses[0], PORT));
 }
 
-/// Promise: when the last step of an ADD fails, all steps before it are undone, and an exclusive ENI is back on its node.
+/// Promise: when a late step of an ADD fails, all steps before it are undone, and an exclusive ENI is back on its node.
 #[test]
 fn a_failed_step_is_rolled_back() {
-    let mut world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
-    for node in &mut world.nodes {
-        node.agent.kill();
-        node.agent.run_through(&["env", "PATH=/nowhere"]);
-        node.restart_agent();
-    }
+    let world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
     for (node, name) in world.nodes.iter().zip(["one", "other"]) {
+        // While this process lives, the kernel lets no other change the table.
+        let mut nft = Command::new("nft");
+        nft.arg("--interactive")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null());
+        let mut owner = node.namespace.inside(|| nft.spawn()).expect("nft runs");
+        let input = owner.stdin.as_mut().expect("a pipe");
+        writeln!(input, "add table inet berth {{ flags owner; }}").expect("nft reads");
+        until("it owns the table", || {
+            node.nft("list tables").contains("berth")
+        });
         assert_nothing_made(
             &world,
             node,
             &Pod::new(name),
-            (Value::Null, 114, "package nftables"),
+            (Value::Null, 114, "nftables table inet berth"),
         );
         ip(&node.namespace, "link show eth1");
+        owner.wait().expect("it ends with its input");
     }
 }

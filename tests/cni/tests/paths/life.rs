@@ -21,7 +21,7 @@ fn del_without_netns(node: &Node, container_id: &str) {
     }));
 }
 
-fn wait_for_upkeep(node: &Node) {
+pub fn wait_for_upkeep(node: &Node) {
     ip(&node.namespace, "route add 198.18.0.1 dev eth0 proto 98");
     until("the agent has removed an orphan", || {
         !ip(&node.namespace, "route").contains("198.18.0.1")

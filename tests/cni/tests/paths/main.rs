@@ -2,6 +2,8 @@
 #![cfg(feature = "root-tests")]
 
 mod bad_input;
+mod hosts;
 mod life;
+mod overlay;
 mod reach;
 mod stacked;

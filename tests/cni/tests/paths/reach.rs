@@ -12,7 +12,7 @@ use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
 use berth_testkit::namespace::Namespace;
 use serde_json::{Value, json};
 
-fn like(all: &[IpAddr], one: IpAddr) -> IpAddr {
+pub fn like(all: &[IpAddr], one: IpAddr) -> IpAddr {
     *all.iter()
         .find(|other| other.is_ipv6() == one.is_ipv6())
         .expect("both families")
@@ -72,6 +72,30 @@ pub fn host_port_answers(world: &World, node: &Node, pod: &Running) {
     }
 }
 
+/// Without portmap: from outside, from the node and its loopback, from another pod, and from the pod itself.
+pub fn own_host_ports_answer(world: &World, node: &Node, other: &Running) {
+    let mappings = json!([
+        {"HostPort": 8001, "ContainerPort": PORT, "Protocol": "TCP", "HostIP": ""},
+        {"hostPort": 8002, "containerPort": PORT, "hostIP": "127.0.0.1"},
+    ]);
+    let pod = node.run_with(
+        Pod::new("ports"),
+        &json!({"runtimeConfig": {"portMappings": mappings}}),
+    );
+    for address in addresses(&node.namespace) {
+        assert_eq!(
+            talk(&world.outside, &pod, (address, 8001)).is_ipv6(),
+            address.is_ipv6()
+        );
+        for caller in [&node.namespace, other, &pod] {
+            talk(caller, &pod, (address, 8001));
+        }
+    }
+    talk(&node.namespace, &pod, ([127, 0, 0, 1], 8002));
+    node.stop(&pod);
+    assert!(!node.nft("list table inet berth").contains("8001"));
+}
+
 pub fn second_interface_answers(world: &World, node: &Node, pod: &Running) {
     let (storage, rules) = (json!({"name": "storage"}), ip(pod, "rule"));
     let result = node.cni(&storage, |network| {
@@ -104,6 +128,7 @@ fn the_path_works(world: &World) {
     everybody_answers(world, node, &pod, &[&near, &far]);
     everybody_answers(world, node, &ipv6_only(node, "six"), &[&near, &far]);
     host_port_answers(world, node, &pod);
+    own_host_ports_answer(world, node, &near);
     second_interface_answers(world, node, &pod);
     local_dns_answers(node, &pod);
     // A pod on the host's network.
@@ -155,7 +180,7 @@ fn the_vpc_checks_sources() {
     }
 }
 
-/// Promise: the chained plugin bandwidth finds the pod's veth and limits it, and the pod has its ENI's MTU.
+/// Promise: the chained plugin bandwidth finds the pod's veth and limits it, and pod and ENI get the node's MTU.
 #[test]
 fn bandwidth_and_mtu() {
     let world = World::in_vpc(&["--mode shared"]);
@@ -163,7 +188,8 @@ fn bandwidth_and_mtu() {
     let _first = node.run("first");
     ip(&node.namespace, "link set eth1 mtu 1400");
     let pod = node.run("pod");
-    assert!(ip(&pod, "link show eth0").contains("mtu 1400"));
+    assert!(ip(&pod, "link show eth0").contains("mtu 1500"));
+    assert!(ip(&node.namespace, "link show eth1").contains("mtu 1500"));
     is_limited(&world, &pod);
     let routed = World::routed(1);
     is_limited(&routed, &routed.nodes[0].run("pod"));

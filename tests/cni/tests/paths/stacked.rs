@@ -17,10 +17,7 @@ use crate::reach::{
 #[test]
 fn trunk_and_ipvlan() {
     if !virtual_machine::is_inside() {
-        let console = virtual_machine::run_again(
-            "--exact stacked::trunk_and_ipvlan --nocapture --color never",
-        );
-        return assert!(console.is_some_and(|console| console.contains("1 passed")));
+        return virtual_machine::run_test_again();
     }
     let world = World::in_vpc(&demo::POOLS);
     let [trunking, _, accelerated] = &world.nodes[..] else {
@@ -82,6 +79,12 @@ fn trunk_and_ipvlan() {
     );
     assert!(is_cut_off(&world.outside, &db, db.addresses[1]));
     member_works_under_ptp(&world, trunking, &db);
+
+    let trunk = ip(&trunking.namespace, "-oneline link");
+    assert!(
+        trunk.contains(&member.pod.mac()),
+        "a member sends from its trunk's MAC"
+    );
 
     for (node, pod, kind) in [
         (trunking, &member, "vlan protocol"),

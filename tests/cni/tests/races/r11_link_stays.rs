@@ -60,7 +60,7 @@ fn r11_without_nft_there_are_two_voices() {
         let mut site = Site::new(&unprobed("manual"));
         let node = &mut site.nodes[0];
         node.agent.kill();
-        node.agent.run_through(&["env", "PATH=/nowhere"]);
+        node.agent.run_without_net_admin();
         node.host.inside(|| node.agent.restart());
         let pod = leave_the_link(&site);
         let heard = pod.judge(&site).expect_err("the old one speaks");

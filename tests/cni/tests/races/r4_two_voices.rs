@@ -70,7 +70,7 @@ fn r4_who_cannot_fence_keeps_its_address() {
         let mut site = Site::new(&Wanted::fenced(2));
         let node = &mut site.nodes[0];
         node.agent.kill();
-        node.agent.run_through(&["env", "PATH=/nowhere"]);
+        node.agent.run_without_net_admin();
         node.host.inside(|| node.agent.restart());
         let pod = Moving::begin(&site, 0, "unfenced");
         site.nodes[0].agent.kill();

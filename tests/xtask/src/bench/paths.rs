@@ -1,11 +1,11 @@
-//! `berth-cni` as the main plugin on a shared ENI, beside `ptp` and `bridge` with `host-local`.
+//! `berth-cni` as the main plugin on a shared ENI, beside `ptp` and `bridge` with `host-local`; and its overlay, beside plain VXLAN.
 
 use serde_json::Value;
 
 use super::page::{Section, Table};
 
 /// About how long it takes.
-pub const SECONDS: u32 = 30;
+pub const SECONDS: u32 = 55;
 
 /// Berth's figure divided by that of ptp (1) or bridge (2).
 pub fn ratio(report: &Value, key: &str, peer: usize) -> Option<f64> {
@@ -47,4 +47,35 @@ pub fn section(report: &Value) -> Section {
         "Medians of alternating rounds over IPv4, with 30 pods on each node of the simulated VPC."
             .to_owned(),
     )
+}
+
+/// None if the part did not run.
+pub fn overlay_section(report: &Value) -> Option<Section> {
+    let (overlay, section) = (
+        report.get("overlay")?,
+        Section {
+            title: "The overlay".into(),
+            table: None,
+            notes: Vec::new(),
+        },
+    );
+    if overlay.is_null() {
+        return Some(section.note("Not measured: the kernel has no VXLAN.".to_owned()));
+    }
+    let row = |(key, name): (&str, &str)| {
+        let numbers = (0..3).filter_map(|at| Some(format!("{:.1}", overlay[key][at].as_f64()?)));
+        std::iter::once(name.to_owned()).chain(numbers).collect()
+    };
+    let rows = [
+        ("round_trip_us", "round trip, µs"),
+        ("bulk_us", "60 kB there and back, µs"),
+    ];
+    let table = Some(Table {
+        head: ["", "Berth", "plain VXLAN", "as Flannel"]
+            .map(str::to_owned)
+            .into(),
+        rows: rows.map(row).into(),
+    });
+    let note = "Medians of alternating rounds of TCP over IPv4, between pods of two nodes behind a router. One thread has both ends.";
+    Some(Section { table, ..section }.note(note.to_owned()))
 }

@@ -1,13 +1,16 @@
 //! Joins what a conflist says and what the servers gave into a request to the data path. Pure.
 
 use berth_address::parse;
-use berth_datapath::{Address, Attachment, Error, Mac, Mode, Request, Route};
-use berth_proto::v1::{AllocateResponse, AssignedAddress, LinkOptions, PodLink, PodRoute};
+use berth_datapath::{Address, Attachment, Error, HostPort, Mac, Mode, Request, Route, Transport};
+use berth_proto::v1::{
+    AllocateResponse, AssignedAddress, LinkOptions, PodLink, PodRoute, PortMapping,
+};
 use ipnet::IpNet;
 
 use crate::pods::record::{CLOUD, Key};
 
 const ROUTED: &str = "routed";
+const OVERLAY: &str = "overlay";
 
 /// What is known of an ADD before the servers answer.
 pub struct Asked {
@@ -56,6 +59,11 @@ impl Asked {
             uplink: Some(options.uplink.clone()).filter(|name| !name.is_empty()),
             masquerade: options.masquerade,
             vlan_only: options.vlan_only,
+            host_ports: options
+                .port_mappings
+                .iter()
+                .map(host_port)
+                .collect::<Result<_, _>>()?,
         })
     }
 
@@ -100,6 +108,30 @@ impl Asked {
         });
         Ok(routes)
     }
+}
+
+fn host_port(mapping: &PortMapping) -> Result<HostPort, Error> {
+    let read = || {
+        Some(HostPort {
+            transport: match mapping.protocol.as_str() {
+                "tcp" => Transport::Tcp,
+                "udp" => Transport::Udp,
+                "sctp" => Transport::Sctp,
+                _ => return None,
+            },
+            host_address: match mapping.host_address.as_str() {
+                "" => None,
+                address => Some(address.parse().ok()?),
+            },
+            host_port: mapping.host_port.try_into().ok()?,
+            pod_port: mapping.container_port.try_into().ok()?,
+        })
+    };
+    read().ok_or_else(|| {
+        Error::Config(format!(
+            "the node's agent cannot use {mapping:?}; correct the pod's hostPort"
+        ))
+    })
 }
 
 fn network(text: &str) -> Result<IpNet, Error> {
@@ -148,6 +180,7 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         "" => true,
         "shared" | "trunk" => shares(name),
         "ipvlan" => shares(name) && name != "shared",
+        OVERLAY => carrier.is_none(),
         said => said == name,
     };
     if !fits {
@@ -162,7 +195,11 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         )));
     }
     let Some(carrier) = carrier else {
-        return Ok(Mode::Routed);
+        return Ok(if options.mode == OVERLAY {
+            Mode::Overlay
+        } else {
+            Mode::Routed
+        });
     };
     if options.masquerade {
         return Err(Error::Config("ipMasq is only for routed pods; leave it out, and give the pods' vSwitch an SNAT entry in the VPC".into()));

@@ -1,4 +1,4 @@
-//! The four frames with which hosts on one link ask and say who has an address. Pure.
+//! The frames with which hosts on one link ask and say who has an address. Pure.
 //!
 //! ARP: RFC 826, its probes and announcements RFC 5227 §2.1.1 and §2.3. Neighbour discovery: RFC 4861 §4.3 and §4.4, its probes RFC 4862
 //! §5.4.2.
@@ -33,6 +33,13 @@ pub fn probe(own: Mac, address: IpAddr) -> Vec<u8> {
             ipv6(own, Ipv6Addr::UNSPECIFIED, group, &message)
         }
     }
+}
+
+/// An ordinary ARP request, to one host or to everybody.
+pub fn request(own: Mac, source: Ipv4Addr, address: Ipv4Addr, host: Option<Mac>) -> Vec<u8> {
+    let mut frame = arp(own, source, address);
+    frame[..6].copy_from_slice(&host.unwrap_or(EVERYBODY));
+    frame
 }
 
 /// "I have this address", to everybody, unasked.

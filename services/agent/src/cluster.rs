@@ -1,0 +1,115 @@
+//! What the node knows about its cluster, the routes that follow from it, and whether they work.
+
+pub mod health;
+mod mirror;
+pub mod routes;
+pub mod stream;
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use berth_datapath::{Error, Overlay, Settings};
+use ipnet::IpNet;
+use tokio::sync::{Notify, watch};
+use tokio::time::timeout;
+use tracing::warn;
+
+use health::Report;
+use mirror::Mirror;
+use routes::Routes;
+
+/// The stream normally takes a few milliseconds.
+const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub struct Cluster {
+    pub settings: Settings,
+    /// Only a thread that holds `routes` writes it.
+    mirror: RwLock<Mirror>,
+    routes: Mutex<Routes>,
+    file: PathBuf,
+    /// The overlay's subnets. Sent after each change has reached the kernel.
+    applied: watch::Sender<Vec<IpNet>>,
+    /// Why there is no stream, and since when on the boot-time clock.
+    stream_error: Mutex<Option<(String, u64)>>,
+    check_now: Notify,
+    /// None until the first check is over.
+    pub report: watch::Sender<Option<Report>>,
+}
+
+impl Cluster {
+    /// With the state that an earlier run saved. It changes nothing in the kernel.
+    pub fn open(state_dir: &Path, node: &str, settings: Settings) -> Result<Self, Error> {
+        let file = state_dir.join("cluster");
+        let overlay = settings.overlay.as_ref();
+        let overlay = overlay.map(|_| Overlay::open(settings.clone()));
+        Ok(Self {
+            routes: Mutex::new(Routes::new(overlay.transpose()?)),
+            mirror: RwLock::new(Mirror::load(&file, node)),
+            settings,
+            file,
+            applied: watch::Sender::default(),
+            stream_error: Mutex::default(),
+            check_now: Notify::new(),
+            report: watch::Sender::default(),
+        })
+    }
+
+    /// Whether this node carries packets to other nodes' pods itself. Only then does it follow the stream.
+    pub fn is_needed(&self) -> bool {
+        self.settings.overlay.is_some() || !self.settings.pod_cidrs.is_empty()
+    }
+
+    /// The subnets that the overlay carries.
+    pub fn overlay_subnets(&self) -> Vec<IpNet> {
+        self.applied.borrow().clone()
+    }
+
+    /// Whether the ledger has put the address on another node since the bind with this generation.
+    pub fn has_moved(&self, address: IpAddr, generation: u64) -> bool {
+        let mirror = self.mirror();
+        mirror.revision >= generation && mirror.state.is_local(address) == Some(false)
+    }
+
+    /// Before a pod uses its addresses: waits until the stream has put them here. All nodes get that update together, so they can answer
+    /// the pod's first packet. A warm address is here already.
+    pub async fn wait_for_location(&self, addresses: &[IpAddr], has_leader: bool) {
+        let is_here = |subnets: &Vec<IpNet>| {
+            let mirror = self.mirror();
+            let is_carried = |address| subnets.iter().any(|subnet| subnet.contains(address));
+            let mut all = addresses.iter();
+            all.all(|address| is_carried(address) && mirror.is_announced(*address))
+        };
+        let patience = ANNOUNCED_WITHIN * u32::from(has_leader);
+        let mut applied = self.applied.subscribe();
+        if timeout(patience, applied.wait_for(is_here)).await.is_ok() {
+            return;
+        }
+        // A route from an older state would take the pod's packets away.
+        self.mirror().mark_outdated();
+        if let Err(reason) = Overlay::withdraw(addresses) {
+            warn!(%reason, "the pod may be unreachable until the servers' stream is back");
+        }
+    }
+
+    fn mirror(&self) -> RwLockReadGuard<'_, Mirror> {
+        self.mirror.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn mirror_mut(&self) -> RwLockWriteGuard<'_, Mirror> {
+        self.mirror.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn routes(&self) -> MutexGuard<'_, Routes> {
+        // After a panic the next repair compares everything with the kernel.
+        self.routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stream_error(&self) -> MutexGuard<'_, Option<(String, u64)>> {
+        self.stream_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,202 @@
+//! Says which peers to probe, and what their silence or their settings mean. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use berth_datapath::{
+    ClusterState, DEVICE, GATEWAY_IPV4, NodeId, Path, Peer, Problem, Settings, Uplink,
+};
+use ipnet::IpNet;
+
+use super::probes::{Outcome, Probes, Target};
+
+/// What one round knows before it probes.
+pub struct Facts<'a> {
+    settings: &'a Settings,
+    uplink: &'a Uplink,
+    /// The other nodes that have an address of `holders`' subnets, or a path.
+    peers: BTreeMap<NodeId, Peer>,
+    /// The nodes that have addresses of each subnet.
+    holders: BTreeMap<IpNet, BTreeSet<NodeId>>,
+    /// None without an overlay.
+    paths: Option<BTreeMap<NodeId, Path>>,
+}
+
+impl<'a> Facts<'a> {
+    pub fn new(
+        state: &ClusterState,
+        settings: &'a Settings,
+        uplink: &'a Uplink,
+        (paths, subnets): (Option<BTreeMap<NodeId, Path>>, Vec<IpNet>),
+    ) -> Self {
+        let holders = subnets
+            .into_iter()
+            .map(|subnet| (subnet, state.holders(subnet)));
+        let holders: BTreeMap<_, _> = holders.collect();
+        let mut peers = state.nodes.clone();
+        peers.retain(|node, peer| {
+            let has_path = paths.as_ref().is_some_and(|paths| paths.contains_key(node));
+            let matters = has_path || holders.values().any(|nodes| nodes.contains(node));
+            matters && peer.name != state.own_name && !peer.addresses.is_empty()
+        });
+        Self {
+            settings,
+            uplink,
+            peers,
+            holders,
+            paths,
+        }
+    }
+
+    fn path(&self, node: NodeId) -> Option<Path> {
+        let paths = self.paths.as_ref();
+        paths.map_or(Some(Path::Direct), |paths| paths.get(&node).copied())
+    }
+
+    pub fn targets(&self) -> BTreeMap<NodeId, Target> {
+        let target = |node: NodeId, peer: &Peer| match self.path(node)? {
+            Path::Tunnel(mac) => Some(Target {
+                interface: DEVICE.to_owned(),
+                source: Ipv4Addr::UNSPECIFIED,
+                address: GATEWAY_IPV4,
+                mac: Some(mac.0),
+            }),
+            Path::Direct => Some(Target {
+                interface: self.uplink.name().to_owned(),
+                source: ipv4(&self.uplink.addresses)?,
+                address: ipv4(&peer.addresses)?,
+                mac: None,
+            }),
+        };
+        let peers = self.peers.iter();
+        peers
+            .filter_map(|(node, peer)| Some((*node, target(*node, peer)?)))
+            .collect()
+    }
+
+    /// Its address is not of the uplink's networks, and it has not answered there either.
+    fn is_behind_router(&self, node: NodeId, probes: &Probes) -> bool {
+        let is_near = |peer: &Peer| peer.addresses.iter().any(|ip| self.uplink.is_on_link(*ip));
+        self.peers.get(&node).is_some_and(|peer| !is_near(peer))
+            && probes.last(node).is_none_or(|last| last == Outcome::Silent)
+    }
+
+    /// The routed subnets of other zones. `own`: the subnets of this node's pods.
+    pub fn off_link(&self, probes: &Probes, own: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
+        let is_far = |nodes: &BTreeSet<NodeId>| {
+            nodes
+                .iter()
+                .all(|node| self.is_behind_router(*node, probes))
+                && nodes.iter().any(|node| probes.last(*node).is_some())
+        };
+        let routed = self.holders.iter().filter(|_| self.paths.is_none());
+        let far = routed.filter(|(subnet, nodes)| !own.contains(subnet) && is_far(nodes));
+        far.map(|(subnet, _)| *subnet).collect()
+    }
+
+    pub fn problems(&self, probes: &Probes, off_link: &BTreeSet<IpNet>) -> Vec<Problem> {
+        let is_routed_away = |node: &NodeId| {
+            let mut subnets = self.holders.iter();
+            !off_link.is_empty()
+                && subnets.all(|(subnet, nodes)| off_link.contains(subnet) || !nodes.contains(node))
+        };
+        let peers = self.peers.iter().filter(|(node, _)| !is_routed_away(node));
+        let found = peers.filter_map(|(node, peer)| {
+            let found = self.of_settings(*node, peer);
+            let (reason, message) = found.or_else(|| self.of_probes(*node, peer, probes))?;
+            let peer = Some(peer.name.clone());
+            Some(Problem {
+                reason,
+                message,
+                peer,
+            })
+        });
+        found.collect()
+    }
+
+    fn of_settings(&self, node: NodeId, peer: &Peer) -> Option<(&'static str, String)> {
+        let (name, uplink, own) = (&peer.name, self.uplink.name(), &self.uplink.addresses);
+        if let Some(same) = peer.addresses.iter().find(|ip| own.contains(ip)) {
+            return Some((
+                "WrongUplink",
+                format!(
+                    "this node and {name} both have the address {same}, so {uplink} is not the uplink that joins them. Give each kubelet its own --node-ip, or name the right link with the agents' --uplink"
+                ),
+            ));
+        }
+        let port = self
+            .settings
+            .overlay
+            .as_ref()
+            .filter(|_| self.path(node).is_none())?
+            .port;
+        let is_ipv6 = |addresses: &[IpAddr]| addresses.first().map(IpAddr::is_ipv6);
+        Some(if peer.vxlan_port != port {
+            (
+                "OverlayMismatch",
+                format!(
+                    "{name} has no overlay on UDP port {port}, so its pods are not reached; give all agents the same --overlay and --vxlan-port"
+                ),
+            )
+        } else if is_ipv6(&peer.addresses) != is_ipv6(own) {
+            (
+                "OverlayMismatch",
+                format!(
+                    "the first addresses of this node and {name} are of different IP families, so no tunnel joins them; list the same family first in all kubelets' --node-ip"
+                ),
+            )
+        } else if self.settings.overlay.as_ref()?.direct_routes {
+            (
+                "KernelSupport",
+                format!(
+                    "{name} is on another link, and this node has no VXLAN device to reach it; load the module vxlan"
+                ),
+            )
+        } else {
+            return None;
+        })
+    }
+
+    /// Only what two probes in a row have shown: a new peer may not know this node yet.
+    fn of_probes(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        probes: &Probes,
+    ) -> Option<(&'static str, String)> {
+        let (outcome, _) = probes
+            .outcomes
+            .get(&node)
+            .filter(|(_, is_repeated)| *is_repeated)?;
+        let (name, address, uplink) = (&peer.name, peer.addresses.first()?, self.uplink.name());
+        let port = peer.vxlan_port;
+        Some(match (outcome, self.path(node)?) {
+            (Outcome::Answered, _) => return None,
+            (Outcome::TooLarge(mtu), _) => (
+                "MtuTooLarge",
+                format!(
+                    "small packets reach {name} ({address}), but those of the pods' MTU {mtu} are lost. Correct the MTU of {uplink}, or lower the conflist's mtu (the chart's network.mtu); then restart the pods"
+                ),
+            ),
+            (Outcome::Silent, Path::Tunnel(_)) => (
+                "PeerUnreachable",
+                format!(
+                    "{name} ({address}) does not answer through the tunnel. Allow UDP port {port} between the nodes in both directions, in their firewalls and security groups"
+                ),
+            ),
+            (Outcome::Silent, Path::Direct) => (
+                "PeerUnreachable",
+                format!(
+                    "{name} ({address}) does not answer on the uplink {uplink}, so the nodes are not on one link. Name the right link with the agents' --uplink, or use the overlay (the chart's network.mode=overlay)"
+                ),
+            ),
+        })
+    }
+}
+
+fn ipv4(addresses: &[IpAddr]) -> Option<Ipv4Addr> {
+    addresses.iter().find_map(|address| match address {
+        IpAddr::V4(address) => Some(*address),
+        IpAddr::V6(_) => None,
+    })
+}

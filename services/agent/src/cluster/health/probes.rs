@@ -1,0 +1,124 @@
+//! Probes peers by ARP. A peer's kernel answers it without its agent, and no IP firewall inside the tunnel can raise a false alarm.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use berth_datapath::NodeId;
+use tracing::debug;
+
+use crate::kernel::neighbour::{self, Mac};
+
+/// In each round, beside those that failed last time.
+const PEERS_PER_ROUND: usize = 3;
+const FAILED_PEERS_PER_ROUND: usize = 8;
+
+/// How one peer is asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub interface: String,
+    pub source: Ipv4Addr,
+    pub address: Ipv4Addr,
+    /// None = ask the whole link.
+    pub mac: Option<Mac>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Answered,
+    /// A packet of this MTU was lost, but a small one was answered.
+    TooLarge(u32),
+    Silent,
+}
+
+#[derive(Debug, Default)]
+pub struct Probes {
+    /// The last outcome, and whether the one before it was the same.
+    pub outcomes: BTreeMap<NodeId, (Outcome, bool)>,
+    /// The peer after which the next round begins.
+    cursor: Option<NodeId>,
+}
+
+impl Probes {
+    /// One round. `mtu`: the largest that a pod has. Blocks for a second at most.
+    pub fn run(&mut self, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
+        self.outcomes.retain(|node, _| targets.contains_key(node));
+        let mut by_link: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
+        for node in self.choose(targets) {
+            let target = &targets[&node];
+            by_link
+                .entry((&target.interface, target.source))
+                .or_default()
+                .push(node);
+        }
+        for ((interface, source), nodes) in by_link {
+            let asked = Vec::from_iter(
+                nodes
+                    .iter()
+                    .map(|node| (targets[node].address, targets[node].mac)),
+            );
+            match ask(interface, source, asked, mtu) {
+                Ok(outcomes) => nodes
+                    .into_iter()
+                    .zip(outcomes)
+                    .for_each(|(node, outcome)| self.note(node, outcome)),
+                Err(reason) => debug!(%reason, interface, "the peers were not probed"),
+            }
+        }
+    }
+
+    pub fn note(&mut self, node: NodeId, outcome: Outcome) {
+        let is_repeated = self.last(node) == Some(outcome);
+        self.outcomes.insert(node, (outcome, is_repeated));
+    }
+
+    pub fn last(&self, node: NodeId) -> Option<Outcome> {
+        self.outcomes.get(&node).map(|(outcome, _)| *outcome)
+    }
+
+    fn choose(&mut self, targets: &BTreeMap<NodeId, Target>) -> Vec<NodeId> {
+        // Nodes begin at different peers.
+        let anywhere = || {
+            targets
+                .keys()
+                .nth(std::process::id() as usize % targets.len().max(1))
+                .copied()
+        };
+        let cursor = self.cursor.or_else(anywhere).unwrap_or(0);
+        let around = targets
+            .range(cursor.saturating_add(1)..)
+            .chain(targets.range(..=cursor));
+        let around = around.map(|(node, _)| *node);
+        let mut chosen = Vec::from_iter(around.clone().take(PEERS_PER_ROUND));
+        self.cursor = chosen.last().copied();
+        let has_failed = |node: &NodeId| {
+            self.last(*node)
+                .is_some_and(|last| last != Outcome::Answered)
+        };
+        chosen.extend(
+            around
+                .skip(PEERS_PER_ROUND)
+                .filter(has_failed)
+                .take(FAILED_PEERS_PER_ROUND),
+        );
+        chosen
+    }
+}
+
+fn ask(
+    interface: &str,
+    source: Ipv4Addr,
+    asked: Vec<(Ipv4Addr, Option<Mac>)>,
+    mtu: Option<u32>,
+) -> std::io::Result<Vec<Outcome>> {
+    let small = neighbour::ping(interface, source, &asked, 0)?;
+    let alive = asked.iter().zip(&small).filter(|(_, mac)| mac.is_some());
+    let alive = Vec::from_iter(alive.map(|((address, _), mac)| (*address, *mac)));
+    let large = mtu.map(|mtu| neighbour::ping(interface, source, &alive, mtu as usize));
+    let mut large = large.transpose()?.into_iter().flatten();
+    let outcome = |mac: Option<Mac>| match (mac.map(|_| large.next()), mtu) {
+        (None, _) => Outcome::Silent,
+        (Some(Some(None)), Some(mtu)) => Outcome::TooLarge(mtu),
+        _ => Outcome::Answered,
+    };
+    Ok(small.into_iter().map(outcome).collect())
+}

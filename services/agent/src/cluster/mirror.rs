@@ -1,0 +1,225 @@
+//! The node's copy of the cluster's state: built from the servers' updates, and saved as one snapshot in the same format.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use berth_address::parse;
+use berth_datapath::{Changes, ClusterState, Location, Peer};
+use berth_proto::v1::{
+    AddressLocations, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
+};
+use prost::Message;
+
+use crate::journal::{self, Journal};
+
+#[derive(Debug, Default)]
+pub struct Mirror {
+    pub state: ClusterState,
+    origin: String,
+    /// 0 = the node knows nothing yet.
+    pub revision: u64,
+    /// The last snapshot was only added to what the node had, so the stream cannot be resumed.
+    is_merged: bool,
+    /// False if the kernel may know better, as after a restart. Then no route is replaced or removed.
+    is_current: AtomicBool,
+}
+
+impl Mirror {
+    /// A missing or damaged file gives an empty one; the servers then send a snapshot.
+    pub fn load(path: &Path, node: &str) -> Self {
+        let mut mirror = Self {
+            state: ClusterState::new(node.to_owned()),
+            ..Self::default()
+        };
+        let records = journal::read(&fs::read(path).unwrap_or_default()).records;
+        let saved = records
+            .first()
+            .map(|record| NetworkUpdate::decode(&record[..]));
+        if let Some(Ok(saved)) = saved {
+            mirror.apply(&[saved], &mut Changes::default());
+            mirror.mark_outdated();
+        }
+        mirror
+    }
+
+    pub fn save(&self, path: &Path) -> io::Result<()> {
+        Journal::open(path)?
+            .0
+            .replace([self.snapshot().encode_to_vec()])
+    }
+
+    /// The origin and the revision from which the stream can continue.
+    pub fn position(&self) -> (String, u64) {
+        match self.is_merged {
+            true => Default::default(),
+            false => (self.origin.clone(), self.revision),
+        }
+    }
+
+    pub fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
+    }
+
+    /// Until the next update.
+    pub fn mark_outdated(&self) {
+        self.is_current.store(false, Ordering::Relaxed);
+    }
+
+    /// Whether other nodes send the packets for this address here.
+    pub fn is_announced(&self, address: IpAddr) -> bool {
+        let holder = self
+            .state
+            .location(address)
+            .and_then(|at| self.state.nodes.get(&at.node));
+        holder.is_some_and(|peer| peer.name == self.state.own_name && peer.vxlan_port != 0)
+    }
+
+    /// `updates`: one snapshot or one set of changes, up to the update that is `synced`.
+    pub fn apply(&mut self, updates: &[NetworkUpdate], changes: &mut Changes) {
+        let Some(last) = updates.last() else { return };
+        let is_snapshot = updates[0].begins_snapshot;
+        if is_snapshot {
+            // Servers that have lost their data know no address, but the pods still run.
+            let is_empty = updates.iter().all(|update| update.locations.is_empty());
+            let is_partial = updates.iter().any(|update| update.partial);
+            self.is_merged = is_partial || is_empty && self.state.locations().len() > 0;
+            if !self.is_merged {
+                self.state = ClusterState::new(std::mem::take(&mut self.state.own_name));
+            }
+        }
+        let was_current = self.is_current.fetch_or(!self.is_merged, Ordering::Relaxed);
+        changes.everything |= is_snapshot || !was_current;
+        for update in updates {
+            self.apply_topology(update, changes, is_snapshot && self.is_merged);
+            for list in &update.locations {
+                self.apply_locations(list, changes);
+            }
+            for node in &update.removed_nodes {
+                changes.topology |= self.state.nodes.remove(node).is_some();
+            }
+        }
+        (self.origin, self.revision) = (last.origin.clone(), last.revision);
+    }
+
+    fn apply_topology(&mut self, update: &NetworkUpdate, changes: &mut Changes, only_adds: bool) {
+        if let Some(listed) = &update.subnets {
+            let read = |one: &PodSubnet| {
+                Some((
+                    parse::network(&one.cidr).ok()?.trunc(),
+                    one.networks.clone(),
+                ))
+            };
+            let subnets = listed.subnets.iter().filter_map(read);
+            if !self.is_merged {
+                self.state.subnets.clear();
+            }
+            for (subnet, networks) in subnets {
+                let known = self.state.subnets.entry(subnet).or_default();
+                known.extend(networks);
+                known.sort();
+                known.dedup();
+            }
+            changes.topology = true;
+        }
+        for node in &update.nodes {
+            if !(only_adds && node.endpoint.is_none() && self.state.nodes.contains_key(&node.id)) {
+                self.state.nodes.insert(node.id, peer(node));
+                changes.topology = true;
+            }
+        }
+    }
+
+    fn apply_locations(&mut self, list: &AddressLocations, changes: &mut Changes) {
+        let (node, is_static) = (list.node, list.is_static);
+        let location = (node != 0).then_some(Location { node, is_static });
+        let ipv4 = list
+            .ipv4
+            .as_chunks::<4>()
+            .0
+            .iter()
+            .copied()
+            .map(IpAddr::from);
+        let ipv6 = list
+            .ipv6
+            .as_chunks::<16>()
+            .0
+            .iter()
+            .copied()
+            .map(IpAddr::from);
+        for address in ipv4.chain(ipv6) {
+            let before = self.state.locate(address, location);
+            if before != location && !changes.everything {
+                changes.addresses.insert(address);
+                changes.statics |= is_static || before.is_some_and(|before| before.is_static);
+            }
+        }
+    }
+
+    fn snapshot(&self) -> NetworkUpdate {
+        let subnet = |(cidr, networks): (&ipnet::IpNet, &Vec<String>)| PodSubnet {
+            cidr: cidr.to_string(),
+            networks: networks.clone(),
+        };
+        let node = |(id, peer): (&u64, &Peer)| PeerNode {
+            id: *id,
+            name: peer.name.clone(),
+            endpoint: Some(endpoint(&peer.addresses, peer.vxlan_port)),
+        };
+        let subnets = self.state.subnets.iter().map(subnet).collect();
+        NetworkUpdate {
+            origin: self.origin.clone(),
+            revision: self.revision,
+            begins_snapshot: true,
+            synced: true,
+            partial: self.is_merged,
+            subnets: Some(PodSubnets { subnets }),
+            nodes: self.state.nodes.iter().map(node).collect(),
+            locations: self.location_lists(),
+            removed_nodes: Vec::new(),
+        }
+    }
+
+    fn location_lists(&self) -> Vec<AddressLocations> {
+        let mut lists: BTreeMap<(u64, bool), (Vec<u8>, Vec<u8>)> = BTreeMap::new();
+        for (address, at) in self.state.locations() {
+            let (ipv4, ipv6) = lists.entry((at.node, at.is_static)).or_default();
+            match address {
+                IpAddr::V4(address) => ipv4.extend(address.octets()),
+                IpAddr::V6(address) => ipv6.extend(address.octets()),
+            }
+        }
+        let lists = lists.into_iter();
+        let lists = lists.map(|((node, is_static), (ipv4, ipv6))| AddressLocations {
+            node,
+            is_static,
+            ipv4: ipv4.into(),
+            ipv6: ipv6.into(),
+        });
+        lists.collect()
+    }
+}
+
+pub fn endpoint(addresses: &[IpAddr], vxlan_port: u16) -> NodeEndpoint {
+    NodeEndpoint {
+        addresses: addresses.iter().map(IpAddr::to_string).collect(),
+        vxlan_port: vxlan_port.into(),
+    }
+}
+
+fn peer(node: &PeerNode) -> Peer {
+    let endpoint = node.endpoint.clone().unwrap_or_default();
+    let addresses = endpoint.addresses.iter();
+    Peer {
+        name: node.name.clone(),
+        addresses: addresses
+            .filter_map(|text| parse::address(text).ok())
+            .collect(),
+        vxlan_port: endpoint.vxlan_port.try_into().unwrap_or(0),
+    }
+}
+
+#[cfg(test)]
+mod tests;

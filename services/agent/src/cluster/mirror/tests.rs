@@ -1,0 +1,96 @@
+use super::*;
+
+/// The addresses 10.88.0.N, each on a node.
+fn update(revision: u64, locations: &[(u8, u64)]) -> NetworkUpdate {
+    let list = |(last, node): &(u8, u64)| AddressLocations {
+        node: *node,
+        ipv4: vec![10, 88, 0, *last].into(),
+        ..AddressLocations::default()
+    };
+    NetworkUpdate {
+        origin: "one".into(),
+        revision,
+        synced: true,
+        locations: locations.iter().map(list).collect(),
+        ..NetworkUpdate::default()
+    }
+}
+
+fn snapshot(revision: u64, locations: &[(u8, u64)]) -> NetworkUpdate {
+    let node = |id: u64| PeerNode {
+        id,
+        name: format!("node-{id}"),
+        endpoint: Some(endpoint(&[[192, 0, 2, id as u8].into()], 4789)),
+    };
+    NetworkUpdate {
+        begins_snapshot: true,
+        nodes: vec![node(1), node(2)],
+        ..update(revision, locations)
+    }
+}
+
+fn mirror() -> Mirror {
+    let mut mirror = Mirror::load(Path::new("/nowhere"), "node-1");
+    apply(&mut mirror, snapshot(5, &[(7, 1), (8, 2)]));
+    mirror
+}
+
+fn apply(mirror: &mut Mirror, update: NetworkUpdate) -> Changes {
+    let mut changes = Changes::default();
+    mirror.apply(&[update], &mut changes);
+    changes
+}
+
+fn holders(mirror: &Mirror) -> Vec<u64> {
+    mirror.state.locations().map(|(_, at)| at.node).collect()
+}
+
+/// Promise: a delta names exactly the addresses that moved, and the stream continues from it.
+#[test]
+fn a_delta_changes_little() {
+    let mut mirror = mirror();
+    let changes = apply(&mut mirror, update(6, &[(7, 1), (8, 0), (9, 2)]));
+    let changed = [8, 9].map(|last| IpAddr::from([10, 88, 0, last]));
+    assert_eq!(Vec::from_iter(changes.addresses), changed);
+    assert!(!changes.everything && !changes.topology);
+    assert_eq!(mirror.position(), ("one".into(), 6));
+    assert!(mirror.is_announced([10, 88, 0, 7].into()) && !mirror.is_announced(changed[1]));
+}
+
+/// Promise: an empty or partial snapshot removes no address and no node's endpoint. A complete one does (control).
+#[test]
+fn only_a_complete_snapshot_removes() {
+    let mut partial = snapshot(6, &[(7, 1)]);
+    (partial.partial, partial.nodes[1].endpoint) = (true, None);
+    for incomplete in [snapshot(6, &[]), partial] {
+        let mut mirror = mirror();
+        apply(&mut mirror, incomplete);
+        assert_eq!(holders(&mirror), [1, 2]);
+        assert_eq!(mirror.state.nodes[&2].vxlan_port, 4789);
+        assert_eq!(
+            mirror.position().1,
+            0,
+            "the next stream begins with a snapshot"
+        );
+        apply(&mut mirror, snapshot(7, &[(7, 1)]));
+        assert_eq!(holders(&mirror), [1]);
+    }
+}
+
+/// Promise: a restart finds the state and its position, but trusts it only after the servers' next update. A torn file counts as none.
+#[test]
+fn a_saved_state_is_not_current() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, saved) = (folder.path().join("cluster"), mirror());
+    saved.save(&path).expect("there is room");
+    let mut loaded = Mirror::load(&path, "node-1");
+    assert_eq!(
+        (&loaded.state, loaded.position()),
+        (&saved.state, saved.position())
+    );
+    assert!(saved.is_current() && !loaded.is_current());
+    assert!(apply(&mut loaded, update(5, &[])).everything && loaded.is_current());
+    let bytes = fs::read(&path).expect("it is there");
+    fs::write(&path, &bytes[..bytes.len() - 1]).expect("written");
+    assert_eq!(Mirror::load(&path, "node-1").position().1, 0);
+}

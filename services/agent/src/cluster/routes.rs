@@ -1,0 +1,128 @@
+//! Passes the cluster's state to the kernel: each update at once, and everything again from time to time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_datapath::{Changes, Error, Overlay};
+use berth_proto::v1::NetworkUpdate;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::Cluster;
+use crate::agent::Agent;
+
+const REPAIR_EVERY: Duration = Duration::from_secs(5);
+/// A round compares about so many routes on average, so a large cluster is compared and saved less often.
+const ADDRESSES_PER_ROUND: usize = 5_000;
+
+/// The kernel's side of the cluster's state.
+pub struct Routes {
+    pub overlay: Option<Overlay>,
+    /// Why the last change did not reach the kernel.
+    pub error: Option<String>,
+    is_saved: bool,
+}
+
+impl Routes {
+    pub fn new(overlay: Option<Overlay>) -> Self {
+        Self {
+            overlay,
+            error: None,
+            is_saved: true,
+        }
+    }
+
+    fn change(&mut self, cluster: &Cluster, work: impl FnOnce(&mut Overlay) -> Result<(), Error>) {
+        let Some(overlay) = &mut self.overlay else {
+            return;
+        };
+        self.error = work(overlay).err().map(|error| error.to_string());
+        if let Some(subnets) = overlay.subnets()
+            && cluster.applied.send_replace(subnets.clone()) != subnets
+        {
+            cluster.check_now.notify_one();
+        }
+    }
+
+    fn save(&mut self, cluster: &Cluster) {
+        if !std::mem::replace(&mut self.is_saved, true)
+            && let Err(reason) = cluster.mirror().save(&cluster.file)
+        {
+            warn!(%reason, "the cluster's state was not saved; after a reboot the node has no routes until it reaches a server");
+        }
+    }
+}
+
+/// `updates` ends with one that is `synced`. Blocks.
+pub fn update(agent: &Agent, updates: Vec<NetworkUpdate>) {
+    let (cluster, mut changes) = (&agent.cluster, Changes::default());
+    let mut routes = cluster.routes();
+    for together in updates.split_inclusive(|update| update.synced) {
+        // A new snapshot replaces one that was not finished.
+        let first = together.iter().rposition(|update| update.begins_snapshot);
+        cluster
+            .mirror_mut()
+            .apply(&together[first.unwrap_or(0)..], &mut changes);
+    }
+    if changes == Changes::default() {
+        return;
+    }
+    routes.is_saved = false;
+    let mirror = cluster.mirror();
+    let is_current = mirror.is_current();
+    routes.change(cluster, |overlay| match is_current {
+        true => overlay.apply(&mirror.state, &changes),
+        false => overlay.reconcile(&mirror.state, false),
+    });
+    drop(mirror);
+    let statics = agent.kernel.links.summary().static_addresses;
+    if changes.everything || !statics.is_disjoint(&changes.addresses) {
+        agent.kernel.links.keep_up_now();
+    }
+    if changes.everything {
+        routes.save(cluster);
+    }
+}
+
+/// Restores what another program has removed, follows the node's address, and saves the state. For ever.
+pub async fn run(agent: Arc<Agent>) {
+    for round in 0usize.. {
+        let shared = Arc::clone(&agent);
+        if let Err(panic) = spawn_blocking(move || repair(&shared.cluster, round)).await {
+            warn!(%panic, "the routes to other nodes were not checked; the agent tries again");
+        }
+        sleep(REPAIR_EVERY).await;
+    }
+}
+
+fn repair(cluster: &Cluster, round: usize) {
+    let mut routes = cluster.routes();
+    let mirror = cluster.mirror();
+    // Without any state, whatever the kernel has is the best that there is.
+    if mirror.revision == 0 {
+        return;
+    }
+    let is_due = round.is_multiple_of(1 + mirror.state.locations().len() / ADDRESSES_PER_ROUND);
+    routes.change(cluster, |overlay| {
+        match is_due || !overlay.seems_intact()? {
+            true => overlay.reconcile(&mirror.state, mirror.is_current()),
+            false => Ok(()),
+        }
+    });
+    drop(mirror);
+    if is_due {
+        routes.save(cluster);
+    }
+}
+
+/// For an agent that has no overlay any more: the old routes would lead packets astray. Blocks.
+pub fn remove_overlay() {
+    match Overlay::remove() {
+        Ok(false) => {}
+        Ok(true) => info!("removed the overlay of an earlier run"),
+        Err(reason) => {
+            warn!(%reason, "the overlay of an earlier run was not removed; reboot the node")
+        }
+    }
+}

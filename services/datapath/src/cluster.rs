@@ -1,0 +1,131 @@
+//! What a node knows about its cluster: the other nodes, the subnets, and where each address is. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+/// The ledger's number for a node.
+pub type NodeId = u64;
+
+/// One node of the cluster, which may be this one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Peer {
+    /// As registered.
+    pub name: String,
+    /// Tunnels use the first. Empty = its agent has not reported any.
+    pub addresses: Vec<IpAddr>,
+    /// 0 = it has no overlay.
+    pub vxlan_port: u16,
+}
+
+/// Where an address is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Location {
+    /// The node that has bound it, or keeps it warm.
+    pub node: NodeId,
+    /// It can move while its old sandbox still exists.
+    pub is_static: bool,
+}
+
+/// The input of the overlay's plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterState {
+    /// This node's name.
+    pub own_name: String,
+    /// All nodes.
+    pub nodes: BTreeMap<NodeId, Peer>,
+    /// Each with the CNI networks that have pods in it.
+    pub subnets: BTreeMap<IpNet, Vec<String>>,
+    locations: BTreeMap<IpAddr, Location>,
+    /// So that a change does not have to search all locations.
+    statics: BTreeSet<IpAddr>,
+}
+
+/// What has to be planned again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// These came, moved or went.
+    pub addresses: BTreeSet<IpAddr>,
+    /// One of them is or was static.
+    pub statics: bool,
+    /// A node or a subnet changed.
+    pub topology: bool,
+    /// The whole state was replaced.
+    pub everything: bool,
+}
+
+/// Something that keeps the node from carrying its pods' packets.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Problem {
+    /// In one word, as Kubernetes events have it.
+    pub reason: &'static str,
+    /// The cause, and what to do.
+    pub message: String,
+    /// The other node's name, if it concerns one.
+    pub peer: Option<String>,
+}
+
+impl ClusterState {
+    /// Empty.
+    pub fn new(own_name: String) -> Self {
+        Self {
+            own_name,
+            ..Self::default()
+        }
+    }
+
+    /// Moves an address, or removes it. Returns where it was.
+    pub fn locate(&mut self, address: IpAddr, location: Option<Location>) -> Option<Location> {
+        match location.is_some_and(|location| location.is_static) {
+            true => self.statics.insert(address),
+            false => self.statics.remove(&address),
+        };
+        match location {
+            Some(location) => self.locations.insert(address, location),
+            None => self.locations.remove(&address),
+        }
+    }
+
+    /// None = it is on no node.
+    pub fn location(&self, address: IpAddr) -> Option<Location> {
+        self.locations.get(&address).copied()
+    }
+
+    /// In the order of the addresses.
+    pub fn locations(&self) -> impl ExactSizeIterator<Item = (IpAddr, Location)> {
+        let all = self.locations.iter();
+        all.map(|(address, location)| (*address, *location))
+    }
+
+    /// The nodes that have an address of this subnet.
+    pub fn holders(&self, subnet: IpNet) -> BTreeSet<NodeId> {
+        let inside = self.locations.range(subnet.network()..=subnet.broadcast());
+        inside.map(|(_, location)| location.node).collect()
+    }
+
+    /// Whether the address is on this node; none = it is on no node.
+    pub fn is_local(&self, address: IpAddr) -> Option<bool> {
+        Some(self.holder(address)?.name == self.own_name)
+    }
+
+    pub(crate) fn statics(&self) -> impl Iterator<Item = (IpAddr, &Peer)> {
+        let all = self.statics.iter();
+        all.filter_map(|address| Some((*address, self.holder(*address)?)))
+    }
+
+    fn holder(&self, address: IpAddr) -> Option<&Peer> {
+        self.nodes.get(&self.location(address)?.node)
+    }
+}
+
+impl Problem {
+    /// One of this node alone.
+    pub fn new(reason: &'static str, message: String) -> Self {
+        Self {
+            reason,
+            message,
+            peer: None,
+        }
+    }
+}

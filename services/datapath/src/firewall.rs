@@ -1,0 +1,203 @@
+//! Other programs' rules that drop forwarded packets. An `accept` in Berth's own table cannot overrule them.
+//!
+//! The overlay lets its pods through iptables' chain FORWARD, as other network plugins do. Every other firewall is only reported.
+
+use std::process::Command;
+use std::{fs, io};
+
+use ipnet::IpNet;
+
+use crate::Problem;
+use crate::error::{During, Error};
+use crate::kernel::nftables::{
+    Family, ForwardChain, ListedRule, Nftables, Rule, Step, Transaction,
+};
+use crate::kernel::octets;
+
+/// A rule that mentions it shows that the administrator has thought of Berth.
+const NAME: &str = "berth";
+/// Of the rules that Berth adds.
+const COMMENT: &str = "added by berth-agent";
+/// kube-proxy can have so many chains that listing them takes a second.
+const CHAINS_PER_ROUND: usize = 2_000;
+/// A run of iptables-legacy copies the whole table, and locks it.
+const ROUNDS_BETWEEN_LEGACY_RUNS: usize = 12;
+
+/// The firewalls of the calling thread's network namespace.
+#[derive(Debug, Default)]
+pub struct Firewall {
+    round: usize,
+    subnets: Vec<IpNet>,
+    chains: Vec<ForwardChain>,
+    chain_count: usize,
+    legacy_problems: Vec<Problem>,
+}
+
+impl Firewall {
+    /// One round: opens what it may, and returns what still blocks these subnets. Costly lists are read only in some rounds.
+    pub fn check(&mut self, subnets: &[IpNet], may_open: bool) -> Result<Vec<Problem>, Error> {
+        if self.subnets != subnets {
+            (self.round, self.subnets) = (0, subnets.to_vec());
+        }
+        let (round, nftables) = (self.round, &mut Nftables::open()?);
+        self.round += 1;
+        if round.is_multiple_of(1 + self.chain_count / CHAINS_PER_ROUND) {
+            (self.chains, self.chain_count) = nftables.forward_chains().during("list nftables")?;
+        }
+        if round.is_multiple_of(ROUNDS_BETWEEN_LEGACY_RUNS) {
+            let families = [Family::Ip, Family::Ip6].into_iter();
+            let check = |family| legacy(family, &of_family(subnets, family), may_open);
+            self.legacy_problems = families.filter_map(check).collect();
+        }
+        let mut problems = self.legacy_problems.clone();
+        for chain in &self.chains {
+            let subnets = of_family(subnets, chain.table.family);
+            let found = check_chain(nftables, chain, &subnets, may_open);
+            problems
+                .extend(found.during(format_args!("check the firewall's table {}", chain.table))?);
+        }
+        Ok(problems)
+    }
+}
+
+fn of_family(subnets: &[IpNet], family: Family) -> Vec<IpNet> {
+    let other = |subnet: &IpNet| {
+        if subnet.addr().is_ipv6() {
+            Family::Ip
+        } else {
+            Family::Ip6
+        }
+    };
+    let all = subnets.iter().copied();
+    all.filter(|subnet| other(subnet) != family).collect()
+}
+
+fn check_chain(
+    nftables: &mut Nftables,
+    chain: &ForwardChain,
+    subnets: &[IpNet],
+    may_open: bool,
+) -> io::Result<Option<Problem>> {
+    let rules = nftables.rules(&chain.table, Some(&chain.name))?;
+    let refusal = rules.iter().position(ListedRule::refuses_all);
+    if subnets.is_empty() || !chain.has_drop_policy && refusal.is_none() {
+        return Ok(None);
+    }
+    let is_iptables = chain.table.family != Family::Inet
+        && (chain.table.name.as_str(), chain.name.as_str()) == ("filter", "FORWARD");
+    if is_iptables && may_open {
+        return open(nftables, chain, (&rules, refusal), subnets).map(|()| None);
+    }
+    let all = nftables.rules(&chain.table, None)?;
+    let is_named = |subnet: &&IpNet| {
+        all.iter()
+            .any(|rule| rule.mentions(NAME) || names(rule, **subnet))
+    };
+    Ok(subnets.iter().find(|subnet| !is_named(subnet)).map(|subnet| {
+        let (table, name) = (&chain.table, &chain.name);
+        let ip = if subnet.addr().is_ipv6() { "ip6" } else { "ip" };
+        let remedy = match table.name.as_str() {
+            "firewalld" => format!("firewall-cmd --permanent --zone=trusted --add-source={subnet}; firewall-cmd --reload"),
+            _ if is_iptables => iptables_remedy(&format!("{ip}tables"), *subnet),
+            _ => format!("nft 'insert rule {table} {name} {ip} saddr {subnet} accept; insert rule {table} {name} {ip} daddr {subnet} accept'"),
+        };
+        blocked(&format!("chain {name} of the nftables table {table}"), *subnet, &remedy)
+    }))
+}
+
+/// `nft` compares only the whole bytes of a prefix if it can.
+fn names(rule: &ListedRule, subnet: IpNet) -> bool {
+    let bytes = octets(subnet.network());
+    rule.has_value(&bytes) || rule.has_value(&bytes[..usize::from(subnet.prefix_len() / 8)])
+}
+
+/// As late in the chain as possible, so that the administrator's rules and a policy engine's come first.
+fn open(
+    nftables: &mut Nftables,
+    chain: &ForwardChain,
+    (rules, refusal): (&[ListedRule], Option<usize>),
+    subnets: &[IpNet],
+) -> io::Result<()> {
+    let is_own = |rule: &&ListedRule| rule.mentions(COMMENT);
+    let own: Vec<&ListedRule> = rules[..refusal.unwrap_or(rules.len())]
+        .iter()
+        .filter(is_own)
+        .collect();
+    let comment = |subnet: &IpNet| format!("{COMMENT} for {subnet};");
+    let is_open = |subnet: &IpNet| own.iter().any(|rule| rule.mentions(&comment(subnet)));
+    if own.len() == 2 * subnets.len() && subnets.iter().all(is_open) {
+        return Ok(());
+    }
+    let mut changes = Transaction::default();
+    for handle in rules.iter().filter(is_own).filter_map(ListedRule::handle) {
+        changes.delete_rule(&chain.table, &chain.name, handle);
+    }
+    let before = refusal.and_then(|at| rules[at].handle());
+    for subnet in subnets {
+        for side in [Step::source(*subnet), Step::destination(*subnet)] {
+            let (steps, comment) = (vec![side, Step::Count, Step::Accept], Some(comment(subnet)));
+            changes.add_rule(&chain.table, &chain.name, &Rule { steps, comment }, before);
+        }
+    }
+    tracing::info!(table = %chain.table, ?subnets, "the chain FORWARD drops packets; adding rules that accept the pods'");
+    nftables.commit(changes)
+}
+
+/// The old iptables has no netlink interface, so this runs its program, and only where the kernel has such a table.
+fn legacy(family: Family, subnets: &[IpNet], may_open: bool) -> Option<Problem> {
+    let tables = fs::read_to_string(format!(
+        "/proc/thread-self/net/{}_tables_names",
+        family.name()
+    ));
+    if subnets.is_empty() || !tables.ok()?.lines().any(|table| table == "filter") {
+        return None;
+    }
+    let program = format!("{}tables-legacy", family.name());
+    let run = |line: &str| {
+        let words = ["--wait", "2"].into_iter().chain(line.split(' '));
+        let output = Command::new(&program).args(words).output().ok()?;
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        output.status.success().then_some(printed)
+    };
+    let listed = run("--list-rules FORWARD")?;
+    let refuses = |line: &str| {
+        line.starts_with("-A FORWARD -j DROP") || line.starts_with("-A FORWARD -j REJECT")
+    };
+    // The first line has the policy, so a line's index is its rule's number.
+    let refusal = listed.lines().position(refuses);
+    if refusal.is_none() && !listed.starts_with("-P FORWARD DROP") {
+        return None;
+    }
+    let add = refusal.map_or("--append FORWARD".into(), |at| {
+        format!("--insert FORWARD {at}")
+    });
+    let is_open = |subnet: &&IpNet| match may_open {
+        true => ["-s", "-d"].iter().all(|side| {
+            let rule = format!("{side} {subnet} -j ACCEPT");
+            listed.contains(&format!("-A FORWARD {rule}"))
+                || run(&format!("{add} {rule}")).is_some()
+        }),
+        false => run("--list-rules")
+            .is_some_and(|all| all.contains(NAME) || all.contains(&subnet.to_string())),
+    };
+    let subnet = *subnets.iter().find(|subnet| !is_open(subnet))?;
+    let remedy = iptables_remedy(&program, subnet);
+    Some(blocked(
+        &format!("chain FORWARD of {program}"),
+        subnet,
+        &remedy,
+    ))
+}
+
+fn iptables_remedy(program: &str, subnet: IpNet) -> String {
+    format!(
+        "{program} -I FORWARD -s {subnet} -j ACCEPT; {program} -I FORWARD -d {subnet} -j ACCEPT"
+    )
+}
+
+fn blocked(place: &str, subnet: IpNet, remedy: &str) -> Problem {
+    let message = format!(
+        "the node's firewall drops forwarded packets in {place}, and has no rule for the pods' subnet {subnet}. Run: {remedy}. If your rules admit the pods in another way, put the word {NAME} into the comment of one"
+    );
+    Problem::new("Firewall", message)
+}

@@ -1,0 +1,77 @@
+//! Changes to the node that no plan lists, because they are made once or undo what another program did.
+
+use std::fs;
+
+use tracing::{info, warn};
+
+use crate::Error;
+use crate::attachment::is_veth_name;
+use crate::kernel::{Item, Kernel, Link, set, setting};
+
+/// Each pod needs an entry on the node and one of its own, in a table that all namespaces share. The kernel allows 1,024.
+const NEIGHBOUR_LIMITS: [(&str, &str); 2] = [("gc_thresh2", "8192"), ("gc_thresh3", "16384")];
+
+/// Before IPv6 forwarding is turned on: with it, a link ignores router advertisements unless `accept_ra` is 2, and the node loses its
+/// routes. "default" covers links that are made later.
+pub fn keep_router_advertisements(kernel: &mut Kernel) {
+    let links = fs::read_dir("/proc/sys/net/ipv6/conf")
+        .into_iter()
+        .flatten()
+        .flatten();
+    for link in links.map(|entry| entry.file_name().to_string_lossy().into_owned()) {
+        let accepts = setting(&format!("ipv6/conf/{link}/accept_ra")).as_deref() == Some("1");
+        if accepts
+            && link != "all"
+            && !is_veth_name(&link)
+            && let Err(reason) = kernel.add(&set("ipv6/conf", &link, "accept_ra", "2"))
+        {
+            warn!(%reason, link, "this link will ignore router advertisements");
+        }
+    }
+}
+
+/// It never lowers a limit. Only the machine's first network namespace has these settings.
+pub fn enlarge_neighbour_tables(kernel: &mut Kernel) {
+    for family in ["ipv4", "ipv6"] {
+        for (key, value) in NEIGHBOUR_LIMITS {
+            let path = format!("{family}/neigh/default/{key}");
+            if !is_below(setting(&path).as_deref(), value) {
+                continue;
+            }
+            let item = Item::Setting { path, value };
+            match kernel.add(&item) {
+                Ok(()) => info!("set {item}"),
+                Err(reason) => warn!(%reason, "pods lose packets if the neighbour table fills up"),
+            }
+        }
+    }
+}
+
+fn is_below(found: Option<&str>, wanted: &str) -> bool {
+    let number = |text: &str| text.parse::<u64>().ok();
+    found
+        .and_then(number)
+        .is_some_and(|found| Some(found) < number(wanted))
+}
+
+/// Cloud images run DHCP on every new ENI. The node then has an address that Berth gives to a pod, and routes that lead its own packets
+/// to the wrong ENI. The routes go with the addresses.
+pub fn clear_eni(kernel: &mut Kernel, eni: &Link) -> Result<(), Error> {
+    let all = kernel.addresses()?.into_iter();
+    for (_, network) in all.filter(|(link, _)| *link == eni.index) {
+        warn!(link = eni.name, %network, "another program has configured one of Berth's ENIs, and Berth removes the address. Keep it off secondary ENIs: on Alibaba Cloud Linux run `systemctl disable --now eni.service`, elsewhere see NetworkManager or the DHCP client");
+        kernel.remove_address(eni.index, network)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    /// Promise: the kernel's default is raised, but neither an administrator's larger limit nor a missing one is touched.
+    #[test]
+    fn limits_only_grow() {
+        let raised = [Some("1024"), Some("16384"), Some("100000"), None];
+        let raised = raised.map(|found| super::is_below(found, "16384"));
+        assert_eq!(raised, [true, false, false, false]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Deletes tracked connections, which would otherwise go on translating packets for a pod that is gone.
+
+use std::io;
+use std::net::IpAddr;
+
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+use netlink_sys::protocols::NETLINK_NETFILTER;
+
+use super::netlink::{Attributes, Socket, find, netfilter_body, netfilter_message};
+use super::octets;
+
+// See linux/netfilter/nfnetlink_conntrack.h.
+const GET: u16 = 0x101;
+const DELETE: u16 = 0x102;
+const ORIGINAL: u16 = 1;
+const REPLY: u16 = 2;
+const ID: u16 = 12;
+const ZONE: u16 = 18;
+const FILTER: u16 = 25;
+const ADDRESSES: u16 = 1;
+const PORTS: u16 = 2;
+const PROTOCOL: u16 = 1;
+const DESTINATION_PORT: u16 = 3;
+// Bits of a filter; see nf_conntrack_netlink.c.
+const BY_SOURCE: u32 = 1 << 0;
+const BY_PROTOCOL_AND_DESTINATION_PORT: u32 = 1 << 3 | 1 << 5;
+const UDP: u8 = 17;
+
+/// Every connection that the address began or answered.
+pub fn delete_address(address: IpAddr) -> io::Result<()> {
+    let (source, bytes) = (if address.is_ipv6() { 3 } else { 1 }, octets(address));
+    let is_meant = |entry: &[u8]| {
+        let has = |tuple: &u16| find(entry, &[*tuple, ADDRESSES, source]) == Some(&bytes);
+        [ORIGINAL, REPLY].iter().any(has)
+    };
+    if address.is_ipv6() {
+        // Older kernels invert a filter for an IPv6 address.
+        return delete(true, Attributes::new(), is_meant);
+    }
+    [ORIGINAL, REPLY].into_iter().try_for_each(|direction| {
+        let tuple = Attributes::new().nested(ADDRESSES, Attributes::new().bytes(source, &bytes));
+        delete(false, filter(direction, tuple, BY_SOURCE), is_meant)
+    })
+}
+
+/// UDP flows to this port. A client that began before a host port existed would never be translated.
+pub fn delete_udp_port(is_ipv6: bool, port: u16) -> io::Result<()> {
+    let ports = Attributes::new()
+        .bytes(PROTOCOL, &[UDP])
+        .bytes(DESTINATION_PORT, &port.to_be_bytes());
+    let tuple = Attributes::new().nested(PORTS, ports);
+    let is_meant = |entry: &[u8]| {
+        find(entry, &[ORIGINAL, PORTS, PROTOCOL]) == Some(&[UDP])
+            && find(entry, &[ORIGINAL, PORTS, DESTINATION_PORT]) == Some(&port.to_be_bytes())
+    };
+    let filter = filter(ORIGINAL, tuple, BY_PROTOCOL_AND_DESTINATION_PORT);
+    delete(is_ipv6, filter, is_meant)
+}
+
+fn filter(direction: u16, tuple: Attributes, bits: u32) -> Attributes {
+    let flags = Attributes::new().bytes(direction, &bits.to_ne_bytes());
+    Attributes::new()
+        .nested(direction, tuple)
+        .nested(FILTER, flags)
+}
+
+/// `filter` only saves work; `is_meant` decides.
+fn delete(is_ipv6: bool, filter: Attributes, is_meant: impl Fn(&[u8]) -> bool) -> io::Result<()> {
+    let (socket, family) = (
+        &mut Socket::open(NETLINK_NETFILTER)?,
+        (if is_ipv6 { 10 } else { 2 }, 0),
+    );
+    let request = netfilter_message(GET, NLM_F_DUMP, family, &filter.0);
+    let found = socket.exchange(&request, |message| {
+        let (_, entry) = netfilter_body(message).filter(|(_, entry)| is_meant(entry))?;
+        // Without a tuple the kernel would delete all entries.
+        let tuple = Attributes(find(entry, &[ORIGINAL])?.to_vec());
+        let more = [ID, ZONE].map(|kind| Some((kind, find(entry, &[kind])?)));
+        let key = Attributes::new().nested(ORIGINAL, tuple);
+        let more = more.into_iter().flatten();
+        Some(more.fold(key, |key, (kind, value)| key.bytes(kind, value)))
+    })?;
+    for key in found {
+        let request = netfilter_message(DELETE, NLM_F_ACK, family, &key.0);
+        match socket.exchange(&request, |_| None::<()>) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! Reads routes, rules, neighbours and addresses. The kernel filters the lists, because a node may have a million foreign routes.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::IpNet;
+use netlink_packet_core::NLM_F_DUMP;
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::address::{AddressAttribute, AddressMessage, AddressScope};
+use netlink_packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteType};
+use netlink_packet_route::rule::RuleMessage;
+
+use super::message::{address, family, ip, protocol, read};
+use super::{Item, Kernel, MAIN, Message, Protocol, decode, encode};
+use crate::error::{During, Error};
+
+/// Unassigned, so only a default route leads there.
+const FAR_AWAY: Ipv6Addr = Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1);
+
+/// How the node would send a packet.
+#[derive(Clone, Copy, Debug)]
+pub struct Way {
+    pub link: u32,
+    pub source: Option<IpAddr>,
+}
+
+impl Kernel {
+    /// The routes, rules and proxy entries of this socket's protocol, and all addresses and links that are up.
+    pub fn items(&mut self) -> Result<BTreeSet<Item>, Error> {
+        let mut items = self.small_items()?;
+        items.extend(self.routes(self.protocol, None)?);
+        Ok(items)
+    }
+
+    /// The same without routes.
+    pub fn small_items(&mut self) -> Result<BTreeSet<Item>, Error> {
+        let (own, mut items) = (self.protocol, BTreeSet::new());
+        let mut proxies = NeighbourMessage::default();
+        proxies.header.flags = NeighbourFlags::Proxy;
+        for question in [
+            Message::GetRule(RuleMessage::default()),
+            Message::GetNeighbour(proxies),
+        ] {
+            items.extend(self.dump(question, |message| read(message, own))?);
+        }
+        let addresses = self.all_addresses()?.into_iter();
+        items.extend(addresses.map(|(link, network, _)| Item::Address {
+            link,
+            address: network.addr(),
+        }));
+        let up = self.links()?.into_iter().filter(|link| link.is_up);
+        items.extend(up.map(|link| Item::Up { link: link.index }));
+        Ok(items)
+    }
+
+    /// Those of one protocol, in one table or in all.
+    pub fn routes(&mut self, own: Protocol, table: Option<u32>) -> Result<Vec<Item>, Error> {
+        let mut routes = Vec::new();
+        for is_ipv6 in [false, true] {
+            let mut question = RouteMessage::default();
+            question.header.address_family = family(is_ipv6);
+            question.header.protocol = protocol(own);
+            question.attributes.extend(table.map(RouteAttribute::Table));
+            routes.extend(self.dump(Message::GetRoute(question), |message| read(message, own))?);
+        }
+        Ok(routes)
+    }
+
+    /// The permanent neighbours and the FDB of one link.
+    pub fn neighbours(&mut self, link: u32) -> Result<Vec<Item>, Error> {
+        let (mut neighbours, mut fdb) = (NeighbourMessage::default(), NeighbourMessage::default());
+        neighbours.attributes = vec![NeighbourAttribute::IfIndex(link)];
+        (fdb.header.family, fdb.header.ifindex) = (AddressFamily::Bridge, link);
+        let (own, mut items) = (self.protocol, Vec::new());
+        for question in [neighbours, fdb] {
+            items.extend(self.dump(Message::GetNeighbour(question), |one| read(one, own))?);
+        }
+        Ok(items)
+    }
+
+    /// Global ones, each with its link.
+    pub fn addresses(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
+        let all = self.all_addresses()?.into_iter();
+        let global = all.filter(|(_, _, scope)| *scope == AddressScope::Universe);
+        Ok(global.map(|(link, network, _)| (link, network)).collect())
+    }
+
+    fn all_addresses(&mut self) -> Result<Vec<(u32, IpNet, AddressScope)>, Error> {
+        self.dump(Message::GetAddress(AddressMessage::default()), |message| {
+            let Message::NewAddress(message) = message else {
+                return None;
+            };
+            // The local one follows the peer's, if both are there.
+            let mut attributes = message.attributes.into_iter().rev();
+            let address = attributes.find_map(|attribute| match attribute {
+                AddressAttribute::Address(address) | AddressAttribute::Local(address) => {
+                    Some(address)
+                }
+                _ => None,
+            });
+            let network = IpNet::new(address?, message.header.prefix_len).ok()?;
+            Some((message.header.index, network, message.header.scope))
+        })
+    }
+
+    /// An address that another program has added.
+    pub fn remove_address(&mut self, link: u32, network: IpNet) -> Result<(), Error> {
+        let message = Message::DelAddress(address(link, network));
+        self.delete(message, format_args!("address {network}"))
+    }
+
+    /// None = there is no route. It sends no packet.
+    pub fn way_to(&mut self, address: IpAddr) -> Option<Way> {
+        let mut question = RouteMessage::default();
+        question.header.address_family = family(address.is_ipv6());
+        question.header.destination_prefix_length = IpNet::from(address).prefix_len();
+        question.attributes = vec![RouteAttribute::Destination(address.into())];
+        match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
+            Message::NewRoute(route) => way(route),
+            _ => None,
+        }
+    }
+
+    /// The link of the best default route, of IPv4 if there is one.
+    pub fn default_link(&mut self) -> Result<Option<u32>, Error> {
+        let mut question = RouteMessage::default();
+        question.header.address_family = family(false);
+        question.attributes = vec![RouteAttribute::Table(MAIN)];
+        let is_default = |route: &RouteMessage| {
+            route.header.destination_prefix_length == 0 && route.header.kind == RouteType::Unicast
+        };
+        // IPv4 lists the default routes first, and the best of them before the others.
+        let request = encode(Message::GetRoute(question), NLM_F_DUMP);
+        let first = Self::open()?
+            .socket
+            .first_part(&request, |bytes| match decode(bytes)? {
+                Message::NewRoute(route) if is_default(&route) => way(route),
+                _ => None,
+            });
+        let first = first.during("list the default routes")?.into_iter().next();
+        Ok(first
+            .or_else(|| self.way_to(FAR_AWAY.into()))
+            .map(|way| way.link))
+    }
+}
+
+/// Of a multipath route, its first path.
+fn way(route: RouteMessage) -> Option<Way> {
+    let (mut link, mut source) = (None, None);
+    for attribute in route.attributes {
+        match attribute {
+            RouteAttribute::Oif(index) => link = Some(index),
+            RouteAttribute::MultiPath(hops) => link = hops.first().map(|hop| hop.interface_index),
+            RouteAttribute::PrefSource(address) => source = ip(address),
+            _ => {}
+        }
+    }
+    link.map(|link| Way { link, source })
+}

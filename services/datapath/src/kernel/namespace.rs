@@ -1,0 +1,53 @@
+//! The one way into another network namespace.
+
+use std::fs::File;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::{io, thread};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use super::Kernel;
+use crate::error::{During, Error};
+
+/// An open network namespace.
+#[derive(Debug)]
+pub struct Namespace {
+    pub(super) file: File,
+    /// The kernel's number for it. A later namespace may get the same one.
+    pub inode: u64,
+}
+
+impl Namespace {
+    /// The namespace that is mounted at this path.
+    pub fn at(path: impl AsRef<Path>) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let inode = file.metadata()?.ino();
+        Ok(Self { file, inode })
+    }
+
+    /// The calling thread's.
+    pub fn current() -> io::Result<Self> {
+        Self::at("/proc/thread-self/ns/net")
+    }
+
+    /// Runs `work` on a thread that ends with it, so no other code is ever in a pod's namespace by mistake.
+    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
+        let enter = || {
+            move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network))?;
+            Ok(work())
+        };
+        let outcome = thread::scope(|scope| scope.spawn(enter).join());
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    /// The same with an rtnetlink socket in the namespace.
+    pub(crate) fn inside<T: Send>(
+        &self,
+        work: impl FnOnce(&mut Kernel) -> Result<T, Error> + Send,
+    ) -> Result<T, Error> {
+        self.run(|| work(&mut Kernel::open()?))
+            .during("enter the pod's network namespace")?
+    }
+}

@@ -1,0 +1,181 @@
+//! The one writer of nftables: tables as values, and transactions that send them by netlink.
+//!
+//! It runs no `nft`, because an older `nft` crashes on what a newer one on the host has written. The numbers are those of
+//! linux/netfilter/nf_tables.h.
+
+mod listing;
+mod rule;
+mod transaction;
+
+pub use listing::{ForwardChain, ListedRule};
+pub use rule::{Field, Rule, Step};
+pub use transaction::Transaction;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use netlink_sys::protocols::NETLINK_NETFILTER;
+
+use super::netlink::Socket;
+use crate::error::{During, Error};
+
+/// A socket in the namespace of the thread that opened it. Closing it waits until the kernel has freed what was deleted.
+#[derive(Debug)]
+pub struct Nftables(Socket);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Family {
+    Inet = 1,
+    Ip = 2,
+    Arp = 3,
+    Netdev = 5,
+    Ip6 = 10,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TableId {
+    pub family: Family,
+    pub name: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Table {
+    pub id: TableId,
+    pub sets: Vec<Set>,
+    pub chains: Vec<Chain>,
+}
+
+/// A hash set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Set {
+    pub name: &'static str,
+    pub key: Key,
+    pub has_timeouts: bool,
+    pub elements: BTreeSet<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Key {
+    Address {
+        is_ipv6: bool,
+    },
+    /// The MAC is padded to eight bytes.
+    AddressAndMac {
+        is_ipv6: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Chain {
+    pub name: &'static str,
+    /// Type, hook and priority; none = only jumps lead to it.
+    pub base: Option<(&'static str, Hook, i32)>,
+    pub rules: Vec<Rule>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hook {
+    Prerouting,
+    Output,
+    Postrouting,
+    ArpOutput,
+    /// Of this interface.
+    Egress(String),
+}
+
+impl Family {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Inet => "inet",
+            Self::Ip => "ip",
+            Self::Arp => "arp",
+            Self::Netdev => "netdev",
+            Self::Ip6 => "ip6",
+        }
+    }
+}
+
+impl TableId {
+    pub fn new(family: Family, name: &str) -> Self {
+        let name = name.to_owned();
+        Self { family, name }
+    }
+}
+
+impl std::fmt::Display for TableId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {}", self.family.name(), self.name)
+    }
+}
+
+impl Chain {
+    pub fn filter(name: &'static str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
+        let base = Some(("filter", hook, priority));
+        Self { name, base, rules }
+    }
+
+    pub fn nat(name: &'static str, hook: Hook, priority: i32, rules: Vec<Rule>) -> Self {
+        let base = Some(("nat", hook, priority));
+        Self { name, base, rules }
+    }
+}
+
+impl Table {
+    /// Whether only the elements of its sets can differ from the other's.
+    fn has_shape_of(&self, other: &Self) -> bool {
+        let shape = |set: &Set| (set.name, set.key, set.has_timeouts);
+        self.chains == other.chains && self.sets.iter().map(shape).eq(other.sets.iter().map(shape))
+    }
+}
+
+impl Nftables {
+    pub fn open() -> Result<Self, Error> {
+        let socket = Socket::open(NETLINK_NETFILTER).during("open a netfilter socket")?;
+        Ok(Self(socket))
+    }
+
+    /// All of it takes effect at once, or none.
+    pub fn commit(&mut self, transaction: Transaction) -> io::Result<()> {
+        self.0.send_batch(&transaction.encode(true))
+    }
+
+    /// Whether the kernel would accept it.
+    pub fn check(&mut self, transaction: Transaction) -> io::Result<()> {
+        self.0.send_batch(&transaction.encode(false))
+    }
+
+    /// Makes the kernel's table equal to `wanted`, in one transaction. `written` is what the kernel has, if that is known.
+    pub fn write(&mut self, written: Option<&Table>, wanted: &Table) -> Result<(), Error> {
+        if let Some(written) = written.filter(|written| written.has_shape_of(wanted)) {
+            let mut changes = Transaction::default();
+            for (old, new) in written.sets.iter().zip(&wanted.sets) {
+                changes.delete_elements(
+                    &wanted.id,
+                    new.name,
+                    old.elements.difference(&new.elements),
+                );
+                changes.add_elements(
+                    &wanted.id,
+                    new.name,
+                    new.elements.difference(&old.elements),
+                    None,
+                );
+            }
+            // It fails if another program has changed the table.
+            if changes.is_empty() || self.commit(changes).is_ok() {
+                return Ok(());
+            }
+        }
+        let mut whole = Transaction::default();
+        whole.replace_table(wanted);
+        self.commit(whole)
+            .during(format_args!("write the nftables table {}", wanted.id))
+    }
+
+    /// Whether the table still has all its rules. A flushed table keeps its chains.
+    pub fn is_intact(&mut self, table: &Table) -> bool {
+        let count: usize = table.chains.iter().map(|chain| chain.rules.len()).sum();
+        self.rules(&table.id, None)
+            .is_ok_and(|rules| rules.len() == count)
+    }
+}

@@ -1,0 +1,117 @@
+//! Reads chains and rules, as far as Berth needs to understand them.
+
+use std::io;
+
+use netlink_packet_core::NLM_F_DUMP;
+
+use super::rule::data;
+use super::transaction::SUBSYSTEM;
+use super::{Family, Nftables, TableId};
+use crate::kernel::netlink::{
+    Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
+};
+
+const GET_TABLE: u16 = 1;
+const GET_CHAIN: u16 = 4;
+const GET_RULE: u16 = 7;
+const FORWARD_HOOK: [u8; 4] = 2u32.to_be_bytes();
+const DROP: [u8; 4] = [0; 4];
+
+/// A chain that sees forwarded packets.
+#[derive(Clone, Debug)]
+pub struct ForwardChain {
+    pub table: TableId,
+    pub name: String,
+    pub has_drop_policy: bool,
+}
+
+/// One rule, still encoded.
+#[derive(Debug)]
+pub struct ListedRule(Vec<u8>);
+
+impl Nftables {
+    fn list<T>(
+        &mut self,
+        (kind, family): (u16, u8),
+        filter: Attributes,
+        mut read: impl FnMut(u8, &[u8]) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
+        let request = netfilter_message(SUBSYSTEM << 8 | kind, NLM_F_DUMP, (family, 0), &filter.0);
+        self.0.exchange(&request, |message| {
+            netfilter_body(message).and_then(|(family, body)| read(family, body))
+        })
+    }
+
+    pub fn has_table(&mut self, table: &TableId) -> io::Result<bool> {
+        let named = self.list(
+            (GET_TABLE, table.family as u8),
+            Attributes::new(),
+            |_, found| (find_text(found, &[1])? == table.name).then_some(()),
+        );
+        Ok(!named?.is_empty())
+    }
+
+    /// Those of one chain, or of the whole table. Empty if it does not exist.
+    pub fn rules(&mut self, table: &TableId, chain: Option<&str>) -> io::Result<Vec<ListedRule>> {
+        let filter = Attributes::new().text(1, &table.name);
+        let filter = chain
+            .into_iter()
+            .fold(filter, |all, name| all.text(2, name));
+        self.list((GET_RULE, table.family as u8), filter, |_, rule| {
+            Some(ListedRule(rule.to_vec()))
+        })
+    }
+
+    /// Of all tables, and how many chains there are in all.
+    pub fn forward_chains(&mut self) -> io::Result<(Vec<ForwardChain>, usize)> {
+        let mut count = 0;
+        let found = self.list((GET_CHAIN, 0), Attributes::new(), |family, chain| {
+            count += 1;
+            let mut families = [Family::Inet, Family::Ip, Family::Ip6].into_iter();
+            let family = families.find(|known| *known as u8 == family)?;
+            find(chain, &[4, 1]).filter(|hook| *hook == FORWARD_HOOK)?;
+            Some(ForwardChain {
+                table: TableId::new(family, find_text(chain, &[1])?),
+                name: find_text(chain, &[3])?.to_owned(),
+                has_drop_policy: find(chain, &[5]) == Some(&DROP),
+            })
+        })?;
+        Ok((found, count))
+    }
+}
+
+impl ListedRule {
+    pub fn handle(&self) -> Option<u64> {
+        Some(u64::from_be_bytes(find(&self.0, &[3])?.try_into().ok()?))
+    }
+
+    /// Whether a name, a comment or any other part of the rule has this text.
+    pub fn mentions(&self, text: &str) -> bool {
+        self.contains(text.as_bytes())
+    }
+
+    /// Whether it compares something with exactly this value.
+    pub fn has_value(&self, value: &[u8]) -> bool {
+        self.contains(&data(value).0)
+    }
+
+    fn contains(&self, part: &[u8]) -> bool {
+        self.0.windows(part.len()).any(|window| window == part)
+    }
+
+    /// Whether it drops or rejects every packet that reaches it.
+    pub fn refuses_all(&self) -> bool {
+        let expressions = attributes(find(&self.0, &[4]).unwrap_or_default());
+        for (_, expression) in expressions {
+            match find_text(expression, &[1]) {
+                Some("counter" | "log") => {}
+                Some("reject") => return true,
+                // iptables' own extension.
+                Some("target") => return find_text(expression, &[2, 1]) == Some("REJECT"),
+                Some("immediate") => return find(expression, &[2, 2, 2, 1]) == Some(&DROP),
+                _ => return false,
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,318 @@
+//! Rules as values, and their translation into the kernel's expressions. Pure.
+
+use std::net::SocketAddr;
+
+use ipnet::IpNet;
+
+use crate::kernel::netlink::Attributes;
+use crate::kernel::octets;
+
+const VERDICT_REGISTER: u32 = 0;
+/// Sixteen bytes each.
+const REGISTER: u32 = 1;
+const SECOND_REGISTER: u32 = 2;
+/// The same memory in words of four bytes, which a key of two fields needs.
+const FIRST_WORD: u32 = 8;
+const META_MARK: u32 = 3;
+const DROP: i32 = 0;
+const ACCEPT: i32 = 1;
+const JUMP: i32 = -3;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    pub steps: Vec<Step>,
+    pub comment: Option<String>,
+}
+
+/// What a rule can read of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Field {
+    Family,
+    EtherType,
+    Protocol,
+    Mark,
+    InputName,
+    InputType,
+    OutputName,
+    EtherSource,
+    ArpSender,
+    Source {
+        is_ipv6: bool,
+    },
+    Destination {
+        is_ipv6: bool,
+    },
+    DestinationPort,
+    /// Of a VXLAN packet.
+    Vni,
+    ConnectionDirection,
+    ConnectionStatus,
+    /// Whether the route to the source leaves by the input link.
+    HasReversePath,
+    /// The link by which the route to the destination leaves.
+    RouteOutputName,
+    /// Local, unicast, broadcast and so on.
+    DestinationType,
+}
+
+/// A match that ends the rule if it fails, or an action. `!` inverts a match.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Compares as many bytes as `value` has.
+    Compare {
+        field: Field,
+        mask: Option<Vec<u8>>,
+        is_equal: bool,
+        value: Vec<u8>,
+    },
+    Lookup {
+        fields: Vec<Field>,
+        set: &'static str,
+        is_member: bool,
+    },
+    Count,
+    AddMark(u32),
+    NoTrack,
+    Masquerade,
+    Dnat(SocketAddr),
+    Jump(&'static str),
+    Accept,
+    Drop,
+}
+
+impl<const N: usize> From<[Step; N]> for Rule {
+    fn from(steps: [Step; N]) -> Self {
+        Vec::from(steps).into()
+    }
+}
+
+impl From<Vec<Step>> for Rule {
+    fn from(steps: Vec<Step>) -> Self {
+        let comment = None;
+        Self { steps, comment }
+    }
+}
+
+impl Rule {
+    pub(super) fn encode(&self) -> Attributes {
+        let expressions = self.steps.iter().flat_map(Step::expressions);
+        expressions.fold(Attributes::new(), |list, (name, data)| {
+            list.nested(1, Attributes::new().text(1, name).nested(2, data))
+        })
+    }
+}
+
+impl std::ops::Not for Step {
+    type Output = Self;
+
+    fn not(mut self) -> Self {
+        match &mut self {
+            Self::Compare { is_equal: flag, .. }
+            | Self::Lookup {
+                is_member: flag, ..
+            } => {
+                *flag = !*flag;
+            }
+            action => debug_assert!(false, "{action:?} is no match"),
+        }
+        self
+    }
+}
+
+impl Field {
+    pub fn is(self, value: &[u8]) -> Step {
+        Step::Compare {
+            field: self,
+            mask: None,
+            is_equal: true,
+            value: value.to_vec(),
+        }
+    }
+
+    /// A link's name. One that ends in `*` is a prefix.
+    pub fn is_named(self, name: &str) -> Step {
+        let mut bytes = name.trim_end_matches('*').as_bytes().to_vec();
+        if !name.ends_with('*') {
+            bytes.resize(16, 0);
+        }
+        self.is(&bytes)
+    }
+
+    pub fn has_any(self, bits: u32) -> Step {
+        Step::Compare {
+            field: self,
+            mask: Some(bits.to_ne_bytes().into()),
+            is_equal: false,
+            value: vec![0; 4],
+        }
+    }
+
+    pub fn is_in(self, set: &'static str) -> Step {
+        Step::Lookup {
+            fields: vec![self],
+            set,
+            is_member: true,
+        }
+    }
+
+    fn is_within(self, network: IpNet) -> Step {
+        let is_host = network.prefix_len() == network.max_prefix_len();
+        Step::Compare {
+            field: self,
+            mask: (!is_host).then(|| octets(network.netmask())),
+            is_equal: true,
+            value: octets(network.network()),
+        }
+    }
+
+    fn load(self, register: u32) -> Expression {
+        let start = || Attributes::new().number(1, register);
+        let meta = |key| ("meta", start().number(2, key));
+        let fib = |result, flags| ("fib", start().number(2, result).number(3, flags));
+        // The headers are 0 = link, 1 = network, 2 = transport.
+        let payload = |header, offset, bytes| {
+            let place = start().number(2, header).number(3, offset);
+            ("payload", place.number(4, bytes))
+        };
+        match self {
+            Self::Family => meta(15),
+            Self::EtherType => meta(1),
+            Self::Protocol => meta(16),
+            Self::Mark => meta(META_MARK),
+            Self::InputName => meta(6),
+            Self::InputType => meta(8),
+            Self::OutputName => meta(7),
+            Self::EtherSource => payload(0, 6, 6),
+            Self::ArpSender => payload(1, 14, 4),
+            Self::Source { is_ipv6: false } => payload(1, 12, 4),
+            Self::Source { is_ipv6: true } => payload(1, 8, 16),
+            Self::Destination { is_ipv6: false } => payload(1, 16, 4),
+            Self::Destination { is_ipv6: true } => payload(1, 24, 16),
+            Self::DestinationPort => payload(2, 2, 2),
+            Self::Vni => payload(2, 12, 3),
+            Self::ConnectionDirection => ("ct", start().number(2, 1)),
+            Self::ConnectionStatus => ("ct", start().number(2, 2)),
+            // The flags are 1 = by source, 2 = by destination, 8 = with the input link.
+            Self::HasReversePath => fib(1, 1 | 8),
+            Self::RouteOutputName => fib(2, 2),
+            Self::DestinationType => fib(3, 2),
+        }
+    }
+}
+
+/// The kernel's name for it, and its attributes.
+type Expression = (&'static str, Attributes);
+
+impl Step {
+    /// In a table of family `inet` it must come before any match on addresses.
+    pub fn family(is_ipv6: bool) -> Self {
+        Field::Family.is(&[if is_ipv6 { 10 } else { 2 }])
+    }
+
+    pub fn source(network: IpNet) -> Self {
+        let is_ipv6 = network.addr().is_ipv6();
+        Field::Source { is_ipv6 }.is_within(network)
+    }
+
+    pub fn destination(network: IpNet) -> Self {
+        let is_ipv6 = network.addr().is_ipv6();
+        Field::Destination { is_ipv6 }.is_within(network)
+    }
+
+    fn expressions(&self) -> Vec<Expression> {
+        let start = |register| Attributes::new().number(1, register);
+        match self {
+            Self::Compare {
+                field,
+                mask,
+                is_equal,
+                value,
+            } => {
+                let masked = mask.iter().map(|mask| bitwise(mask, &vec![0; mask.len()]));
+                let operator = start(REGISTER).number(2, u32::from(!is_equal));
+                let compare = ("cmp", operator.nested(3, data(value)));
+                let load = std::iter::once(field.load(REGISTER));
+                load.chain(masked).chain([compare]).collect()
+            }
+            Self::Lookup {
+                fields,
+                set,
+                is_member,
+            } => lookup(fields, set, *is_member),
+            Self::Count => vec![("counter", Attributes::new())],
+            Self::AddMark(bits) => vec![
+                Field::Mark.load(REGISTER),
+                bitwise(&(!bits).to_ne_bytes(), &bits.to_ne_bytes()),
+                (
+                    "meta",
+                    Attributes::new().number(2, META_MARK).number(3, REGISTER),
+                ),
+            ],
+            Self::NoTrack => vec![("notrack", Attributes::new())],
+            Self::Masquerade => vec![("masq", Attributes::new())],
+            Self::Dnat(to) => dnat(*to),
+            Self::Jump(chain) => vec![verdict(code(JUMP).text(2, chain))],
+            Self::Accept => vec![verdict(code(ACCEPT))],
+            Self::Drop => vec![verdict(code(DROP))],
+        }
+    }
+}
+
+/// Only an address can be the first of two fields.
+fn lookup(fields: &[Field], set: &str, is_member: bool) -> Vec<Expression> {
+    let second = match fields.first() {
+        Some(Field::Source { is_ipv6: true }) => SECOND_REGISTER,
+        _ => FIRST_WORD + 1,
+    };
+    let loads = fields.iter().zip([REGISTER, second]);
+    let lookup = Attributes::new()
+        .text(1, set)
+        .number(2, REGISTER)
+        .number(5, u32::from(!is_member));
+    let loads = loads.map(|(field, register)| field.load(register));
+    loads.chain([("lookup", lookup)]).collect()
+}
+
+fn dnat(to: SocketAddr) -> Vec<Expression> {
+    let nat = Attributes::new()
+        .number(1, 1)
+        .number(2, if to.is_ipv6() { 10 } else { 2 })
+        .number(3, REGISTER)
+        .number(5, SECOND_REGISTER);
+    vec![
+        immediate(REGISTER, data(&octets(to.ip()))),
+        immediate(SECOND_REGISTER, data(&to.port().to_be_bytes())),
+        ("nat", nat),
+    ]
+}
+
+/// register = (register & mask) ^ xor
+fn bitwise(mask: &[u8], xor: &[u8]) -> Expression {
+    let attributes = Attributes::new()
+        .number(1, REGISTER)
+        .number(2, REGISTER)
+        .number(3, mask.len() as u32);
+    (
+        "bitwise",
+        attributes.nested(4, data(mask)).nested(5, data(xor)),
+    )
+}
+
+fn immediate(register: u32, data: Attributes) -> Expression {
+    (
+        "immediate",
+        Attributes::new().number(1, register).nested(2, data),
+    )
+}
+
+pub(super) fn data(value: &[u8]) -> Attributes {
+    Attributes::new().bytes(1, value)
+}
+
+fn code(verdict: i32) -> Attributes {
+    Attributes::new().number(1, verdict.cast_unsigned())
+}
+
+fn verdict(verdict: Attributes) -> Expression {
+    immediate(VERDICT_REGISTER, Attributes::new().nested(2, verdict))
+}

@@ -1,0 +1,305 @@
+//! Makes the kernel carry packets to other nodes' pods, as the cluster's state says. Every method blocks.
+
+mod filter;
+mod plan;
+
+pub use plan::Path;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use rustix::io::Errno;
+
+use crate::cluster::{Changes, ClusterState, NodeId, Problem};
+use crate::error::During;
+use crate::kernel::nftables::{Nftables, Table, Transaction};
+use crate::kernel::{Item, Kernel, Link, MAIN, Protocol, Vxlan};
+use crate::plan::Items;
+use crate::{Error, Settings, Uplink};
+use plan::{Host, POD_TABLE, Plan};
+
+/// The node's VXLAN device.
+pub const DEVICE: &str = "vxlan.berth";
+const VNI: u32 = 98;
+
+/// The overlay of the calling thread's network namespace.
+#[derive(Debug)]
+pub struct Overlay {
+    settings: Settings,
+    kernel: Kernel,
+    nftables: Nftables,
+    /// What the kernel has, as far as this run knows. None = compare everything.
+    applied: Option<(Host, Plan)>,
+    table: Option<Table>,
+    /// False if an earlier run wrote the table, whose sets may then have other elements.
+    has_written_table: bool,
+    /// Why there is no device.
+    device_problem: Option<Problem>,
+}
+
+/// The largest packet that fits into VXLAN on this uplink.
+pub(crate) fn mtu(uplink: &Uplink) -> u32 {
+    let is_ipv6 = uplink.addresses.first().is_some_and(IpAddr::is_ipv6);
+    uplink
+        .link
+        .mtu
+        .saturating_sub(if is_ipv6 { 70 } else { 50 })
+}
+
+impl Overlay {
+    /// It changes nothing in the kernel yet.
+    pub fn open(settings: Settings) -> Result<Self, Error> {
+        Ok(Self {
+            settings,
+            kernel: Kernel::open_as(Protocol::Overlay)?,
+            nftables: Nftables::open()?,
+            applied: None,
+            table: None,
+            has_written_table: false,
+            device_problem: None,
+        })
+    }
+
+    /// Brings the kernel to a state that the servers have just confirmed, and touches only what has changed.
+    pub fn apply(&mut self, state: &ClusterState, changes: &Changes) -> Result<(), Error> {
+        let Some((host, mut plan)) = self.applied.take().filter(|_| !changes.everything) else {
+            return self.reconcile(state, true);
+        };
+        let mut moved = changes.addresses.clone();
+        let mut obsolete = Items::new();
+        if changes.topology {
+            let new = Plan::new(state, &self.settings, &host);
+            if new.subnets != plan.subnets {
+                return self.reconcile(state, true);
+            }
+            self.add_all(new.items.difference(&plan.items))?;
+            let nodes = new.hops.keys().chain(plan.hops.keys());
+            let differs = |node: &&NodeId| new.hops.get(node) != plan.hops.get(node);
+            let nodes: BTreeSet<&NodeId> = nodes.filter(differs).collect();
+            let theirs = state.locations().filter(|(_, at)| nodes.contains(&at.node));
+            moved.extend(theirs.map(|(address, _)| address));
+            obsolete.extend(plan.items.difference(&new.items).cloned());
+            plan = new;
+        }
+        if changes.topology || changes.statics {
+            self.write_table(state, &plan, true)?;
+        }
+        for address in moved {
+            match state
+                .location(address)
+                .and_then(|at| plan.route(address, at.node))
+            {
+                Some(route) => self.kernel.add(&route)?,
+                None => self.kernel.remove_route(address, POD_TABLE)?,
+            }
+        }
+        self.remove_all(&obsolete)?;
+        self.applied = Some((host, plan));
+        Ok(())
+    }
+
+    /// A quick look, whatever the cluster's size: whether the links are as they were, and the table and rules are there.
+    pub fn seems_intact(&mut self) -> Result<bool, Error> {
+        let (Some((host, plan)), Some(table)) = (&self.applied, &self.table) else {
+            return Ok(false);
+        };
+        let present = self.kernel.small_items()?;
+        let is_large = |item: &&Item| {
+            use Item::*;
+            matches!(
+                item,
+                Route { .. } | Unreachable { .. } | Neighbour { .. } | Fdb { .. }
+            )
+        };
+        let mut small = plan.items.iter().filter(|item| !is_large(item));
+        let name = self.settings.uplink.as_deref();
+        Ok(small.all(|item| item.is_among(&present))
+            && self.nftables.is_intact(table)
+            && self.kernel.link(DEVICE)? == host.device
+            && Uplink::choose(&mut self.kernel, &self.settings, name)? == host.uplink)
+    }
+
+    /// Compares everything with the kernel. Unless the state `is_current`, the kernel may know better, so it only fills gaps.
+    pub fn reconcile(&mut self, state: &ClusterState, is_current: bool) -> Result<(), Error> {
+        self.applied = None;
+        let name = self.settings.uplink.as_deref();
+        let uplink = Uplink::choose(&mut self.kernel, &self.settings, name)?;
+        let device = self.device(&uplink)?;
+        let mut host = Host { uplink, device };
+        let plan = Plan::new(state, &self.settings, &host);
+        // First, because the device accepts packets as soon as it is up.
+        self.write_table(state, &plan, is_current)?;
+        let mut present = self.present(&host)?;
+        let mut wanted = plan.items.clone();
+        let routes = state.locations();
+        wanted.extend(routes.filter_map(|(address, at)| plan.route(address, at.node)));
+        if !is_current {
+            let local = self.kernel.routes(Protocol::Pods, Some(MAIN))?;
+            let taken: BTreeSet<IpNet> =
+                present.iter().chain(&local).filter_map(pod_route).collect();
+            wanted.retain(|item| pod_route(item).is_none_or(|to| !taken.contains(&to)));
+        }
+        let added = self.add_all(wanted.iter().filter(|item| !item.is_among(&present)));
+        if is_current {
+            present.retain(|item| !wanted.contains(item));
+            self.remove_all(&present)?;
+        }
+        added?;
+        host.device = self.kernel.link(DEVICE)?;
+        self.applied = Some((host, plan));
+        Ok(())
+    }
+
+    /// These addresses are on this node now, although the stream has not said so.
+    pub fn withdraw(addresses: &[IpAddr]) -> Result<(), Error> {
+        let mut kernel = Kernel::open_as(Protocol::Overlay)?;
+        let mut all = addresses.iter();
+        all.try_for_each(|address| kernel.remove_route(*address, POD_TABLE))
+    }
+
+    /// Removes what an earlier run with an overlay has left. Whether there was something.
+    pub fn remove() -> Result<bool, Error> {
+        let mut kernel = Kernel::open_as(Protocol::Overlay)?;
+        let (device, mut items) = (kernel.link(DEVICE)?, kernel.items()?);
+        items.retain(Item::has_protocol);
+        if device.is_none() && items.is_empty() {
+            return Ok(false);
+        }
+        items
+            .iter()
+            .rev()
+            .try_for_each(|item| kernel.remove(item))?;
+        device.map_or(Ok(()), |device| kernel.delete_link(&device))?;
+        let mut deletion = Transaction::default();
+        deletion.delete_table(&filter::id());
+        let deleted = Nftables::open()?.commit(deletion);
+        deleted.during("delete the overlay's nftables table")?;
+        Ok(true)
+    }
+
+    /// The subnets that it carries.
+    pub fn subnets(&self) -> Option<Vec<IpNet>> {
+        self.applied.as_ref().map(|(_, plan)| plan.subnets.clone())
+    }
+
+    /// To each node that it reaches. The tunnel, if one of the families needs it.
+    pub fn paths(&self) -> BTreeMap<NodeId, Path> {
+        let hops = self.applied.iter().flat_map(|(_, plan)| &plan.hops);
+        let path = |(node, hops): (&NodeId, &plan::Hops)| {
+            let paths = hops.iter().flatten().map(|hop| hop.path);
+            Some((*node, paths.max_by_key(|path| *path != Path::Direct)?))
+        };
+        hops.filter_map(path).collect()
+    }
+
+    /// Why the node has no VXLAN device.
+    pub fn device_problem(&self) -> Option<&Problem> {
+        self.device_problem.as_ref()
+    }
+
+    /// Makes the device, or makes it again if the node's address or the port has changed.
+    fn device(&mut self, uplink: &Uplink) -> Result<Option<Link>, Error> {
+        let (Some(&local), Some(overlay)) = (uplink.addresses.first(), &self.settings.overlay)
+        else {
+            let name = uplink.name();
+            return Err(Error::Config(format!(
+                "the uplink {name} has no address; name another link with the agent's --uplink"
+            )));
+        };
+        let (vni, port, mac) = (VNI, overlay.port, plan::mac(local));
+        let (wanted, kernel) = (Vxlan { vni, port, local }, &mut self.kernel);
+        self.device_problem = None;
+        let found = kernel.link(DEVICE)?;
+        if found
+            .as_ref()
+            .is_none_or(|link| (link.vxlan, link.mac) != (Some(wanted), mac))
+        {
+            found.map_or(Ok(()), |link| kernel.delete_link(&link))?;
+            match kernel.add_vxlan(DEVICE, mac, wanted) {
+                Err(error) if error.is(Errno::OPNOTSUPP) => {
+                    let message = "the node's kernel has no VXLAN; load the module vxlan, or use direct routes (the chart's network.mode=direct) if all nodes are on one link";
+                    self.device_problem = Some(Problem::new("KernelSupport", message.into()));
+                }
+                made => made?,
+            }
+        }
+        let device = kernel.link(DEVICE)?;
+        if let Some(device) = device.as_ref().filter(|device| device.mtu != mtu(uplink)) {
+            kernel.set_mtu(device.index, mtu(uplink))?;
+        }
+        Ok(device)
+    }
+
+    /// Only what belongs to the overlay.
+    fn present(&mut self, host: &Host) -> Result<Items, Error> {
+        let device = host.device.as_ref().map(|device| device.index);
+        let mut present = self.kernel.items()?;
+        present.retain(|item| match *item {
+            Item::Address {
+                address: IpAddr::V6(address),
+                ..
+            } if address.is_unicast_link_local() => false,
+            Item::Address { link, .. } | Item::Up { link } => Some(link) == device,
+            _ => true,
+        });
+        if let Some(device) = device {
+            present.extend(self.kernel.neighbours(device)?);
+        }
+        Ok(present)
+    }
+
+    fn write_table(
+        &mut self,
+        state: &ClusterState,
+        plan: &Plan,
+        is_current: bool,
+    ) -> Result<(), Error> {
+        let port = self
+            .settings
+            .overlay
+            .as_ref()
+            .map_or(0, |overlay| overlay.port);
+        let wanted = filter::table(state, &plan.subnets, port);
+        let is_intact = self.nftables.is_intact(&wanted);
+        let is_known = std::mem::take(&mut self.has_written_table) && is_intact;
+        if is_current || !is_intact {
+            let written = self.table.take().filter(|_| is_known);
+            self.nftables.write(written.as_ref(), &wanted)?;
+            self.has_written_table = true;
+        }
+        self.table = Some(wanted);
+        Ok(())
+    }
+
+    /// One failure does not keep the other nodes from being reached.
+    fn add_all<'a>(&mut self, items: impl Iterator<Item = &'a Item>) -> Result<(), Error> {
+        let mut first = Ok(());
+        for item in items {
+            first = first.and(match (item, self.kernel.add(item)) {
+                (Item::Up { .. }, Err(error)) if error.is(Errno::ADDRINUSE) => Err(Error::Config(
+                    "another program on the node uses the overlay's UDP port; give all agents another --vxlan-port (the chart's network.vxlanPort)".into(),
+                )),
+                (_, added) => added,
+            });
+        }
+        first
+    }
+
+    fn remove_all(&mut self, items: &Items) -> Result<(), Error> {
+        let mut all = items.iter().rev();
+        all.try_for_each(|item| self.kernel.remove(item))
+    }
+}
+
+/// The destination of a route to a pod.
+fn pod_route(item: &Item) -> Option<IpNet> {
+    match item {
+        Item::Route {
+            to,
+            table: POD_TABLE | MAIN,
+            ..
+        } => Some(*to),
+        _ => None,
+    }
+}

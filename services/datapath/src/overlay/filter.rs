@@ -1,0 +1,162 @@
+//! The overlay's nftables table: it keeps forged packets out of the tunnel, and translated connections on their way. Pure.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::plan::mac;
+use super::{DEVICE, VNI};
+use crate::Transport;
+use crate::cluster::ClusterState;
+use crate::kernel::nftables::{Chain, Family, Field, Hook, Key, Rule, Set, Step, Table, TableId};
+use crate::kernel::{MARK, octets};
+use crate::netfilter::{DNAT, POD_LINKS, REPLY, outside};
+
+/// For IPv4 and for IPv6.
+const NODES: [&str; 2] = ["nodes4", "nodes6"];
+const STATICS: [&str; 2] = ["statics4", "statics6"];
+const STATIC_SENDERS: [&str; 2] = ["static_senders4", "static_senders6"];
+const ETHERNET: u16 = 1;
+
+pub fn id() -> TableId {
+    TableId::new(Family::Inet, "berth-overlay")
+}
+
+pub fn table(state: &ClusterState, subnets: &[IpNet], port: u16) -> Table {
+    let regular = |name, rules| Chain {
+        name,
+        base: None,
+        rules,
+    };
+    let to_port = [
+        Field::Protocol.is(&[Transport::Udp as u8]),
+        Field::DestinationPort.is(&port.to_be_bytes()),
+    ];
+    Table {
+        id: id(),
+        sets: [false, true]
+            .into_iter()
+            .flat_map(|is_ipv6| sets(state, is_ipv6))
+            .collect(),
+        chains: vec![
+            // Behind DNAT, so that a Service cannot lead to the tunnel's port.
+            Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
+            regular("from_pod", from_pod(subnets, &to_port)),
+            regular("from_tunnel", from_tunnel()),
+            Chain::nat("postrouting", Hook::Postrouting, 110, masquerades(subnets)),
+        ],
+    }
+}
+
+fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 3] {
+    let set = |names: [&'static str; 2], key, elements| Set {
+        name: names[usize::from(is_ipv6)],
+        key,
+        has_timeouts: false,
+        elements,
+    };
+    let is_meant = |address: &IpAddr| address.is_ipv6() == is_ipv6;
+    let nodes = state.nodes.values().filter(|peer| peer.vxlan_port != 0);
+    let nodes = nodes.filter_map(|peer| peer.addresses.first().copied());
+    let statics = || state.statics().filter(|(address, _)| is_meant(address));
+    let senders = statics().filter_map(|(address, holder)| {
+        Some(
+            [
+                &octets(address)[..],
+                &mac(*holder.addresses.first()?).0,
+                &[0; 2],
+            ]
+            .concat(),
+        )
+    });
+    let key = Key::Address { is_ipv6 };
+    [
+        set(NODES, key, nodes.filter(is_meant).map(octets).collect()),
+        set(
+            STATICS,
+            key,
+            statics().map(|(address, _)| octets(address)).collect(),
+        ),
+        set(
+            STATIC_SENDERS,
+            Key::AddressAndMac { is_ipv6 },
+            senders.collect(),
+        ),
+    ]
+}
+
+fn prerouting(to_port: &[Step]) -> Vec<Rule> {
+    let mut rules = vec![
+        // A node that called a node port or a host port did so by the uplink, and expects the answer there.
+        Rule::from([
+            Field::ConnectionStatus.has_any(DNAT),
+            Field::ConnectionDirection.is(&[REPLY]),
+            Step::AddMark(MARK),
+        ]),
+        Rule::from([Field::InputName.is_named(POD_LINKS), Step::Jump("from_pod")]),
+        Rule::from([Field::InputName.is_named(DEVICE), Step::Jump("from_tunnel")]),
+    ];
+    // Only Berth's VNI: the host may have other VXLAN devices on this port.
+    rules.extend([false, true].map(|is_ipv6| {
+        let stranger = [
+            Field::Vni.is(&VNI.to_be_bytes()[1..]),
+            Step::family(is_ipv6),
+            !Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]),
+            Step::Count,
+            Step::Drop,
+        ];
+        Rule::from([to_port, &stranger].concat())
+    }));
+    rules
+}
+
+/// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
+fn from_pod(subnets: &[IpNet], to_port: &[Step]) -> Vec<Rule> {
+    let drop = [Step::Count, Step::Drop];
+    // rp_filter is loose on many hosts, and IPv6 has none.
+    let forged = [&[Field::HasReversePath.is(&[0; 4])], &drop[..]].concat();
+    let tunnels = [false, true].map(|is_ipv6| {
+        let away = outside(subnets, is_ipv6, Step::destination);
+        [to_port, &[Step::family(is_ipv6)], &away, &drop].concat()
+    });
+    let all = [forged]
+        .into_iter()
+        .chain(tunnels)
+        .chain([vec![Step::Accept]]);
+    all.map(Rule::from).collect()
+}
+
+/// A node that is cut off from the servers may not know that its pod has lost a static address.
+fn from_tunnel() -> Vec<Rule> {
+    let moved = [false, true].map(|is_ipv6| {
+        let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
+        Rule::from([
+            Step::family(is_ipv6),
+            source.is_in(STATICS[at]),
+            Field::InputType.is(&ETHERNET.to_ne_bytes()),
+            Step::Lookup {
+                fields: vec![source, Field::EtherSource],
+                set: STATIC_SENDERS[at],
+                is_member: false,
+            },
+            Step::Count,
+            Step::Drop,
+        ])
+    });
+    moved
+        .into_iter()
+        .chain([Rule::from([Step::Accept])])
+        .collect()
+}
+
+/// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.
+fn masquerades(subnets: &[IpNet]) -> Vec<Rule> {
+    let rule = |subnet: &IpNet| {
+        let is_ipv6 = subnet.addr().is_ipv6();
+        let mut steps = vec![Step::family(is_ipv6), Step::destination(*subnet)];
+        steps.extend(outside(subnets, is_ipv6, Step::source));
+        steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
+        Rule::from(steps)
+    };
+    subnets.iter().map(rule).collect()
+}

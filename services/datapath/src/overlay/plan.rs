@@ -1,0 +1,232 @@
+//! The routes, rules and neighbours that lead to other nodes' pods. Pure.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::IpNet;
+
+use super::DEVICE;
+use crate::cluster::{ClusterState, NodeId, Peer};
+use crate::kernel::{Item, Link, MAIN, Selector, set};
+use crate::plan::{GATEWAY_IPV4, Items, METRIC, enable_ipv6, forwarding, is_like, rule};
+use crate::{Mac, OverlaySettings, Settings, Uplink};
+
+/// One route for each address on another node.
+pub const POD_TABLE: u32 = 97_000;
+/// One route for each address of another node. Only pods use it.
+pub const NODE_TABLE: u32 = 97_001;
+/// Priorities of rules.
+const TO_PODS: u32 = 600;
+const MARKED: u32 = 1_100;
+const FROM_PODS: u32 = 1_200;
+/// Behind any other route to the subnet, such as that of a bridge whose pods still run.
+const UNREACHABLE_METRIC: u32 = 9_900;
+
+/// How packets reach another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// In VXLAN, to the device that has this MAC.
+    Tunnel(Mac),
+    /// As they are, on the uplink.
+    Direct,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hop {
+    pub path: Path,
+    link: u32,
+    gateway: IpAddr,
+}
+
+/// For IPv4 and for IPv6.
+pub type Hops = [Option<Hop>; 2];
+
+/// The node as the plan needs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Host {
+    pub uplink: Uplink,
+    /// None = the kernel cannot make it.
+    pub device: Option<Link>,
+}
+
+/// Everything but the routes to single pods, which [`Plan::route`] gives one by one.
+#[derive(Debug)]
+pub struct Plan {
+    pub subnets: Vec<IpNet>,
+    pub hops: BTreeMap<NodeId, Hops>,
+    pub items: Items,
+}
+
+/// The MAC of a node's VXLAN device. It follows from the node's address, so nodes need not exchange it.
+pub fn mac(node: IpAddr) -> Mac {
+    match node {
+        IpAddr::V4(address) => {
+            let [a, b, c, d] = address.octets();
+            Mac([0x02, 98, a, b, c, d])
+        }
+        IpAddr::V6(address) => {
+            let [a, b, c, d, e, ..] = *blake3::hash(&address.octets()).as_bytes();
+            Mac([0x06, a, b, c, d, e])
+        }
+    }
+}
+
+/// The subnets that the overlay carries. Never one that has the node's own address: the tunnel's packets would enter the tunnel.
+pub fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<IpNet> {
+    let all = state.subnets.iter();
+    all.filter(|(subnet, networks)| settings.carries(**subnet, networks))
+        .map(|(subnet, _)| *subnet)
+        .filter(|subnet| !uplink.addresses.iter().any(|own| subnet.contains(own)))
+        .collect()
+}
+
+impl Plan {
+    pub fn new(state: &ClusterState, settings: &Settings, host: &Host) -> Self {
+        let mut plan = Self {
+            subnets: subnets(state, settings, &host.uplink),
+            hops: BTreeMap::new(),
+            items: Items::new(),
+        };
+        plan.add_subnets(&host.uplink);
+        if let Some(device) = &host.device {
+            plan.add_device(device, &host.uplink);
+        }
+        for (id, peer) in &state.nodes {
+            if let Some(overlay) = &settings.overlay
+                && peer.name != state.own_name
+                && peer.vxlan_port == overlay.port
+            {
+                plan.add_peer((*id, peer), overlay, host);
+            }
+        }
+        plan
+    }
+
+    /// None if the address is on this node, on none, or not the overlay's.
+    pub fn route(&self, address: IpAddr, node: NodeId) -> Option<Item> {
+        let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())]?;
+        let is_carried = self.subnets.iter().any(|subnet| subnet.contains(&address));
+        is_carried.then(|| hop.route(address, POD_TABLE))
+    }
+
+    fn has_family(&self, is_ipv6: bool) -> bool {
+        let mut subnets = self.subnets.iter();
+        subnets.any(|subnet| subnet.addr().is_ipv6() == is_ipv6)
+    }
+
+    fn add_subnets(&mut self, uplink: &Uplink) {
+        for &subnet in &self.subnets {
+            let is_ipv6 = subnet.addr().is_ipv6();
+            self.items.extend([
+                rule(TO_PODS, Selector::To(subnet), POD_TABLE),
+                rule(MARKED, Selector::Marked { is_ipv6 }, MAIN),
+                rule(FROM_PODS, Selector::From(subnet), NODE_TABLE),
+                Item::Unreachable {
+                    to: subnet,
+                    metric: UNREACHABLE_METRIC,
+                },
+            ]);
+            forwarding(&mut self.items, is_ipv6, &uplink.link);
+        }
+        if uplink.is_strict {
+            // Another node reaches a node port by the uplink, while the way back from the pod seems to be the tunnel.
+            self.items
+                .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
+        }
+    }
+
+    fn add_device(&mut self, device: &Link, uplink: &Uplink) {
+        let link = device.index;
+        let is_ipv6_outside = uplink.addresses.first().is_some_and(IpAddr::is_ipv6);
+        if is_ipv6_outside || self.has_family(true) {
+            enable_ipv6(&mut self.items, device);
+        }
+        // The node's own packets enter the tunnel with its address, and other nodes' probes ask for the gateway's.
+        let own = uplink.addresses.iter().copied();
+        let own: Vec<IpAddr> = own.filter(|ip| self.has_family(ip.is_ipv6())).collect();
+        for address in own.into_iter().chain([GATEWAY_IPV4.into()]) {
+            self.items.insert(Item::Address { link, address });
+        }
+        self.items.insert(Item::Up { link });
+        self.items
+            .insert(set("ipv4/conf", DEVICE, "forwarding", "1"));
+    }
+
+    fn add_peer(&mut self, (id, peer): (NodeId, &Peer), overlay: &OverlaySettings, host: &Host) {
+        let Some(&own) = host.uplink.addresses.first() else {
+            return;
+        };
+        // A replaced machine may have left its address to this one.
+        if peer
+            .addresses
+            .iter()
+            .any(|ip| host.uplink.addresses.contains(ip))
+        {
+            return;
+        }
+        let outer = peer
+            .addresses
+            .first()
+            .copied()
+            .filter(|ip| is_like(*ip, own));
+        let hops = [false, true].map(|is_ipv6| {
+            let inner = peer
+                .addresses
+                .iter()
+                .copied()
+                .find(|ip| ip.is_ipv6() == is_ipv6);
+            let near = inner.filter(|ip| overlay.direct_routes && host.uplink.is_on_link(*ip));
+            match near {
+                _ if !self.has_family(is_ipv6) => None,
+                Some(gateway) => Some(Hop {
+                    path: Path::Direct,
+                    link: host.uplink.link.index,
+                    gateway,
+                }),
+                None => Some(self.add_tunnel(host.device.as_ref()?.index, outer?, is_ipv6, inner)),
+            }
+        });
+        self.hops.insert(id, hops);
+    }
+
+    /// `inner`: the node's address in the pods' family.
+    fn add_tunnel(&mut self, link: u32, node: IpAddr, is_ipv6: bool, inner: Option<IpAddr>) -> Hop {
+        let mac = mac(node);
+        // Only a key for the neighbour entry. IPv4 routes can have an IPv6 gateway.
+        let gateway = match node.is_ipv4() && !is_ipv6 {
+            true => node,
+            false => link_local(mac),
+        };
+        let (path, address) = (Path::Tunnel(mac), gateway);
+        let hop = Hop {
+            path,
+            link,
+            gateway,
+        };
+        self.items.insert(Item::Fdb { link, mac, node });
+        self.items.insert(Item::Neighbour { link, address, mac });
+        // The nodes' network may drop a pod's address, so pods answer other nodes through the tunnel.
+        self.items
+            .extend(inner.map(|inner| hop.route(inner, NODE_TABLE)));
+        hop
+    }
+}
+
+impl Hop {
+    fn route(self, to: IpAddr, table: u32) -> Item {
+        Item::Route {
+            via: Some(self.gateway),
+            to: to.into(),
+            link: self.link,
+            table,
+            metric: METRIC,
+        }
+    }
+}
+
+fn link_local(Mac([a, b, c, d, e, f]): Mac) -> IpAddr {
+    Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d, e, f]).into()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+use super::*;
+use crate::Location;
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().expect("an address")
+}
+
+fn net(text: &str) -> IpNet {
+    text.parse().expect("a network")
+}
+
+/// Node 1 is this one, 2 is on its link, and 3 is behind a router.
+fn cluster() -> ClusterState {
+    let mut state = ClusterState::new("node-1".into());
+    for (id, addresses) in [
+        (1, ["192.0.2.1", "2001:db8::1"]),
+        (2, ["192.0.2.2", "2001:db8::2"]),
+        (3, ["198.51.100.3", "2001:db8:3::3"]),
+    ] {
+        let peer = Peer {
+            name: format!("node-{id}"),
+            addresses: addresses.map(ip).into(),
+            vxlan_port: 4789,
+        };
+        state.nodes.insert(id, peer);
+    }
+    for (subnet, network) in [
+        ("10.88.0.0/16", "pods"),
+        ("fd00:88::/64", "pods"),
+        ("10.5.0.0/24", "storage"),
+    ] {
+        state.subnets.insert(net(subnet), vec![network.into()]);
+    }
+    state
+}
+
+fn host() -> Host {
+    let link = |index, name: &str| Link {
+        index,
+        name: name.into(),
+        ..Link::default()
+    };
+    Host {
+        uplink: Uplink {
+            link: link(2, "eth0"),
+            addresses: vec![ip("192.0.2.1"), ip("2001:db8::1")],
+            networks: vec![net("192.0.2.1/24"), net("2001:db8::1/64")],
+            is_strict: false,
+        },
+        device: Some(link(3, DEVICE)),
+    }
+}
+
+fn plan(state: &ClusterState, host: &Host, direct_routes: bool) -> Plan {
+    let overlay = OverlaySettings {
+        direct_routes,
+        port: 4789,
+        networks: vec!["pods".into()],
+    };
+    let settings = Settings {
+        overlay: Some(overlay),
+        ..Settings::default()
+    };
+    Plan::new(state, &settings, host)
+}
+
+/// The link and the gateway of the route to an address on a node.
+fn hop(plan: &Plan, address: &str, node: NodeId) -> Option<(u32, IpAddr)> {
+    match plan.route(ip(address), node)? {
+        Item::Route { link, via, .. } => Some((link, via?)),
+        other => panic!("{other}"),
+    }
+}
+
+/// Promise: only addresses of the overlay's own networks on other nodes get a route, and each gateway leads to its node.
+#[test]
+fn remote_addresses_go_through_the_tunnel() {
+    let plan = plan(&cluster(), &host(), false);
+    for address in ["10.88.0.7", "fd00:88::7"] {
+        assert_eq!(hop(&plan, address, 1), None);
+        let (link, address) = hop(&plan, address, 3).expect("a route");
+        let node = ip("198.51.100.3");
+        let mac = mac(node);
+        assert_eq!(link, 3);
+        assert!(plan.items.contains(&Item::Neighbour { link, address, mac }));
+        assert!(plan.items.contains(&Item::Fdb { link, mac, node }));
+    }
+    assert_eq!(hop(&plan, "10.5.0.7", 3), None);
+    assert_eq!(hop(&plan, "10.88.0.7", 9), None);
+}
+
+/// Promise: direct routes are used only for nodes on the same link, and need no VXLAN in the kernel.
+#[test]
+fn direct_routes_stay_on_the_link() {
+    let mut host = host();
+    let with_device = plan(&cluster(), &host, true);
+    assert_eq!(
+        hop(&with_device, "fd00:88::7", 2),
+        Some((2, ip("2001:db8::2")))
+    );
+    assert_eq!(
+        hop(&with_device, "10.88.0.7", 3),
+        Some((3, ip("198.51.100.3")))
+    );
+    host.device = None;
+    let without = plan(&cluster(), &host, true);
+    assert_eq!(hop(&without, "10.88.0.7", 2), Some((2, ip("192.0.2.2"))));
+    assert_eq!(hop(&without, "10.88.0.7", 3), None);
+}
+
+/// Promise: no plan sends packets in a circle, or to a node that cannot unpack them.
+#[test]
+fn unusable_peers_and_subnets_are_left_out() {
+    let changed = |change: fn(&mut Peer)| {
+        let mut state = cluster();
+        change(state.nodes.get_mut(&2).expect("it is there"));
+        hop(&plan(&state, &host(), false), "10.88.0.7", 2)
+    };
+    assert!(changed(|_| {}).is_some());
+    assert_eq!(changed(|peer| peer.vxlan_port = 0), None);
+    assert_eq!(changed(|peer| peer.addresses.reverse()), None);
+    assert_eq!(changed(|peer| peer.addresses[0] = ip("192.0.2.1")), None);
+    let mut state = cluster();
+    state
+        .subnets
+        .insert(net("192.0.2.0/24"), vec!["pods".into()]);
+    assert_eq!(plan(&state, &host(), false).subnets.len(), 2);
+}
+
+/// Promise: a static address is accepted only from the MAC of the node that has it now.
+#[test]
+fn a_static_address_is_tied_to_its_node() {
+    let mut state = cluster();
+    let mut senders = |location| {
+        state.locate(ip("10.88.0.7"), location);
+        let table = crate::overlay::filter::table(&state, &[net("10.88.0.0/16")], 4789);
+        let mut sets = table.sets.into_iter();
+        let set = sets.find(|set| set.name == "static_senders4");
+        Vec::from_iter(set.expect("it is there").elements)
+    };
+    let at = |node, is_static| Some(Location { node, is_static });
+    assert_eq!(
+        senders(at(2, true)),
+        [[10, 88, 0, 7, 2, 98, 192, 0, 2, 2, 0, 0]]
+    );
+    assert_eq!(
+        senders(at(3, true)),
+        [[10, 88, 0, 7, 2, 98, 198, 51, 100, 3, 0, 0]]
+    );
+    assert!(senders(at(3, false)).is_empty());
+}

@@ -1,0 +1,45 @@
+//! The node's own settings, which hold whether or not it has pods.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+/// From the agent's command line.
+#[derive(Clone, Debug, Default)]
+pub struct Settings {
+    /// Subnets of routed or overlay pods.
+    pub pod_cidrs: Vec<IpNet>,
+    /// The link to the other nodes, by name.
+    pub uplink: Option<String>,
+    /// The addresses by which Kubernetes knows the node, the primary one first.
+    pub node_ips: Vec<IpAddr>,
+    /// Without `uplink` and `node_ips`, the overlay uses the link that leads to these.
+    pub servers: Vec<IpAddr>,
+    /// None = the node has no overlay.
+    pub overlay: Option<OverlaySettings>,
+}
+
+/// How the node reaches other nodes' pods.
+#[derive(Clone, Debug)]
+pub struct OverlaySettings {
+    /// Nodes on the same link are reached without the tunnel.
+    pub direct_routes: bool,
+    /// The same on all nodes.
+    pub port: u16,
+    /// The CNI networks whose subnets it carries, beside `pod_cidrs`.
+    pub networks: Vec<String>,
+}
+
+impl Settings {
+    /// Whether the overlay carries a subnet in which these CNI networks have pods.
+    pub fn carries(&self, subnet: IpNet, networks: &[String]) -> bool {
+        self.overlay.as_ref().is_some_and(|overlay| {
+            networks.iter().any(|name| overlay.networks.contains(name))
+                || self.pod_cidrs.iter().any(|cidr| overlap(*cidr, subnet))
+        })
+    }
+}
+
+pub(crate) fn overlap(one: IpNet, other: IpNet) -> bool {
+    one.contains(&other) || other.contains(&one)
+}

@@ -1,0 +1,126 @@
+//! Finds the node's link to the other nodes, and its addresses there.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::kernel::{Kernel, Link, setting};
+use crate::{Error, Settings};
+
+/// The node's link to the other nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Uplink {
+    pub(crate) link: Link,
+    /// At most one of each family. Tunnels use the first.
+    pub addresses: Vec<IpAddr>,
+    /// All global addresses of the link, with their prefix lengths.
+    pub(crate) networks: Vec<IpNet>,
+    /// Its reverse-path filter is strict.
+    pub(crate) is_strict: bool,
+}
+
+impl Uplink {
+    /// In the calling thread's namespace.
+    pub fn find(settings: &Settings) -> Result<Self, Error> {
+        Self::choose(&mut Kernel::open()?, settings, settings.uplink.as_deref())
+    }
+
+    /// The named link; else the one with the node's address; else, for an overlay, the one that leads to the servers; else that of the
+    /// default route.
+    pub(crate) fn choose(
+        kernel: &mut Kernel,
+        settings: &Settings,
+        name: Option<&str>,
+    ) -> Result<Self, Error> {
+        let all = kernel.addresses()?;
+        let mut own = settings.node_ips.clone();
+        if own.is_empty() && name.is_none() && settings.overlay.is_some() {
+            let ways = settings.servers.iter().filter(|ip| !ip.is_loopback());
+            own.extend(ways.filter_map(|ip| kernel.way_to(*ip)?.source).take(1));
+        }
+        let mut holders = Vec::new();
+        for (index, network) in all.iter().filter(|(_, net)| own.contains(&net.addr())) {
+            let link = kernel.link_at(*index)?.filter(|link| !link.is_berths());
+            holders.extend(link.map(|link| (*network, link)));
+        }
+        // An address that no link has is outdated, or exists only in a NAT.
+        own.retain(|ip| holders.iter().any(|(network, _)| network.addr() == *ip));
+        let primary = holders
+            .into_iter()
+            .find(|(network, link)| own.first() == Some(&network.addr()) && !link.is_loopback);
+        let link = match (name, primary) {
+            (Some(name), _) => named(kernel, name, &all)?.ok_or_else(|| {
+                Error::Config(format!(
+                    "uplink is {name:?}, but the node has no such link; see `ip link`"
+                ))
+            })?,
+            (None, Some((_, link))) => link,
+            (None, None) => by_default_route(kernel)?,
+        };
+        if name.is_some() {
+            own.retain(|ip| {
+                all.iter()
+                    .any(|(at, net)| *at == link.index && net.addr() == *ip)
+            });
+        }
+        Ok(Self::new(link, own, &all))
+    }
+
+    fn new(link: Link, mut addresses: Vec<IpAddr>, all: &[(u32, IpNet)]) -> Self {
+        let on_it = all.iter().filter(|(index, _)| *index == link.index);
+        let networks: Vec<IpNet> = on_it.map(|(_, network)| *network).collect();
+        let ips = networks.iter().map(IpNet::addr);
+        // The oldest of each family, because floating addresses come later. IPv6 lists the newest first.
+        addresses.extend(ips.clone().find(IpAddr::is_ipv4));
+        addresses.extend(ips.clone().rfind(IpAddr::is_ipv6));
+        let mut has_family = [false; 2];
+        addresses.retain(|ip| !std::mem::replace(&mut has_family[usize::from(ip.is_ipv6())], true));
+        let filters =
+            ["all", &link.name].map(|name| setting(&format!("ipv4/conf/{name}/rp_filter")));
+        Self {
+            is_strict: filters
+                .iter()
+                .flatten()
+                .max()
+                .is_some_and(|mode| mode == "1"),
+            link,
+            addresses,
+            networks,
+        }
+    }
+
+    /// "eth0"
+    pub fn name(&self) -> &str {
+        &self.link.name
+    }
+
+    /// Whether the address is in one of the link's networks.
+    pub fn is_on_link(&self, address: IpAddr) -> bool {
+        self.networks
+            .iter()
+            .any(|network| network.contains(&address))
+    }
+}
+
+/// A link that has become a port of a bridge or bond has left its addresses to that.
+pub(crate) fn named(
+    kernel: &mut Kernel,
+    name: &str,
+    addresses: &[(u32, IpNet)],
+) -> Result<Option<Link>, Error> {
+    let mut link = kernel.link(name)?;
+    while let Some(port) = &link
+        && let Some(controller) = port.controller
+        && !addresses.iter().any(|(index, _)| *index == port.index)
+    {
+        link = kernel.link_at(controller)?;
+    }
+    Ok(link)
+}
+
+fn by_default_route(kernel: &mut Kernel) -> Result<Link, Error> {
+    let link = kernel.default_link()?.map(|index| kernel.link_at(index));
+    link.transpose()?.flatten().ok_or_else(|| {
+        Error::Config("the node has no default route; name its link to the other nodes as \"uplink\" in the conflist, or with the agent's --uplink".into())
+    })
+}

@@ -1,0 +1,435 @@
+//! Pods on nodes that share no link, behind a router that drops the pods' own addresses.
+
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use berth_cni_tests::admin::until;
+use berth_cni_tests::berthctl::findings;
+use berth_cni_tests::chain::Pod;
+use berth_cni_tests::lan::{self, Lan};
+use berth_cni_tests::paths::node::{Node, Running, succeeded};
+use berth_cni_tests::paths::overlay::{Underlay, machine, script, sysctl};
+use berth_cni_tests::paths::packets::{PORT, arrives, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::{World, addresses, ip};
+use berth_cni_tests::virtual_machine::{self, with_vxlan};
+use berth_testkit::namespace::Namespace;
+use berth_testkit::shell::run;
+use serde_json::{Value, json};
+
+use crate::bad_input::assert_refused;
+use crate::reach::{like, own_host_ports_answer};
+
+fn two_pods(world: &World) -> [Running; 2] {
+    let pods = [(0, "near"), (1, "far")].map(|(at, name)| world.nodes[at].run(name));
+    talk(&pods[0], &pods[1], (pods[1].addresses[0], PORT));
+    pods
+}
+
+/// Whether `berthctl check` has a line with all these words.
+pub fn is_reported(world: &World, words: &[&str]) -> bool {
+    let found = world
+        .outside
+        .inside(|| findings(&world.cluster.endpoints()));
+    found
+        .iter()
+        .any(|line| words.iter().all(|word| line.contains(word)))
+}
+
+/// The last node has no pod.
+fn every_path_works(world: &World) {
+    let ([here, there, empty], [pod, far]) =
+        ([0, 1, 2].map(|at| &world.nodes[at]), two_pods(world));
+    for &own in &pod.addresses {
+        let of = |host: &Namespace| like(&addresses(host), own);
+        assert_eq!(talk(&pod, &far, (of(&far), PORT)), own);
+        assert_eq!(
+            talk(&pod, &world.outside, (of(&world.outside), PORT)),
+            of(&here.namespace)
+        );
+        for host in [here, there, empty].map(|node| &node.namespace) {
+            talk(&pod, host, (of(host), PORT));
+            talk(host, &pod, (own, PORT));
+        }
+        let service = SocketAddr::new(
+            like(
+                &["172.16.0.1", "fd00:16::1"].map(|ip| ip.parse().expect("an address")),
+                own,
+            ),
+            80,
+        );
+        for (backend, masquerade) in [(&far, false), (&pod, true)] {
+            here.serve(service, of(backend), masquerade);
+            talk(&pod, backend, service);
+            talk(&here.namespace, backend, service);
+        }
+        for (entry, masquerade) in [(empty, true), (here, false)] {
+            let node_port = SocketAddr::new(of(&entry.namespace), 30_080);
+            entry.serve(node_port, own, masquerade);
+            for caller in [&world.outside, &there.namespace, &far] {
+                talk(caller, &pod, node_port);
+            }
+        }
+    }
+    own_host_ports_answer(world, there, &pod);
+    succeeded(here.check(&pod));
+}
+
+/// Promise: pods, nodes, Services, node ports, host ports and the outside are reached in both families, over IPv4 and IPv6, at full MTU.
+#[test]
+fn everybody_answers() {
+    with_vxlan(|| {
+        for (underlay, mtu) in [(Underlay::Ipv4, "mtu 1450"), (Underlay::Ipv6, "mtu 1430")] {
+            let world = World::overlay(3, underlay, &[]);
+            every_path_works(&world);
+            assert!(ip(&world.nodes[0].run("sized"), "link show eth0").contains(mtu));
+        }
+    });
+}
+
+/// Promise: on Linux 6.1 a missing VXLAN module is named, and the overlay works once it is loaded.
+#[test]
+fn on_debians_kernel() {
+    if !virtual_machine::is_inside() {
+        return virtual_machine::run_test_again();
+    }
+    let world = World::overlay(3, Underlay::Ipv4, &[]);
+    until("it is named", || {
+        is_reported(&world, &["node-1", "load the module vxlan"])
+    });
+    virtual_machine::load_vxlan();
+    every_path_works(&world);
+}
+
+/// Promise: with direct routes, nodes on one link need no tunnel.
+#[test]
+fn direct_routes() {
+    let (mut world, lan) = (World::overlay(0, Underlay::Ipv4, &[]), Lan::new());
+    let gateway = lan.host("gateway", 9);
+    ip(
+        &gateway,
+        &format!("link set eth0 netns {} name lan", world.outside.name()),
+    );
+    script(
+        &world.outside,
+        "addr add 10.78.0.9/24 dev lan; addr add fd00:51::ff9/64 dev lan; link set lan up",
+    );
+    for number in 1..=3 {
+        let host = lan.host("node", number);
+        script(
+            &host,
+            &format!(
+                "addr del 198.51.100.20{number}/24 dev eth0; route add default via 10.78.0.9; route add default via fd00:51::ff9"
+            ),
+        );
+        world.join_overlay(host, &["--overlay", "direct"]);
+    }
+    every_path_works(&world);
+    let routes = ip(&world.nodes[0].namespace, "route show table 97000");
+    assert!(
+        routes.contains("via 10.78.0.2 dev eth0") && !routes.contains("vxlan"),
+        "{routes}"
+    );
+}
+
+/// One datagram each way, without a second try.
+fn first_packet_is_answered(new: &Running, old: &Running) -> bool {
+    let mut pairs = new.addresses.iter().zip(&old.addresses);
+    pairs.all(|(own, other)| arrives(old, *other, new, *own) && arrives(new, *own, old, *other))
+}
+
+/// Promise: restarts of agent and server lose no packet. While the server is down, a new pod is reached at once, and a restarted agent
+/// rebuilds the overlay from its own file.
+#[test]
+fn the_last_state_keeps_working() {
+    with_vxlan(|| {
+        let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+        let [near, far] = two_pods(&world);
+        let (node, outside, cluster) = (&mut world.nodes[0], &world.outside, &mut world.cluster);
+        let lost = lost_during(&near, &far, || {
+            node.agent.kill();
+            cluster.members()[0].kill().expect("it ends");
+            node.restart_agent();
+            outside
+                .inside(|| cluster.members()[0].restart())
+                .expect("it starts");
+            crate::life::wait_for_upkeep(node);
+        });
+        assert_eq!(lost, 0);
+        until("warm addresses are lent", || node.agent.lent("pods") > 0);
+        let routes = |node: &Node| {
+            ip(&node.namespace, "route show table 97000")
+                .lines()
+                .count()
+        };
+        until("the other node knows them", || routes(&world.nodes[1]) > 1);
+        world.cluster.members()[0].kill().expect("it ends");
+        let warm = world.nodes[0].run("warm");
+        assert!(first_packet_is_answered(&warm, &far));
+        let node = &mut world.nodes[0];
+        node.agent.kill();
+        ip(&node.namespace, "link del vxlan.berth");
+        node.nft("flush ruleset");
+        assert!(is_cut_off(&near, &far, far.addresses[0]), "the control");
+        node.restart_agent();
+        talk(&near, &far, (far.addresses[0], PORT));
+    });
+}
+
+/// Promise: when a static address moves, packets follow it. The old sandbox cannot send from it, even if its node has not heard of the move.
+#[test]
+fn a_static_address_takes_its_packets_along() {
+    with_vxlan(|| {
+        let world = World::overlay(3, Underlay::Ipv4, &[]);
+        world.berthctl("claim create shop/db-0 --vswitch pods");
+        let [first, second, third] = [0, 1, 2].map(|at| &world.nodes[at]);
+        let (client, beside) = (third.run("client"), second.run("beside"));
+        let sends = |pod: &Running, to: &Running| {
+            Vec::from_iter(
+                pod.addresses
+                    .iter()
+                    .zip(&to.addresses)
+                    .map(|(own, other)| arrives(pod, *own, to, *other)),
+            )
+        };
+        let mut pods = vec![first.run_with(Pod::of("db-0", "first"), &Value::Null)];
+        until("it sends (control)", || {
+            sends(&pods[0], &client) == [true; 2]
+        });
+        lan::cut(&first.namespace, 9);
+        for (node, sandbox) in [(second, "second"), (third, "third")] {
+            world.berthctl("claim release shop/db-0 --confirmed-gone --reason gone");
+            let new = node.run_with(Pod::of("db-0", sandbox), &Value::Null);
+            talk(&client, &new, (new.addresses[1], PORT));
+            talk(&beside, &new, (new.addresses[0], PORT));
+            let old = pods.last().expect("there is one");
+            assert_eq!(sends(old, &client), [false; 2]);
+            until("not on its own node either", || {
+                sends(old, &beside) == [false; 2]
+            });
+            pods.push(new);
+        }
+    });
+}
+
+/// Whether a datagram arrives in `pod` that `sender` has wrapped in VXLAN itself, and sent to `to`.
+fn is_unwrapped(sender: &Namespace, to: SocketAddr, (pod, source): (&Running, IpAddr)) -> bool {
+    let port = to.port();
+    script(
+        sender,
+        &format!(
+            "link add forged up type vxlan id 98 remote {} dstport {port}; addr add {source}/32 dev forged noprefixroute; \
+         neigh add {1} lladdr 02:62:0a:4f:02:02 dev forged; route add {1} dev forged",
+            to.ip(),
+            pod.addresses[0]
+        ),
+    );
+    let has_arrived = arrives(sender, source, pod, pod.addresses[0]);
+    ip(sender, "link del forged");
+    has_arrived
+}
+
+/// Promise: neither a pod nor another host can put packets into the tunnel, and a pod cannot use another's address. Without Berth's
+/// table all of that works (control).
+#[test]
+fn sources_cannot_be_forged() {
+    with_vxlan(|| {
+        let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+        let [pod, target] = two_pods(&world);
+        let (victim, stranger) = (world.nodes[0].run("victim"), machine(&world.outside, 7));
+        // A second address is reached outside the tunnel, from the node's own.
+        ip(&world.nodes[1].namespace, "addr add 10.79.2.3/24 dev eth0");
+        sysctl(&world.nodes[0].namespace, "ipv4/conf/all/rp_filter=2");
+        let attempts = || {
+            let wrapped = [&stranger, &pod].map(|sender| {
+                is_unwrapped(
+                    sender,
+                    ([10, 79, 2, 3], 4789).into(),
+                    (&target, victim.addresses[0]),
+                )
+            });
+            let plain = [0, 1].map(|family| {
+                let source = victim.addresses[family];
+                ip(&pod, &format!("addr add {source} dev lo"));
+                let has_arrived = arrives(&pod, source, &target, target.addresses[family]);
+                ip(&pod, &format!("addr del {} dev lo", ipnet(source)));
+                has_arrived
+            });
+            [wrapped, plain].concat()
+        };
+        assert_eq!(attempts(), [false; 4]);
+        for node in &mut world.nodes {
+            node.agent.kill();
+            node.nft("delete table inet berth-overlay");
+        }
+        assert_eq!(attempts(), [true; 4]);
+    });
+}
+
+fn ipnet(address: IpAddr) -> String {
+    format!("{address}/{}", if address.is_ipv6() { 128 } else { 32 })
+}
+
+/// Promise: a blocked UDP port and a wrong MTU reach `berthctl check` with their remedy, and leave it when they are repaired.
+#[test]
+fn a_broken_network_is_reported() {
+    with_vxlan(|| {
+        let world = World::overlay(2, Underlay::Ipv4, &[]);
+        let (_pods, node) = (two_pods(&world), &world.nodes[1]);
+        for (rule, words) in [
+            (
+                "udp dport 4789",
+                ["node-1", "node-2", "Allow UDP port 4789"],
+            ),
+            ("udp length > 1400", ["node-1", "node-2", "MTU 1450"]),
+        ] {
+            assert!(!is_reported(&world, &words));
+            node.nft(&format!("table inet host {{ chain input {{ type filter hook input priority 0; {rule} drop; }}; }}"));
+            until("it is reported", || is_reported(&world, &words));
+            node.nft("delete table inet host");
+        }
+        until("all is well", || !is_reported(&world, &["node-2"]));
+    });
+}
+
+/// Promise: pods pass iptables' FORWARD policy of DROP and a final REJECT. Another firewall is named, with a remedy that works.
+#[test]
+fn the_hosts_firewall() {
+    with_vxlan(|| {
+        let mut world = World::overlay(0, Underlay::Ipv4, &[]);
+        for (number, line) in [(1, "-P FORWARD DROP"), (2, "-A FORWARD -j REJECT")] {
+            let host = machine(&world.outside, number);
+            for program in ["iptables", "ip6tables"] {
+                host.inside(|| run(program, &Vec::from_iter(line.split(' '))));
+            }
+            world.join_overlay(host, &["--overlay", "vxlan"]);
+        }
+        let ([near, far], node) = (two_pods(&world), &world.nodes[1]);
+        talk(&near, &far, (far.addresses[1], PORT));
+        let listed = node
+            .namespace
+            .inside(|| run("iptables", &["-S", "FORWARD"]));
+        assert_eq!(
+            listed.matches("10.88.0.0/22 -m comment").count(),
+            2,
+            "{listed}"
+        );
+        node.nft(
+            "table ip own { chain pass { type filter hook forward priority 0; policy drop; }; }",
+        );
+        assert!(is_cut_off(&near, &far, far.addresses[0]));
+        let remedy = "insert rule ip own pass ip saddr 10.88.0.0/22 accept; insert rule ip own pass ip daddr 10.88.0.0/22 accept";
+        until("it is named", || is_reported(&world, &["node-2", remedy]));
+        node.nft(remedy);
+        talk(&near, &far, (far.addresses[0], PORT));
+        until("all is well", || !is_reported(&world, &["firewall"]));
+    });
+}
+
+/// Promise: the overlay uses the link to the servers, not a misleading default route. It follows the node's address into a bridge, and to a new one.
+#[test]
+fn the_uplink_is_followed() {
+    with_vxlan(|| {
+        let mut world = World::overlay(0, Underlay::Ipv4, &[]);
+        for number in [1, 2] {
+            let host = machine(&world.outside, number);
+            script(
+                &host,
+                &format!(
+                    "link add nat0 up type veth; addr add 10.0.2.15/24 dev nat0; route replace default via 10.0.2.2; route add 10.78.0.0/15 via 10.79.{number}.1"
+                ),
+            );
+            world.join_overlay(host, &["--overlay", "vxlan"]);
+        }
+        let [near, far] = two_pods(&world);
+        script(
+            &world.nodes[0].namespace,
+            "link add br0 up type bridge; addr flush dev eth0; link set eth0 master br0; addr add 10.79.1.7/24 dev br0; route add 10.78.0.0/15 via 10.79.1.1",
+        );
+        talk(&far, &near, (near.addresses[0], PORT));
+        let from = talk(&world.nodes[0].namespace, &far, (far.addresses[0], PORT));
+        assert_eq!(from, IpAddr::from([10, 79, 1, 7]));
+    });
+}
+
+/// Promise: a pod's tracked connections end with it, so a host that keeps sending reaches neither it nor its address's next holder.
+#[test]
+fn connections_end_with_their_pod() {
+    with_vxlan(|| {
+        let world = World::overlay(1, Underlay::Ipv4, &[]);
+        let node = &world.nodes[0];
+        let [ending, staying] = ["ending", "staying"].map(|name| node.run(name));
+        for (pod, outside) in [&ending, &staying].into_iter().flat_map(|pod| {
+            addresses(&world.outside)
+                .into_iter()
+                .map(move |ip| (pod, ip))
+        }) {
+            let feed = world
+                .outside
+                .inside(|| UdpSocket::bind((outside, 0)))
+                .expect("a port");
+            let own = pod
+                .inside(|| UdpSocket::bind((like(&pod.addresses, outside), 0)))
+                .expect("a port");
+            own.send_to(&[1], feed.local_addr().expect("bound"))
+                .expect("sent");
+            feed.set_read_timeout(Some(Duration::from_secs(60)))
+                .expect("a timeout");
+            feed.recv(&mut [0]).expect("it arrives");
+        }
+        let tracked = |pod: &Running| {
+            let of = |family| {
+                node.namespace.inside(|| {
+                    run(
+                        "conntrack",
+                        &["--dump", "--proto", "udp", "--family", family],
+                    )
+                })
+            };
+            let all = of("ipv4") + &of("ipv6");
+            Vec::from_iter(
+                pod.addresses
+                    .iter()
+                    .map(|own| all.contains(&format!("src={own} "))),
+            )
+        };
+        assert_eq!(tracked(&ending), [true; 2]);
+        node.stop(&ending);
+        assert_eq!(
+            [tracked(&ending), tracked(&staying)],
+            [[false; 2], [true; 2]]
+        );
+    });
+}
+
+/// Promise: a conflist that does not fit the agent is refused by name, and an agent without the overlay removes it.
+#[test]
+fn the_overlay_must_be_meant() {
+    with_vxlan(|| {
+        let mut world = World::overlay(1, Underlay::Ipv4, &[]);
+        let node = &mut world.nodes[0];
+        let add = |node: &Node, keys: Value, name| {
+            node.cni(&keys, |network| network.add(&Pod::new(name)))
+        };
+        assert_refused(
+            add(node, json!({"name": "other"}), "a"),
+            7,
+            &["--overlay-network other"],
+        );
+        assert_refused(
+            add(node, json!({"mtu": 1500}), "b"),
+            7,
+            &["carries only 1450"],
+        );
+        node.stop(&node.run("pod"));
+        node.agent.kill();
+        node.agent.replace_option("vxlan", "off");
+        node.restart_agent();
+        until("nothing is left", || {
+            !node
+                .state()
+                .iter()
+                .any(|line| line.contains("vxlan.berth") || line.contains("proto 97"))
+        });
+        assert_refused(add(node, Value::Null, "c"), 7, &["--overlay vxlan"]);
+    });
+}
