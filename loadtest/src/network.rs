@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 
-use crate::Error;
 use crate::load::{self, Length};
 use crate::recorder::Latency;
 use crate::setup::{self, Prepared, Wanted};
 use crate::target::BerthAdd;
+use crate::{Error, Watched};
 use changes::Changes;
 use identities::Identities;
 use nodes::Watchers;
@@ -43,6 +43,8 @@ pub struct Plan {
     pub length: Duration,
     /// What is measured.
     pub load: Load,
+    /// The servers' processes, each named by its endpoint; may be empty.
+    pub servers: Vec<Watched>,
 }
 
 /// What the servers do meanwhile.
@@ -75,6 +77,8 @@ pub struct Report {
     pub reached_all: Option<Latency>,
     /// Answered while it was measured.
     pub calls_per_second: f64,
+    /// Processor time per call of the leader's main thread, which serves ADDs; none = its process was not named.
+    pub main_thread_us: Option<f64>,
     /// What went wrong; must be empty.
     pub faults: Vec<String>,
 }
@@ -112,17 +116,13 @@ async fn measured(plan: &Plan) -> Result<Report, Error> {
     })
     .await?;
     report.snapshots_seconds = begun.elapsed().as_secs_f64();
-    let length = Length {
-        warm_up: Duration::from_secs(1),
-        measured: plan.length,
-    };
     let changes = Changes::new(Arc::clone(&prepared), clients, plan.pods);
-    let measured = match plan.load {
-        Load::Changes => {
-            load::open(changes.clone(), changes::PER_SECOND, length, next, || ()).await
-        }
-        _ => load::closed(adds, IN_FLIGHT, length, next, || ()).await,
-    };
+    let leader = plan.servers.iter().find(|one| one.name == prepared.leader);
+    let (before_ns, first) = (leader.and_then(main_thread_ns), next.get());
+    let measured = run(plan, (adds, changes.clone()), Rc::clone(&next)).await;
+    let used = before_ns.zip(leader.and_then(main_thread_ns));
+    report.main_thread_us =
+        used.map(|(before, after)| (after - before) as f64 / 1e3 / (next.get() - first) as f64);
     report.calls_per_second =
         measured.recorder.latency().count as f64 / measured.lasted.as_secs_f64();
     report.note_failures(measured.recorder.failures());
@@ -138,6 +138,26 @@ async fn measured(plan: &Plan) -> Result<Report, Error> {
     }
     report.reached_all = (plan.load == Load::Changes).then(|| changes.reached_all(&seen.arrivals));
     Ok(report)
+}
+
+async fn run(
+    plan: &Plan,
+    (adds, changes): (BerthAdd, Changes),
+    next: Rc<Cell<u64>>,
+) -> load::Measured {
+    let length = Length {
+        warm_up: Duration::from_secs(1),
+        measured: plan.length,
+    };
+    match plan.load {
+        Load::Changes => load::open(changes, changes::PER_SECOND, length, next, || ()).await,
+        _ => load::closed(adds, IN_FLIGHT, length, next, || ()).await,
+    }
+}
+
+fn main_thread_ns(server: &Watched) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{0}/task/{0}/schedstat", server.id)).ok()?;
+    text.split(' ').next()?.parse().ok()
 }
 
 /// Nodes keep no warm addresses, so every ADD and DEL changes a location.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_loadtest::Watched;
 use berth_loadtest::network::{Authority, Load, Plan};
 use clap::{Args, value_parser};
 
@@ -38,6 +39,9 @@ pub struct NetworkArguments {
     /// An existing folder for those certificates
     #[arg(long, value_name = "FOLDER", requires = "tls_ca")]
     certificates: Option<PathBuf>,
+    /// A server's process, to report the leader's processor time; repeat it for each
+    #[arg(long, value_name = "ENDPOINT=PROCESS_ID", value_parser = Watched::parse)]
+    watch: Vec<Watched>,
     /// Writes what was measured there
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
@@ -53,6 +57,7 @@ impl NetworkArguments {
             pods: self.pods,
             length: Duration::from_secs(self.seconds),
             load: self.load,
+            servers: self.watch.clone(),
         }
     }
 

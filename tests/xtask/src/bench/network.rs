@@ -105,6 +105,9 @@ impl Run<'_> {
             command.args(["--endpoints", &servers.endpoints(), "--load", load]);
             command.args(["--nodes", &nodes.to_string(), "--pods", &pods.to_string()]);
             command.args(["--seconds", &seconds.to_string()]);
+            for process in servers.processes() {
+                command.args(["--watch", &process]);
+            }
             if let Some([certificate, key]) = self.tls.map(Authority::own_files) {
                 command
                     .arg("--tls-ca")

@@ -162,12 +162,15 @@ impl Servers {
         self.processes.iter().map(named).collect()
     }
 
+    /// Whether one of them has ended.
+    pub fn has_any_ended(&mut self) -> bool {
+        let mut all = self.processes.iter_mut();
+        all.any(|(_, group, _)| !group.is_running())
+    }
+
     /// The last words of those that ended, or of all.
     pub fn last_words(&mut self) -> String {
-        let any_ended = self
-            .processes
-            .iter_mut()
-            .any(|(_, group, _)| !group.is_running());
+        let any_ended = self.has_any_ended();
         let mut words = String::new();
         for (name, group, log) in &mut self.processes {
             if any_ended && group.is_running() {

@@ -137,17 +137,19 @@ pub fn measure(
     agent.start("berth-agent", String::new(), &mut command)?;
     let loaded = bench.interrupt.wait_for("the agent's routes", LIMIT, || {
         let took = begun.elapsed();
-        namespaces
-            .routes(pods)
-            .filter(|routes| *routes >= pods)
-            .map(|routes| (took, routes))
+        match namespaces.routes(pods).filter(|routes| *routes >= pods) {
+            Some(routes) => Some(Some((took, routes))),
+            None => agent.has_any_ended().then_some(None),
+        }
     });
     bench.interrupt.check()?;
-    Ok(match loaded {
-        Ok((took, routes)) => {
+    Ok(match loaded.ok().flatten() {
+        Some((took, routes)) => {
             json!({ "routes": routes, "routes_seconds": took.as_secs_f64(), "peak_bytes": agent.resident_peak_bytes() })
         }
-        Err(error) => json!({ "fault": format!("{error}{}", agent.last_words()) }),
+        None => {
+            json!({ "fault": format!("the agent did not load its {pods} routes{}", agent.last_words()) })
+        }
     })
 }
 

@@ -140,10 +140,12 @@ fn adds(report: &Value) -> Section {
     let row = |(key, name): (&str, &str)| {
         let rates = rates(report, key);
         let each: Vec<String> = rates.iter().map(|rate| format!("{rate:.0}")).collect();
+        let main_us = runs(report, key).map(|run| number(&run["main_thread_us"]));
         vec![
             name.to_owned(),
             format!("{:.0}", median(rates)),
             each.join(" "),
+            format!("{:.1}", median(main_us.collect())),
         ]
     };
     let rows = [
@@ -154,7 +156,7 @@ fn adds(report: &Value) -> Section {
         "ADDs beside {} watching nodes",
         report["changes"][0]["nodes"]
     );
-    Section::table(title, &["", "ADDs/s, median", "each round"], rows.map(row).to_vec()).note(format!(
+    Section::table(title, &["", "ADDs/s, median", "each round", "µs per ADD on the leader's main thread"], rows.map(row).to_vec()).note(format!(
         "{:.2} times the rate. 256 ADDs in flight, in alternating rounds, each on a new cluster. Every ADD goes to every node, and the \
          nodes share the servers' processors.",
         rate_ratio(report)
