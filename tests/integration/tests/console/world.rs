@@ -179,7 +179,7 @@ impl World {
     }
 }
 
-fn add(pod: &str, node: &str) -> v1::AllocateRequest {
+pub fn add(pod: &str, node: &str) -> v1::AllocateRequest {
     let (namespace, name) = pod.split_once('/').expect("namespace/name");
     let id = format!("{name}-{node}");
     v1::AllocateRequest {
