@@ -13,7 +13,7 @@ mkdir -p root/usr/{local/bin,sbin}
 for program in berthd berthctl berth-{agent,cni,operator}; do
   strip -o "root/usr/local/bin/$program" "$programs/$program"
 done
-cp /usr/sbin/{nft,iptables-legacy,ip6tables-legacy} root/usr/sbin/
+cp /usr/sbin/{iptables-legacy,ip6tables-legacy} root/usr/sbin/
 cp --recursive --parents /usr/lib/*/xtables root/
 # ldd fails for a static program.
 { ldd root/usr/{local/bin,sbin,lib/*/xtables}/* || true; } | grep -o '[[:space:]]/[^ ]*' | sort -u | xargs cp --dereference --parents --target-directory root

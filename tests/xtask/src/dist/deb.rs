@@ -47,7 +47,7 @@ Architecture: {architecture}
 Maintainer: The Berth project <https://github.com/berth-ipam/berth/issues>
 Installed-Size: {kib}
 Depends: passwd{libraries}
-Recommends: nftables
+Suggests: iptables
 Section: net
 Priority: optional
 Homepage: https://github.com/berth-ipam/berth

@@ -10,11 +10,7 @@ use super::files::Files;
 use crate::build::Paths;
 use crate::error::{Error, Result};
 
-const TOOLS: [&str; 3] = [
-    "/usr/sbin/nft",
-    "/usr/sbin/iptables-legacy",
-    "/usr/sbin/ip6tables-legacy",
-];
+const TOOLS: [&str; 2] = ["/usr/sbin/iptables-legacy", "/usr/sbin/ip6tables-legacy"];
 /// What the package ships. The bundle in /etc/ssl also has what this machine's administrator trusts.
 const AUTHORITIES: &str = "/usr/share/ca-certificates/mozilla";
 const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";

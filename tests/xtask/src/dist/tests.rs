@@ -158,7 +158,7 @@ fn the_image_is_whole() {
     let root = workspace::root().unwrap();
     let settings = Settings::read(&root).unwrap();
     let mut system = Files::default();
-    system.file("usr/sbin/nft", 0o755, "the program nft");
+    system.file("usr/sbin/iptables-legacy", 0o755, "a program");
     let layers = [
         system,
         contents::image(&root, &programs(), &settings).unwrap(),
@@ -185,7 +185,7 @@ fn the_image_is_whole() {
         );
         inside.extend(untar(&tar));
     }
-    assert!(has_program(&inside, "usr/sbin/nft"));
+    assert!(has_program(&inside, "usr/sbin/iptables-legacy"));
     for name in PROGRAMS {
         assert!(
             has_program(&inside, &format!("usr/local/bin/{name}")),
