@@ -1,6 +1,6 @@
 //! Keeps the router's ports as the simulator's ENIs are. Runs inside the router's namespace.
 
-use super::rules::{self, Port};
+use super::rules::{self, Port, Trunk};
 use super::{OUTSIDE, OUTSIDE_IPV4, OUTSIDE_IPV6, run};
 use crate::eni::{EniKind, EniStatus};
 use crate::simulator::eni::Eni;
@@ -104,14 +104,15 @@ fn wanted(simulator: &mut Simulator, plugged: &[Port]) -> Vec<Port> {
         .enis()
         .filter(|eni| eni.status == EniStatus::InUse && is_due(eni));
     let mut ports: Vec<Port> = attached
-        .filter_map(|eni| port(eni, setup))
+        .filter_map(|eni| port(eni, simulator))
         .chain([outside(setup)])
         .collect();
     ports.sort_by_key(|port| (!port.is_primary, port.trunk.is_some()));
     ports
 }
 
-fn port(eni: &Eni, setup: &Setup) -> Option<Port> {
+fn port(eni: &Eni, simulator: &Simulator) -> Option<Port> {
+    let setup = &simulator.world.setup;
     let vswitch = setup.vswitches.iter().find(|one| one.id == eni.vswitch)?;
     let name = |id: &str| id.replace('-', "").chars().take(15).collect::<String>();
     let (is_primary, mut addresses) = (eni.kind == EniKind::Primary, eni.addresses());
@@ -125,12 +126,20 @@ fn port(eni: &Eni, setup: &Setup) -> Option<Port> {
         let own = u128::from(cidr.network()) | 0xfe << 56 | u128::from(u32::from(eni.primary));
         addresses.extend(is_primary.then_some(IpAddr::from(Ipv6Addr::from(own))));
     }
+    let trunk = match eni.trunk.as_ref().zip(eni.vlan) {
+        Some((id, vlan)) => Some(Trunk {
+            port: name(id),
+            mac: simulator.enis().find(|one| one.id == *id)?.mac.clone(),
+            vlan,
+        }),
+        None => None,
+    };
     Some(Port {
         name: name(&eni.id),
         host: eni.instance.clone()?,
         mac: eni.mac.clone(),
         is_primary,
-        trunk: eni.trunk.as_deref().map(name).zip(eni.vlan),
+        trunk,
         addresses,
         gateways,
         security_groups: eni.security_groups.clone(),

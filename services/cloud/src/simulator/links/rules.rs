@@ -12,11 +12,20 @@ pub struct Port {
     pub mac: String,
     /// The machine has configured it, as `eth0`.
     pub is_primary: bool,
-    /// Of a member: the trunk's port, and the VLAN id.
-    pub trunk: Option<(String, u16)>,
+    /// Only a member has one.
+    pub trunk: Option<Trunk>,
     pub addresses: Vec<IpAddr>,
     pub gateways: Vec<IpAddr>,
     pub security_groups: Vec<String>,
+}
+
+/// The ENI that carries a member's frames.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trunk {
+    pub port: String,
+    pub mac: String,
+    /// The member's tag.
+    pub vlan: u16,
 }
 
 /// A packet passes if its source belongs to the ENI that sent it, and if both ENIs share a security group.
@@ -29,7 +38,10 @@ pub fn filter(ports: &[Port]) -> String {
             .flat_map(|port| port.addresses.iter().map(move |address| (port, address)));
         let own = all.filter(|(_, address)| address.is_ipv6() == is_ipv6);
         let own: Vec<String> = own
-            .map(|(port, address)| format!("{} . {} . {address}", port.name, port.mac))
+            .flat_map(|(port, address)| {
+                let source = move |mac| format!("{} . {mac} . {address}", port.name);
+                port.source_macs().map(source)
+            })
             .collect();
         script += &format!(
             "add rule inet vpc sources iifname . ether saddr . {ip} saddr {{ {} }} jump groups\n",
@@ -55,12 +67,18 @@ pub fn filter(ports: &[Port]) -> String {
 }
 
 impl Port {
+    /// A member sends from its trunk's MAC, as with Terway on the real VPC. Pods that an older Berth started use the member's own.
+    fn source_macs(&self) -> impl Iterator<Item = &String> {
+        let trunk = self.trunk.iter().map(|trunk| &trunk.mac);
+        trunk.chain([&self.mac])
+    }
+
     /// Makes it, with its other end in this namespace under this name.
     pub fn plug(&self, namespace: &str, inner: &str) -> String {
         let name = &self.name;
         let mut script = match &self.trunk {
-            Some((trunk, vlan)) => {
-                format!("link add link {trunk} name {name} type vlan id {vlan}\n")
+            Some(Trunk { port, vlan, .. }) => {
+                format!("link add link {port} name {name} type vlan id {vlan}\n")
             }
             None => format!(
                 "link add {name} type veth peer name {inner} address {} netns {namespace}\n",
@@ -72,9 +90,11 @@ impl Port {
         script
     }
 
-    /// A VPC knows which ENI has an address; it never asks.
+    /// A VPC knows which ENI has an address; it never asks. A member's frames go to its trunk's MAC, which every VLAN link on
+    /// the trunk receives, whatever its own MAC.
     pub fn routes(&self, before: &[IpAddr]) -> String {
-        let (name, mac) = (&self.name, &self.mac);
+        let name = &self.name;
+        let mac = self.trunk.as_ref().map_or(&self.mac, |trunk| &trunk.mac);
         let gone = before
             .iter()
             .filter(|one| !self.addresses.contains(one))
@@ -106,4 +126,49 @@ fn address(address: IpAddr, link: &str) -> String {
             ""
         }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Port, Trunk, filter};
+
+    const TRUNK_MAC: &str = "00:16:3e:00:00:01";
+    const MEMBER_MAC: &str = "00:16:3e:00:00:02";
+
+    /// Promise: a member may send from its trunk's MAC or its own, and receives at the trunk's. No other ENI may use that MAC.
+    #[test]
+    fn a_member_uses_its_trunks_mac() {
+        let plain = Port {
+            name: "eni2".into(),
+            host: "i-1".into(),
+            mac: MEMBER_MAC.into(),
+            is_primary: false,
+            trunk: None,
+            addresses: vec![[10, 1, 0, 7].into()],
+            gateways: Vec::new(),
+            security_groups: Vec::new(),
+        };
+        let member = Port {
+            trunk: Some(Trunk {
+                port: "eni1".into(),
+                mac: TRUNK_MAC.into(),
+                vlan: 5,
+            }),
+            ..plain.clone()
+        };
+        assert!(
+            member
+                .routes(&[])
+                .contains(&format!("lladdr {TRUNK_MAC} dev eni2"))
+        );
+        let sources = filter(&[member]);
+        for mac in [TRUNK_MAC, MEMBER_MAC] {
+            assert!(
+                sources.contains(&format!("eni2 . {mac} . 10.1.0.7")),
+                "{sources}"
+            );
+        }
+        assert!(plain.routes(&[]).contains(MEMBER_MAC));
+        assert!(!filter(&[plain]).contains(TRUNK_MAC));
+    }
 }
