@@ -7,3 +7,4 @@ mod one;
 mod sessions;
 mod three;
 mod versions;
+mod zones;

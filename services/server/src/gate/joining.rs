@@ -1,10 +1,15 @@
 //! Registers an unknown node at its agent's first session, with the settings of its Node object.
 
+mod joined;
+
+pub use joined::Joined;
+use joined::{DEFAULT_ZONE, Zones};
+
 use super::AdmissionGate;
 use super::machines::Known;
 use super::session::Opening;
 use crate::capacity::{Capacity, stack};
-use crate::facts::{Facts, NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
+use crate::facts::{NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
 use crate::failure::Failure;
 use crate::request::proposal;
 use berth_domain::Ledger;
@@ -21,7 +26,6 @@ use std::sync::Arc;
 const WARM_MAX: u128 = 8;
 /// The first nodes of a zone share this part of a subnet for them, later ones get ever fewer: a small subnet has its addresses for pods.
 const WARM_PART: u128 = 16;
-const USUAL_ZONE: &str = "default";
 
 /// What a node in a pool needs of its Node.
 struct Instance {
@@ -37,53 +41,6 @@ struct Pooled {
     /// The instance has another name there.
     other: Option<NodeName>,
     joined: bool,
-}
-
-/// A node that has joined, as the ledger has it.
-#[derive(Clone, Debug)]
-pub struct Joined {
-    node: Arc<Node>,
-    pool: Option<NodePoolName>,
-}
-
-// === impl Joined ===
-
-impl Joined {
-    /// None = somebody has registered it, and knows better than Kubernetes.
-    pub fn of(ledger: &Ledger, node: NodeId) -> Option<Self> {
-        let node = ledger.node(node).filter(|node| node.joined)?;
-        Some(Self {
-            node: Arc::clone(node),
-            pool: ledger.pool_of(node).map(|pool| pool.name.clone()),
-        })
-    }
-
-    /// What Kubernetes says of it now, if that is something else than when it joined; with what follows.
-    pub fn moved(&self, facts: &Facts) -> Option<String> {
-        let (node, name) = (&self.node, &self.node.name);
-        let place = facts.place(name)?;
-        let pool_of =
-            |pool: Option<&str>| pool.map_or("no pool".into(), |pool| format!("pool {pool}"));
-        let (had, has) = (
-            self.pool.as_ref().map(NodePoolName::as_str),
-            place.pool.as_deref(),
-        );
-        let instance = { place.instance.as_ref() }.filter(|_| node.pool.is_some());
-        let (before, now) = match (&place.zone, instance) {
-            _ if had != has => (pool_of(had), pool_of(has)),
-            (Some(zone), _) if *zone != node.zone => {
-                (format!("zone {}", node.zone), format!("zone {zone}"))
-            }
-            (_, Some(id)) if *id != node.identity => (
-                format!("instance {}", node.identity),
-                format!("instance {id}"),
-            ),
-            _ => return None,
-        };
-        Some(format!(
-            "node {name} has joined with {before}, and Kubernetes says {now} now: it stays as it is, and its pods keep their addresses, until its next reboot (kubectl drain {name}, then reboot it); or set its label back"
-        ))
-    }
 }
 
 // === impl AdmissionGate ===
@@ -141,7 +98,7 @@ impl AdmissionGate {
         let (identity, asked) = (opening.new_identity().cloned(), (name.clone(), zone));
         let found = self.read(move |ledger| {
             let (name, zone) = asked;
-            let zone = zone.or_else(|| usual_zone(ledger));
+            let zone = Zones::of(ledger).serving(zone.as_ref()).cloned();
             let is_free = |id: &NodeIdentity| other_name(ledger, id, &name).is_none();
             let joined = ledger.version() >= MACHINES;
             // A copied machine id is another node's already.
@@ -248,6 +205,20 @@ impl AdmissionGate {
         }
     }
 
+    /// See [`Joined::fallback`].
+    pub(super) async fn with_fallback(
+        &self,
+        known: Known,
+        opening: &Opening,
+    ) -> Result<Known, Failure> {
+        let Some(register) = known.joined.as_ref().and_then(Joined::fallback) else {
+            return Ok(known);
+        };
+        let why = "its zone has no vSwitch any more, so it uses those of the zone default";
+        self.register(opening, register, why).await?;
+        Ok(self.known(opening).await?.unwrap_or(known))
+    }
+
     /// It has rebooted, or another instance has its name.
     pub(super) async fn leave(&self, opening: &Opening, node: &Node) -> Result<(), Failure> {
         let remove = Command::RemoveNode(RemoveNode {
@@ -346,12 +317,6 @@ fn warm_target(ledger: &Ledger, zone: &Zone) -> u32 {
 /// What to say of a node of that name.
 type Why = Box<dyn FnOnce(&NodeName) -> String + Send>;
 
-/// Where a node is whose Node names no zone, if that zone has a vSwitch. The Helm chart puts subnets there unless it is told otherwise.
-fn usual_zone(ledger: &Ledger) -> Option<Zone> {
-    let mut zones = ledger.vswitches().map(|row| &row.zone);
-    zones.find(|zone| zone.as_str() == USUAL_ZONE).cloned()
-}
-
 /// The zone, if a node's pods would find a vSwitch there.
 fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Why> {
     let is_open = |row: &&Arc<VSwitch>| row.cloud.is_none();
@@ -373,7 +338,7 @@ fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Why> {
     if here.peek().is_none() {
         return Err(Box::new(move |_| {
             format!(
-                "its zone {zone} has no vSwitch ({zones}): berthctl vswitch create NAME --zone {zone} --cidr CIDR"
+                "its zone {zone} has no vSwitch ({zones}): berthctl vswitch create NAME --zone {zone} --cidr CIDR, or --zone {DEFAULT_ZONE} for a subnet that spans zones"
             )
         }));
     }

@@ -87,7 +87,7 @@ impl AdmissionGate {
                 self.leave(opening, &known.node).await?;
                 self.join(opening, register).await
             }
-            None => Ok(known),
+            None => self.with_fallback(known, opening).await,
         }
     }
 

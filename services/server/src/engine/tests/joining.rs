@@ -19,13 +19,13 @@ use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 
 /// Kubernetes, as its operator tells it.
-struct Kubernetes {
+pub(super) struct Kubernetes {
     session: Session,
     version: u64,
 }
 
 impl Kubernetes {
-    fn of(gate: &AdmissionGate) -> Self {
+    pub(super) fn of(gate: &AdmissionGate) -> Self {
         let begin = v1::FactsBegin {
             cluster: "one".into(),
             source: "operator".into(),
@@ -47,7 +47,7 @@ impl Kubernetes {
         self.session.report(report).expect("taken");
     }
 
-    fn node(&mut self, name: &str, labels: &[(&str, &str)], provider_id: &str) {
+    pub(super) fn node(&mut self, name: &str, labels: &[(&str, &str)], provider_id: &str) {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         self.say(Report::Node(v1::NodeFact {
             name: name.into(),
@@ -59,7 +59,7 @@ impl Kubernetes {
 }
 
 /// As an agent does that knows its machine's id alone, and remembers that boot-1 came before this one, boot-2 before boot-3.
-async fn asks(gate: &AdmissionGate, name: &str, boot: &str) -> Result<Opened, Failure> {
+pub(super) async fn asks(gate: &AdmissionGate, name: &str, boot: &str) -> Result<Opened, Failure> {
     let mut asks = opening(name, boot);
     asks.identity = NodeIdentity::new(&format!("machine-{name}")).ok();
     asks.machine.clone_from(&asks.identity);
@@ -77,7 +77,12 @@ fn opening_of_another(name: &str) -> Opening {
 }
 
 /// What the agent is warned of.
-async fn renews(gate: &AdmissionGate, name: &str, boot: &str, opened: &Opened) -> Vec<String> {
+pub(super) async fn renews(
+    gate: &AdmissionGate,
+    name: &str,
+    boot: &str,
+    opened: &Opened,
+) -> Vec<String> {
     let renewal = Renewal {
         boot: BootId::new(boot).expect("a name"),
         ..renewal(name, opened.epoch)
@@ -86,7 +91,7 @@ async fn renews(gate: &AdmissionGate, name: &str, boot: &str, opened: &Opened) -
     renewed.expect("it lives").warnings
 }
 
-async fn row(gate: &AdmissionGate, name: &str) -> Option<Node> {
+pub(super) async fn row(gate: &AdmissionGate, name: &str) -> Option<Node> {
     let name = NodeName::new(name).expect("a name");
     let look = move |ledger: &Ledger| ledger.node_named(&name).map(|row| (**row).clone());
     gate.read(look).await.expect("it leads")
@@ -102,7 +107,7 @@ async fn make_zone(gate: &AdmissionGate, name: &str) {
 }
 
 /// Pool web, with a vSwitch in zone i.
-async fn make_pool(gate: &AdmissionGate) {
+pub(super) async fn make_pool(gate: &AdmissionGate) {
     let mut create = create_vswitch("pods", "10.2.0.0/24", 1_000).command;
     if let Command::CreateVSwitch(create) = &mut create {
         create.kind = NetworkKind::Vpc;
