@@ -10,9 +10,9 @@ use crate::moment;
 use crate::output::{Document, Format};
 use crate::session::Session;
 use crate::{
-    allocation, capacity, check, claim, cloud, completion, console, context, eni, facts, forecast,
-    history, import, job, listing, login, member, node, plan, policy, pool, raft, recover,
-    reservation, sessions, snapshot, top, version, vswitch, whohas,
+    allocation, capacity, check, claim, cloud, completion, connectivity, console, context, eni,
+    facts, forecast, history, import, job, listing, login, member, node, plan, policy, pool, raft,
+    recover, reservation, sessions, snapshot, top, version, vswitch, whohas,
 };
 
 const EXAMPLES: &str = "\
@@ -183,6 +183,14 @@ pub enum Noun {
     Completion(completion::Completion),
     /// Compare all replicas' ledgers and evaluate every rule that must hold
     Check(check::Check),
+    /// Start pods, and try every path of the cluster's network
+    Connectivity(connectivity::Connectivity),
+    /// Runs in the pods of `connectivity`
+    #[command(hide = true)]
+    ConnectivityServer(connectivity::probe::Server),
+    /// Runs in the pods of `connectivity`
+    #[command(hide = true)]
+    ConnectivityClient(connectivity::probe::Client),
 }
 
 // === impl Connection ===
@@ -232,6 +240,9 @@ impl Noun {
             Self::Context(command) => command.run(session.connection()),
             Self::Completion(command) => command.run(),
             Self::Check(command) => command.run(session).await,
+            Self::Connectivity(command) => command.run(session.connection().timeout).await,
+            Self::ConnectivityServer(command) => command.run(),
+            Self::ConnectivityClient(command) => Ok(command.run(session.connection().timeout)),
         }
     }
 }

@@ -2,7 +2,6 @@
 
 pub mod files;
 pub mod forward;
-mod kubectl;
 
 use std::time::Duration;
 
@@ -13,11 +12,11 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::kubectl::Kubectl;
 use crate::moment;
 use crate::output::Document;
 use crate::view::login::LoggedIn;
 use files::Files;
-use kubectl::Kubectl;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -55,6 +55,9 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
         Noun::Login(login) => login.run().await?,
         Noun::Context(command) => command.run(&connection)?,
         Noun::Completion(command) => command.run()?,
+        Noun::Connectivity(command) => command.run(connection.timeout).await?,
+        Noun::ConnectivityServer(command) => command.run()?,
+        Noun::ConnectivityClient(command) => command.run(connection.timeout),
         noun => {
             context::apply(matches, &mut connection)?;
             let _forwards = plugin::connect(matches, &mut connection)?;

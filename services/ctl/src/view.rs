@@ -7,6 +7,7 @@ pub mod check;
 pub mod claim;
 pub mod claim_template;
 pub mod cloud;
+pub mod connectivity;
 pub mod done;
 pub mod eni;
 pub mod event;

@@ -7,8 +7,8 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::kubectl::Kubectl;
 use crate::error::Error;
+use crate::kubectl::Kubectl;
 
 /// The servers' port for clients.
 const PORT: &str = ":7400";

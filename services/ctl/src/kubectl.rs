@@ -10,6 +10,7 @@ use crate::error::Error;
 const PROGRAM: &str = "kubectl";
 
 /// With one of its contexts.
+#[derive(Clone)]
 pub struct Kubectl {
     context: Option<String>,
 }

@@ -1,0 +1,353 @@
+//! Which paths there are, and what it means if one fails. Pure.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use serde::Serialize;
+
+use super::cluster::{Cluster, Node};
+use super::probe::{Expect, Probe};
+
+/// Of the test pods and their Services.
+pub(super) const PORT: u16 = 8080;
+const ONE_NODE: &str = "the cluster has only one ready node";
+
+/// The test pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pod {
+    Client,
+    /// On the client's node.
+    Near,
+    /// On the second node, with a node port and a host port.
+    Far,
+    /// These three have the host's network, and stand for their nodes.
+    FirstHost,
+    SecondHost,
+    ControlPlaneHost,
+}
+
+/// What Kubernetes has given to the pods and their Services.
+#[derive(Debug, Default)]
+pub(super) struct Addresses {
+    pub pods: BTreeMap<Pod, Vec<IpAddr>>,
+    pub services: BTreeMap<Pod, Vec<IpAddr>>,
+    pub node_port: u16,
+    pub host_port: u16,
+}
+
+/// The part of the network that a path tests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Layer {
+    SameNode,
+    BetweenNodes,
+    Mtu,
+    Services,
+    NodePorts,
+    HostPorts,
+    ApiServer,
+    Dns,
+    Outside,
+}
+
+/// How a path did.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outcome {
+    /// It works.
+    Ok,
+    /// It does not.
+    Failed,
+    /// It cannot be tried in this cluster.
+    Skipped,
+}
+
+/// One line of the table.
+#[derive(Clone, Debug, Serialize)]
+pub struct Path {
+    /// "pod to a pod of another node"
+    pub name: &'static str,
+    /// "IPv4" or "IPv6"; none if it is not known.
+    pub family: Option<&'static str>,
+    /// The node that it begins on.
+    pub node: Option<String>,
+    /// Where it leads.
+    pub target: Option<String>,
+    /// How it did.
+    pub result: Outcome,
+    /// Why it failed or was skipped.
+    pub reason: Option<String>,
+    #[serde(skip)]
+    layer: Layer,
+    #[serde(skip)]
+    pub(super) pod: Pod,
+    /// None = it is skipped.
+    #[serde(skip)]
+    pub(super) probe: Option<Probe>,
+}
+
+/// Where a path of one family leads.
+#[derive(Clone, Copy)]
+enum To {
+    Pod(Pod),
+    Transfer,
+    Service(Pod),
+    /// On the node of this pod.
+    NodePort(Pod),
+    HostPort,
+}
+
+#[rustfmt::skip]
+const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 14] = [
+    ("pod to a pod of its node", Layer::SameNode, Pod::Client, To::Pod(Pod::Near)),
+    ("pod to a pod of another node", Layer::BetweenNodes, Pod::Client, To::Pod(Pod::Far)),
+    ("1 MiB to a pod of another node and back", Layer::Mtu, Pod::Client, To::Transfer),
+    ("pod to a Service on its node", Layer::Services, Pod::Client, To::Service(Pod::Near)),
+    ("pod to a Service on another node", Layer::Services, Pod::Client, To::Service(Pod::Far)),
+    ("pod to its own Service", Layer::Services, Pod::Client, To::Service(Pod::Client)),
+    ("node to its pod", Layer::SameNode, Pod::FirstHost, To::Pod(Pod::Near)),
+    ("node to a pod of another node", Layer::BetweenNodes, Pod::FirstHost, To::Pod(Pod::Far)),
+    ("node to a Service on another node", Layer::Services, Pod::FirstHost, To::Service(Pod::Far)),
+    ("control plane to a pod", Layer::BetweenNodes, Pod::ControlPlaneHost, To::Pod(Pod::Near)),
+    ("control plane to a Service, as for webhooks", Layer::Services, Pod::ControlPlaneHost, To::Service(Pod::Near)),
+    ("node to a node port on the pod's node", Layer::NodePorts, Pod::FirstHost, To::NodePort(Pod::Far)),
+    ("node to a node port on another node", Layer::NodePorts, Pod::SecondHost, To::NodePort(Pod::Client)),
+    ("node to a host port", Layer::HostPorts, Pod::FirstHost, To::HostPort),
+];
+
+impl Pod {
+    pub const ALL: [Self; 6] = [
+        Self::Client,
+        Self::Near,
+        Self::Far,
+        Self::FirstHost,
+        Self::SecondHost,
+        Self::ControlPlaneHost,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Client => "client",
+            Self::Near => "near",
+            Self::Far => "far",
+            Self::FirstHost => "first-host",
+            Self::SecondHost => "second-host",
+            Self::ControlPlaneHost => "control-plane-host",
+        }
+    }
+
+    pub fn is_on_host(self) -> bool {
+        !matches!(self, Self::Client | Self::Near | Self::Far)
+    }
+
+    /// None = the cluster has no node for it.
+    pub fn node(self, cluster: &Cluster) -> Option<&Node> {
+        match self {
+            Self::Client | Self::Near | Self::FirstHost => Some(&cluster.first),
+            Self::Far | Self::SecondHost => cluster.second.as_ref(),
+            Self::ControlPlaneHost => cluster.control_plane.as_ref(),
+        }
+    }
+}
+
+/// Every path, in each family that the pods have. None is tried yet.
+pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String]) -> Vec<Path> {
+    let path = |name, layer, pod: Pod, family, probe: Result<Probe, String>| Path {
+        name,
+        family,
+        node: pod.node(cluster).map(|node| node.name.clone()),
+        target: probe.as_ref().ok().map(|probe| probe.target.clone()),
+        result: Outcome::Skipped,
+        reason: probe.as_ref().err().cloned(),
+        layer,
+        pod,
+        probe: probe.ok(),
+    };
+    let mut paths = Vec::new();
+    for own in addresses.pods.get(&Pod::Client).into_iter().flatten() {
+        let family = Family {
+            cluster,
+            addresses,
+            name: family_of(*own),
+        };
+        for (name, layer, pod, to) in IN_EACH_FAMILY {
+            paths.push(path(
+                name,
+                layer,
+                pod,
+                Some(family.name),
+                family.probe(pod, to),
+            ));
+        }
+    }
+    let mut from_client = |name, layer, target: Result<String, &str>, expect| {
+        let address = target
+            .as_ref()
+            .ok()
+            .and_then(|target| target.parse::<SocketAddr>().ok());
+        let probe = target
+            .map(|target| Probe { target, expect })
+            .map_err(str::to_owned);
+        paths.push(path(
+            name,
+            layer,
+            Pod::Client,
+            address.map(|one| family_of(one.ip())),
+            probe,
+        ));
+    };
+    let api = cluster
+        .api_server
+        .map(|address| address.to_string())
+        .ok_or("the Service kubernetes has no address");
+    from_client(
+        "pod to the API server",
+        Layer::ApiServer,
+        api,
+        Expect::Connection,
+    );
+    let name = cluster
+        .has_dns
+        .then(|| "kubernetes.default.svc".to_owned())
+        .ok_or("the cluster has no DNS Service");
+    from_client(
+        "pod resolves a Service's name",
+        Layer::Dns,
+        name,
+        Expect::Address,
+    );
+    let unnamed = outside
+        .is_empty()
+        .then_some(Err("name one with --outside HOST:PORT"));
+    for host in outside.iter().cloned().map(Ok).chain(unnamed) {
+        from_client(
+            "pod to an outside host",
+            Layer::Outside,
+            host,
+            Expect::Connection,
+        );
+    }
+    paths
+}
+
+fn family_of(address: IpAddr) -> &'static str {
+    if address.is_ipv6() { "IPv6" } else { "IPv4" }
+}
+
+/// Finds the addresses of one family. An error says why a path is skipped.
+struct Family<'a> {
+    cluster: &'a Cluster,
+    addresses: &'a Addresses,
+    name: &'static str,
+}
+
+impl Family<'_> {
+    fn probe(&self, from: Pod, to: To) -> Result<Probe, String> {
+        if from.is_on_host() {
+            self.node_address(from)?;
+        }
+        let addresses = self.addresses;
+        let (target, answering) = match to {
+            To::Pod(pod) => ((self.of(pod, &addresses.pods, "pod")?, PORT), Some(pod)),
+            To::Transfer => ((self.of(Pod::Far, &addresses.pods, "pod")?, PORT), None),
+            To::Service(pod) => (
+                (self.of(pod, &addresses.services, "Service")?, PORT),
+                Some(pod),
+            ),
+            To::NodePort(beside) => {
+                self.of(Pod::Far, &addresses.services, "Service")?;
+                (
+                    (self.node_address(beside)?, addresses.node_port),
+                    Some(Pod::Far),
+                )
+            }
+            To::HostPort => (
+                (self.node_address(Pod::Far)?, addresses.host_port),
+                Some(Pod::Far),
+            ),
+        };
+        Ok(Probe {
+            target: SocketAddr::from(target).to_string(),
+            expect: answering.map_or(Expect::Transfer, |pod| {
+                Expect::Greeting(pod.name().to_owned())
+            }),
+        })
+    }
+
+    fn node(&self, pod: Pod) -> Result<&Node, &'static str> {
+        pod.node(self.cluster).ok_or(match pod {
+            Pod::ControlPlaneHost => "no other ready node runs the control plane",
+            _ => ONE_NODE,
+        })
+    }
+
+    fn node_address(&self, pod: Pod) -> Result<IpAddr, String> {
+        let node = self.node(pod)?;
+        self.among(&node.addresses)
+            .ok_or_else(|| format!("node {} has no {} address", node.name, self.name))
+    }
+
+    fn of(&self, pod: Pod, all: &BTreeMap<Pod, Vec<IpAddr>>, kind: &str) -> Result<IpAddr, String> {
+        self.node(pod)?;
+        let address = all.get(&pod).and_then(|own| self.among(own));
+        address.ok_or_else(|| format!("the {kind} has no {} address", self.name))
+    }
+
+    fn among(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
+        addresses
+            .iter()
+            .copied()
+            .find(|one| family_of(*one) == self.name)
+    }
+}
+
+/// What to do about the failed paths. If pods do not reach each other, the failures that follow from that get no advice.
+pub fn advice(paths: &[Path]) -> Vec<&'static str> {
+    let failed = paths.iter().filter(|path| path.result == Outcome::Failed);
+    let mut layers: Vec<Layer> = failed.map(|path| path.layer).collect();
+    layers.sort();
+    layers.dedup();
+    if layers
+        .first()
+        .is_some_and(|lowest| *lowest <= Layer::BetweenNodes)
+    {
+        layers.retain(|layer| *layer <= Layer::BetweenNodes || *layer == Layer::Outside);
+    }
+    layers.into_iter().map(Layer::advice).collect()
+}
+
+impl Layer {
+    fn advice(self) -> &'static str {
+        match self {
+            Self::SameNode => {
+                "A pod is not reached on its own node. Look for a firewall on the node, a cluster-wide network policy, and warnings in the log of its berth-agent."
+            }
+            Self::BetweenNodes => {
+                "Packets do not pass between the nodes. With the overlay, allow its UDP port (4789 by default) between all nodes; without it, their network must carry the pods' addresses. `kubectl berth check` shows what the agents have found."
+            }
+            Self::Mtu => {
+                "Small packets pass between the nodes, but large ones do not. Lower the MTU of the nodes' uplinks, or `mtu` in the network's configuration, to what the network between them carries."
+            }
+            Self::Services => {
+                "Pods are reached, but not through Services. Check kube-proxy on these nodes; if it is only slow, raise --timeout."
+            }
+            Self::NodePorts => {
+                "A node port is not reached. Allow the node port range (30000-32767 by default) between the nodes, and check kube-proxy."
+            }
+            Self::HostPorts => {
+                "The host port is not reached. Check that the nodes' firewall admits it, and that the network's configuration has the capability portMappings."
+            }
+            Self::ApiServer => {
+                "Pods do not reach the API server. Check kube-proxy, and that the control plane admits the nodes; if it has no route to the pods, set `ipMasq`."
+            }
+            Self::Dns => {
+                "Names are not resolved. Check that the cluster's DNS pods are ready, and the kubelets' clusterDNS."
+            }
+            Self::Outside => {
+                "The outside host is not reached. Try it from the node; if that works, set `ipMasq` in the network's configuration, or route the pods' subnet back to the nodes."
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

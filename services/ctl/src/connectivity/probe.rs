@@ -1,0 +1,229 @@
+//! The two hidden commands that run in the test pods, so that the image needs no shell or other tool.
+//!
+//! The server greets each connection with its name on a line, and then echoes. A newer berthctl may run an older image's
+//! commands: add options and JSON fields only with defaults.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream, ToSocketAddrs};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::error::Error;
+use crate::output::Document;
+
+/// For one connection attempt, read or write.
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_AFTER: Duration = Duration::from_millis(300);
+/// Fills several packets of any MTU, and fits into a socket's buffer.
+const CHUNK_BYTES: usize = 32 * 1024;
+const TRANSFER_BYTES: usize = 1024 * 1024;
+const GREETING_BYTES_MAX: u64 = 64;
+
+/// Answer the probes of `berthctl connectivity`
+#[derive(Debug, Args)]
+pub struct Server {
+    /// What it greets with
+    name: String,
+    /// Without a port it only keeps its pod running
+    #[arg(long)]
+    port: Option<u16>,
+}
+
+/// Send the probes of `berthctl connectivity`
+#[derive(Debug, Args)]
+pub struct Client {
+    /// Each as JSON
+    #[arg(value_parser = |json: &str| serde_json::from_str::<Probe>(json))]
+    probes: Vec<Probe>,
+}
+
+/// One thing to try.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Probe {
+    /// HOST:PORT, or a name to resolve.
+    pub target: String,
+    /// What counts as success.
+    pub expect: Expect,
+}
+
+/// What counts as success.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Expect {
+    /// The name has an address.
+    Address,
+    /// A TCP connection opens.
+    Connection,
+    /// The server with this name answers.
+    Greeting(String),
+    /// A megabyte goes to the server and back.
+    Transfer,
+}
+
+/// Why each probe failed, in their order; null = it worked.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Failures(pub Vec<Option<String>>);
+
+impl Document for Failures {
+    fn text(&self) -> String {
+        let lines: Vec<&str> = self
+            .0
+            .iter()
+            .map(|one| one.as_deref().unwrap_or("ok"))
+            .collect();
+        lines.join("\n")
+    }
+}
+
+impl Server {
+    /// Returns only if it cannot listen.
+    pub fn run(self) -> Result<Box<dyn Document>, Error> {
+        let Some(port) = self.port else {
+            loop {
+                thread::park();
+            }
+        };
+        // In a new network namespace an IPv6 socket takes IPv4 too. The kernel may have no IPv6.
+        let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
+            .or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))
+            .map_err(|error| {
+                Error::with_remedy(
+                    format!("cannot listen on port {port}: {error}"),
+                    "choose another --port",
+                )
+            })?;
+        serve(&listener, &self.name)
+    }
+}
+
+fn serve(listener: &TcpListener, name: &str) -> ! {
+    loop {
+        if let Ok((stream, _)) = listener.accept() {
+            let greeting = format!("{name}\n");
+            // The client reports what goes wrong.
+            thread::spawn(move || answer(&stream, &greeting).is_ok());
+        }
+    }
+}
+
+fn answer(mut stream: &TcpStream, greeting: &str) -> io::Result<u64> {
+    configure(stream)?;
+    stream.write_all(greeting.as_bytes())?;
+    io::copy(&mut { stream }, &mut stream)
+}
+
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    stream.set_read_timeout(Some(STEP_TIMEOUT))?;
+    stream.set_write_timeout(Some(STEP_TIMEOUT))
+}
+
+impl Client {
+    /// Runs all probes at once, and repeats each until it works or the time is over: kube-proxy needs a moment for a new Service.
+    pub fn run(self, timeout: Duration) -> Box<dyn Document> {
+        let deadline = Instant::now() + timeout;
+        let failures = thread::scope(|scope| {
+            let running = self
+                .probes
+                .iter()
+                .map(|probe| scope.spawn(move || probe.failure_by(deadline)));
+            let running: Vec<_> = running.collect();
+            let join = |one: thread::ScopedJoinHandle<'_, _>| {
+                one.join().unwrap_or(Some("the probe crashed".to_owned()))
+            };
+            running.into_iter().map(join).collect()
+        });
+        Box::new(Failures(failures))
+    }
+}
+
+impl Probe {
+    fn failure_by(&self, deadline: Instant) -> Option<String> {
+        loop {
+            let error = self.attempt().err()?;
+            if Instant::now() + RETRY_AFTER >= deadline {
+                return Some(match error.kind() {
+                    io::ErrorKind::WouldBlock => {
+                        "it connects, but the data does not arrive".to_owned()
+                    }
+                    _ => error.to_string(),
+                });
+            }
+            thread::sleep(RETRY_AFTER);
+        }
+    }
+
+    fn attempt(&self) -> io::Result<()> {
+        match &self.expect {
+            Expect::Address => (self.target.as_str(), 0).to_socket_addrs().map(drop),
+            Expect::Connection => self.connect().map(drop),
+            Expect::Greeting(name) => match greeting(&self.connect()?)? {
+                heard if heard == *name => Ok(()),
+                heard => Err(io::Error::other(format!(
+                    "the answer is {heard:?}, not that of the pod {name}"
+                ))),
+            },
+            Expect::Transfer => transfer(&self.connect()?),
+        }
+    }
+
+    fn connect(&self) -> io::Result<TcpStream> {
+        let mut stream = Err(io::Error::other("the name has no address"));
+        for address in self.target.to_socket_addrs()? {
+            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, STEP_TIMEOUT));
+        }
+        let stream = stream?;
+        configure(&stream)?;
+        Ok(stream)
+    }
+}
+
+/// The server sends nothing after this line until it is sent something, so the buffer swallows nothing.
+fn greeting(stream: &TcpStream) -> io::Result<String> {
+    let mut line = String::new();
+    BufReader::new(stream.take(GREETING_BYTES_MAX)).read_line(&mut line)?;
+    Ok(line.trim_end().to_owned())
+}
+
+fn transfer(mut stream: &TcpStream) -> io::Result<()> {
+    greeting(stream)?;
+    let sent: Vec<u8> = (0..=u8::MAX).cycle().take(CHUNK_BYTES).collect();
+    let mut echoed = vec![0; CHUNK_BYTES];
+    for _ in 0..TRANSFER_BYTES / CHUNK_BYTES {
+        stream.write_all(&sent)?;
+        stream.read_exact(&mut echoed)?;
+        if echoed != sent {
+            return Err(io::Error::other("the data comes back changed"));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failure(listener: &TcpListener, expect: Expect) -> Option<String> {
+        let target = listener.local_addr().expect("an address").to_string();
+        Probe { target, expect }.failure_by(Instant::now())
+    }
+
+    /// Promise: a probe passes only if the right pod answers, and a transfer only if the data comes back.
+    #[test]
+    fn only_the_right_answer_passes() {
+        let listen = || TcpListener::bind("127.0.0.1:0").expect("a port");
+        let (right, mute) = (listen(), listen());
+        let serving = right.try_clone().expect("a copy");
+        thread::spawn(move || serve(&serving, "far"));
+        assert_eq!(failure(&right, Expect::Greeting("far".into())), None);
+        assert_eq!(failure(&right, Expect::Transfer), None);
+        let wrong = failure(&right, Expect::Greeting("near".into()));
+        assert!(wrong.is_some_and(|why| why.contains("not that of the pod near")));
+        assert_eq!(failure(&mute, Expect::Connection), None);
+        let stalled = failure(&mute, Expect::Transfer);
+        assert!(stalled.is_some_and(|why| why.contains("does not arrive")));
+    }
+}
