@@ -37,7 +37,7 @@ struct Difference {
     key: Key,
     /// Of the bind that is meant.
     generation: u64,
-    /// OfflineAdd, and nowhere in its namespace.
+    /// Given, and nowhere in its namespace.
     missing: Vec<IpAddr>,
     /// On its interface, and not given to it.
     others: Vec<IpAddr>,
