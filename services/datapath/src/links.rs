@@ -100,7 +100,7 @@ pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error>
 
 /// CHECK: what the pod needs and lacks. Later plugins may have moved its routes to another table, or replaced its default route.
 pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
-    let (present, has_default) = (pod.items()?, pod.default_link()?.is_some());
+    let (present, has_default) = (pod.items()?, pod.has_default_routes());
     let destination = |item: &Item| match *item {
         Item::Route { to, link, .. } => Some((to, link)),
         _ => None,
@@ -112,7 +112,10 @@ pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, E
             to,
             link,
             ..
-        } => !(routes.contains(&(to, link)) || to.prefix_len() == 0 && has_default),
+        } => {
+            !(routes.contains(&(to, link))
+                || to.prefix_len() == 0 && has_default[usize::from(to.addr().is_ipv6())])
+        }
         Item::Route { .. } | Item::Neighbour { .. } | Item::Setting { .. } => false,
         _ => !present.contains(item),
     };

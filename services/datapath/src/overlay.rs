@@ -113,9 +113,11 @@ impl Overlay {
             )
         };
         let mut small = plan.items.iter().filter(|item| !is_large(item));
+        let count = self.nftables.rule_count(&table.id);
+        let is_table_intact = count == table.rule_count() || count > 0 && !self.has_written_table;
         let name = self.settings.uplink.as_deref();
         Ok(small.all(|item| item.is_among(&present))
-            && self.nftables.is_intact(table)
+            && is_table_intact
             && self.kernel.link(DEVICE)? == host.device
             && Uplink::choose(&mut self.kernel, &self.settings, name)? == host.uplink)
     }
@@ -261,9 +263,10 @@ impl Overlay {
             .as_ref()
             .map_or(0, |overlay| overlay.port);
         let wanted = filter::table(state, &plan.subnets, port);
-        let is_intact = self.nftables.is_intact(&wanted);
-        let is_known = std::mem::take(&mut self.has_written_table) && is_intact;
-        if is_current || !is_intact {
+        let count = self.nftables.rule_count(&wanted.id);
+        let is_known = std::mem::take(&mut self.has_written_table) && count == wanted.rule_count();
+        // An earlier run's table may know more nodes than the state that it saved.
+        if is_current || count == 0 {
             let written = self.table.take().filter(|_| is_known);
             self.nftables.write(written.as_ref(), &wanted)?;
             self.has_written_table = true;

@@ -1,7 +1,7 @@
 //! Reads routes, rules, neighbours and addresses. The kernel filters the lists, because a node may have a million foreign routes.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use netlink_packet_core::NLM_F_DUMP;
@@ -15,8 +15,11 @@ use super::message::{address, family, ip, protocol, read};
 use super::{Item, Kernel, MAIN, Message, Protocol, decode, encode};
 use crate::error::{During, Error};
 
-/// Unassigned, so only a default route leads there.
-const FAR_AWAY: Ipv6Addr = Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1);
+/// Unassigned addresses of IPv4 and IPv6, so only a default route leads there.
+const FAR_AWAY: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(240, 0, 0, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1)),
+];
 
 /// How the node would send a packet.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +125,11 @@ impl Kernel {
         }
     }
 
+    /// For IPv4 and for IPv6.
+    pub fn has_default_routes(&mut self) -> [bool; 2] {
+        FAR_AWAY.map(|address| self.way_to(address).is_some())
+    }
+
     /// The link of the best default route, of IPv4 if there is one.
     pub fn default_link(&mut self) -> Result<Option<u32>, Error> {
         let mut question = RouteMessage::default();
@@ -140,7 +148,7 @@ impl Kernel {
             });
         let first = first.during("list the default routes")?.into_iter().next();
         Ok(first
-            .or_else(|| self.way_to(FAR_AWAY.into()))
+            .or_else(|| self.way_to(FAR_AWAY[1]))
             .map(|way| way.link))
     }
 }

@@ -121,6 +121,10 @@ impl Chain {
 }
 
 impl Table {
+    pub fn rule_count(&self) -> usize {
+        self.chains.iter().map(|chain| chain.rules.len()).sum()
+    }
+
     /// Whether only the elements of its sets can differ from the other's.
     fn has_shape_of(&self, other: &Self) -> bool {
         let shape = |set: &Set| (set.name, set.key, set.has_timeouts);
@@ -172,10 +176,8 @@ impl Nftables {
             .during(format_args!("write the nftables table {}", wanted.id))
     }
 
-    /// Whether the table still has all its rules. A flushed table keeps its chains.
-    pub fn is_intact(&mut self, table: &Table) -> bool {
-        let count: usize = table.chains.iter().map(|chain| chain.rules.len()).sum();
-        self.rules(&table.id, None)
-            .is_ok_and(|rules| rules.len() == count)
+    /// Shows whether a table was flushed, which leaves its chains.
+    pub fn rule_count(&mut self, table: &TableId) -> usize {
+        self.rules(table, None).map_or(0, |rules| rules.len())
     }
 }

@@ -16,7 +16,8 @@ impl WrittenTable {
         let Self::Known(table) = self else {
             return false;
         };
-        Nftables::open().is_ok_and(|mut nftables| nftables.is_intact(table))
+        Nftables::open()
+            .is_ok_and(|mut nftables| nftables.rule_count(&table.id) == table.rule_count())
     }
 }
 

@@ -345,9 +345,11 @@ fn the_uplink_is_followed() {
             &world.nodes[0].namespace,
             "link add br0 up type bridge; addr flush dev eth0; link set eth0 master br0; addr add 10.79.1.7/24 dev br0; route add 10.78.0.0/15 via 10.79.1.1",
         );
+        let source = || talk(&world.nodes[0].namespace, &far, (far.addresses[0], PORT));
+        until("the new address is used", || {
+            source() == IpAddr::from([10, 79, 1, 7])
+        });
         talk(&far, &near, (near.addresses[0], PORT));
-        let from = talk(&world.nodes[0].namespace, &far, (far.addresses[0], PORT));
-        assert_eq!(from, IpAddr::from([10, 79, 1, 7]));
     });
 }
 

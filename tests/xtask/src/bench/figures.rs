@@ -128,6 +128,7 @@ pub fn figures(reports: &Reports) -> Vec<Figure> {
             .into_iter()
             .flatten(),
     );
+    figures.extend(reports.paths.iter().flat_map(paths::overlay_figures));
     figures
 }
 

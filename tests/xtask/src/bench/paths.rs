@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::figures::{Figure, at_most};
 use super::page::{Section, Table};
 
 /// About how long it takes.
@@ -47,6 +48,25 @@ pub fn section(report: &Value) -> Section {
         "Medians of alternating rounds over IPv4, with 30 pods on each node of the simulated VPC."
             .to_owned(),
     )
+}
+
+/// What the overlay may cost, as a multiple of a plain VXLAN device.
+const OVERLAY_COST_MAX: f64 = 1.1;
+
+pub fn overlay_figures(report: &Value) -> Vec<Figure> {
+    let figure = |(key, name): (&str, &str)| {
+        let what = format!("overlay: {name}, to plain VXLAN");
+        Some(at_most(
+            what,
+            ratio(&report["overlay"], key, 1)?,
+            OVERLAY_COST_MAX,
+        ))
+    };
+    let all = [
+        ("round_trip_us", "round trip"),
+        ("bulk_us", "time per byte"),
+    ];
+    all.into_iter().filter_map(figure).collect()
 }
 
 /// None if the part did not run.
