@@ -64,6 +64,7 @@ fn reports() -> Reports {
         moves: None,
         paths: None,
         history: None,
+        network: None,
         failover: Some(json!({
             "killed": [{ "cycles": [{ "wait_ms": 850.0 }], "failed": {}, "duplicates": 0 }],
             "asked": { "cycles": [{ "wait_ms": 20.0 }], "failed": {}, "duplicates": 0 },
@@ -90,6 +91,7 @@ fn settings() -> Settings {
         etcd: true,
         moves: 5,
         browser: true,
+        network_sizes: crate::bench::network::SIZES,
     }
 }
 
