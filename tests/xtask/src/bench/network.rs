@@ -28,10 +28,13 @@ fn setup_seconds((nodes, _): (u32, u64)) -> u32 {
 
 /// ADDs are counted for half as long as elsewhere, and changes for twice as long: the p99 needs more than a thousand.
 fn lengths(settings: &Settings) -> (u32, u32) {
-    (
-        settings.seconds.div_ceil(2).min(60),
-        (2 * settings.seconds).min(60),
-    )
+    match settings.network_sizes == QUICK_SIZES {
+        true => (1, 1),
+        false => (
+            settings.seconds.div_ceil(2).min(60),
+            (2 * settings.seconds).min(60),
+        ),
+    }
 }
 
 /// The whole part.
