@@ -1,5 +1,5 @@
 #!/bin/bash
-# Promise: on nodes that have no CNI plugin and share no link, the chart with subnets as its only values carries packets on every path.
+# Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
 #
 # test.sh FOLDER [HELM-ARGUMENT...]: the stage `cluster` of `cargo xtask test`, with the programs in this folder.
 # It removes its cluster at the end, unless BERTH_KEEP_RUNS=1.
@@ -72,11 +72,12 @@ reach_static_pod() { # NODE
   done
 }
 
-step "three nodes, dual stack, topology $TOPOLOGY"
+step "three nodes in three zones, dual stack, topology $TOPOLOGY"
 mkdir -p "$STATE"/{images,plugins}
 ln -s "$programs/berthctl" "$STATE/plugins/kubectl-berth"
 "$HARNESS/image.sh" "$programs" >"$STATE/images/berth.tar"
 "$HARNESS/up.sh" >/dev/null
+for node in $(all_nodes); do kubectl label node "$node" "topology.kubernetes.io/zone=zone-$node" >/dev/null; done
 
 step "helm install"
 helm install berth "$HARNESS/../../deploy/chart" --namespace berth --create-namespace "${values[@]}" >/dev/null
@@ -96,6 +97,9 @@ kubectl delete pod static >/dev/null
 start_static_pod n2
 [ "$(static_addresses)" = "$before" ] || { echo "its addresses were $before, and are $(static_addresses)"; exit 1; }
 reach_static_pod n2
+
+step "kubectl berth connectivity"
+berthctl connectivity --timeout "${PATIENCE}s"
 
 step "berthctl check"
 berthctl login >/dev/null
