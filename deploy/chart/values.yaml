@@ -5,7 +5,7 @@
 #   subnets:
 #     - cidr: 10.88.0.0/16
 #       name: pods                 # the default; names differ
-#       zone: default              # the default; as the nodes' label topology.kubernetes.io/zone says
+#       zone: default              # the default spans all zones; else as the nodes' label topology.kubernetes.io/zone says
 #       exclude: [10.88.0.9-20]    # never assigned
 subnets: []
 
