@@ -14,7 +14,6 @@ use berth_datapath::{Error, Overlay, Settings};
 use ipnet::IpNet;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
-use tracing::warn;
 
 use health::Report;
 use mirror::Mirror;
@@ -75,23 +74,16 @@ impl Cluster {
 
     /// Before a pod uses its addresses: waits until the stream has put them here. All nodes get that update together, so they can answer
     /// the pod's first packet. A warm address is here already.
-    pub async fn wait_for_location(&self, addresses: &[IpAddr], has_leader: bool) {
+    pub async fn wait_for_location(&self, addresses: &[IpAddr]) {
         let is_here = |subnets: &Vec<IpNet>| {
             let mirror = self.mirror();
             let is_carried = |address| subnets.iter().any(|subnet| subnet.contains(address));
             let mut all = addresses.iter();
             all.all(|address| is_carried(address) && mirror.is_announced(*address))
         };
-        let patience = ANNOUNCED_WITHIN * u32::from(has_leader);
         let mut applied = self.applied.subscribe();
-        if timeout(patience, applied.wait_for(is_here)).await.is_ok() {
-            return;
-        }
-        // A route from an older state would take the pod's packets away.
-        self.mirror().mark_outdated();
-        if let Err(reason) = Overlay::withdraw(addresses) {
-            warn!(%reason, "the pod may be unreachable until the servers' stream is back");
-        }
+        // Without the stream the pod works on this node, and from others as soon as they hear of it.
+        drop(timeout(ANNOUNCED_WITHIN, applied.wait_for(is_here)).await);
     }
 
     fn mirror(&self) -> RwLockReadGuard<'_, Mirror> {

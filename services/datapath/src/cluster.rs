@@ -87,6 +87,16 @@ impl ClusterState {
         }
     }
 
+    /// Gives all nodes ids that no ledger has, so that what is kept of one cluster does not mix with another's.
+    pub fn renumber(&mut self) {
+        let far = |node: NodeId| node.wrapping_add(1 << 48);
+        let nodes = std::mem::take(&mut self.nodes).into_iter();
+        self.nodes = nodes.map(|(node, peer)| (far(node), peer)).collect();
+        self.locations
+            .values_mut()
+            .for_each(|at| at.node = far(at.node));
+    }
+
     /// None = it is on no node.
     pub fn location(&self, address: IpAddr) -> Option<Location> {
         self.locations.get(&address).copied()

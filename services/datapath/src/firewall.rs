@@ -105,10 +105,10 @@ fn check_chain(
     }))
 }
 
-/// `nft` compares only the whole bytes of a prefix if it can.
 fn names(rule: &ListedRule, subnet: IpNet) -> bool {
     let bytes = octets(subnet.network());
-    rule.has_value(&bytes) || rule.has_value(&bytes[..usize::from(subnet.prefix_len() / 8)])
+    let prefix = &bytes[..usize::from(subnet.prefix_len().div_ceil(8))];
+    rule.has_address(&bytes) || rule.has_address(prefix)
 }
 
 /// As late in the chain as possible, so that the administrator's rules and a policy engine's come first.

@@ -46,8 +46,14 @@ pub fn make(
         (Mode::Trunk { vlan, .. }, Some(eni)) => stack(node, Stacked::Vlan(vlan), &name, eni, pod)?,
         _ => {}
     }
+    let is_overlay = attachment.request.mode == Mode::Overlay;
+    let group = if is_overlay {
+        crate::overlay::POD_GROUP
+    } else {
+        0
+    };
     match attachment.request.veth() {
-        Some(veth) => node.add_veth(&veth, attachment.mtu, pod),
+        Some(veth) => node.add_veth(&veth, (attachment.mtu, group), pod),
         None => Ok(()),
     }
 }

@@ -5,7 +5,7 @@ mod upkeep;
 
 pub use upkeep::{ClusterSubnets, Held};
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -36,6 +36,8 @@ pub struct Node {
     /// The subnets that have a route on an uplink, for the pods or for `pod_cidrs`.
     on_link: netfilter::OnLink,
     cluster: ClusterSubnets,
+    /// Their static addresses may be on another node by now.
+    withdrawn: BTreeSet<Owner>,
     /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
     enis: BTreeMap<Mac, u32>,
     /// A pod runs whose record was lost. It may need anything that pods share.
@@ -63,6 +65,7 @@ impl Node {
             subnets: Items::new(),
             on_link: netfilter::OnLink::new(),
             cluster: ClusterSubnets::default(),
+            withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
             has_unrecorded: false,
             table: WrittenTable::Unknown,
@@ -197,7 +200,8 @@ impl Node {
         let request = &attachment.request;
         let links = self.links(kernel, attachment)?;
         let items = plan::on_node(attachment, &links);
-        self.on_link.extend(upkeep::on_link(request, &links));
+        self.on_link
+            .extend(upkeep::on_link(request, &links, &kernel.addresses()?));
         // First, because it guards what a setting of the link opens.
         match self.write_table() {
             Err(error) if netfilter::is_needed_by(request) => return Err(error),
@@ -310,8 +314,8 @@ impl Node {
         if let Err(reason) = self.write_table() {
             warn!(%reason, "the node's nftables table stays as it is for now");
         }
-        // Last, when no rule can make a new one.
-        if was_living {
+        // Last, when no rule can make a new one. Those of a moved address are its next holder's by now.
+        if was_living && !self.withdrawn.remove(owner) {
             forget_connections(&attachment.request);
         }
         Ok(())

@@ -3,7 +3,7 @@
 mod filter;
 mod plan;
 
-pub use plan::Path;
+pub use plan::{POD_TABLE, Path};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,14 +14,17 @@ use rustix::io::Errno;
 use crate::cluster::{Changes, ClusterState, NodeId, Problem};
 use crate::error::During;
 use crate::kernel::nftables::{Nftables, Table, Transaction};
-use crate::kernel::{Item, Kernel, Link, MAIN, Protocol, Vxlan};
+use crate::kernel::{Item, Kernel, Link, Protocol, Vxlan};
 use crate::plan::Items;
 use crate::{Error, Settings, Uplink};
-use plan::{Host, POD_TABLE, Plan};
+use plan::{Host, Plan};
 
 /// The node's VXLAN device.
 pub const DEVICE: &str = "vxlan.berth";
 const VNI: u32 = 98;
+/// The link groups of the device, and of the veths of the overlay's pods.
+const DEVICE_GROUP: u32 = 97;
+pub(crate) const POD_GROUP: u32 = 98;
 
 /// The overlay of the calling thread's network namespace.
 #[derive(Debug)]
@@ -36,15 +39,6 @@ pub struct Overlay {
     has_written_table: bool,
     /// Why there is no device.
     device_problem: Option<Problem>,
-}
-
-/// The largest packet that fits into VXLAN on this uplink.
-pub(crate) fn mtu(uplink: &Uplink) -> u32 {
-    let is_ipv6 = uplink.addresses.first().is_some_and(IpAddr::is_ipv6);
-    uplink
-        .link
-        .mtu
-        .saturating_sub(if is_ipv6 { 70 } else { 50 })
 }
 
 impl Overlay {
@@ -99,8 +93,8 @@ impl Overlay {
         Ok(())
     }
 
-    /// A quick look, whatever the cluster's size: whether the links are as they were, and the table and rules are there.
-    pub fn seems_intact(&mut self) -> Result<bool, Error> {
+    /// A quick look: whether the links are as they were, and the table, the rules and one route on each link are there.
+    pub fn seems_intact(&mut self, state: &ClusterState) -> Result<bool, Error> {
         let (Some((host, plan)), Some(table)) = (&self.applied, &self.table) else {
             return Ok(false);
         };
@@ -116,7 +110,20 @@ impl Overlay {
         let count = self.nftables.rule_count(&table.id);
         let is_table_intact = count == table.rule_count() || count > 0 && !self.has_written_table;
         let name = self.settings.uplink.as_deref();
-        Ok(small.all(|item| item.is_among(&present))
+        // A link that goes down, however briefly, loses all its routes.
+        let samples = state.locations().filter_map(|(address, at)| {
+            let link = plan.hop(address, at.node)?.link;
+            Some(((link, address.is_ipv6()), address))
+        });
+        let mut last = BTreeMap::new();
+        last.extend(samples);
+        let has_routes = last.into_iter().all(|((link, _), address)| {
+            self.kernel
+                .way_to(address)
+                .is_some_and(|way| way.link == link)
+        });
+        Ok(has_routes
+            && small.all(|item| item.is_among(&present))
             && is_table_intact
             && self.kernel.link(DEVICE)? == host.device
             && Uplink::choose(&mut self.kernel, &self.settings, name)? == host.uplink)
@@ -137,27 +144,18 @@ impl Overlay {
         let routes = state.locations();
         wanted.extend(routes.filter_map(|(address, at)| plan.route(address, at.node)));
         if !is_current {
-            let local = self.kernel.routes(Protocol::Pods, Some(MAIN))?;
-            let taken: BTreeSet<IpNet> =
-                present.iter().chain(&local).filter_map(pod_route).collect();
+            let taken: BTreeSet<IpNet> = present.iter().filter_map(pod_route).collect();
             wanted.retain(|item| pod_route(item).is_none_or(|to| !taken.contains(&to)));
         }
-        let added = self.add_all(wanted.iter().filter(|item| !item.is_among(&present)));
+        let mut outcome = self.add_all(wanted.iter().filter(|item| !item.is_among(&present)));
         if is_current {
             present.retain(|item| !wanted.contains(item));
-            self.remove_all(&present)?;
+            outcome = outcome.and(self.remove_all(&present));
         }
-        added?;
+        // Also after a failure: the rest of the overlay works, and the next repair tries again.
         host.device = self.kernel.link(DEVICE)?;
         self.applied = Some((host, plan));
-        Ok(())
-    }
-
-    /// These addresses are on this node now, although the stream has not said so.
-    pub fn withdraw(addresses: &[IpAddr]) -> Result<(), Error> {
-        let mut kernel = Kernel::open_as(Protocol::Overlay)?;
-        let mut all = addresses.iter();
-        all.try_for_each(|address| kernel.remove_route(*address, POD_TABLE))
+        outcome
     }
 
     /// Removes what an earlier run with an overlay has left. Whether there was something.
@@ -218,7 +216,7 @@ impl Overlay {
             .is_none_or(|link| (link.vxlan, link.mac) != (Some(wanted), mac))
         {
             found.map_or(Ok(()), |link| kernel.delete_link(&link))?;
-            match kernel.add_vxlan(DEVICE, mac, wanted) {
+            match kernel.add_vxlan(DEVICE, (mac, DEVICE_GROUP), wanted) {
                 Err(error) if error.is(Errno::OPNOTSUPP) => {
                     let message = "the node's kernel has no VXLAN; load the module vxlan, or use direct routes (the chart's network.mode=direct) if all nodes are on one link";
                     self.device_problem = Some(Problem::new("KernelSupport", message.into()));
@@ -227,8 +225,11 @@ impl Overlay {
             }
         }
         let device = kernel.link(DEVICE)?;
-        if let Some(device) = device.as_ref().filter(|device| device.mtu != mtu(uplink)) {
-            kernel.set_mtu(device.index, mtu(uplink))?;
+        if let Some(device) = device
+            .as_ref()
+            .filter(|device| device.mtu != uplink.pod_mtu(true))
+        {
+            kernel.set_mtu(device.index, uplink.pod_mtu(true))?;
         }
         Ok(device)
     }
@@ -300,7 +301,7 @@ fn pod_route(item: &Item) -> Option<IpNet> {
     match item {
         Item::Route {
             to,
-            table: POD_TABLE | MAIN,
+            table: POD_TABLE,
             ..
         } => Some(*to),
         _ => None,

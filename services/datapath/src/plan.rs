@@ -7,6 +7,7 @@ use ipnet::IpNet;
 
 use crate::attachment::{Address, Attachment, Mode, Request};
 use crate::kernel::{Item, Link, MAIN, Selector, set};
+use crate::overlay::POD_TABLE;
 
 /// Priorities of rules; the first and the last are Terway's.
 const TO_POD: u32 = 512;
@@ -66,6 +67,13 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         match (attachment.request.mode, &links.uplink) {
             (Mode::Shared(_), _) => shared(&mut items, address, links),
             (Mode::Routed, Some(uplink)) => routed(&mut items, address, uplink),
+            // It saves each packet two lookups, and beats a route from an outdated state of the cluster.
+            (Mode::Overlay, _) => items.extend(
+                links
+                    .veth
+                    .iter()
+                    .map(|veth| on_link(ip.into(), veth.index, POD_TABLE, METRIC / 2)),
+            ),
             _ => {}
         }
     }

@@ -95,7 +95,7 @@ pub fn accept(
 fn largest_mtu<'a>(mode: Mode, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
     match eni {
         Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
-        None if mode == Mode::Overlay => (overlay::DEVICE, overlay::mtu(uplink)),
+        None if mode == Mode::Overlay => (overlay::DEVICE, uplink.pod_mtu(true)),
         None => (uplink.name(), uplink.link.mtu),
     }
 }

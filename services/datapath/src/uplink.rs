@@ -94,6 +94,15 @@ impl Uplink {
         &self.link.name
     }
 
+    /// The largest packet that a pod can send over it.
+    pub fn pod_mtu(&self, is_tunnelled: bool) -> u32 {
+        let is_ipv6 = self.addresses.first().is_some_and(IpAddr::is_ipv6);
+        let headers = if is_ipv6 { 70 } else { 50 };
+        self.link
+            .mtu
+            .saturating_sub(headers * u32::from(is_tunnelled))
+    }
+
     /// Whether the address is in one of the link's networks.
     pub fn is_on_link(&self, address: IpAddr) -> bool {
         self.networks

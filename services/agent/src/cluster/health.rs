@@ -133,7 +133,7 @@ impl Checker {
         if cluster.settings.overlay.is_some() || self.has_removed_overlay {
             return None;
         }
-        if pods.overlay_mtu.is_some() {
+        if pods.has_overlay_pods {
             let message = "the node has overlay pods, but its agent has no overlay, so their routes are not updated; start the agent with --overlay, or drain the node";
             return Some(Problem::new("OverlayMismatch", message.into()));
         }
@@ -178,7 +178,11 @@ impl Checker {
             .map_or(settings.pod_cidrs.clone(), |_| cluster.overlay_subnets());
         // A copy, so that no update waits for the probes.
         let facts = Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets));
-        self.probes.run(&facts.targets(), pods.overlay_mtu);
+        // During a move to the overlay, routed pods have a larger MTU than the tunnel.
+        let mtu = pods
+            .mtu
+            .map(|mtu| mtu.min(uplink.pod_mtu(settings.overlay.is_some())));
+        self.probes.run(&facts.targets(), mtu);
         report.off_link = facts.off_link(&self.probes, &pods.subnets);
         report
             .problems

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use berth_address::parse;
@@ -24,7 +23,7 @@ pub struct Mirror {
     /// The last snapshot was only added to what the node had, so the stream cannot be resumed.
     is_merged: bool,
     /// False if the kernel may know better, as after a restart. Then no route is replaced or removed.
-    is_current: AtomicBool,
+    pub is_current: bool,
 }
 
 impl Mirror {
@@ -40,7 +39,7 @@ impl Mirror {
             .map(|record| NetworkUpdate::decode(&record[..]));
         if let Some(Ok(saved)) = saved {
             mirror.apply(&[saved], &mut Changes::default());
-            mirror.mark_outdated();
+            mirror.is_current = false;
         }
         mirror
     }
@@ -59,15 +58,6 @@ impl Mirror {
         }
     }
 
-    pub fn is_current(&self) -> bool {
-        self.is_current.load(Ordering::Relaxed)
-    }
-
-    /// Until the next update.
-    pub fn mark_outdated(&self) {
-        self.is_current.store(false, Ordering::Relaxed);
-    }
-
     /// Whether other nodes send the packets for this address here.
     pub fn is_announced(&self, address: IpAddr) -> bool {
         let holder = self
@@ -81,17 +71,19 @@ impl Mirror {
     pub fn apply(&mut self, updates: &[NetworkUpdate], changes: &mut Changes) {
         let Some(last) = updates.last() else { return };
         let is_snapshot = updates[0].begins_snapshot;
+        let is_partial = updates.iter().any(|update| update.partial);
         if is_snapshot {
             // Servers that have lost their data know no address, but the pods still run.
             let is_empty = updates.iter().all(|update| update.locations.is_empty());
-            let is_partial = updates.iter().any(|update| update.partial);
             self.is_merged = is_partial || is_empty && self.state.locations().len() > 0;
             if !self.is_merged {
                 self.state = ClusterState::new(std::mem::take(&mut self.state.own_name));
+            } else if self.origin != last.origin {
+                self.state.renumber();
             }
         }
-        let was_current = self.is_current.fetch_or(!self.is_merged, Ordering::Relaxed);
-        changes.everything |= is_snapshot || !was_current;
+        changes.everything |= is_snapshot || !self.is_current;
+        self.is_current |= !is_partial;
         for update in updates {
             self.apply_topology(update, changes, is_snapshot && self.is_merged);
             for list in &update.locations {

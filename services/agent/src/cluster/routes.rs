@@ -19,7 +19,7 @@ const ADDRESSES_PER_ROUND: usize = 5_000;
 /// The kernel's side of the cluster's state.
 pub struct Routes {
     pub overlay: Option<Overlay>,
-    /// Why the last change did not reach the kernel.
+    /// Why a change did not reach the kernel. It stays until a repair succeeds.
     pub error: Option<String>,
     is_saved: bool,
 }
@@ -37,7 +37,9 @@ impl Routes {
         let Some(overlay) = &mut self.overlay else {
             return;
         };
-        self.error = work(overlay).err().map(|error| error.to_string());
+        if let Err(error) = work(overlay) {
+            self.error = Some(error.to_string());
+        }
         if let Some(subnets) = overlay.subnets()
             && cluster.applied.send_replace(subnets.clone()) != subnets
         {
@@ -70,7 +72,7 @@ pub fn update(agent: &Agent, updates: Vec<NetworkUpdate>) {
     }
     routes.is_saved = false;
     let mirror = cluster.mirror();
-    let is_current = mirror.is_current();
+    let is_current = mirror.is_current;
     routes.change(cluster, |overlay| match is_current {
         true => overlay.apply(&mirror.state, &changes),
         false => overlay.reconcile(&mirror.state, false),
@@ -103,10 +105,11 @@ fn repair(cluster: &Cluster, round: usize) {
     if mirror.revision == 0 {
         return;
     }
+    let has_failed = routes.error.take().is_some();
     let is_due = round.is_multiple_of(1 + mirror.state.locations().len() / ADDRESSES_PER_ROUND);
     routes.change(cluster, |overlay| {
-        match is_due || !overlay.seems_intact()? {
-            true => overlay.reconcile(&mirror.state, mirror.is_current()),
+        match is_due || has_failed || !overlay.seems_intact(&mirror.state)? {
+            true => overlay.reconcile(&mirror.state, mirror.is_current),
             false => Ok(()),
         }
     });

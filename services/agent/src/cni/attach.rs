@@ -76,12 +76,10 @@ async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
 
 async fn attach(call: &Call, key: &Key, request: Request) -> Result<Attachment, Box<Refusal>> {
     let (agent, begun) = (&call.agent, Instant::now());
-    if request.mode == Mode::Overlay && agent.cluster.settings.overlay.is_some() {
-        let (addresses, has_leader) = (Vec::from_iter(request.ips()), !agent.session.is_alone());
-        agent
-            .cluster
-            .wait_for_location(&addresses, has_leader)
-            .await;
+    let has_overlay = request.mode == Mode::Overlay && agent.cluster.settings.overlay.is_some();
+    if has_overlay && !agent.session.is_alone() {
+        let addresses = Vec::from_iter(request.ips());
+        agent.cluster.wait_for_location(&addresses).await;
     }
     let mac = loop {
         let (request, key, shared) = (request.clone(), key.clone(), agent.clone());

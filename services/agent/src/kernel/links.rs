@@ -47,8 +47,9 @@ pub struct Summary {
     pub static_addresses: BTreeSet<IpAddr>,
     /// Of the pods whose packets the node forwards.
     pub subnets: BTreeSet<IpNet>,
-    /// The largest; none = the node has no overlay pod.
-    pub overlay_mtu: Option<u32>,
+    pub has_overlay_pods: bool,
+    /// The largest of the routed and overlay pods.
+    pub mtu: Option<u32>,
 }
 
 impl Summary {
@@ -60,14 +61,15 @@ impl Summary {
             .requests()
             .filter(is_forwarded)
             .flat_map(|one| &one.addresses);
-        let overlay = node
+        let by_uplink = node
             .attachments()
-            .filter(|one| one.request.mode == Mode::Overlay);
+            .filter(|one| matches!(one.request.mode, Mode::Routed | Mode::Overlay));
         Self {
             static_addresses: statics.clone().flat_map(Request::ips).collect(),
             statics: statics.map(|one| one.owner.clone()).collect(),
             subnets: forwarded.map(|one| one.address.trunc()).collect(),
-            overlay_mtu: overlay.map(|one| one.mtu).max(),
+            has_overlay_pods: node.requests().any(|one| one.mode == Mode::Overlay),
+            mtu: by_uplink.map(|one| one.mtu).max(),
         }
     }
 }

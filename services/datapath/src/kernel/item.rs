@@ -117,7 +117,7 @@ impl Kernel {
             Item::Up { link } => return self.set_up(link, true),
             Item::Address { .. } | Item::Rule { .. } => NLM_F_EXCL,
             Item::Fdb { .. } | Item::Neighbour { .. } | Item::Proxy { .. } => NLM_F_REPLACE,
-            // The overlay has its tables to itself, and a moved address must never be without a route.
+            // A moved address must never be without a route. A local pod's has another metric, and stays.
             Item::Route { .. } if self.protocol == Protocol::Overlay => NLM_F_REPLACE,
             Item::Route { .. } | Item::Unreachable { .. } => 0,
         };

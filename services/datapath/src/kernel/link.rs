@@ -148,7 +148,12 @@ impl Kernel {
     }
 
     /// The pod's end is made inside the pod: to move a link takes the kernel tens of milliseconds.
-    pub fn add_veth(&mut self, veth: &Veth, mtu: u32, pod: &Namespace) -> Result<(), Error> {
+    pub fn add_veth(
+        &mut self,
+        veth: &Veth,
+        (mtu, group): (u32, u32),
+        pod: &Namespace,
+    ) -> Result<(), Error> {
         let end = |name: &str, mac: Mac, more| {
             let (name, mac) = (
                 Attribute::IfName(name.to_owned()),
@@ -168,11 +173,12 @@ impl Kernel {
             )
         };
         let peer = InfoVeth::Peer(end(&veth.pod_name, veth.pod_mac, within(pod)));
-        let pair = end(
+        let mut pair = end(
             &veth.node_name,
             veth.node_mac,
             kind(InfoKind::Veth, InfoData::Veth(peer)),
         );
+        pair.attributes.push(Attribute::Group(group));
         self.create(pair, &veth.node_name)
     }
 
@@ -200,7 +206,12 @@ impl Kernel {
         self.create(message(0, attributes), name)
     }
 
-    pub fn add_vxlan(&mut self, name: &str, mac: Mac, vxlan: Vxlan) -> Result<(), Error> {
+    pub fn add_vxlan(
+        &mut self,
+        name: &str,
+        (mac, group): (Mac, u32),
+        vxlan: Vxlan,
+    ) -> Result<(), Error> {
         let infos = vec![
             InfoVxlan::Id(vxlan.vni),
             InfoVxlan::Port(vxlan.port),
@@ -213,6 +224,7 @@ impl Kernel {
         let attributes = vec![
             Attribute::IfName(name.to_owned()),
             Attribute::Address(mac.0.to_vec()),
+            Attribute::Group(group),
             kind(InfoKind::Vxlan, InfoData::Vxlan(infos)),
         ];
         self.create(message(0, attributes), name)

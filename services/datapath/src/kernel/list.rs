@@ -12,7 +12,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use netlink_packet_route::rule::RuleMessage;
 
 use super::message::{address, family, ip, protocol, read};
-use super::{Item, Kernel, MAIN, Message, Protocol, decode, encode};
+use super::{Item, Kernel, MAIN, Message, decode, encode};
 use crate::error::{During, Error};
 
 /// Unassigned addresses of IPv4 and IPv6, so only a default route leads there.
@@ -32,7 +32,7 @@ impl Kernel {
     /// The routes, rules and proxy entries of this socket's protocol, and all addresses and links that are up.
     pub fn items(&mut self) -> Result<BTreeSet<Item>, Error> {
         let mut items = self.small_items()?;
-        items.extend(self.routes(self.protocol, None)?);
+        items.extend(self.routes()?);
         Ok(items)
     }
 
@@ -57,14 +57,12 @@ impl Kernel {
         Ok(items)
     }
 
-    /// Those of one protocol, in one table or in all.
-    pub fn routes(&mut self, own: Protocol, table: Option<u32>) -> Result<Vec<Item>, Error> {
-        let mut routes = Vec::new();
+    fn routes(&mut self) -> Result<Vec<Item>, Error> {
+        let (own, mut routes) = (self.protocol, Vec::new());
         for is_ipv6 in [false, true] {
             let mut question = RouteMessage::default();
             question.header.address_family = family(is_ipv6);
             question.header.protocol = protocol(own);
-            question.attributes.extend(table.map(RouteAttribute::Table));
             routes.extend(self.dump(Message::GetRoute(question), |message| read(message, own))?);
         }
         Ok(routes)
@@ -79,6 +77,7 @@ impl Kernel {
         for question in [neighbours, fdb] {
             items.extend(self.dump(Message::GetNeighbour(question), |one| read(one, own))?);
         }
+        items.retain(|item| matches!(item, Item::Fdb { link: at, .. } | Item::Neighbour { link: at, .. } if *at == link));
         Ok(items)
     }
 
@@ -136,7 +135,12 @@ impl Kernel {
         question.header.address_family = family(false);
         question.attributes = vec![RouteAttribute::Table(MAIN)];
         let is_default = |route: &RouteMessage| {
-            route.header.destination_prefix_length == 0 && route.header.kind == RouteType::Unicast
+            let header = &route.header;
+            (
+                header.destination_prefix_length,
+                header.kind,
+                header.table.into(),
+            ) == (0, RouteType::Unicast, MAIN)
         };
         // IPv4 lists the default routes first, and the best of them before the others.
         let request = encode(Message::GetRoute(question), NLM_F_DUMP);

@@ -29,6 +29,14 @@ pub fn protocol(own: Protocol) -> RouteProtocol {
     RouteProtocol::from(own as u8)
 }
 
+/// systemd-networkd deletes all other rules when it restarts. So the overlay's are known by their priorities, 970 to 979.
+fn rule_protocol(own: Protocol) -> RouteProtocol {
+    match own {
+        Protocol::Overlay => RouteProtocol::Kernel,
+        Protocol::Pods => protocol(own),
+    }
+}
+
 pub fn ip(address: RouteAddress) -> Option<IpAddr> {
     match address {
         RouteAddress::Inet(address) => Some(address.into()),
@@ -165,7 +173,7 @@ fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMes
     attributes.extend([
         RuleAttribute::Priority(priority),
         RuleAttribute::Table(table),
-        RuleAttribute::Protocol(protocol(own)),
+        RuleAttribute::Protocol(rule_protocol(own)),
     ]);
     match selector {
         Selector::From(from) => {
@@ -244,10 +252,11 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
             RuleAttribute::FwMark(MARK) => selector = Selector::Marked { is_ipv6 },
             RuleAttribute::Priority(number) => priority = number,
             RuleAttribute::Table(number) => table = number,
-            RuleAttribute::Protocol(found) => is_own = found == protocol(own),
+            RuleAttribute::Protocol(found) => is_own = found == rule_protocol(own),
             _ => {}
         }
     }
+    is_own &= own != Protocol::Overlay || priority / 10 == own as u32;
     is_own.then_some(Item::Rule {
         priority,
         selector,

@@ -30,8 +30,8 @@ pub struct Attributes(pub Vec<u8>);
 impl Socket {
     pub fn open(protocol: isize) -> io::Result<Self> {
         let socket = netlink_sys::Socket::new(protocol)?;
-        // Without strict checking the kernel ignores a dump's filter.
-        socket.set_netlink_get_strict_chk(true)?;
+        // Without strict checking the kernel ignores a dump's filter, as it does before Linux 4.20. Callers filter again.
+        drop(socket.set_netlink_get_strict_chk(true));
         socket.set_cap_ack(true)?;
         Ok(Self {
             socket,

@@ -52,6 +52,10 @@ impl Node {
                 wanted.extend(items)
             }
         }
+        let left = self
+            .requests()
+            .filter(|one| held.is_some_and(|held| has_left(one, held)));
+        self.withdrawn = left.map(|one| one.owner.clone()).collect();
         // Before the links' settings, which it guards.
         let written = self.restore_table();
         let present = kernel.items()?;
@@ -85,6 +89,7 @@ impl Node {
     pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Vec<Link>, Error> {
         let links = kernel.links()?;
         let (mut planned, mut uplinks) = (BTreeMap::new(), BTreeMap::new());
+        let addresses = kernel.addresses()?;
         let (mut subnets, has_ipv6) = (BTreeSet::new(), super::has_ipv6());
         for one in self.attachments() {
             let request = &one.request;
@@ -103,7 +108,7 @@ impl Node {
                 uplink: uplinks[&one.uplink].clone(),
                 has_ipv6,
             };
-            subnets.extend(on_link(request, &own));
+            subnets.extend(on_link(request, &own, &addresses));
             planned.insert(request.owner.clone(), plan::on_node(one, &own));
         }
         (self.planned, self.on_link) = (planned, subnets);
@@ -180,12 +185,23 @@ fn has_left(request: &Request, held: &Held) -> bool {
     request.is_static && held.get(&request.owner) != Some(&true)
 }
 
-/// The subnets of a routed pod, each with its uplink's name.
-pub(super) fn on_link(request: &Request, links: &NodeLinks) -> Vec<(String, IpNet)> {
-    let uplink = links.uplink.iter().filter(|_| request.mode == Mode::Routed);
-    let subnets = || request.addresses.iter().map(|one| one.address.trunc());
-    let pairs = uplink.flat_map(|uplink| subnets().map(|subnet| (uplink.name.clone(), subnet)));
-    pairs.collect()
+/// The subnets of a routed pod, each with its uplink's name. Not the node's own network: no router sends that to a node, and a load
+/// balancer's address in it must stay tracked.
+pub(super) fn on_link(
+    request: &Request,
+    links: &NodeLinks,
+    own: &[(u32, IpNet)],
+) -> Vec<(String, IpNet)> {
+    let Some(uplink) = links
+        .uplink
+        .as_ref()
+        .filter(|_| request.mode == Mode::Routed)
+    else {
+        return Vec::new();
+    };
+    let subnets = request.addresses.iter().map(|one| one.address.trunc());
+    let apart = subnets.filter(|subnet| !own.iter().any(|(_, own)| survey::overlap(*own, *subnet)));
+    apart.map(|subnet| (uplink.name.clone(), subnet)).collect()
 }
 
 fn tell(outcome: Result<(), Error>, done: &str, what: &impl std::fmt::Display) {

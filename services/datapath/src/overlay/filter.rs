@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::plan::mac;
-use super::{DEVICE, VNI};
+use super::{DEVICE_GROUP, POD_GROUP, VNI};
 use crate::Transport;
 use crate::cluster::ClusterState;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Key, Rule, Set, Step, Table, TableId};
@@ -41,6 +41,7 @@ pub fn table(state: &ClusterState, subnets: &[IpNet], port: u16) -> Table {
         chains: vec![
             // Behind DNAT, so that a Service cannot lead to the tunnel's port.
             Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
+            regular("to_port", strangers()),
             regular("from_pod", from_pod(subnets, &to_port)),
             regular("from_tunnel", from_tunnel()),
             Chain::nat("postrouting", Hook::Postrouting, 110, masquerades(subnets)),
@@ -85,29 +86,37 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 3] {
     ]
 }
 
+/// Every packet passes it, so it compares link groups and not names.
 fn prerouting(to_port: &[Step]) -> Vec<Rule> {
-    let mut rules = vec![
+    vec![
         // A node that called a node port or a host port did so by the uplink, and expects the answer there.
         Rule::from([
             Field::ConnectionStatus.has_any(DNAT),
             Field::ConnectionDirection.is(&[REPLY]),
             Step::AddMark(MARK),
         ]),
-        Rule::from([Field::InputName.is_named(POD_LINKS), Step::Jump("from_pod")]),
-        Rule::from([Field::InputName.is_named(DEVICE), Step::Jump("from_tunnel")]),
-    ];
-    // Only Berth's VNI: the host may have other VXLAN devices on this port.
-    rules.extend([false, true].map(|is_ipv6| {
-        let stranger = [
-            Field::Vni.is(&VNI.to_be_bytes()[1..]),
-            Step::family(is_ipv6),
-            !Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]),
-            Step::Count,
-            Step::Drop,
-        ];
-        Rule::from([to_port, &stranger].concat())
-    }));
-    rules
+        Rule::from([comes_from(POD_GROUP), Step::Goto("from_pod")]),
+        Rule::from([comes_from(DEVICE_GROUP), Step::Goto("from_tunnel")]),
+        Rule::from([to_port, &[Step::Goto("to_port")]].concat()),
+    ]
+}
+
+fn comes_from(group: u32) -> Step {
+    Field::InputGroup.is(&group.to_ne_bytes())
+}
+
+/// Only Berth's VNI: the host may have other VXLAN devices on this port.
+fn strangers() -> Vec<Rule> {
+    let nodes = [false, true].map(|is_ipv6| {
+        let is_node = Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
+        Rule::from([Step::family(is_ipv6), is_node, Step::Accept])
+    });
+    let others = Rule::from([
+        Field::Vni.is(&VNI.to_be_bytes()[1..]),
+        Step::Count,
+        Step::Drop,
+    ]);
+    nodes.into_iter().chain([others]).collect()
 }
 
 /// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
@@ -119,11 +128,11 @@ fn from_pod(subnets: &[IpNet], to_port: &[Step]) -> Vec<Rule> {
         let away = outside(subnets, is_ipv6, Step::destination);
         [to_port, &[Step::family(is_ipv6)], &away, &drop].concat()
     });
-    let all = [forged]
+    [forged]
         .into_iter()
         .chain(tunnels)
-        .chain([vec![Step::Accept]]);
-    all.map(Rule::from).collect()
+        .map(Rule::from)
+        .collect()
 }
 
 /// A node that is cut off from the servers may not know that its pod has lost a static address.
@@ -143,10 +152,7 @@ fn from_tunnel() -> Vec<Rule> {
             Step::Drop,
         ])
     });
-    moved
-        .into_iter()
-        .chain([Rule::from([Step::Accept])])
-        .collect()
+    moved.into()
 }
 
 /// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.
@@ -158,5 +164,12 @@ fn masquerades(subnets: &[IpNet]) -> Vec<Rule> {
         steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
         Rule::from(steps)
     };
-    subnets.iter().map(rule).collect()
+    // kube-proxy does not masquerade a pod that calls another node's node port, but the answer must return by that node.
+    let passing = Rule::from([
+        comes_from(DEVICE_GROUP),
+        Field::ConnectionStatus.has_any(DNAT),
+        !Field::OutputName.is_named(POD_LINKS),
+        Step::Masquerade,
+    ]);
+    subnets.iter().map(rule).chain([passing]).collect()
 }

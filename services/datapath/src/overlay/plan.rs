@@ -11,14 +11,14 @@ use crate::kernel::{Item, Link, MAIN, Selector, set};
 use crate::plan::{GATEWAY_IPV4, Items, METRIC, enable_ipv6, forwarding, is_like, rule};
 use crate::{Mac, OverlaySettings, Settings, Uplink};
 
-/// One route for each address on another node.
+/// One route for each address on another node, and for each pod of this one.
 pub const POD_TABLE: u32 = 97_000;
 /// One route for each address of another node. Only pods use it.
 pub const NODE_TABLE: u32 = 97_001;
 /// Priorities of rules.
-const TO_PODS: u32 = 600;
-const MARKED: u32 = 1_100;
-const FROM_PODS: u32 = 1_200;
+const TO_PODS: u32 = 970;
+const MARKED: u32 = 971;
+const FROM_PODS: u32 = 972;
 /// Behind any other route to the subnet, such as that of a bridge whose pods still run.
 const UNREACHABLE_METRIC: u32 = 9_900;
 
@@ -34,7 +34,7 @@ pub enum Path {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hop {
     pub path: Path,
-    link: u32,
+    pub link: u32,
     gateway: IpAddr,
 }
 
@@ -103,10 +103,13 @@ impl Plan {
     }
 
     /// None if the address is on this node, on none, or not the overlay's.
+    pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
+        let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
+        hop.filter(|_| self.subnets.iter().any(|subnet| subnet.contains(&address)))
+    }
+
     pub fn route(&self, address: IpAddr, node: NodeId) -> Option<Item> {
-        let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())]?;
-        let is_carried = self.subnets.iter().any(|subnet| subnet.contains(&address));
-        is_carried.then(|| hop.route(address, POD_TABLE))
+        Some(self.hop(address, node)?.route(address, POD_TABLE))
     }
 
     fn has_family(&self, is_ipv6: bool) -> bool {

@@ -23,6 +23,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(400);
 const PAUSE_UNWATCHED: Duration = Duration::from_millis(50);
 /// Each report during a recovery makes a new snapshot for all nodes, but no more often than this.
 const PARTIAL_EVERY: Duration = Duration::from_secs(1);
+/// A snapshot for each of 5,000 nodes is gigabytes.
+const PARTIAL_PAUSE_PER_WATCHER: Duration = Duration::from_millis(4);
 
 /// What the raft thread tells the feed.
 #[derive(Clone, Debug)]
@@ -55,7 +57,8 @@ pub async fn run(shared: Arc<Shared>, mut applied: Receiver<Applied>) {
             }
         }
         if tracker.head().is_partial {
-            sleep_until(loaded + PARTIAL_EVERY).await;
+            sleep_until(loaded + PARTIAL_EVERY.max(PARTIAL_PAUSE_PER_WATCHER * watchers(&shared)))
+                .await;
         }
         // The ledger that is read next has all that waits here.
         applied = applied.resubscribe();
@@ -87,9 +90,13 @@ fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
         .backlog
         .send_if_modified(|backlog| backlog.push(revision, &changes));
     shared.fed.send_replace(Some(revision));
-    match u32::try_from(shared.backlog.receiver_count()).unwrap_or(u32::MAX) {
+    match watchers(shared) {
         0 => PAUSE_UNWATCHED,
         watchers if is_sent => (PAUSE_PER_WATCHER * watchers).clamp(PAUSE_MIN, PAUSE_MAX),
         _ => PAUSE_MIN,
     }
+}
+
+fn watchers(shared: &Shared) -> u32 {
+    u32::try_from(shared.backlog.receiver_count()).unwrap_or(u32::MAX)
 }

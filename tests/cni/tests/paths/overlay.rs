@@ -69,6 +69,10 @@ fn every_path_works(world: &World) {
                 talk(caller, &pod, node_port);
             }
         }
+        // As kube-proxy does for a pod that calls a node port with externalTrafficPolicy Local.
+        let node_port = SocketAddr::new(of(&empty.namespace), 30_080);
+        empty.serve(node_port, own, false);
+        talk(&far, &pod, node_port);
     }
     own_host_ports_answer(world, there, &pod);
     succeeded(here.check(&pod));
@@ -161,7 +165,7 @@ fn the_last_state_keeps_working() {
                 .lines()
                 .count()
         };
-        until("the other node knows them", || routes(&world.nodes[1]) > 1);
+        until("the other node knows them", || routes(&world.nodes[1]) > 2);
         world.cluster.members()[0].kill().expect("it ends");
         let warm = world.nodes[0].run("warm");
         assert!(first_packet_is_answered(&warm, &far));
@@ -430,7 +434,7 @@ fn the_overlay_must_be_meant() {
             !node
                 .state()
                 .iter()
-                .any(|line| line.contains("vxlan.berth") || line.contains("proto 97"))
+                .any(|line| line.contains("vxlan.berth") || line.contains("9700"))
         });
         assert_refused(add(node, Value::Null, "c"), 7, &["--overlay vxlan"]);
     });

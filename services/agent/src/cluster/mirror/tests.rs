@@ -77,6 +77,19 @@ fn only_a_complete_snapshot_removes() {
     }
 }
 
+/// Promise: servers that have lost their data may give a known id to another machine. The kept addresses stay with their old one.
+#[test]
+fn kept_addresses_stay_with_their_machine() {
+    let (mut mirror, mut wiped) = (mirror(), snapshot(1, &[]));
+    (wiped.origin, wiped.nodes[1].name) = ("other".into(), "node-9".into());
+    apply(&mut mirror, wiped);
+    let name = |node| mirror.state.nodes[&node].name.clone();
+    assert_eq!(
+        Vec::from_iter(holders(&mirror).into_iter().map(name)),
+        ["node-1", "node-2"]
+    );
+}
+
 /// Promise: a restart finds the state and its position, but trusts it only after the servers' next update. A torn file counts as none.
 #[test]
 fn a_saved_state_is_not_current() {
@@ -88,8 +101,8 @@ fn a_saved_state_is_not_current() {
         (&loaded.state, loaded.position()),
         (&saved.state, saved.position())
     );
-    assert!(saved.is_current() && !loaded.is_current());
-    assert!(apply(&mut loaded, update(5, &[])).everything && loaded.is_current());
+    assert!(saved.is_current && !loaded.is_current);
+    assert!(apply(&mut loaded, update(5, &[])).everything && loaded.is_current);
     let bytes = fs::read(&path).expect("it is there");
     fs::write(&path, &bytes[..bytes.len() - 1]).expect("written");
     assert_eq!(Mirror::load(&path, "node-1").position().1, 0);

@@ -90,9 +90,15 @@ impl ListedRule {
         self.contains(text.as_bytes())
     }
 
-    /// Whether it compares something with exactly this value.
-    pub fn has_value(&self, value: &[u8]) -> bool {
-        self.contains(&data(value).0)
+    /// Whether it compares an address with these bytes. `nft` loads only the whole bytes of a prefix if it can.
+    pub fn has_address(&self, bytes: &[u8]) -> bool {
+        let loads = |offset| {
+            Attributes::new()
+                .number(3, offset)
+                .number(4, bytes.len() as u32)
+        };
+        let offsets = [8, 12, 16, 24].map(loads);
+        self.contains(&data(bytes).0) && offsets.iter().any(|load| self.contains(&load.0))
     }
 
     fn contains(&self, part: &[u8]) -> bool {

@@ -17,6 +17,7 @@ const META_MARK: u32 = 3;
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
+const GOTO: i32 = -4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
@@ -32,6 +33,7 @@ pub enum Field {
     Protocol,
     Mark,
     InputName,
+    InputGroup,
     InputType,
     OutputName,
     EtherSource,
@@ -76,6 +78,8 @@ pub enum Step {
     Masquerade,
     Dnat(SocketAddr),
     Jump(&'static str),
+    /// A jump that does not return.
+    Goto(&'static str),
     Accept,
     Drop,
 }
@@ -180,6 +184,7 @@ impl Field {
             Self::Protocol => meta(16),
             Self::Mark => meta(META_MARK),
             Self::InputName => meta(6),
+            Self::InputGroup => meta(21),
             Self::InputType => meta(8),
             Self::OutputName => meta(7),
             Self::EtherSource => payload(0, 6, 6),
@@ -252,6 +257,7 @@ impl Step {
             Self::Masquerade => vec![("masq", Attributes::new())],
             Self::Dnat(to) => dnat(*to),
             Self::Jump(chain) => vec![verdict(code(JUMP).text(2, chain))],
+            Self::Goto(chain) => vec![verdict(code(GOTO).text(2, chain))],
             Self::Accept => vec![verdict(code(ACCEPT))],
             Self::Drop => vec![verdict(code(DROP))],
         }
