@@ -141,3 +141,10 @@ upgrade of a bridge cluster, whose agents need none of these variables.
   {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* Empty for berth-cni without a mode. It has always used the link of the default route, and an upgrade must not move its pods to another. */}}
+{{- define "berth.usesNodeAddress" }}
+{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $plugin := (include "berth.choice" . | fromJson | default $recorded).plugin | default dict }}
+{{- if or (ne (toString $plugin.type) "berth-cni") (has (toString $plugin.mode) (list "overlay" "routed")) }}true{{ end }}
+{{- end }}

@@ -105,8 +105,10 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_LOG_FORMAT
               value: json
+            {{- if include "berth.usesNodeAddress" . }}
             - name: BERTH_AGENT_NODE_IPS
               valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
+            {{- end }}
             - name: BERTH_AGENT_OVERLAY_NETWORKS
               value: {{ quote .Values.network.name }}
             {{- with .Values.network.vxlanPort }}

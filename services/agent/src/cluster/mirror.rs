@@ -77,7 +77,9 @@ impl Mirror {
             let is_empty = updates.iter().all(|update| update.locations.is_empty());
             self.is_merged = is_partial || is_empty && self.state.locations().len() > 0;
             if !self.is_merged {
-                self.state = ClusterState::new(std::mem::take(&mut self.state.own_name));
+                let old = std::mem::take(&mut self.state);
+                self.state = ClusterState::new(old.own_name);
+                self.state.subnets = old.subnets;
             } else if self.origin != last.origin {
                 self.state.renumber();
             }
@@ -104,16 +106,14 @@ impl Mirror {
                     one.networks.clone(),
                 ))
             };
-            let subnets = listed.subnets.iter().filter_map(read);
-            if !self.is_merged {
-                self.state.subnets.clear();
+            let mut subnets = BTreeMap::from_iter(listed.subnets.iter().filter_map(read));
+            for (subnet, known) in std::mem::take(&mut self.state.subnets) {
+                // After its last pod a subnet keeps its networks: a warm address may be used while the servers are down.
+                if subnets.get(&subnet).map_or(self.is_merged, Vec::is_empty) {
+                    subnets.insert(subnet, known);
+                }
             }
-            for (subnet, networks) in subnets {
-                let known = self.state.subnets.entry(subnet).or_default();
-                known.extend(networks);
-                known.sort();
-                known.dedup();
-            }
+            self.state.subnets = subnets;
             changes.topology = true;
         }
         for node in &update.nodes {

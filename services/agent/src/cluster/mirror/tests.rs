@@ -90,6 +90,37 @@ fn kept_addresses_stay_with_their_machine() {
     );
 }
 
+/// Promise: a subnet stays its network's after the last pod, until another network uses it or it is deleted.
+#[test]
+fn a_subnet_outlives_its_pods() {
+    let mut mirror = mirror();
+    let mut networks = |listed: Option<&[&str]>| {
+        let subnet = |networks: &[&str]| PodSubnet {
+            cidr: "10.88.0.0/16".into(),
+            networks: networks.iter().map(|name| (*name).into()).collect(),
+        };
+        let subnets = Some(PodSubnets {
+            subnets: listed.map(subnet).into_iter().collect(),
+        });
+        apply(
+            &mut mirror,
+            NetworkUpdate {
+                subnets,
+                ..update(6, &[])
+            },
+        );
+        mirror
+            .state
+            .subnets
+            .values()
+            .flatten()
+            .cloned()
+            .collect::<String>()
+    };
+    let steps = [Some(&["pods"][..]), Some(&[]), Some(&["storage"]), None];
+    assert_eq!(steps.map(&mut networks), ["pods", "pods", "storage", ""]);
+}
+
 /// Promise: a restart finds the state and its position, but trusts it only after the servers' next update. A torn file counts as none.
 #[test]
 fn a_saved_state_is_not_current() {
