@@ -20,7 +20,7 @@ pub enum Underlay {
 }
 
 impl World {
-    /// Node N is 10.79.N.2 and fd00:79:N::2. The agents get these options beside `--overlay`.
+    /// Node N is 10.79.N.2 and fd00:79:N::2, and keeps addresses warm. The agents get these options beside `--overlay`.
     pub fn overlay(nodes: u8, underlay: Underlay, options: &[&str]) -> Self {
         let router = Namespace::new("router");
         sysctl(
@@ -46,14 +46,18 @@ impl World {
             if underlay == Underlay::Ipv6 {
                 all.extend(["--node-ip", &own]);
             }
-            world.join_overlay(machine(&world.outside, number), &all);
+            world.join_with_keys(machine(&world.outside, number), "--warm-target 4", &all);
         }
         world
     }
 
     /// One more node, whose pods use the overlay and masquerade.
     pub fn join_overlay(&mut self, machine: Namespace, options: &[&str]) {
-        self.join(machine, "", options);
+        self.join_with_keys(machine, "", options);
+    }
+
+    fn join_with_keys(&mut self, machine: Namespace, flags: &str, options: &[&str]) {
+        self.join(machine, flags, options);
         let node = self.nodes.last_mut().expect("it has joined");
         node.keys = json!({"mode": "overlay", "ipMasq": true});
     }

@@ -159,13 +159,15 @@ fn the_last_state_keeps_working() {
             crate::life::wait_for_upkeep(node);
         });
         assert_eq!(lost, 0);
-        until("warm addresses are lent", || node.agent.lent("pods") > 0);
-        let routes = |node: &Node| {
-            ip(&node.namespace, "route show table 97000")
-                .lines()
-                .count()
-        };
-        until("the other node knows them", || routes(&world.nodes[1]) > 2);
+        until("the other node has routes for all that is lent", || {
+            let lent = std::fs::read(world.nodes[0].agent.state().join("lent")).unwrap_or_default();
+            let routes = ip(&world.nodes[1].namespace, "route show table 97000");
+            let lent = String::from_utf8_lossy(&lent).into_owned();
+            let mut hosts = lent
+                .split(|c: char| !c.is_ascii_digit() && c != '.')
+                .filter(|word| word.starts_with("10.88.") && *word != "10.88.0.1");
+            lent.contains("pods") && hosts.all(|host| routes.contains(&format!("{host} via")))
+        });
         world.cluster.members()[0].kill().expect("it ends");
         let warm = world.nodes[0].run("warm");
         assert!(first_packet_is_answered(&warm, &far));
