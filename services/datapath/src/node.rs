@@ -1,5 +1,7 @@
 //! All attachments of a node: ADD, CHECK and DEL. Every method blocks.
 
+mod connections;
+mod enis;
 mod table;
 mod upkeep;
 
@@ -13,10 +15,11 @@ use tracing::warn;
 
 use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::error::During;
-use crate::kernel::{Item, Kernel, Link, Namespace, conntrack, setting};
+use crate::kernel::{Item, Kernel, Link, Namespace, setting};
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
-use crate::{Error, Settings, Transport, Uplink, host, links, netfilter, survey, uplink};
+use crate::{Error, Settings, Uplink, host, links, netfilter, survey, uplink};
+use connections::{forget_connections, forget_udp_flows};
 use table::WrittenTable;
 
 /// An exclusive ENI that is not back by then was detached in the cloud.
@@ -321,17 +324,6 @@ impl Node {
         Ok(())
     }
 
-    /// The kernel returns the links of a deleted namespace a moment later, under names of its own.
-    fn is_eni_back(&mut self, kernel: &mut Kernel, attachment: &Attachment) -> Result<bool, Error> {
-        let Some(before) = &attachment.before else {
-            return Ok(true);
-        };
-        let eni = self.eni(kernel, attachment.request.mac())?;
-        eni.map_or(Ok(false), |eni| {
-            links::restore(kernel, &eni, before).map(|()| true)
-        })
-    }
-
     fn remember(&mut self, attachment: Attachment) -> Result<(), Error> {
         let owner = attachment.request.owner.clone();
         if self.attachments.get(&owner) != Some(&attachment) {
@@ -380,60 +372,10 @@ impl Node {
         let chosen = Uplink::choose(kernel, &self.settings, named);
         Ok(chosen.ok().map(|uplink| uplink.link).or(known))
     }
-
-    /// Whether the kernel shows this ENI, on the node or in the pod that has it.
-    pub fn has_eni(&mut self, mac: Mac) -> Result<bool, Error> {
-        let lent = self
-            .attachments
-            .values()
-            .filter(|one| one.before.is_some() && one.request.mac() == mac);
-        for pod in lent.filter_map(Attachment::namespace) {
-            if pod
-                .inside(Kernel::links)?
-                .iter()
-                .any(|link| link.is_eni(mac))
-            {
-                return Ok(true);
-            }
-        }
-        Ok(self.eni(&mut Kernel::open()?, mac)?.is_some())
-    }
-
-    fn eni(&mut self, kernel: &mut Kernel, mac: Mac) -> Result<Option<Link>, Error> {
-        let known = self
-            .enis
-            .remove(&mac)
-            .map(|index| kernel.link_at(index))
-            .transpose()?;
-        let found = match known.flatten().filter(|link| link.is_eni(mac)) {
-            None => kernel.links()?.into_iter().find(|link| link.is_eni(mac)),
-            known => known,
-        };
-        self.enis.extend(found.iter().map(|link| (mac, link.index)));
-        Ok(found)
-    }
 }
 
 fn has_ipv6() -> bool {
     setting("ipv6/conf/all/forwarding").is_some()
-}
-
-/// The address's next holder must not get this pod's packets.
-fn forget_connections(request: &Request) {
-    if let Err(reason) = request.ips().try_for_each(conntrack::delete_address) {
-        warn!(%reason, pod = request.pod, "the pod's tracked connections stay until they expire; load the module nf_conntrack_netlink");
-    }
-}
-
-fn forget_udp_flows(request: &Request) {
-    let ports = request.host_ports.iter();
-    for port in ports.filter(|port| port.transport == Transport::Udp) {
-        let forget =
-            |ip: std::net::IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
-        if let Err(reason) = request.ips().try_for_each(forget) {
-            warn!(%reason, port = port.host_port, "clients that already send to this host port reach the pod only after a pause");
-        }
-    }
 }
 
 fn boot_time_ms() -> u64 {

@@ -168,16 +168,15 @@ impl Checker {
         let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
         report.endpoint =
             (!uplink.addresses.is_empty()).then(|| mirror::endpoint(&uplink.addresses, port));
-        let paths = cluster
-            .routes()
-            .overlay
-            .as_ref()
-            .map(|overlay| overlay.paths());
-        let subnets = paths
-            .as_ref()
-            .map_or(settings.pod_cidrs.clone(), |_| cluster.overlay_subnets());
-        // A copy, so that no update waits for the probes.
-        let facts = Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets));
+        let facts = {
+            // With the lock, the paths belong to this state. The facts are a copy, so that no update waits for the probes.
+            let routes = cluster.routes();
+            let (paths, subnets) = match &routes.overlay {
+                Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
+                None => (None, settings.pod_cidrs.clone()),
+            };
+            Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
+        };
         // During a move to the overlay, routed pods have a larger MTU than the tunnel.
         let mtu = pods
             .mtu

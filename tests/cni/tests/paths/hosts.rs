@@ -8,7 +8,7 @@ use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
 use berth_testkit::namespace::Namespace;
 use serde_json::json;
 
-use crate::overlay::is_reported;
+use crate::faults::is_reported;
 
 fn setting(host: &Namespace, path: &str) -> String {
     let read = host.inside(|| std::fs::read_to_string(format!("/proc/sys/net/{path}")));

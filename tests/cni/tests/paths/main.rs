@@ -2,6 +2,7 @@
 #![cfg(feature = "root-tests")]
 
 mod bad_input;
+mod faults;
 mod hosts;
 mod life;
 mod overlay;

@@ -4,7 +4,6 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use berth_cni_tests::admin::until;
-use berth_cni_tests::berthctl::findings;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::lan::{self, Lan};
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
@@ -17,22 +16,13 @@ use berth_testkit::shell::run;
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_refused;
+use crate::faults::is_reported;
 use crate::reach::{like, own_host_ports_answer};
 
-fn two_pods(world: &World) -> [Running; 2] {
+pub fn two_pods(world: &World) -> [Running; 2] {
     let pods = [(0, "near"), (1, "far")].map(|(at, name)| world.nodes[at].run(name));
     talk(&pods[0], &pods[1], (pods[1].addresses[0], PORT));
     pods
-}
-
-/// Whether `berthctl check` has a line with all these words.
-pub fn is_reported(world: &World, words: &[&str]) -> bool {
-    let found = world
-        .outside
-        .inside(|| findings(&world.cluster.endpoints()));
-    found
-        .iter()
-        .any(|line| words.iter().all(|word| line.contains(word)))
 }
 
 /// The last node has no pod.
@@ -273,90 +263,6 @@ fn sources_cannot_be_forged() {
 
 fn ipnet(address: IpAddr) -> String {
     format!("{address}/{}", if address.is_ipv6() { 128 } else { 32 })
-}
-
-/// Promise: a blocked UDP port and a wrong MTU reach `berthctl check` with their remedy, and leave it when they are repaired.
-#[test]
-fn a_broken_network_is_reported() {
-    with_vxlan(|| {
-        let world = World::overlay(2, Underlay::Ipv4, &[]);
-        let (_pods, node) = (two_pods(&world), &world.nodes[1]);
-        for (rule, words) in [
-            (
-                "udp dport 4789",
-                ["node-1", "node-2", "Allow UDP port 4789"],
-            ),
-            ("udp length > 1400", ["node-1", "node-2", "MTU 1450"]),
-        ] {
-            assert!(!is_reported(&world, &words));
-            node.nft(&format!("table inet host {{ chain input {{ type filter hook input priority 0; {rule} drop; }}; }}"));
-            until("it is reported", || is_reported(&world, &words));
-            node.nft("delete table inet host");
-        }
-        until("all is well", || !is_reported(&world, &["node-2"]));
-    });
-}
-
-/// Promise: pods pass iptables' FORWARD policy of DROP and a final REJECT. Another firewall is named, with a remedy that works.
-#[test]
-fn the_hosts_firewall() {
-    with_vxlan(|| {
-        let mut world = World::overlay(0, Underlay::Ipv4, &[]);
-        for (number, line) in [(1, "-P FORWARD DROP"), (2, "-A FORWARD -j REJECT")] {
-            let host = machine(&world.outside, number);
-            for program in ["iptables", "ip6tables"] {
-                host.inside(|| run(program, &Vec::from_iter(line.split(' '))));
-            }
-            world.join_overlay(host, &["--overlay", "vxlan"]);
-        }
-        let ([near, far], node) = (two_pods(&world), &world.nodes[1]);
-        talk(&near, &far, (far.addresses[1], PORT));
-        let listed = node
-            .namespace
-            .inside(|| run("iptables", &["-S", "FORWARD"]));
-        assert_eq!(
-            listed.matches("10.88.0.0/22 -m comment").count(),
-            2,
-            "{listed}"
-        );
-        node.nft(
-            "table ip own { chain pass { type filter hook forward priority 0; policy drop; }; }",
-        );
-        assert!(is_cut_off(&near, &far, far.addresses[0]));
-        let remedy = "insert rule ip own pass ip saddr 10.88.0.0/22 accept; insert rule ip own pass ip daddr 10.88.0.0/22 accept";
-        until("it is named", || is_reported(&world, &["node-2", remedy]));
-        node.nft(remedy);
-        talk(&near, &far, (far.addresses[0], PORT));
-        until("all is well", || !is_reported(&world, &["firewall"]));
-    });
-}
-
-/// Promise: the overlay uses the link to the servers, not a misleading default route. It follows the node's address into a bridge, and to a new one.
-#[test]
-fn the_uplink_is_followed() {
-    with_vxlan(|| {
-        let mut world = World::overlay(0, Underlay::Ipv4, &[]);
-        for number in [1, 2] {
-            let host = machine(&world.outside, number);
-            script(
-                &host,
-                &format!(
-                    "link add nat0 up type veth; addr add 10.0.2.15/24 dev nat0; route replace default via 10.0.2.2; route add 10.78.0.0/15 via 10.79.{number}.1"
-                ),
-            );
-            world.join_overlay(host, &["--overlay", "vxlan"]);
-        }
-        let [near, far] = two_pods(&world);
-        script(
-            &world.nodes[0].namespace,
-            "link add br0 up type bridge; addr flush dev eth0; link set eth0 master br0; addr add 10.79.1.7/24 dev br0; route add 10.78.0.0/15 via 10.79.1.1",
-        );
-        let source = || talk(&world.nodes[0].namespace, &far, (far.addresses[0], PORT));
-        until("the new address is used", || {
-            source() == IpAddr::from([10, 79, 1, 7])
-        });
-        talk(&far, &near, (near.addresses[0], PORT));
-    });
 }
 
 /// Promise: a pod's tracked connections end with it, so a host that keeps sending reaches neither it nor its address's next holder.

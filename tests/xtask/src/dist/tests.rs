@@ -158,7 +158,11 @@ fn the_image_is_whole() {
     let root = workspace::root().unwrap();
     let settings = Settings::read(&root).unwrap();
     let mut system = Files::default();
-    system.file("usr/sbin/iptables-legacy", 0o755, "a program");
+    system.file(
+        "usr/sbin/iptables-legacy",
+        0o755,
+        "the program iptables-legacy",
+    );
     let layers = [
         system,
         contents::image(&root, &programs(), &settings).unwrap(),

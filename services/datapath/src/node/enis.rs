@@ -1,0 +1,54 @@
+//! Finds the node's ENIs by their MACs.
+
+use super::Node;
+use crate::kernel::{Kernel, Link};
+use crate::{Attachment, Error, Mac, links};
+
+impl Node {
+    /// The kernel returns the links of a deleted namespace a moment later, under names of its own.
+    pub(super) fn is_eni_back(
+        &mut self,
+        kernel: &mut Kernel,
+        attachment: &Attachment,
+    ) -> Result<bool, Error> {
+        let Some(before) = &attachment.before else {
+            return Ok(true);
+        };
+        let eni = self.eni(kernel, attachment.request.mac())?;
+        eni.map_or(Ok(false), |eni| {
+            links::restore(kernel, &eni, before).map(|()| true)
+        })
+    }
+
+    /// Whether the kernel shows this ENI, on the node or in the pod that has it.
+    pub fn has_eni(&mut self, mac: Mac) -> Result<bool, Error> {
+        let lent = self
+            .attachments
+            .values()
+            .filter(|one| one.before.is_some() && one.request.mac() == mac);
+        for pod in lent.filter_map(Attachment::namespace) {
+            if pod
+                .inside(Kernel::links)?
+                .iter()
+                .any(|link| link.is_eni(mac))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(self.eni(&mut Kernel::open()?, mac)?.is_some())
+    }
+
+    pub(super) fn eni(&mut self, kernel: &mut Kernel, mac: Mac) -> Result<Option<Link>, Error> {
+        let known = self
+            .enis
+            .remove(&mac)
+            .map(|index| kernel.link_at(index))
+            .transpose()?;
+        let found = match known.flatten().filter(|link| link.is_eni(mac)) {
+            None => kernel.links()?.into_iter().find(|link| link.is_eni(mac)),
+            known => known,
+        };
+        self.enis.extend(found.iter().map(|link| (mac, link.index)));
+        Ok(found)
+    }
+}
