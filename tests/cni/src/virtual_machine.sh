@@ -20,7 +20,7 @@ ln -s /run root/var/run
 cp "$@" $(command -v busybox ip nft conntrack ping iptables ip6tables) root/bin/
 cp --parents /usr/lib/cni/{ptp,portmap} /usr/lib/*/xtables/* /etc/protocols root
 { ldd root/bin/* root/usr/lib/cni/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
-(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,netfilter/{nf,x}*,ipv[46]/{netfilter/nf*,*udp_tunnel*}},drivers/net/{veth*,ipvlan,vxlan}} "$scratch/root")
+(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,bridge/bridge.ko*,netfilter/{nf,x}*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,ipvlan,vxlan}} "$scratch/root")
 busybox depmod -b root "$(ls root/lib/modules)"
 
 cat > root/init <<END
@@ -31,7 +31,7 @@ busybox mount -t sysfs sys /sys
 busybox mount -t devtmpfs dev /dev
 busybox mount -t tmpfs run /run
 busybox ln -s /proc/self/fd/0 /dev/stdin
-busybox modprobe -a veth nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_compat nft_fib_inet nf_conntrack_netlink $(echo xt_{addrtype,comment,mark,multiport,nat,tcpudp,MASQUERADE})
+busybox modprobe -a veth bridge nf_tables nft_ct nft_chain_nat nft_nat nft_masq nft_compat nft_fib_inet nf_conntrack_netlink ipt_REJECT ip6t_REJECT $(echo xt_{addrtype,comment,mark,multiport,nat,tcpudp,MASQUERADE})
 /bin/$(basename "$program") $arguments
 echo "exit status \$?"
 busybox poweroff -f
