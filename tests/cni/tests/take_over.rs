@@ -1,4 +1,6 @@
 //! A subnet that the plugin `host-local` gave addresses of before: real server, real plugin, and files as `host-local` writes them.
+//!
+//! The import looks for the addresses in every namespace of the machine, so no other test may use this subnet.
 
 use std::fs;
 use std::path::Path;
@@ -62,28 +64,28 @@ fn pods_of_before_keep_their_addresses() {
     let cluster = Cluster::dev().unwrap_or_else(|error| panic!("{error}"));
     let admin = Admin::new(&cluster.endpoints()[0]);
     // Room for five pods.
-    admin.create_vswitch("zone-a", "a", "198.51.100.0/29", "198.51.100.1");
+    admin.create_vswitch("zone-a", "a", "100.127.7.0/29", "100.127.7.1");
     admin.register_warm_node(NODE, "a", 0);
     let folder = tempfile::tempdir().expect("a folder");
     let directory = folder.path().join("networks/pods");
     fs::create_dir_all(&directory).expect("a folder");
     let old = |last: u8, container: &str| {
-        let file = directory.join(format!("198.51.100.{last}"));
+        let file = directory.join(format!("100.127.7.{last}"));
         fs::write(file, format!("{container}\r\neth0")).expect("written");
     };
     for (last, container) in [(2, "old-2"), (3, "old-3"), (4, "old-4")] {
         old(last, container);
     }
-    fs::write(directory.join("last_reserved_ip.0"), "198.51.100.4").expect("written");
+    fs::write(directory.join("last_reserved_ip.0"), "100.127.7.4").expect("written");
 
     let outcomes = |outcomes: [&str; 3]| {
-        let addresses = ["198.51.100.2", "198.51.100.3", "198.51.100.4"].map(str::to_owned);
+        let addresses = ["100.127.7.2", "100.127.7.3", "100.127.7.4"].map(str::to_owned);
         let pairs = addresses.into_iter().zip(outcomes.map(str::to_owned));
         pairs.collect::<Vec<_>>()
     };
     let tried = import(&cluster, &directory, &["--dry-run"]);
     assert_eq!(tried, (outcomes(["to-adopt"; 3]), true));
-    assert_eq!(add(&cluster, "too-early"), "198.51.100.2");
+    assert_eq!(add(&cluster, "too-early"), "100.127.7.2");
 
     let taken = import(&cluster, &directory, &[]);
     let expected = outcomes(["conflict", "adopted", "adopted"]);
@@ -92,7 +94,7 @@ fn pods_of_before_keep_their_addresses() {
     assert_eq!(import(&cluster, &directory, &[]), taken);
 
     let new = [add(&cluster, "new-1"), add(&cluster, "new-2")];
-    assert_eq!(new, ["198.51.100.5", "198.51.100.6"]);
+    assert_eq!(new, ["100.127.7.5", "100.127.7.6"]);
     assert_eq!(call(&cluster, "DEL", "old-3").exit, 0);
     // Nobody tells host-local of that end, so its file stays.
     let again = import(&cluster, &directory, &[]);
