@@ -18,9 +18,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tempfile::TempDir;
+
+/// A process that one test is starting briefly holds the other's directory lock, which then cannot be taken again.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 pub const ARCHIVE: &str = "directory.tar.gz";
 pub const EXPECTED: &str = "directory.txt";
@@ -102,6 +105,7 @@ pub fn client(cluster: &mut Cluster) -> Client {
 /// the same revision, chain and digest.
 #[test]
 fn the_directory_of_every_release_comes_to_the_same() {
+    let _alone = ONE_AT_A_TIME.lock();
     for release in releases() {
         let golden = fs::read_to_string(release.join(EXPECTED)).expect("what it comes to");
         assert!(
@@ -136,6 +140,7 @@ fn the_directory_of_every_release_comes_to_the_same() {
 /// Promise: a recovery reads a release's whole history, and makes no copy of it in the directory that it reads.
 #[test]
 fn a_recovery_reads_the_history_of_every_release_in_place() {
+    let _alone = ONE_AT_A_TIME.lock();
     let options = StoreOptions {
         ballast_bytes: 0,
         ..StoreOptions::default()
