@@ -30,7 +30,11 @@ fn main() -> ExitCode {
         .build()
     {
         Ok(runtime) => runtime,
-        Err(error) => return refused(&format!("cannot start the async runtime: {error}")),
+        Err(error) => {
+            return refused(&format!(
+                "cannot start the async runtime: {error}; check this machine's free memory and its limit on open files (ulimit -n)"
+            ));
+        }
     };
     match runtime.block_on(run(&matches)) {
         Ok(true) => ExitCode::SUCCESS,

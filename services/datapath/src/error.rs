@@ -22,7 +22,7 @@ pub enum Error {
     #[error("{}. berth-agent repairs the node's network setup within seconds; if the error persists, delete the pod", .0.join("; "))]
     Broken(Vec<String>),
     /// The kernel or the disk refused a step.
-    #[error("cannot {step}: {source}; see berth-agent's log and dmesg on the node")]
+    #[error("cannot {step}: {source}; if this persists, check the node's kernel log (dmesg)")]
     System {
         /// "add route 10.0.3.7/32"
         step: String,

@@ -170,7 +170,8 @@ impl FastPath {
         if self.rounds.is_multiple_of(SWEEP_EVERY) {
             let links = self.pods.values().map(|pod| Pod::decode(pod).link);
             if let Err(reason) = flows::sweep(&self.folder, &links.collect()) {
-                warn!(%reason, "cannot remove deleted pods' connections from DataPath V2's flow table; they stay until newer ones replace them");
+                warn!(%reason, "cannot remove deleted pods' connections from DataPath V2's flow table; they stay until newer ones replace \
+                    them. berth-agent retries by itself");
             }
         }
     }

@@ -329,9 +329,10 @@ impl Takeover {
             report.add(plan, state);
         }
         if is_alone {
-            report
-                .next
-                .push("No Berth server is reachable, so only Kubernetes was checked.".into());
+            report.next.push(
+                "No Berth server is reachable, so only Kubernetes was checked. To check against Berth too, repeat this when a server is reachable."
+                    .into(),
+            );
         }
         report.next.push("Nothing was changed.".into());
         report

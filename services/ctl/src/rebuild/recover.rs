@@ -123,7 +123,7 @@ fn inspect(servers: &Servers) -> Result<Vec<Survivor>, Error> {
             |hostname: &String| servers.nodes.iter().all(|node| node.hostname != *hostname);
         if let Some(hostname) = volume.hostname.filter(is_gone) {
             note(&format!(
-                "skipping {server}: its volume was on the node {hostname}, which no longer exists"
+                "skipping {server}: its volume was on the node {hostname}, which no longer exists; continuing with the other servers"
             ));
             continue;
         }
@@ -139,7 +139,9 @@ fn inspect(servers: &Servers) -> Result<Vec<Survivor>, Error> {
                 volume: volume.name,
                 ..Survivor::deserialize(&found).map_err(Error::Json)?
             }),
-            Err(reason) => note(&format!("{server} has no usable data: {reason}")),
+            Err(reason) => note(&format!(
+                "continuing with the other servers, because {server} has no usable data: {reason}"
+            )),
         }
     }
     Ok(survivors)

@@ -103,10 +103,12 @@ impl Restore {
             .map(|other| format!("{}{}", other.name, on(&other.node)))
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
-            Error::with_remedy(
-                reason,
-                format!("choose another backup with --backup: {}", others.join(", ")),
-            )
+            let next = match others.is_empty() {
+                true => "copy another backup file to the backup location, and name it with --backup"
+                    .to_owned(),
+                false => format!("choose another backup with --backup: {}", others.join(", ")),
+            };
+            Error::with_remedy(reason, next)
         })?;
         let plan = Plan {
             source: format!("the backup {}{}", backup.name, on(&backup.node)),
@@ -161,7 +163,8 @@ impl Restore {
             match node.answers && !node.is_cordoned {
                 true => places.push(Some(node.hostname.clone())),
                 false => note(&format!(
-                    "skipping the backups on node {}, which is cordoned or unreachable",
+                    "skipping the backups on node {}, which is cordoned or unreachable; to include them, uncordon the node or bring \
+                     it back, and run this command again",
                     node.name
                 )),
             }

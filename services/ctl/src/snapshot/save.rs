@@ -146,7 +146,7 @@ impl Drop for Part {
             && let Err(error) = fs::remove_file(&self.path)
         {
             note(&format!(
-                "berthctl: cannot remove the temporary file {}: {error}",
+                "berthctl: cannot remove the temporary file {}: {error}; delete it yourself",
                 self.path.display()
             ));
         }

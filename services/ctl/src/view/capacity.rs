@@ -67,7 +67,8 @@ fn remarks(mode: &v1::ModeCapacity) -> Vec<String> {
     let mut lines: Vec<String> = obstacles.map(|one| one.message.clone()).collect();
     if mode.stranded_addresses > 0 {
         lines.push(format!(
-            "{} mode: {} addresses cannot be used, because the kubelet runs at most {} pods while the ENIs have room for {}",
+            "{} mode: {} addresses cannot be used, because the kubelet runs at most {} pods while the ENIs have room for {}; raise the \
+             kubelet's maxPods to use them",
             mode.mode,
             mode.stranded_addresses,
             mode.max_pods,

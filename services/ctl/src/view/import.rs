@@ -115,7 +115,7 @@ impl Outcome {
 impl Document for Import {
     fn text(&self) -> String {
         if self.taken.is_empty() {
-            return "host-local has no allocated addresses in the given directory".to_owned();
+            return "host-local has no allocated addresses in the given directory, so there is nothing to import".to_owned();
         }
         let row = |taken: &Taken| {
             vec![

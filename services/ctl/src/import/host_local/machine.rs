@@ -28,7 +28,9 @@ pub(super) fn boot_time_ms() -> Result<u64, Error> {
         .and_then(|text| text.parse::<f64>().ok());
     let seconds = seconds.ok_or_else(|| Error::Unreadable {
         path: UPTIME_FILE.into(),
-        source: io::Error::other("the file does not begin with a number"),
+        source: io::Error::other(
+            "the file does not begin with a number; run the command directly on the node",
+        ),
     })?;
     Ok((seconds * 1_000.0) as u64)
 }
@@ -69,7 +71,7 @@ impl Machine {
                      rebooted and no pod has started since",
                     self.node
                 ),
-                next: "run the command on the node itself".to_owned(),
+                next: "run the command on the node itself; after a reboot, first let a pod start there".to_owned(),
             }),
         }
     }

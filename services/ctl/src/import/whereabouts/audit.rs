@@ -12,6 +12,10 @@ use crate::import::kubernetes::{Interface, Pod};
 use crate::import::plan::{Attachment, Known, Plan};
 use crate::view::takeover::Kind;
 
+/// Ends a finding about Whereabouts' own records.
+pub(super) const PODS_DECIDE: &str =
+    "the import uses the addresses that the pods report, so no action is needed";
+
 /// By "NAMESPACE/NAME". A pod whose status cannot be read shows nothing, so its entries in pools are adopted.
 pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<Interface>)>);
 
@@ -81,7 +85,8 @@ pub(super) fn compare(
                     is_confirmed = true;
                 } else if !attachment.is_terminating {
                     let message = format!(
-                        "{} has this address, but no IPPool records it: Whereabouts could assign it again",
+                        "{} has this address, but no IPPool records it: Whereabouts could assign it again. The import adopts \
+                         the address, so no other action is needed",
                         attachment.name()
                     );
                     plan.note(Kind::Untracked, Some(address), message);
@@ -150,7 +155,9 @@ fn compare_rest<'a>(
             plan.note(
                 Kind::Leak,
                 Some(address),
-                format!("IPPool {pool} allocates this address to pod {podref}, which {why}"),
+                format!(
+                    "IPPool {pool} allocates this address to pod {podref}, which {why}; the import ignores this entry, so no action is needed"
+                ),
             )
         };
         let Some((pod, _)) = pods.0.get(podref) else {
@@ -191,7 +198,7 @@ fn compare_rest<'a>(
                 Kind::Leak,
                 address,
                 format!("Whereabouts allocated this address to {name}, but none of the other IP family, so the pod cannot start with it; \
-                         it is not imported"),
+                         it is not imported, and the pod gets new addresses once its network uses Berth"),
             );
             continue;
         }
@@ -199,7 +206,8 @@ fn compare_rest<'a>(
             Kind::Starting,
             address,
             format!(
-                "Whereabouts allocated this address to {name}, which does not report it yet; the import assumes that the pod has it"
+                "Whereabouts allocated this address to {name}, which does not report it yet; the import assumes that the pod has \
+                 it, so no action is needed"
             ),
         );
         plan.attachments.push(attachment);
@@ -240,7 +248,7 @@ fn compare_reservations<'a>(
             plan.note(
                 Kind::Mismatch,
                 Some(one.address),
-                format!("IPPool {pool} allocates this address to pod {pod}, but {why}"),
+                format!("IPPool {pool} allocates this address to pod {pod}, but {why}; {PODS_DECIDE}"),
             );
         }
         for one in own {
@@ -251,7 +259,7 @@ fn compare_reservations<'a>(
                 Kind::Mismatch,
                 Some(address),
                 format!(
-                    "an OverlappingRangeIPReservation holds this address for pod {}, but no IPPool records it",
+                    "an OverlappingRangeIPReservation holds this address for pod {}, but no IPPool records it; {PODS_DECIDE}",
                     entry.podref
                 ),
             );

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use berth_address::{Subnet, address, parse};
 use serde::Deserialize;
 
+use super::audit::PODS_DECIDE;
 use crate::error::Error;
 use crate::import::kubernetes::{self, Object};
 use crate::kubectl::Kubectl;
@@ -82,7 +83,10 @@ impl Records {
         let mut records = Self::default();
         for Object { metadata, spec } in pools {
             let mut note = |why: String| {
-                let message = format!("IPPool {} {why}, which is ignored", metadata.name);
+                let message = format!(
+                    "IPPool {} {why}, which is ignored; {PODS_DECIDE}",
+                    metadata.name
+                );
                 findings.push(Finding {
                     kind: Kind::Mismatch,
                     address: None,
