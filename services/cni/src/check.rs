@@ -20,7 +20,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
         .must_have("CHECK", SpecVersion::V0_4_0)?;
     let Some(previous) = &request.config.previous_result else {
         return Err(Error::config(
-            "prevResult is missing; CHECK needs the result of the ADD",
+            "prevResult is missing; CHECK needs the result of the ADD, so pass that result as prevResult",
         ));
     };
     if let Some(error) = request.beyond_limits() {
@@ -53,7 +53,7 @@ fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client:
     };
     let expected: Vec<String> = expected.iter().map(IpAddr::to_string).collect();
     let message = format!(
-        "prevResult lists {} for {}, but Berth has allocated {held} to that interface",
+        "prevResult lists {} for {}, but Berth has allocated {held} to that interface; re-create the pod or container, so that it gets a valid address",
         expected.join(", "),
         request.environment.interface,
     );
@@ -63,10 +63,14 @@ fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client:
 /// The addresses of our interface. Those of an interface with another name are another plugin's; an address that names
 /// no interface is ours.
 fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, Error> {
-    let wrong = |what: &str| Error::config(format!("prevResult.{what}"));
+    let wrong = |what: &str| {
+        Error::config(format!(
+            "prevResult.{what}; pass the unchanged result of the ADD as prevResult"
+        ))
+    };
     let ips = match previous.get("ips") {
         Some(Value::Array(ips)) => ips,
-        _ => return Err(wrong("ips is missing; it must be a list")),
+        _ => return Err(wrong("ips is missing, or is not a list")),
     };
     let mut addresses = BTreeSet::new();
     for (at, ip) in ips.iter().enumerate() {
@@ -79,7 +83,7 @@ fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, E
             .unwrap_or_default();
         let address = parse::address(text).map_err(|_| {
             wrong(&format!(
-                "ips[{at}].address is {text:?}; it must be like \"10.0.3.7/24\""
+                "ips[{at}].address is {text:?}, but must be like \"10.0.3.7/24\""
             ))
         })?;
         addresses.insert(address);

@@ -84,12 +84,12 @@ pub fn read_input(input: impl Read) -> Result<Vec<u8>, Error> {
     read.map_err(|error| {
         Error::new(
             Code::Io,
-            format!("cannot read the configuration from stdin: {error}"),
+            format!("cannot read the configuration from stdin: {error}; check how the container runtime calls the plugin"),
         )
     })?;
     if bytes.len() as u64 > INPUT_BYTES_MAX {
         let message = format!(
-            "the configuration on stdin is larger than the limit of {INPUT_BYTES_MAX} bytes"
+            "the configuration on stdin is larger than the limit of {INPUT_BYTES_MAX} bytes; shorten the network's CNI configuration"
         );
         return Err(Error::new(Code::Decode, message));
     }
@@ -99,14 +99,16 @@ pub fn read_input(input: impl Read) -> Result<Vec<u8>, Error> {
 /// The JSON object of the input.
 pub fn decode(input: &[u8]) -> Result<Value, Error> {
     let refused = |error: &dyn std::fmt::Display| {
-        let message = format!("the configuration on stdin is not JSON: {error}");
+        let message = format!(
+            "the configuration on stdin is not JSON: {error}; correct the network's CNI configuration"
+        );
         Error::new(Code::Decode, message)
     };
     let text = text(input.to_vec()).map_err(|error| refused(&error))?;
     if text.trim().is_empty() {
         return Err(Error::new(
             Code::Decode,
-            "the configuration on stdin is empty",
+            "the configuration on stdin is empty; pass the network's CNI configuration there, as a container runtime does",
         ));
     }
     let value: Value = serde_json::from_str(&text).map_err(|error| refused(&error))?;
@@ -114,7 +116,7 @@ pub fn decode(input: &[u8]) -> Result<Value, Error> {
         true => Ok(value),
         false => Err(Error::new(
             Code::Decode,
-            "the configuration on stdin is JSON, but not an object",
+            "the configuration on stdin is JSON, but not an object; pass the network's CNI configuration there, as one JSON object",
         )),
     }
 }

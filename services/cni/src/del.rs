@@ -19,7 +19,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     } = request;
     if let Some(reason) = &environment.beyond_limits {
         note(&format!(
-            "berth-cni: ignoring a DEL with invalid parameters, for which no address can have been allocated: {reason}"
+            "berth-cni: ignoring a DEL with invalid parameters; no action is needed, because no address can have been allocated with them: {reason}"
         ));
         return Ok(());
     }
@@ -40,11 +40,11 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     match client.release(release.clone()).await {
         Ok(response) if response.released => {}
         Ok(_) => note(&format!(
-            "berth-cni: nothing to release: interface {interface} of container {container} has no allocated address"
+            "berth-cni: nothing to release: interface {interface} of container {container} has no allocated address; no action is needed"
         )),
         // A runtime repeats a DEL until it succeeds, and no pod of that name ends before.
         Err(Error::Refused(refusal)) if refusal.code() == RefusalCode::Invalid => note(&format!(
-            "berth-cni: ignoring a DEL with invalid parameters, for which no address can have been allocated: {}",
+            "berth-cni: ignoring a DEL with invalid parameters; no action is needed, because no address can have been allocated with them: {}",
             refusal.message
         )),
         Err(error) => match &config.ipam.server {
@@ -74,7 +74,7 @@ fn leave(socket: &str, release: &ReleaseRequest, silence: Error) -> Result<(), e
         }
         Err(reason) => {
             note(&format!(
-                "berth-cni: cannot reach berth-agent, and cannot queue the DEL for it: {reason}"
+                "berth-cni: cannot reach berth-agent, and cannot queue the DEL for it: {reason}; the container runtime retries the DEL, so check that berth-agent is running on this node"
             ));
             Err(silence.into())
         }

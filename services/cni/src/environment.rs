@@ -125,7 +125,7 @@ impl Environment {
             value.into_string().map_err(|_| {
                 Error::new(
                     Code::BadEnvironment,
-                    format!("the environment variable {name} is not valid UTF-8"),
+                    format!("the environment variable {name} is not valid UTF-8; correct it in the program that calls berth-cni"),
                 )
             })
         };
@@ -202,7 +202,7 @@ fn check_interface(text: &str) -> Result<(), Error> {
             text.len()
         )
     } else if text == "." || text == ".." {
-        "is not a valid interface name".to_owned()
+        "is not a valid interface name; use one such as eth0".to_owned()
     } else if let Some(bad) = text
         .chars()
         .find(|c| matches!(c, '/' | ':') || !c.is_ascii_graphic())

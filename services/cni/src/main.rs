@@ -114,7 +114,7 @@ fn answer(
     berth_client::block_on(ask(&request)).map_err(|error| {
         Error::new(
             Code::Io,
-            format!("cannot initialize asynchronous I/O: {error}"),
+            format!("cannot initialize asynchronous I/O: {error}; check the node's free memory and its limit on open files"),
         )
     })?
 }
@@ -149,7 +149,7 @@ fn finish(outcome: Result<Option<Value>, Error>, cni_version: &str) -> ExitCode 
         Err(error) => {
             // The caller is gone: it will, or its successor will, send a DEL.
             note(&format!(
-                "berth-cni: cannot write the result to stdout: {error}"
+                "berth-cni: cannot write the result to stdout: {error}; the caller has probably timed out or exited, so see the container runtime's log"
             ));
             ExitCode::FAILURE
         }

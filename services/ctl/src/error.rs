@@ -156,7 +156,20 @@ impl Error {
                 }
             }
         }
+        sentence.push_str(self.after_cause());
         sentence.replace('\n', " ")
+    }
+
+    /// The next step of an error whose own text is followed by its cause.
+    fn after_cause(&self) -> &'static str {
+        match self {
+            Self::NoKey(_) => "; try again, and report it as a bug if it fails again",
+            Self::CurrentDirectory(_) => "; change to a directory that exists, and try again",
+            Self::Json(_) => {
+                "; use the same version of berthctl as the servers, and report it as a bug if it still fails"
+            }
+            _ => "",
+        }
     }
 }
 

@@ -61,7 +61,7 @@ fn unseen<T: Ord + Display>(
 ) {
     for id in asked.iter().filter(|id| !there.contains(id)) {
         findings.push(missing(format!(
-            "there is no {what} {id} in this region, or the credentials are not allowed to see it"
+            "there is no {what} {id} in this region, or the credentials are not allowed to see it; check the ID, --region and the credentials' permissions"
         )));
     }
 }
@@ -74,7 +74,7 @@ fn places(seen: &Seen, findings: &mut Vec<Finding>) {
         let names: Vec<&str> = vpcs.iter().map(|vpc| vpc.as_str()).collect();
         let names = names.join(", ");
         findings.push(missing(format!(
-            "the vSwitches must be in one VPC, but are in several: {names}"
+            "the vSwitches must be in one VPC, but are in several: {names}; choose vSwitches of one VPC with --vswitch"
         )));
     }
     for group in &seen.security_groups {
@@ -95,7 +95,7 @@ fn places(seen: &Seen, findings: &mut Vec<Finding>) {
     }
     for vswitch in seen.vswitches.iter().filter(|one| one.available == 0) {
         findings.push(advice(format!(
-            "vSwitch {} has no address left",
+            "vSwitch {} has no address left; free some of its addresses, or add another vSwitch in its zone",
             vswitch.id
         )));
     }
@@ -115,7 +115,7 @@ fn machines(seen: &Seen, findings: &mut Vec<Finding>) {
         let facts = types.find(|facts| facts.name == instance.instance_type);
         if let Some(facts) = facts.filter(|facts| facts.enis < 2) {
             findings.push(missing(format!(
-                "instance {} has type {}, which supports no secondary ENIs",
+                "instance {} has type {}, which supports no secondary ENIs; use an instance type that supports at least two ENIs",
                 instance.id, facts.name
             )));
         }

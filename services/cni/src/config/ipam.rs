@@ -131,8 +131,9 @@ impl Server {
                 Ok(Self::Socket(super::AGENT_SOCKET.to_owned()))
             }
             (None, None) => Err(Error::config(format!(
-                "ipam.endpoints is missing, and berth-agent's socket {} does not exist; start berth-agent on this node, or list the \
-                 servers, as in {EXAMPLE}",
+                "ipam.endpoints is missing, and berth-agent's socket {} does not exist, so berth-cni cannot request an address; start \
+                 berth-agent on this node. If you run Berth without agents, list the servers in the CNI configuration's ipam, as in \
+                 {EXAMPLE}",
                 super::AGENT_SOCKET
             ))),
             (None, Some(socket)) => Self::of_socket("ipam.socket", &socket),

@@ -24,7 +24,7 @@ impl Config {
             let config =
                 Self::guess(input, Path::new(AGENT_SOCKET)).ok_or_else(|| error.clone())?;
             note(&format!(
-                "berth-cni: the CNI configuration is invalid ({}); still trying to release the container's addresses, using its ID",
+                "berth-cni: the CNI configuration is invalid ({}); still trying to release the container's addresses, using its ID. Correct the configuration, or new pods cannot start",
                 error.message
             ));
             Ok(config)

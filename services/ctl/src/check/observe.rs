@@ -68,7 +68,7 @@ async fn warnings(session: &Session) -> v1::ListWarningsResponse {
     let answer = session.client().list_warnings(Default::default()).await;
     answer.unwrap_or_else(|error| v1::ListWarningsResponse {
         left_out: vec![format!(
-            "the cluster's warnings are missing from this report, because they could not be fetched from the leader: {error}"
+            "the cluster's warnings are missing from this report, because they could not be fetched from the leader: {error}; run the check again, or upgrade the servers if they are older than berthctl"
         )],
         ..Default::default()
     })

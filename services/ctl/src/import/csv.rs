@@ -165,7 +165,7 @@ impl Collected {
             .extend(sheet.note.iter().map(|note| format!("{file} {note}")));
         if !unused.is_empty() {
             self.notes.push(format!(
-                "{file}: values in these columns are not imported: {}",
+                "{file}: values in these columns are not imported: {}; if you need them, see the supported columns in the manual's page on spreadsheets",
                 unused.join(", ")
             ));
         }

@@ -139,12 +139,12 @@ impl Importer<'_> {
         };
         let standing = self.session.client().who_has(request).await?;
         if standing.vswitch.is_empty() {
-            let why = "no vSwitch contains this address, so Berth never gives it out";
+            let why = "no vSwitch contains this address, so Berth never gives it out; it needs no import";
             return Ok(Some((Outcome::Outside, why.to_owned())));
         }
         if standing.state() == v1::AddressState::Excluded {
             let why = format!(
-                "vSwitch {} excludes this address, so Berth never gives it out",
+                "vSwitch {} excludes this address, so Berth never gives it out; it needs no import",
                 standing.vswitch
             );
             return Ok(Some((Outcome::Outside, why)));

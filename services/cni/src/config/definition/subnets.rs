@@ -119,7 +119,9 @@ fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), E
     }
     if let Some((path, gateway)) = gateway {
         let own = subnets.iter_mut().find(|one| one.cidr.contains(&gateway));
-        let outside = format!("{path} is {gateway}, which is outside all configured ranges");
+        let outside = format!(
+            "{path} is {gateway}, which is outside all configured ranges; use an address in the subnet of one of them"
+        );
         own.ok_or_else(|| Error::config(outside))?.gateway = Some(gateway);
     }
     Ok(())
@@ -140,7 +142,7 @@ fn one(section: &Section<'_>) -> Result<Option<Subnet>, Error> {
     let (cidr, last) = (network.trunc(), first.map(|_| network.addr()));
     let inside = |found: Option<(String, IpAddr)>| match found {
         Some((path, at)) if !cidr.contains(&at) => Err(Error::config(format!(
-            "{path} contains the address {at}, which is outside the subnet {cidr}"
+            "{path} contains the address {at}, which is outside the subnet {cidr}; correct the address or the subnet"
         ))),
         found => Ok(found.map(|(_, at)| at)),
     };
@@ -211,7 +213,7 @@ impl Subnet {
         let (key, ranges) = (self.key, merge(self.ranges));
         match ranges.len() {
             0 => Err(Error::config(format!(
-                "{key} has no usable address: the range's start is after its end, or all of it is excluded"
+                "{key} has no usable address: the range's start is after its end, or all of it is excluded; correct the range or its exclusions"
             ))),
             count if count > RANGES_MAX => Err(Error::config(format!(
                 "the exclusions split {key} into {count} ranges (at most {RANGES_MAX}); use fewer exclusions, or set them on the vSwitch"

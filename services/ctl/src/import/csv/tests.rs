@@ -97,7 +97,9 @@ fn netbox_prefixes_and_ranges() {
     assert_eq!(all.rows[0].action, "skip");
     assert_eq!(
         all.notes,
-        ["f: values in these columns are not imported: Pool"]
+        [
+            "f: values in these columns are not imported: Pool; if you need them, see the supported columns in the manual's page on spreadsheets"
+        ]
     );
     let ranges = read("Start address,End address,Size,Tenant\n10.0.3.10/24,10.0.3.20/24,11,shop\n");
     assert_eq!(ranges.request.reservations[0].range, "10.0.3.10-10.0.3.20");
