@@ -110,7 +110,7 @@ fn raise_open_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        tracing::warn!(%error, "cannot raise the limit of open files; each node needs a connection, so a large cluster may run out");
+        tracing::warn!(%error, "cannot raise the limit of open files; each node needs a connection, so a large cluster may run out. Raise it with ulimit -n, or LimitNOFILE in the systemd unit");
     }
 }
 

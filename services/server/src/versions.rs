@@ -97,7 +97,8 @@ pub enum Wait {
     },
     /// The option `hold_cluster_version` keeps it from rising.
     #[error(
-        "the option hold_cluster_version keeps the cluster version at {at}, although all members support {to}"
+        "the option hold_cluster_version keeps the cluster version at {at}, although all members support {to}; remove the option and restart \
+         the servers when you no longer need to roll back"
     )]
     Held {
         /// The version that the option names.
@@ -265,8 +266,12 @@ pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce()
             match answer {
                 Ok(Ok(_)) => info!(version = %at, "initialised a new cluster"),
                 // The next leader of an empty ledger tries again.
-                outcome => info!(
-                    ?outcome,
+                Ok(Err(reason)) => info!(
+                    %reason,
+                    "cannot set the new cluster's version yet; the next leader will try again"
+                ),
+                Err(reason) => info!(
+                    %reason,
                     "cannot set the new cluster's version yet; the next leader will try again"
                 ),
             }

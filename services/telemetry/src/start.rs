@@ -75,7 +75,7 @@ pub fn init(options: Options) -> Result<Guard, Error> {
     if let Some(reason) = trouble {
         tracing::warn!(
             reason,
-            "trace export is disabled: Berth supports only OTLP over gRPC"
+            "trace export is disabled: Berth supports only OTLP over gRPC; correct the OTEL_* environment variables to get traces"
         );
     }
     Ok(Guard { exporter })
@@ -115,7 +115,7 @@ impl Drop for Guard {
         if let Some(exporter) = self.exporter.take()
             && let Err(reason) = exporter.finish()
         {
-            tracing::warn!(reason, "cannot export the remaining traces at shutdown");
+            tracing::warn!(reason, "cannot export the remaining traces at shutdown; only these traces are lost, and no action is needed");
         }
     }
 }

@@ -104,7 +104,9 @@ pub enum Fatal {
         member: u64,
     },
     /// A committed membership change cannot be read or applied.
-    #[error("cannot apply the membership change at raft log index {index}")]
+    #[error(
+        "cannot apply the membership change at raft log index {index} (this is a bug, please report it)"
+    )]
     Membership {
         /// Its index.
         index: u64,
@@ -121,7 +123,9 @@ pub enum Fatal {
         index: u64,
     },
     /// An option or a stored membership that raft-rs does not accept.
-    #[error("the raft library rejected this server's settings or stored member list")]
+    #[error(
+        "the raft library rejected this server's settings or stored member list (this is a bug, please report it)"
+    )]
     Library(#[source] raft::Error),
 }
 

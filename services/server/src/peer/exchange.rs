@@ -22,7 +22,7 @@ pub async fn receive(
     let first = first.map_err(|_| {
         let seconds = GREETING_WITHIN.as_secs();
         Status::deadline_exceeded(format!(
-            "the connecting server did not identify itself within {seconds} s"
+            "the connecting server did not identify itself within {seconds} s; if this repeats, check its load and the network between the servers"
         ))
     })?;
     let first = first?.unwrap_or_default();

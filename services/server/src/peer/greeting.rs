@@ -21,7 +21,9 @@ pub struct Greeting {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stranger {
     /// No greeting at all.
-    #[error("the connecting server did not send a valid member id and data directory id")]
+    #[error(
+        "the connecting server did not send a valid member id and data directory id; check that only berthd connects to the peer port"
+    )]
     Unnamed,
     /// Of another cluster.
     #[error(

@@ -22,7 +22,8 @@ pub struct PeerHistories {
 /// Nobody had them.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot fetch history revisions {first} to {last} from any other server; last error: {reason}"
+    "cannot fetch history revisions {first} to {last} from any other server (last error: {reason}); check that the others are running \
+     (`berthctl member list`). Only the history is incomplete, not the current addresses"
 )]
 struct NobodyHasThem {
     first: u64,

@@ -232,7 +232,7 @@ impl Membership {
                         info!(member = %gone.member, name = gone.name, "removed a replaced member from the member list")
                     }
                     Err(failure) => {
-                        warn!(member = %gone.member, reason = %failure, "cannot remove a replaced member from the member list")
+                        warn!(member = %gone.member, reason = %failure, "cannot remove a replaced member from the member list yet; retrying")
                     }
                 }
             }

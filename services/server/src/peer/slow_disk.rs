@@ -52,11 +52,11 @@ pub async fn watch(gate: AdmissionGate, book: Book) {
         let Some(to) = decision.made(Instant::now(), own, others) else {
             continue;
         };
-        warn!(own_sync_micros = own, %to, "this leader's disk is slow; transferring leadership to a server with a faster disk");
+        warn!(own_sync_micros = own, %to, "this leader's disk is slow; transferring leadership to a server with a faster disk. If this repeats, check this server's disk");
         match gate.transfer_leadership(Some(to)).await {
             Ok(leader) => info!(%leader, "leadership handed over"),
             Err(failure) => {
-                warn!(reason = %failure, "cannot transfer leadership to another server")
+                warn!(reason = %failure, "cannot transfer leadership to another server despite this server's slow disk")
             }
         }
     }

@@ -94,7 +94,10 @@ pub enum RestoreError {
         found: ClusterVersion,
     },
     /// Another cluster's.
-    #[error("the snapshot belongs to cluster {found}, but this server belongs to cluster {own}")]
+    #[error(
+        "the snapshot belongs to cluster {found}, but this server belongs to cluster {own}; check --data-dir and the peer endpoints in the \
+         member list"
+    )]
     Cluster {
         /// Whose it is.
         found: ClusterId,

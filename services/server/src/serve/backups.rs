@@ -196,7 +196,7 @@ impl Scheduler {
         let surplus = (own.len() as u64).saturating_sub(keep);
         for name in own.drain(..surplus as usize) {
             if let Err(error) = self.archive.delete(&name).await {
-                warn!(%error, %name, "cannot delete an old backup");
+                warn!(%error, %name, "cannot delete an old backup; new backups continue. Allow this server to delete there, or delete the backup yourself");
             }
         }
     }

@@ -365,7 +365,7 @@ impl Running {
         self.closing.send_replace(true);
         let drained = timeout(DRAIN, futures::future::join_all(self.doors)).await;
         if drained.is_err() {
-            warn!("some requests did not finish in time for the shutdown and were cancelled");
+            warn!("some requests did not finish in time for the shutdown and were cancelled; no action is needed on this server");
         }
         for task in self.helpers.iter().chain(&self.peers) {
             task.abort();
@@ -381,7 +381,7 @@ impl Running {
         match timeout(HAND_OVER, gate.transfer_leadership(None)).await {
             Ok(Ok(to)) => info!(%to, "leadership handed over"),
             Ok(Err(reason)) => {
-                info!(%reason, "shutting down without transferring leadership to another server")
+                info!(%reason, "shutting down without transferring leadership to another server; the other servers, if any, elect a leader by themselves")
             }
             Err(_) => warn!(
                 "timed out transferring leadership; shutting down anyway, so the other servers will elect a leader"
@@ -396,7 +396,7 @@ fn remember(note: &Note, text: String) {
         return;
     }
     if let Err(error) = note.write(&text) {
-        warn!(%error, "cannot save the other servers' addresses in the data directory for the next start");
+        warn!(%error, "cannot save the other servers' addresses in the data directory for the next start; the server keeps running, but check whether its disk is full");
     }
 }
 

@@ -20,7 +20,7 @@ pub struct Handle<M: StateMachine> {
 
 /// The inbox is full, or the replica has stopped. What was handed in is gone; a closure is dropped uncalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the server's raft queue is full")]
+#[error("the server's raft queue is full; try again")]
 pub struct Full;
 
 /// Called with the state once it is certain to contain every write that was answered before the read began.

@@ -24,7 +24,9 @@ const NICE: i32 = 10;
 const PAUSE: Duration = Duration::from_micros(400);
 
 #[derive(Debug, thiserror::Error)]
-#[error("snapshot chunk {number} has {bytes} bytes, which exceeds the limit of {CHUNK_BYTES_MAX}")]
+#[error(
+    "snapshot chunk {number} has {bytes} bytes, which exceeds the limit of {CHUNK_BYTES_MAX}; this is a bug, please report it"
+)]
 struct ChunkTooLarge {
     number: u32,
     bytes: usize,

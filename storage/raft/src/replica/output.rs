@@ -168,10 +168,12 @@ pub enum ChangeRefused {
     #[error("member {0} is already in the cluster")]
     AlreadyMember(u64),
     /// There is nobody to change.
-    #[error("member {0} is not in the cluster")]
+    #[error(
+        "member {0} is not in the cluster; `berthctl member list` shows the members"
+    )]
     NotMember(u64),
     /// Only learners are promoted.
-    #[error("member {0} is already a voter")]
+    #[error("member {0} is already a voter; only a learner can be promoted")]
     AlreadyVoter(u64),
     /// It must have caught up first.
     #[error(
@@ -187,7 +189,7 @@ pub enum ChangeRefused {
     #[error("the leader cannot remove itself and is transferring leadership first; try again")]
     HandingOver,
     /// The last voter stays.
-    #[error("the last voting member cannot be removed")]
+    #[error("the last voting member cannot be removed; add another member first")]
     LastVoter,
     /// Too few live voters would be left.
     #[error(
@@ -217,16 +219,22 @@ pub enum TransferRefused {
     #[error("this server is not the leader")]
     NotLeader,
     /// A hand-over is under way.
-    #[error("a leadership transfer is already in progress")]
+    #[error("a leadership transfer is already in progress; wait for it to finish")]
     Pending,
     /// Nobody can take it.
-    #[error("no other voting member has responded recently, so none can take over as leader")]
+    #[error(
+        "no other voting member has responded recently, so none can take over as leader; check the others with `berthctl member list`"
+    )]
     NoTarget,
     /// The one named cannot take it.
-    #[error("member {0} is not a voter, or is already the leader")]
+    #[error(
+        "member {0} is not a voter, or is already the leader; choose another from `berthctl raft status`"
+    )]
     NotVoter(u64),
     /// The target did not take it within an election timeout.
-    #[error("member {0} did not take over as leader in time")]
+    #[error(
+        "member {0} did not take over as leader in time; check it with `berthctl raft status`, and try again"
+    )]
     TimedOut(u64),
     /// The replica stops.
     #[error("the server is shutting down")]

@@ -129,7 +129,7 @@ impl Database {
     fn give_up(&self, error: &Error) {
         tracing::warn!(
             error = error as &dyn std::error::Error,
-            "cannot compact the raft log's file; it keeps its current size"
+            "cannot compact the raft log's file; it keeps its current size, and the server keeps running. If this repeats, check the disk"
         );
         self.discard();
     }

@@ -27,7 +27,7 @@ pub(super) fn restore(directory: &Path, bytes: u64) -> Result<(), Error> {
         Ok(()) => file.sync_all().map_err(Error::io("sync", &path)),
         // Some file systems cannot reserve room; then there is none to give back either.
         Err(rustix::io::Errno::OPNOTSUPP) => {
-            tracing::info!(path = %path.display(), "the file system does not support fallocate, so no reserve file (ballast_mib) is kept");
+            tracing::info!(path = %path.display(), "the file system does not support fallocate, so no reserve file (ballast_mib) is kept; no action is needed");
             fs::remove_file(&path).map_err(Error::io("remove", &path))
         }
         Err(rustix::io::Errno::NOSPC) => release(directory),

@@ -48,7 +48,7 @@ impl Drop for Lock {
     /// Closing is not enough: a child that another thread is starting shares the open file, and so the lock, until its exec.
     fn drop(&mut self) {
         if let Err(error) = flock(&self.file, FlockOperation::Unlock) {
-            tracing::warn!(%error, "could not unlock the data directory; it is free when this process ends");
+            tracing::warn!(%error, "could not unlock the data directory; it is free when this process ends, so no action is needed");
         }
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn fetch<M: StateMachine, S: LogStore>(
                     from,
                     index,
                     error = &error as &dyn std::error::Error,
-                    "cannot fetch a raft snapshot from the leader, which will offer it again"
+                    "cannot fetch a raft snapshot from the leader, which will offer it again; if this repeats, check the network and the leader's log"
                 );
                 Inside::SnapshotFailed { index }
             }
