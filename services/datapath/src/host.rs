@@ -25,7 +25,8 @@ pub fn keep_router_advertisements(kernel: &mut Kernel) {
             && !is_veth_name(&link)
             && let Err(reason) = kernel.add(&set("ipv6/conf", &link, "accept_ra", "2"))
         {
-            warn!(%reason, link, "cannot set accept_ra=2, so this interface will ignore IPv6 router advertisements once forwarding is on");
+            warn!(%reason, link, "cannot set accept_ra=2, so this interface will ignore IPv6 router advertisements once forwarding is on; \
+                run `sysctl -w net/ipv6/conf/{link}/accept_ra=2` on the node");
         }
     }
 }
@@ -42,7 +43,8 @@ pub fn enlarge_neighbour_tables(kernel: &mut Kernel) {
             match kernel.add(&item) {
                 Ok(()) => info!("set {item}"),
                 Err(reason) => {
-                    warn!(%reason, "cannot enlarge the kernel's neighbour (ARP) table; pods will lose packets if it fills up")
+                    warn!(%reason, "cannot enlarge the kernel's neighbour (ARP) table; pods will lose packets if it fills up. Run `sysctl \
+                        -w net.{family}.neigh.default.{key}={value}` on the node")
                 }
             }
         }

@@ -155,7 +155,7 @@ impl Services {
         });
         let full = state.map_error.iter().map(|reason| {
             format!("some Services on this node are left to kube-proxy, because an eBPF map or the agent's memory is full: {reason}. \
-                `berth-agent inspect` lists those that DataPath V2 handles")
+                `berth-agent inspect` lists those that DataPath V2 handles; the agent retries the others by itself")
         });
         let messages = udp.chain(full);
         messages

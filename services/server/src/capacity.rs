@@ -179,7 +179,7 @@ mod tests {
             assert_eq!(
                 refusal.to_string(),
                 "instance_type: ecs.g6.4xlarge supports 20 IPv4 but 1 IPv6 addresses per ENI; dual stack in shared mode needs \
-                 the same number of both"
+                 the same number of both, so use another instance type or exclusive mode"
             );
             join("ecs.g6.4xlarge", NodeMode::Exclusive, allow).expect("one is enough");
             join("ecs.g7.4xlarge", NodeMode::Shared, allow).expect("30 of each");

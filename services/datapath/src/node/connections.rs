@@ -20,7 +20,7 @@ pub fn forget_udp_flows(request: &Request) {
             |ip: std::net::IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
         if let Err(reason) = request.ips().try_for_each(forget) {
             warn!(%reason, port = port.host_port, "cannot delete the conntrack entries of this UDP hostPort; existing clients reach the new \
-                pod only after their entries expire");
+                pod only after their entries expire. Load the kernel module nf_conntrack_netlink");
         }
     }
 }

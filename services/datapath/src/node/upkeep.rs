@@ -124,7 +124,7 @@ impl Node {
             .iter()
             .any(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac));
         if let Err(reason) = self.plan_subnets(kernel) {
-            warn!(%reason, "cannot set up the node's routes to the pod subnets in berth-agent's --pod-cidr");
+            warn!(%reason, "cannot set up the node's routes to the pod subnets in berth-agent's --pod-cidr; retrying");
         }
         Ok(links)
     }

@@ -132,7 +132,7 @@ fn in_use<'a>(
             what: "ENI",
             name: number.to_string(),
             by: format!(
-                "a cloud job is still working on it (ENI state: {})",
+                "a cloud job is still working on it (ENI state: {}); Berth retries by itself",
                 other.name()
             ),
         }),
@@ -150,12 +150,12 @@ fn at_rest<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>,
     let by = match (jobs.find(|job| job.eni == number), eni.state) {
         (None, EniState::InUse | EniState::Kept) => return Ok(eni),
         (Some(job), _) => format!(
-            "cloud job {} ({}) is still working on it",
+            "cloud job {} ({}) is still working on it; Berth retries by itself",
             job.id,
             job.work.name()
         ),
         (None, other) => format!(
-            "an earlier operation on the ENI has not finished (ENI state: {})",
+            "an earlier operation on the ENI has not finished (ENI state: {}); Berth retries by itself",
             other.name()
         ),
     };
@@ -202,7 +202,7 @@ fn paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
             "addresses",
             format!(
                 "cannot request {ipv4} IPv4 and {ipv6} IPv6 addresses from vSwitch {}: request only IP families that the vSwitch has, \
-                 and with dual stack the same number of each",
+                 and with dual stack the same number of each; Berth retries by itself, but please report this if it persists",
                 vswitch.name
             ),
         )),
@@ -217,7 +217,7 @@ fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitc
         NetworkKind::Routed => Err(invalid(
             "vswitch",
             format!(
-                "vSwitch {} is a routed network, not a VPC, so it cannot have ENIs",
+                "vSwitch {} is a routed network, not a VPC, so it cannot have ENIs; list only VPC vSwitches in the node's pool",
                 vswitch.name
             ),
         )),

@@ -39,14 +39,16 @@ pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
     if bind.session.is_none() {
         return Err(invalid(
             "session_epoch",
-            "required: only a node's agent can assign the warm addresses that it holds, and it needs an open session",
+            "required: only a node's agent can assign the warm addresses that it holds, and it needs an open session; if berth-agent sent \
+             this request, please report it as a bug",
         ));
     }
     match command.given_wall_ms {
         None => decide_by(context, bind, Lending::Offered),
         Some(_) if bind.claim != BindClaim::None => Err(invalid(
             "claim",
-            "not allowed: only the servers can assign static addresses, not a node's agent on its own",
+            "not allowed: only the servers can assign static addresses, not a node's agent on its own; if berth-agent sent this request, \
+             please report it as a bug",
         )),
         Some(wall_ms) => decide_by(context, bind, Lending::Given { wall_ms }),
     }

@@ -28,7 +28,7 @@ pub(super) fn decide(proposal: &Proposal, command: &BindAll) -> Decided {
         true => Ok(Decision::nothing(Outcome::AllBound(Vec::new()))),
         false => Err(invalid(
             "interfaces",
-            "all interfaces of a pod must be on the same node",
+            "all interfaces of a pod must be on the same node; request them for one node",
         )),
     }
 }

@@ -83,20 +83,23 @@ fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
     } else if command.word == Word::Report {
         return Err(invalid(
             "node",
-            "the report of a node's running pods after the restore was rejected, because it does not name a registered node",
+            "the report of a node's running pods after the restore was rejected, because it does not name a registered node; this is a \
+             bug in Berth, please report it",
         ));
     }
     if command.word == Word::Admin && !command.live.is_empty() {
         return Err(invalid(
             "live",
-            "must be empty when an administrator confirms a node; only the node itself can report running pods",
+            "must be empty when an administrator confirms a node; only the node itself can report running pods; this is a bug in Berth, \
+             please report it",
         ));
     }
     if command.live.len() > LIVE_MAX {
         return Err(invalid(
             "live",
             format!(
-                "a node can report at most {LIVE_MAX} running pod sandboxes, but {} were given",
+                "a node can report at most {LIVE_MAX} running pod sandboxes, but {} were given; delete some of the node's pods, and its \
+                 agent reports again",
                 command.live.len()
             ),
         ));
@@ -105,7 +108,8 @@ fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
     if keys.len() != command.live.len() {
         return Err(invalid(
             "live",
-            "the node's report of its running pods after the restore was rejected, because it lists a pod sandbox twice",
+            "the node's report of its running pods after the restore was rejected, because it lists a pod sandbox twice; if berth-agent \
+             sent this request, please report it as a bug",
         ));
     }
     if let Some(node) = context.ledger.node(command.node) {
@@ -117,7 +121,8 @@ fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
         Some(live) => Err(invalid(
             "live",
             format!(
-                "pod interface {} has {} addresses, but must have 1 to {LIVE_ADDRESSES_MAX}",
+                "pod interface {} has {} addresses, but must have 1 to {LIVE_ADDRESSES_MAX}; delete that pod, and the node's agent \
+                 reports again",
                 live.key,
                 live.addresses.len()
             ),

@@ -16,13 +16,15 @@ pub(super) fn decide(context: &Context, command: &OpenSession) -> Decided {
     if command.boot.as_str().is_empty() {
         return Err(invalid(
             "boot_id",
-            "required: the agent must send its node's boot ID to open a session",
+            "required: the agent must send its node's boot ID to open a session; if berth-agent sent this request, please report it as a \
+             bug",
         ));
     }
     if command.fenced > context.ledger.revision() {
         return Err(invalid(
             "fenced_revision",
-            "cannot open the agent's session: it reports having fenced static addresses at a revision that the ledger has not reached",
+            "the agent has seen a newer revision of the ledger than the servers have, so they may have lost data or belong to another \
+             cluster; run `berthctl check`, then restart berth-agent on this node",
         ));
     }
     session::check_boot(context, node, &command.boot)?;

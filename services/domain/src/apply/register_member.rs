@@ -25,7 +25,7 @@ pub(super) fn decide(context: &Context, command: &RegisterMember) -> Decided {
     };
     if known.is_some_and(|member| member.store != command.store) {
         return exists(format!(
-            "{} (with a different data directory; join as a new member instead)",
+            "{} has a different data directory than before, and must be started with --rejoin to get a new ID: a member with its ID",
             command.id
         ));
     }
@@ -33,8 +33,8 @@ pub(super) fn decide(context: &Context, command: &RegisterMember) -> Decided {
         |member: &&Arc<Member>| member.store == command.store && member.id != command.id;
     if let Some(other) = ledger.members().find(same_store) {
         return exists(format!(
-            "{} (which uses the same data directory as the server being registered)",
-            other.id
+            "{} needs an empty data directory of its own to join: member {}, with the same data directory,",
+            command.id, other.id
         ));
     }
     let after = Member {

@@ -29,7 +29,8 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
         && known.is_none_or(|known| known.id != other.id)
     {
         let name = format!(
-            "{} (registered by machine {}; remove that node before machine {} can use the name)",
+            "{0} cannot be registered for machine {2} until you run `berthctl node remove {0}`: a node with that name, registered by \
+             machine {1},",
             other.name, other.identity, command.identity
         );
         return Err(Refusal::AlreadyExists { what: "node", name });
@@ -161,7 +162,8 @@ fn check_empty(context: &Context, node: &Node) -> Result<(), Refusal> {
             what: "node",
             name: node.name.to_string(),
             by: format!(
-                "it has {enis} ENI(s) and {pods} allocation(s), so its pool, zone and instance type cannot change"
+                "it has {enis} ENI(s) and {pods} allocation(s), so its pool, zone and instance type cannot change; keep the old values, \
+                 or drain and remove the node, then register it again"
             ),
         }),
     }

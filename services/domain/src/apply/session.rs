@@ -128,7 +128,8 @@ pub(super) fn check_witnesses(command: &Release, allocation: &Allocation) -> Res
         false => Ok(()),
         true => Err(invalid(
             "pod_gone",
-            "required: without a CNI DEL, a dynamic address is released only if Kubernetes also reports that its pod is gone",
+            "required: without a CNI DEL, a dynamic address is released only if Kubernetes also reports that its pod is gone; the address \
+             stays assigned until then, and no action is needed",
         )),
     }
 }

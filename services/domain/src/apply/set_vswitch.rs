@@ -101,7 +101,8 @@ fn check_family(
                 false => Err(invalid(
                     field,
                     format!(
-                        "{} neither contains nor is inside the current CIDR {}; a vSwitch can only grow or shrink",
+                        "{} neither contains nor is inside the current CIDR {}; a vSwitch can only grow or shrink, so create another \
+                         vSwitch for that CIDR",
                         after.cidr, before.cidr
                     ),
                 )),

@@ -14,7 +14,8 @@ pub(super) fn decide(context: &Context, command: &Stock) -> Decided {
     if is_ours(context, command.node, command.eni.as_ref()) {
         return Err(invalid(
             "eni",
-            "cannot add addresses to this ENI directly: Berth manages it, so its addresses are added only by a cloud job",
+            "cannot add addresses to this ENI directly: Berth manages it, so its addresses are added only by a cloud job; Berth retries \
+             by itself, but please report this if it persists",
         ));
     }
     for family in Family::ALL {

@@ -21,7 +21,8 @@ pub enum Obstacle {
     },
     /// In shared mode each pod has an address of both families on one ENI.
     #[error(
-        "supports {ipv4} IPv4 but {ipv6} IPv6 addresses per ENI; dual stack in shared mode needs the same number of both"
+        "supports {ipv4} IPv4 but {ipv6} IPv6 addresses per ENI; dual stack in shared mode needs the same number of both, so use another \
+         instance type or exclusive mode"
     )]
     Ipv6Differs {
         /// Of IPv4.
@@ -30,22 +31,24 @@ pub enum Obstacle {
         ipv6: u32,
     },
     /// In exclusive mode one is enough.
-    #[error("does not support IPv6 addresses on ENIs, which dual stack needs")]
+    #[error("does not support IPv6 addresses on ENIs, which dual stack needs; use another instance type, or IPv4 only")]
     Ipv6Missing,
     /// Dual stack, and nobody has said.
     #[error(
-        "has an unknown IPv6 address limit per ENI, which dual stack needs (EniIpv6AddressQuantity in the cloud's DescribeInstanceTypes)"
+        "has an unknown IPv6 address limit per ENI, so Berth cannot verify that it supports dual stack; look up EniIpv6AddressQuantity in \
+         the cloud's DescribeInstanceTypes"
     )]
     Ipv6Unknown,
     /// The cloud has one or the other.
     #[error("cannot have eRDMA and dual stack at once: switch one of them off")]
     RdmaWithDualStack,
     /// A type without eRDMA.
-    #[error("does not support eRDMA interfaces")]
+    #[error("does not support eRDMA interfaces; use another instance type, or switch eRDMA off")]
     RdmaMissing,
     /// Too few ENIs to keep one.
     #[error(
-        "supports only {enis} ENIs, but more than {ENIS_WITHOUT_RDMA} are needed to reserve one for eRDMA"
+        "supports only {enis} ENIs, but more than {ENIS_WITHOUT_RDMA} are needed to reserve one for eRDMA; use a larger instance type, or \
+         switch eRDMA off"
     )]
     RdmaWithoutRoom {
         /// With the primary one.
@@ -53,7 +56,8 @@ pub enum Obstacle {
     },
     /// eRDMA, and nobody has said.
     #[error(
-        "has an unknown eRDMA interface limit, which eRDMA needs (EriQuantity in the cloud's DescribeInstanceTypes)"
+        "has an unknown eRDMA interface limit, so Berth cannot verify that it supports eRDMA; look up EriQuantity in the cloud's \
+         DescribeInstanceTypes"
     )]
     RdmaUnknown,
 }

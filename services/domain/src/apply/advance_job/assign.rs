@@ -60,7 +60,8 @@ fn check(working: &Working, there: &[IpAddr]) -> Result<(), Refusal> {
         Some(other) => Err(invalid(
             "addresses",
             format!(
-                "the cloud job's result lists {other} as added to the ENI, but that address was not requested; the result was rejected"
+                "the cloud job's result lists {other} as added to the ENI, but that address was not requested; the result was rejected; \
+                 Berth retries by itself, but please report this if it persists"
             ),
         )),
         None => Ok(()),

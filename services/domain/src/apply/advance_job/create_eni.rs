@@ -45,7 +45,8 @@ fn created<'a>(
         return Err(invalid(
             "addresses",
             format!(
-                "the new ENI has the address {other}, which the cloud job that created it did not request; the job's result was rejected"
+                "the new ENI has the address {other}, which the cloud job that created it did not request; the job's result was rejected; \
+                 Berth retries by itself, but please report this if it persists"
             ),
         ));
     }

@@ -20,7 +20,8 @@ pub(super) fn decide(
     if eni.kind == EniKind::Member {
         return Err(invalid(
             "eni",
-            "cannot add addresses to a trunk member ENI, which belongs to a single pod",
+            "cannot add addresses to a trunk member ENI, which belongs to a single pod; Berth retries by itself, but please report this \
+             if it persists",
         ));
     }
     one_call(addresses)?;
@@ -58,7 +59,8 @@ fn never_taken_back(context: &Context, eni: &Eni, addresses: &[IpAddr]) -> Resul
             what: "ENI",
             name: eni.number.to_string(),
             by: format!(
-                "a delayed cloud API call of cloud job {} may still remove the requested addresses from the ENI, so they cannot be added yet",
+                "a delayed cloud API call of cloud job {} may still remove the requested addresses from the ENI, so they cannot be added \
+                 yet; Berth retries by itself",
                 job.id
             ),
         }),

@@ -65,7 +65,8 @@ fn static_alone(context: &Context, node: &nodes::Entry, asked: &Asked) -> Result
         Some(claim) if is_shared => Err(invalid(
             "addresses",
             format!(
-                "the static address of claim {} can only be added to an existing shared ENI, not to a new one",
+                "the static address of claim {} can only be added to an existing shared ENI, not to a new one; Berth retries by itself, \
+                 but please report this if it persists",
                 claim.name
             ),
         )),
@@ -79,7 +80,8 @@ pub(super) fn check_zone(node: &nodes::Entry, vswitch: &VSwitch) -> Result<(), R
         false => Err(invalid(
             "vswitch",
             format!(
-                "{} is in zone {}, but node {} is in zone {}: an ENI cannot be attached across zones",
+                "{} is in zone {}, but node {} is in zone {}: an ENI cannot be attached across zones; use a vSwitch and a node in the \
+                 same zone",
                 vswitch.name, vswitch.zone, node.row.name, node.row.zone
             ),
         )),
@@ -148,7 +150,8 @@ fn primary(addresses: &[IpAddr]) -> Result<IpAddr, Refusal> {
         Some(first) if first.is_ipv4() => Ok(*first),
         _ => Err(invalid(
             "addresses",
-            "cannot create the ENI: its first address becomes the primary address, and must be IPv4",
+            "cannot create the ENI: its first address becomes the primary address, and must be IPv4; check that the vSwitch has an IPv4 \
+             CIDR",
         )),
     }
 }

@@ -26,13 +26,13 @@ pub(super) fn decide(
     };
     if eni.kind == EniKind::Trunk && !trunk_too {
         return Err(used(
-            "it is the node's trunk ENI, which pods need for their member ENIs".into(),
+            "it is the node's trunk ENI, which pods need for their member ENIs; it is kept, and no action is needed".into(),
         ));
     }
     let mut others = context.ledger.enis_of(eni.node);
     if eni.kind == EniKind::Trunk && others.any(|other| other.kind == EniKind::Member) {
         return Err(used(
-            "pods' member ENIs are still attached to this trunk".into(),
+            "pods' member ENIs are still attached to this trunk; it can be deleted once those pods are gone".into(),
         ));
     }
     if let Some(other) = context
@@ -41,7 +41,7 @@ pub(super) fn decide(
         .find(|job| job.eni == number)
     {
         return Err(used(format!(
-            "cloud job {} ({}) is still working on it",
+            "cloud job {} ({}) is still working on it; Berth retries by itself",
             other.id,
             other.work.name()
         )));

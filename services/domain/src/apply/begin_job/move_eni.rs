@@ -68,7 +68,8 @@ fn of_one_claim<'a>(
     let shared = || {
         invalid(
             "eni",
-            "an ENI can move to another node only if all of its addresses belong to a single claim",
+            "an ENI can move to another node only if all of its addresses belong to a single claim; Berth retries by itself, but please \
+             report this if it persists",
         )
     };
     Ok((eni, claim.ok_or_else(shared)?))
@@ -83,7 +84,8 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
         let reason = match eni.node == row.id {
             true => format!("the ENI is already on node {}", row.name),
             false => format!(
-                "an exclusive ENI cannot move to node {}, which uses shared ENIs",
+                "an exclusive ENI cannot move to node {}, which uses shared ENIs; Berth retries by itself, but please report this if it \
+                 persists",
                 row.name
             ),
         };
@@ -95,7 +97,8 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
             what: "ENI",
             name: eni.number.to_string(),
             by: format!(
-                "a delayed cloud API call may still detach the ENI from node {}, so it cannot be attached there yet",
+                "a delayed cloud API call may still detach the ENI from node {}, so it cannot be attached there yet; Berth retries by \
+                 itself",
                 row.name
             ),
         });

@@ -27,7 +27,7 @@ pub(super) fn decide(
         return Err(invalid(
             "claim",
             "cannot take the static address from the pod that holds the claim: that pod is not on the given node, or uses no ENI that \
-                Berth manages",
+                Berth manages; Berth retries by itself, but please report this if it persists",
         ));
     };
     let eni = in_use(context, node.row.id, eni.number)?;
@@ -68,7 +68,8 @@ pub(super) fn holder<'a>(
     let missing = || {
         invalid(
             "claim",
-            "cannot take the static address from the pod that holds the claim: the ledger has no allocation for that pod",
+            "cannot take the static address from the pod that holds the claim: the ledger has no allocation for that pod; the ledger is \
+             inconsistent, so run `berthctl check` and report this as a bug",
         )
     };
     context.ledger.allocation(key).ok_or_else(missing)

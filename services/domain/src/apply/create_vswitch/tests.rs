@@ -70,7 +70,7 @@ fn what_cannot_be() {
         ),
         (
             v4("10.1.0.1/32", Some("10.1.0.1")),
-            "ipv4.cidr: 10.1.0.1/32 has no address left after the exclusions",
+            "ipv4.cidr: 10.1.0.1/32 has no address left after the exclusions; use a larger CIDR, or exclude less",
         ),
     ];
     for (command, expected) in table {
