@@ -208,7 +208,8 @@ fn unknown_pod(
         true => step(
             false,
             format!(
-                "The labels of {own} are not known yet, and an {direction} policy of its namespace may select it, so the traffic is denied."
+                "The labels of {own} are not known yet, and an {direction} policy of its namespace may select it, so the traffic is denied. \
+                 If the pod exists, try again once berth-operator has reported it."
             ),
         ),
         false => step(

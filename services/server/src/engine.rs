@@ -100,7 +100,10 @@ pub enum Error {
     #[error("cannot open the data directory")]
     Store(#[from] berth_store::Error),
     /// The directory's identity is not one of a cluster.
-    #[error("the data directory's identity file has an invalid cluster id")]
+    #[error(
+        "the data directory's identity file has an invalid cluster id (move the directory aside, then start with --rejoin if other \
+         servers are running, or else restore a backup)"
+    )]
     Cluster(#[from] id::Error),
     /// Raft refused.
     #[error("cannot start replication")]
@@ -252,7 +255,7 @@ impl Engine {
             history.finish();
         });
         if let Err(error) = ended.await {
-            tracing::error!(%error, "the server's storage threads did not shut down cleanly");
+            tracing::error!(%error, "the server's storage threads did not shut down cleanly; this is a bug, please report it");
         }
         self.above.router.stop();
         self.above.journal.stop();

@@ -23,7 +23,7 @@ fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
              set {pool} --vswitch NAME`, repeating the flag for all of its vSwitches)"
         ),
         None => format!(
-            "{}, or use another vSwitch (ipam.vswitch in the network's CNI configuration)",
+            "or {}. To use another vSwitch instead, set ipam.vswitch in the network's CNI configuration",
             widen(vswitch)
         ),
     }
@@ -60,7 +60,8 @@ pub enum Failure {
     },
     /// All fit addresses are cooling.
     #[error(
-        "all unused addresses of vSwitch {vswitch} were released recently and are still cooling ({counts}): try again in {retry_after_ms} ms"
+        "all unused addresses of vSwitch {vswitch} were released recently, and cannot be reused until their cooling period ends \
+         ({counts}): try again in {retry_after_ms} ms"
     )]
     Cooling {
         /// Which.

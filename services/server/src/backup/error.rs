@@ -48,7 +48,9 @@ pub enum Error {
     )]
     Digest,
     /// A frame that this version cannot read.
-    #[error("this version of berthd cannot parse the backup's record at byte {at}")]
+    #[error(
+        "this version of berthd cannot parse the backup's record at byte {at} (use the version that made the backup, or another backup)"
+    )]
     Frame {
         /// Where it begins.
         at: u64,
@@ -57,10 +59,12 @@ pub enum Error {
         source: codec::Error,
     },
     /// Its ledger.
-    #[error("the backup is unusable, because its ledger (the address database) cannot be loaded")]
+    #[error(
+        "the backup's ledger, the address database, cannot be loaded (use the berthd version that made the backup, or another backup)"
+    )]
     Ledger(#[from] RestoreError),
     /// Its history.
-    #[error("the backup's history failed verification")]
+    #[error("the backup's history failed verification (use another backup)")]
     History(#[source] Violation),
     /// Its history begins or ends elsewhere than it says.
     #[error(

@@ -96,7 +96,8 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
         let Some((last, _)) = groups.last() else {
             return Err(Failure::Unavailable {
                 reason: format!(
-                    "cannot make a backup, because this server's history is missing the revisions between {after} and {revision}"
+                    "cannot make a backup, because this server's history is missing the revisions between {after} and {revision}; \
+                     try again, and run `berthctl check` if this persists"
                 ),
             });
         };
@@ -154,7 +155,9 @@ async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Ma
     });
     encoded.await.unwrap_or_else(|error| {
         Err(Failure::Unavailable {
-            reason: format!("cannot encode the ledger for the backup: {error}"),
+            reason: format!(
+                "cannot encode the ledger for the backup: {error}; try again, and report a bug if this persists"
+            ),
         })
     })
 }

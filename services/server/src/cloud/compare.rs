@@ -313,11 +313,15 @@ fn differences(ledger: &Ledger, eni: &Eni, there: &CloudEni) -> Vec<Difference> 
             kind: Kind::Elsewhere,
             eni: id.clone(),
             address: None,
-            what: format!(
-                "should be attached to {} and in use, but is not (the cloud reports it attached to {})",
-                node.unwrap_or("its node"),
-                on.unwrap_or("nothing")
-            ),
+            what: match (on, node.unwrap_or("its node")) {
+                (None, node) => format!("is detached, but should be attached to {node}"),
+                (Some(on), node) if on == node => {
+                    format!("is attached to {on}, but the cloud does not report it as in use")
+                }
+                (Some(on), node) => {
+                    format!("is attached to {on}, but should be attached to {node}")
+                }
+            },
         });
     }
     let here: BTreeSet<IpAddr> = ledger.addresses_on(eni).into_iter().collect();

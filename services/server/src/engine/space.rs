@@ -19,7 +19,7 @@ pub(super) async fn watch(directory: Directory, disk: Disk, gate: AdmissionGate)
         match directory.space() {
             Ok(space) => disk.note(space.available_bytes, space.low),
             Err(error) => {
-                tracing::warn!(%error, "cannot read the free space of the data directory's disk")
+                tracing::warn!(%error, "cannot read the free space of the data directory's disk; retrying. If this persists, check the disk")
             }
         }
         let Some(free_bytes) = disk.low() else {

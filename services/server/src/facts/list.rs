@@ -246,7 +246,8 @@ fn put<K: Eq + std::hash::Hash, V>(
         return Err(invalid(
             "report",
             format!(
-                "berth-operator reported more than {FACTS_MAX} Kubernetes objects of one kind, which is the server's limit"
+                "berth-operator reported more than {FACTS_MAX} Kubernetes objects of one kind, which is the server's limit \
+                 and cannot be raised; delete those that you no longer need"
             ),
         ));
     }

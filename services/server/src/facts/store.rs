@@ -588,7 +588,8 @@ impl Session {
         let Some(known) = known else {
             return Err(invalid(
                 "begin",
-                "another berth-operator or `berthctl facts report` has taken over reporting for this cluster".into(),
+                "another berth-operator or `berthctl facts report` has taken over reporting for this cluster; \
+                 if this repeats, two are running at once, so stop one".into(),
             ));
         };
         let was_usable = matches!(known.usable(now_ms), Ok(Some(_)));

@@ -71,7 +71,8 @@ impl Vms {
             return Err(invalid(
                 "report",
                 format!(
-                    "berth-operator reported more than {FACTS_MAX} virtual machine objects, which is the server's limit"
+                    "berth-operator reported more than {FACTS_MAX} virtual machine objects, which is the server's limit \
+                     and cannot be raised; delete those that you no longer need"
                 ),
             ));
         }

@@ -220,7 +220,7 @@ impl AdmissionGate {
             Ok(register) => Some(register),
             Err(failure) => {
                 tracing::warn!(%moved, %failure, "cannot register the node again with its new zone, pool or instance; it keeps its old \
-                 registration");
+                 registration. Fix the cause, then reboot the node again");
                 None
             }
         }

@@ -170,7 +170,8 @@ impl AdmissionGate {
         };
         let why = "recorded the node's machine ID when its agent first connected";
         if let Err(failure) = self.register(opening, register, why).await {
-            tracing::info!(node = %known.node.name, %failure, "cannot record the node's machine ID yet");
+            tracing::info!(node = %known.node.name, %failure, "cannot record the node's machine ID yet; Berth tries again \
+                when its agent next opens a session");
         }
     }
 }

@@ -79,7 +79,7 @@ impl AdmissionGate {
             stranger: None,
         });
         if let Err(failure) = released.await {
-            tracing::info!(%address, %failure, "cannot release the address of the pod's previous sandbox yet");
+            tracing::info!(%address, %failure, "cannot release the address of the pod's previous sandbox yet; no action is needed");
         }
     }
 

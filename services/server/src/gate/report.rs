@@ -57,7 +57,8 @@ pub(super) fn registered(
             Err(Failure::Refused(Refusal::Invalid {
                 field: "identity",
                 reason: format!(
-                    "node {name} is registered as {known}, and this is another machine; register the new machine first"
+                    "node {name} is registered as {known}, and this is another machine; register the new machine first \
+                     (if the old one is permanently gone, begin with `berthctl node remove {name} --confirmed-dead`)"
                 ),
             }))
         }

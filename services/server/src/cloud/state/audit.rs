@@ -277,7 +277,8 @@ impl CloudState {
                 }),
                 None => Call::DeleteNetworkInterface { eni: eni.clone() },
             };
-            tracing::warn!(%eni, call = call.action().name(), "removing an ENI that is not in the ledger and that no pod uses");
+            tracing::warn!(%eni, call = call.action().name(), "removing an ENI that is not in the ledger and that no pod uses; \
+                no action is needed (berthd --orphan-after-s 0 turns this cleanup off)");
             self.ask(Errand::Remove(Box::new(call)), Lane::Reclaim, NOBODY);
         }
         out.extend(judged.astray.iter().map(|eni| keep(*eni)));

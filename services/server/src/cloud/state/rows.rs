@@ -247,7 +247,8 @@ impl Conducting {
     fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudTroubles) -> bool {
         match self.refused.take() {
             Some((cause, why, at_quota)) if job.work.brings() => {
-                tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses");
+                tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses \
+                    for the node with this ID; Berth retries after a pause. If this repeats, fix the cause; see `berthctl cloud status`");
                 troubles.refused(cause, job, why, now_ms);
                 if at_quota {
                     troubles.reach_quota(job.node, now_ms);

@@ -127,7 +127,8 @@ impl CloudState {
                 None
             }
             Ok(_) => Some(
-                "the cloud API returned an unexpected response instead of a list of instance types"
+                "the cloud API returned an unexpected response instead of a list of instance types; if this persists, \
+                 run `berthctl cloud preflight`"
                     .to_owned(),
             ),
             Err(error) => Some(error.to_string()),

@@ -53,12 +53,13 @@ pub(super) fn sets(
         let reason = match short.why {
             Some(why) => format!("not enough of the requested addresses are free ({count} needed, {found} free): {why}"),
             None if !ranges.is_empty() => {
-                format!("not enough of the requested addresses are free ({count} needed, {found} free)")
+                format!("not enough of the requested addresses are free ({count} needed, {found} free); specify more or other addresses")
             }
             None => {
                 let counts = ledger.counts(vswitch.id);
                 let counts = counts.map_or_else(String::new, |counts| counts.summary());
-                format!("not enough free addresses in vSwitch {name}: {count} needed, {found} free ({counts})")
+                format!("not enough free addresses in vSwitch {name}: {count} needed, {found} free ({counts}); \
+                         release some, or use another vSwitch")
             }
         };
         decode::invalid(field, reason)

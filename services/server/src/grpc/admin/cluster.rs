@@ -97,6 +97,8 @@ pub(super) async fn digest(
             .collect(),
     });
     read.await.map_err(|error| Failure::Unavailable {
-        reason: format!("cannot compute the ledger's checksum: {error}"),
+        reason: format!(
+            "cannot compute the ledger's checksum: {error}; try again, and report a bug if this persists"
+        ),
     })
 }

@@ -37,7 +37,8 @@ pub(super) async fn pod(
     let (mut explained, rules) = look.await?;
     explained.findings.push(match &facts {
         Some(known) => said(known),
-        None => "This server is not the leader, so what berth-operator reports about the pod is not shown.".into(),
+        None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \
+                 which `berthctl raft status` names.".into(),
     });
     if let Some(Lookup::Known(fact, _)) = &facts
         && let Some(rule) = pod_networking::applying(service, &rules, &pod, fact)

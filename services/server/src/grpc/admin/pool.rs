@@ -148,7 +148,8 @@ fn check_nodes(
         joins.map_err(|refusal| match refusal {
             Refusal::Invalid { reason, .. } => decode::invalid(
                 "vswitches",
-                format_args!("cannot be changed to dual-stack, because node {} does not support it: {reason}", node.name),
+                format_args!("cannot be changed to dual-stack, because node {} does not support it: {reason}; \
+                              create a separate pool for dual stack", node.name),
             ),
             other => other,
         })
