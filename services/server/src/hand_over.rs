@@ -15,7 +15,7 @@ pub struct Holder<'a> {
     pub left: Option<Left>,
 }
 
-/// What proves that the holder is gone, and what an administrator can do; one sentence without its end.
+/// What proves that the holder is gone, and what an administrator can do; without the final period.
 pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
     let node = holder.node;
     let by_itself = format!(
@@ -26,8 +26,8 @@ pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> Stri
         None => String::new(),
     };
     format!(
-        "{by_itself}{by_session}; if you are sure that the old pod is gone, run `berthctl claim release {claim} --confirmed-gone` (the \
-         vSwitch's fencing is set to {})",
+        "{by_itself}{by_session}. Any one of these is enough (the vSwitch's fencing is set to {}). If you are sure that the old pod is \
+         gone, run `berthctl claim release {claim} --confirmed-gone`",
         vswitch.fencing().name()
     )
 }

@@ -214,7 +214,8 @@ fn pod_of_node(caller: &Caller, request: &request::Allocate, facts: &Facts) -> R
             Err(Failure::Denied {
                 principal: caller.principal.to_string(),
                 what: format!(
-                    "request an address for pod {}/{}, which is scheduled to node {}",
+                    "request an address for pod {}/{}, which is scheduled to node {}; check the node name in this node's agent or CNI \
+                     configuration",
                     pod.namespace, pod.name, fact.node
                 ),
             })

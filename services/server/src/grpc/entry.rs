@@ -263,7 +263,8 @@ impl Call {
 async fn request_message<Q: Message + Default>(body: &mut RecvStream) -> Result<Q, Status> {
     let message = read_message(body, MESSAGE_BYTES_MAX).await?;
     message.ok_or_else(|| {
-        Status::internal("the client ended its gRPC call without sending a request message")
+        Status::internal("the client ended its gRPC call without sending a request message; retry the call, and report a bug in the \
+            client if it recurs")
     })
 }
 
@@ -276,7 +277,7 @@ pub(super) fn admit(
     let caller = caller.clone().map_err(denied)?;
     let row = authorisation::find(method).ok_or_else(|| {
         Status::unimplemented(format!(
-            "this server does not implement the method {method}"
+            "this server does not implement the method {method}; if the client is newer, upgrade the servers"
         ))
     })?;
     if row.allows(caller.role) {
@@ -286,7 +287,7 @@ pub(super) fn admit(
         principal, role, ..
     } = caller;
     Err(denied(format!(
-        "{principal} may not call {method}: its certificate has the role {role}"
+        "{principal} may not call {method}: its certificate has the role {role}; use a certificate with a role that allows this call"
     )))
 }
 

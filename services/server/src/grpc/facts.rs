@@ -45,7 +45,8 @@ impl Facts for FactsService {
         let Some(Report::Begin(begin)) = &first.report else {
             let refusal = decode::invalid(
                 "report",
-                "berth-operator's report stream must start with a `begin` message",
+                "berth-operator's report stream must start with a `begin` message; if this recurs, it is a bug in berth-operator, please \
+                 report it",
             );
             return Err(Failure::Refused(refusal).into());
         };

@@ -36,7 +36,8 @@ impl PeerService {
             return Ok(());
         }
         let message = format!(
-            "the request comes from a server of cluster {cluster_id:?}, but this server belongs to cluster {ours:?}"
+            "the request comes from a server of cluster {cluster_id:?}, but this server belongs to cluster {ours:?}; check the peer \
+             endpoints in the member list"
         );
         Err(Status::permission_denied(message))
     }

@@ -27,10 +27,10 @@ pub struct Caller {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not a certificate, or damaged.
-    #[error("the client certificate cannot be read")]
+    #[error("the client certificate cannot be read; issue a new one")]
     Unreadable,
     /// More than one URI name: which one counts would be a guess.
-    #[error("the client certificate has {0} URI names (SANs); at most one is allowed")]
+    #[error("the client certificate has {0} URI names (SANs); at most one is allowed, so reissue it with one")]
     Ambiguous(usize),
     /// No name of the form needed.
     #[error(

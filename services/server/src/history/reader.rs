@@ -255,7 +255,7 @@ impl Reader {
             return Err(Failure::Refused(Refusal::Invalid {
                 field: "after_revision",
                 reason: format!(
-                    "{after} is before the retained history; the oldest revision is {floor}"
+                    "{after} is before the retained history; the oldest revision is {floor}, so start from there"
                 ),
             }));
         }
@@ -409,7 +409,8 @@ fn decode(records: &[Record]) -> Result<Vec<EventGroup>, Failure> {
 fn group(revision: u64, body: &[u8]) -> Result<EventGroup, Failure> {
     decode_group(body).map_err(|error| {
         unavailable(format!(
-            "cannot decode the history event at revision {revision}: {error}"
+            "cannot decode the history event at revision {revision}: {error}; this server's copy is damaged or was written by a newer \
+             berthd, so try another server"
         ))
     })
 }
@@ -419,11 +420,11 @@ pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let result = tokio::task::spawn_blocking(read).await;
-    result.unwrap_or_else(|error| Err(unavailable(format!("reading the history failed: {error}"))))
+    result.unwrap_or_else(|error| Err(unavailable(format!("reading the history failed: {error}; try again, and report a bug if it recurs"))))
 }
 
 pub(crate) fn unreadable(error: berth_store::Error) -> Failure {
-    unavailable(format!("the history cannot be read: {error}"))
+    unavailable(format!("the history cannot be read: {error}; try another server, and check this server's disk"))
 }
 
 fn unavailable(reason: String) -> Failure {

@@ -247,7 +247,7 @@ impl Work {
                 tracing::warn!(
                     revision,
                     found = group.revision.0,
-                    "another server sent a history event with an unexpected revision; ignoring its response"
+                    "another server sent a history event with an unexpected revision; ignoring its response (report a bug if this recurs)"
                 );
                 return Ok(());
             }
@@ -289,7 +289,8 @@ impl Work {
             && fetcher.send(*gap).is_err()
         {
             tracing::warn!(
-                "cannot fill a gap in this server's history: the thread that fetches it from the other servers has stopped"
+                "cannot fill a gap in this server's history: the thread that fetches it from the other servers has stopped; restart this \
+                 server to fetch it"
             );
         }
     }
@@ -365,10 +366,12 @@ fn fetch(source: &mut dyn Source, gap: &Gap, feeder: &Feeder) -> bool {
             Ok(_) => tracing::warn!(
                 first = gap.first,
                 last = gap.last,
-                "no other server has the events that are missing from this server's history; retrying"
+                "no other server has the events that are missing from this server's history; retrying every second. Pods are not \
+                 affected; if this persists, check `berthctl raft status`"
             ),
             Err(error) => {
-                tracing::warn!(%error, first = gap.first, "cannot fetch missing history events from the other servers; retrying")
+                tracing::warn!(%error, first = gap.first, "cannot fetch missing history events from the other servers; retrying every \
+                    second. Pods are not affected; if this persists, check `berthctl raft status`")
             }
         }
         std::thread::sleep(FETCH_AGAIN_AFTER);

@@ -92,7 +92,7 @@ impl Enforcement<'_> {
             (
                 "RulesNotInstalled",
                 format!(
-                    "node {node} cannot install its NetworkPolicy rules: {}",
+                    "node {node} cannot install its NetworkPolicy rules: {}; see berth-agent's log on that node",
                     report.error
                 ),
             )

@@ -505,7 +505,8 @@ fn of_pool(
         true => Err(Refusal::Invalid {
             field: "vswitch",
             reason: format!(
-                "cannot use {}: the vSwitch must be in pool {} of node {}, not draining, and in the node's zone {}",
+                "cannot use {}: the vSwitch must be in pool {} of node {}, not draining, and in the node's zone {}; request such a \
+                 vSwitch, or schedule the pod on another node",
                 asked.join(", "),
                 pool.name,
                 node.name,
@@ -536,8 +537,11 @@ fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Refusal>
         true => Err(Refusal::NotFound {
             what: "vSwitch",
             name: match anywhere {
-                true => "(any)".into(),
-                false => format!("for zone {} (the zone of node {})", node.zone, node.name),
+                true => "for pods (create one with `berthctl vswitch create`)".into(),
+                false => format!(
+                    "for zone {} of node {} (create one with `berthctl vswitch create`)",
+                    node.zone, node.name
+                ),
             },
         }),
     }

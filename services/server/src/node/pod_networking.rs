@@ -140,7 +140,7 @@ pub(super) fn check_enis(
     };
     let (what, name) = &wish.by;
     let reason = format!(
-        "{what} {name} requires security groups {}, but {has}",
+        "{what} {name} requires security groups {}, but {has}; schedule the pod on a node whose pool has these groups or trunk ENIs",
         list(groups)
     );
     Err(invalid("security_groups", reason))
@@ -164,7 +164,8 @@ fn check_type(wish: &Wish<'_>, node: &Node, pool: Option<&Arc<NodePool>>) -> Res
         ),
     };
     let ((what, name), kind) = (&wish.by, kind.name());
-    let reason = format!("{what} {name} requires ENI type {kind}, but {has}");
+    let reason = format!("{what} {name} requires ENI type {kind}, but {has}; schedule the pod on a node that provides this type (see \
+        `berthctl pool list`)");
     Err(invalid("eni_type", reason))
 }
 

@@ -17,13 +17,15 @@ pub enum Error {
     #[error(transparent)]
     Store(#[from] berth_store::Error),
     /// The new log.
-    #[error("cannot create the new cluster's raft log")]
+    #[error("cannot create the new cluster's raft log in the --into directory")]
     Log(#[from] start::Error),
     /// The old log.
-    #[error("cannot read the member's raft log")]
+    #[error("cannot read the member's raft log (fix the cause, or use another member's directory)")]
     Read(#[from] log_store::Error),
     /// An entry or a snapshot of the old log.
-    #[error("this version of berthd cannot replay the member's raft log")]
+    #[error(
+        "this version of berthd cannot replay the member's raft log (use the version that the member ran, or another member's directory)"
+    )]
     Apply(#[from] state_machine::Error),
     /// The old log and the old history are not of one ledger.
     #[error(

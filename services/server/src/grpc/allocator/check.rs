@@ -109,7 +109,7 @@ fn decline(caller: &Caller) -> Result<(), Failure> {
     }
     Err(Failure::Denied {
         principal: caller.principal.to_string(),
-        what: "act for a node that was removed".into(),
+        what: "act for a node that was removed; ask an administrator".into(),
     })
 }
 
@@ -164,7 +164,7 @@ fn obstacle(ledger: &Ledger, node: &NodeName, vswitch: Option<&VSwitchName>) -> 
         (true, Some(name)) => return missing(format!("vSwitch {name} does not exist")),
         (true, None) => {
             return missing(format!(
-                "there is no vSwitch in zone {:?} of node {node}",
+                "there is no vSwitch in zone {:?} of node {node}; create one with `berthctl vswitch create`",
                 row.zone.as_str()
             ));
         }
@@ -176,7 +176,7 @@ fn obstacle(ledger: &Ledger, node: &NodeName, vswitch: Option<&VSwitchName>) -> 
     }
     let names: Vec<&str> = usable.iter().map(|vswitch| vswitch.name.as_str()).collect();
     Some(Obstacle::Exhausted(format!(
-        "no address is left in vSwitch {}",
+        "no address is left in vSwitch {}; release some, or add a vSwitch",
         names.join(", ")
     )))
 }

@@ -60,7 +60,7 @@ async fn walk(
             followed.map(|()| walk)
         });
         walk = match walked.await.map_err(|error| Failure::Unavailable {
-            reason: format!("cannot finish verifying the history: {error}"),
+            reason: format!("cannot finish verifying the history: {error}; try again, and report a bug if it recurs"),
         })? {
             Ok(walk) => walk,
             Err(Wrong::Violation(violation)) => return Ok(verdict(until, violation)),
@@ -88,7 +88,7 @@ async fn walk(
     let ledger = ledger.clone();
     let given = tokio::task::spawn_blocking(move || (walk.gives(&ledger), walk.groups()));
     let (given, groups) = given.await.map_err(|error| Failure::Unavailable {
-        reason: format!("cannot compare the replayed history with the ledger: {error}"),
+        reason: format!("cannot compare the replayed history with the ledger: {error}; try again, and report a bug if it recurs"),
     })?;
     Ok(match given {
         Ok(replayed) => VerifyHistoryResponse {

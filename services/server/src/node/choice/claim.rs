@@ -242,7 +242,10 @@ fn take_over(
             claim: Some(name.clone()),
             failure: Failure::HandOverPending {
                 claim: name.clone(),
-                holder: format!("a deleted pod that may still be running on node {at}"),
+                holder: format!(
+                    "a deleted pod that may still be running on node {}",
+                    world.view.node_by_id(at)?.name
+                ),
                 retry_after_ms: due_ms - world.now_ms,
             },
         },

@@ -76,8 +76,8 @@ fn check_owner(
     match templates.find(|row| may_be_of(&row.workload, &pod.name)) {
         None => Ok(()),
         Some(row) => Err(format!(
-            "the pod may belong to {}, whose pods get static addresses from claim template {}",
-            row.workload, row.name
+            "the pod may need a static address from claim template {} (for {})",
+            row.name, row.workload
         )),
     }
 }

@@ -165,7 +165,7 @@ pub(super) fn rebooted(node: &NodeName, boot: &BootId) -> Failure {
     Failure::Unavailable {
         reason: format!(
             "this request is from an earlier boot of node {node}, whose boot ID is now {boot}; if the node has not rebooted, two machines \
-             use the same node name"
+             use the same node name, and one must be renamed"
         ),
     }
 }

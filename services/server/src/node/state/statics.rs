@@ -156,7 +156,7 @@ impl NodeState {
         out: &mut Vec<Out>,
     ) -> Failure {
         let node = world.view.node_by_id(from.node);
-        let name = node.map_or_else(|| from.node.to_string(), |node| node.name.to_string());
+        let name = node.map_or_else(|| format!("with ID {}", from.node), |node| node.name.to_string());
         let waits = Failure::Unavailable {
             reason: format!(
                 "the address of claim {} is being moved from node {name}; the pod gets it when the cloud has finished",
@@ -249,7 +249,8 @@ impl NodeState {
             _ if claim.lost.is_some() => lost(claim).unwrap_or(waits),
             Some(why) => Failure::Unavailable {
                 reason: format!(
-                    "cannot assign the address of claim {} to an ENI of this node: {why}",
+                    "cannot assign the address of claim {} to an ENI of this node: {why}; the pod keeps waiting (see `berthctl cloud \
+                     status`)",
                     claim.name
                 ),
             },
@@ -340,7 +341,7 @@ impl NodeState {
         }) {
             Some((_, why)) => Failure::Unavailable {
                 reason: format!(
-                    "node {} cannot get an ENI for a static address: {why}",
+                    "node {} cannot get an ENI for a static address: {why}; the pod keeps waiting (see `berthctl cloud status`)",
                     self.node.name
                 ),
             },

@@ -149,7 +149,8 @@ impl NodeState {
             };
         }
         Failure::Unavailable {
-            reason: format!("node {name} is waiting for the cloud to assign addresses to its ENIs"),
+            reason: format!("node {name} is waiting for the cloud to assign addresses to its ENIs; if this persists, see `berthctl job \
+                list`"),
         }
     }
 

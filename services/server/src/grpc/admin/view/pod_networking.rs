@@ -52,7 +52,7 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let selector = &spec.selector;
     let mut said = Vec::new();
     if !selector.match_all && selector.pods.is_none() && selector.namespaces.is_none() {
-        said.push("the rule has no selector, so it matches no pods".into());
+        said.push("the rule has no selector, so it matches no pods; add a pod or namespace selector".into());
     } else if let Some(first) = shadowed_by(ledger, row) {
         said.push(format!(
             "the rule never applies, because rule {} comes first and selects all of its pods; raise this rule's priority, or delete one of the two",
@@ -69,7 +69,7 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let empty: Vec<&str> = zones.into_iter().filter(is_empty).collect();
     if !empty.is_empty() {
         said.push(format!(
-            "no node is in zone {}, so the rule's vSwitches there are not used",
+            "no node is in zone {}, so the rule's vSwitches there are not used; no action is needed if nodes will join there later",
             empty.join(", ")
         ));
     }
@@ -77,7 +77,8 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let mut pools = ledger.node_pools();
     let has_trunks = { ledger.node_pools() }.any(|pool| pool.mode == NodeMode::SharedTrunk);
     if !groups.is_empty() && !has_trunks && !pools.any(|pool| pool.security_groups == *groups) {
-        said.push("no node pool has the rule's security groups, so the pods that it selects cannot get an address".into());
+        said.push("no node pool has the rule's security groups, so the pods that it selects cannot get an address; change the rule's \
+            groups, or add a pool that has them or trunk ENIs".into());
     }
     let mut pools = ledger.node_pools();
     let has_type = match spec.eni_type {
@@ -88,7 +89,8 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     if !has_type {
         let kind = spec.eni_type.name();
         said.push(format!(
-            "no node pool provides ENIs of type {kind}, so the pods that the rule selects cannot get an address"
+            "no node pool provides ENIs of type {kind}, so the pods that the rule selects cannot get an address; change the rule's ENI \
+             type, or add such a pool"
         ));
     }
     said

@@ -107,7 +107,8 @@ fn warnings(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> Vec<Strin
     if zones.len() < ZONES_WISE {
         let names: Vec<&str> = zones.iter().map(|zone| zone.as_str()).collect();
         said.push(format!(
-            "the pool's vSwitches cover only {} of the recommended {ZONES_WISE} zones ({}), so a zone outage would take down many of its nodes",
+            "the pool's vSwitches cover only {} of the recommended {ZONES_WISE} zones ({}), so a zone outage would take down many of its nodes; \
+             add vSwitches in other zones",
             names.len(),
             names.join(", ")
         ));
@@ -115,7 +116,8 @@ fn warnings(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> Vec<Strin
     let untold = untold_trunks(ledger, row, types);
     if !untold.is_empty() {
         said.push(format!(
-            "trunk ENI support is unknown for instance type {}, so the pool's nodes of that type have no trunk ENI",
+            "trunk ENI support is unknown for instance type {}, so the pool's nodes of that type have no trunk ENI; check with `berthctl \
+             cloud status` that Berth can query the cloud",
             untold.join(", ")
         ));
     }
