@@ -51,7 +51,8 @@ impl Agent {
         }
         let agent = Arc::clone(self);
         if let Err(panic) = spawn_blocking(move || agent.end_blocking(&ended)).await {
-            warn!(%panic, "cannot block the static addresses of ended pods now; they are blocked when their leases expire");
+            warn!(%panic, "cannot block the static addresses of ended pods now; they are blocked when their leases expire. This is a bug \
+                in Berth; please report it");
         }
     }
 

@@ -106,7 +106,8 @@ impl Allocator for Service {
         let outcome = outcome.unwrap_or_else(|| {
             Err(refusal::refusal(
                 RefusalCode::Tombstone,
-                "the ADD was cancelled, because the container runtime sent a DEL for the same interface before it finished",
+                "the ADD was cancelled, because the container runtime sent a DEL for the same interface before it finished; no action is \
+                 needed",
             ))
         });
         // The servers number what they bind.

@@ -72,7 +72,7 @@ impl Journal {
         if length < bytes.len() {
             let torn_bytes = bytes.len() - length;
             tracing::warn!(file = %path.display(), torn_bytes, "discarded an incomplete record at the end of a state file, probably from a \
-                crash during a write; the agent continues with the earlier records");
+                crash during a write; the agent continues with the earlier records, and no action is needed");
         }
         let mut journal = Self {
             path: path.to_owned(),

@@ -65,7 +65,7 @@ fn fences() -> Option<Fences> {
         Ok(()) => Some(Fences::default()),
         Err(reason) => {
             warn!(fence = "none", %reason, "this node cannot install fencing rules, so its static addresses use fencing \
-                \"manual\" even if their vSwitch sets fencing \"lease\"");
+                \"manual\" even if their vSwitch sets fencing \"lease\"; if you need \"lease\", fix the cause and restart the agent");
             None
         }
     }

@@ -47,7 +47,7 @@ pub enum Error {
         source: io::Error,
     },
     /// Two agents would both speak for the node.
-    #[error("the state directory {} is locked: another agent runs on this node", .0.display())]
+    #[error("the state directory {} is locked: another agent runs on this node; stop that agent first", .0.display())]
     InUse(PathBuf),
     /// Others would read the metrics.
     #[error(
@@ -71,7 +71,7 @@ pub enum Error {
     #[error("the agent cannot start: {0}")]
     System(#[from] io::Error),
     /// The socket broke.
-    #[error("the agent stopped because it cannot serve CNI calls on its socket (--socket): {0}")]
+    #[error("the agent stopped because it cannot serve CNI calls on its socket (--socket): {0}; start the agent again")]
     Serve(#[from] tonic::transport::Error),
 }
 
@@ -164,7 +164,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     stop.send_replace(true);
     let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
     if let Err(reason) = agent.session.warm_pool.close() {
-        warn!(%reason, "cannot save the list of warm addresses; after a restart, some are unusable until the agent reaches the servers");
+        warn!(%reason, "cannot save the list of warm addresses; after a restart, some are unusable until the agent reaches the servers. \
+            Check the disk that holds --state-dir");
     }
     agent.pods.flush_or_warn();
     match drained {

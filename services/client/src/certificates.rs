@@ -181,7 +181,8 @@ impl Certificates {
             }
             Err(reason) => {
                 if state.complaint.as_ref() != Some(&reason) {
-                    warn!(%reason, "cannot load the changed certificate files; still using the previous certificates");
+                    warn!(%reason, "cannot load the changed certificate files; still using the previous certificates. Correct the files; \
+                        they are loaded again when they change");
                 }
                 state.complaint = Some(reason);
             }

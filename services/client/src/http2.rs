@@ -83,7 +83,7 @@ fn announced(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
             "compressed gRPC messages are not supported; turn compression off",
         )),
         length if length > bytes_max => Err(Status::resource_exhausted(format!(
-            "the gRPC message is too large: {length} bytes, but the limit is {bytes_max}"
+            "the gRPC message is too large: {length} bytes, but the limit is {bytes_max}; send or request fewer items at once"
         ))),
         length => Ok(Some(length)),
     }

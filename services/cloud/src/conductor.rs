@@ -208,7 +208,8 @@ impl Conductor {
             }
             Stage::Resting(_) => self.next(moment),
             Stage::ToCall if self.is_anothers() => {
-                let why = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not detach it";
+                let why = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not detach \
+                    it; if that instance does not need it, detach it in the cloud console";
                 let action = crate::call::Action::DetachNetworkInterface.name();
                 self.trouble = Some(Error::of(action, crate::error::Cause::NotSent, why));
                 self.rest(moment);

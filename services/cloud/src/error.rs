@@ -5,7 +5,7 @@ use std::fmt;
 
 /// A call that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{action}: {cause}{}", said(code, message, call))]
+#[error("{action}: {cause}{}{}", said(code, message, call), cause.advice(code))]
 pub struct Error {
     /// The name of the action.
     pub action: &'static str,
@@ -159,6 +159,38 @@ impl Cause {
                 "the response did not come from the Alibaba Cloud API; check the endpoint"
             }
             Self::Other => "the cloud rejected the request",
+        }
+    }
+
+    /// The next step, which ends the message. Empty where the words or Berth's own message have one, or the server adds it.
+    fn advice(self, code: &str) -> &'static str {
+        match self {
+            Self::Unknown | Self::Throttled | Self::Internal | Self::Conflict => {
+                "; this is usually temporary, and needs no action unless it persists"
+            }
+            Self::TokenReused => "; if this persists, report it as a bug in Berth",
+            Self::AddressQuota => "; request a higher quota from Alibaba Cloud",
+            Self::InstanceEniLimit => {
+                "; detach ENIs that the instance does not need, or use a larger instance type"
+            }
+            Self::SecurityGroupLimit => "; use another security group, or request a higher quota",
+            Self::AddressTaken => "; if a pod needs that very address, free it in the cloud console",
+            Self::AddressInvalid => "; check that the vSwitch has the same CIDR in Berth as in the cloud",
+            Self::EniAddressLimit | Self::AddressNotThere | Self::NoSuchEni | Self::WrongState => {
+                "; if this persists, run `berthctl check --cloud`"
+            }
+            Self::NoSuchVSwitch | Self::NoSuchSecurityGroup => "; check its ID and the region",
+            Self::Elsewhere => {
+                "; give the node's pool vSwitches in the instance's zone, and security groups in its VPC"
+            }
+            Self::Forbidden => "; allow the call in their RAM policy",
+            Self::Credentials if !code.is_empty() => {
+                "; check the ALIBABA_CLOUD_* variables (Helm value cloud.credentialsSecret) or the RAM role"
+            }
+            Self::Invalid | Self::Other if !code.is_empty() => {
+                "; look up the error code in Alibaba Cloud's API reference"
+            }
+            _ => "",
         }
     }
 }

@@ -58,7 +58,15 @@ fn files(tls: &Tls) -> TlsFiles {
 impl From<berth_client::Error> for Error {
     fn from(error: berth_client::Error) -> Self {
         use berth_client::Error as E;
-        let message = error.to_string();
+        let next = match &error {
+            E::Unreachable { .. } | E::DeadlineExceeded { .. } => {
+                "; check that Berth is running, and that this node can connect to it"
+            }
+            E::OutcomeUnknown { .. } => "; try again",
+            E::Protocol { .. } => "; check the endpoint, and that berth-cni has the same version as the servers",
+            _ => "",
+        };
+        let message = format!("{error}{next}");
         let (code, details) = match &error {
             E::Refused(refusal) => return Self::refused(refusal),
             // What the servers said last says more than that time is up.

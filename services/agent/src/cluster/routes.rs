@@ -52,7 +52,7 @@ impl Routes {
             && let Err(reason) = cluster.mirror().save(&cluster.file)
         {
             warn!(%reason, "cannot save the routes to other nodes in --state-dir; after a reboot this node will lack them until it reaches \
-                a server");
+                a server. Check the disk that holds --state-dir");
         }
     }
 }
@@ -93,7 +93,7 @@ pub async fn run(agent: Arc<Agent>) {
     for round in 0usize.. {
         let shared = Arc::clone(&agent);
         if let Err(panic) = spawn_blocking(move || repair(&shared.cluster, round)).await {
-            warn!(%panic, "cannot check the routes to other nodes; retrying");
+            warn!(%panic, "cannot check the routes to other nodes; retrying. This is a bug in Berth; please report it");
         }
         sleep(REPAIR_EVERY).await;
     }

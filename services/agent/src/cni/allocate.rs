@@ -35,7 +35,8 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const CHOICE_WITHIN: Duration = Duration::from_millis(500);
 
 const SUPERSEDED: &str =
-    "this ADD is outdated: the pod's static address has since been assigned to a newer pod sandbox";
+    "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
+     needed";
 
 pub(super) async fn run(
     call: Call,
@@ -45,7 +46,8 @@ pub(super) async fn run(
     let age_ms = boot_time_ms().saturating_sub(request.invoked_at_ms);
     if age_ms > AGE_MAX_MS {
         let message = format!(
-            "rejected an ADD that started {age_ms} ms ago (the limit is {AGE_MAX_MS} ms), because the container runtime no longer waits for it"
+            "rejected an ADD that started {age_ms} ms ago (the limit is {AGE_MAX_MS} ms), because the container runtime no longer waits \
+             for it; if this recurs, check whether the node is overloaded"
         );
         return Err(refusal(RefusalCode::DeadlineTooShort, message));
     }
@@ -123,7 +125,8 @@ async fn forward(
         warn!(
             address,
             host,
-            "another host on the network already uses this address; returning it to the servers"
+            "another host on the network already uses this address; returning it to the servers. Stop that host, or exclude the address \
+             from its vSwitch"
         );
         let stranger = Stranger { address, host };
         let is_back = give_back(call, &request, &response, stranger.clone()).await;
@@ -179,7 +182,7 @@ pub(super) fn no_session(agent: &Agent) -> Box<Refusal> {
     let session = agent.session.state.borrow();
     let trouble = session.trouble().unwrap_or("the agent is still connecting");
     let message =
-        format!("berth-agent on this node has no session with the Berth servers: {trouble}");
+        format!("berth-agent on this node has no session with the Berth servers: {trouble}. The agent keeps trying to open one");
     refusal(RefusalCode::Unavailable, message)
 }
 
@@ -246,12 +249,12 @@ fn prepare(agent: &Agent, key: &Key, allocation: &Allocation) -> Result<bool, St
     let Some(sandbox) = &allocation.sandbox else {
         return match allocation.lease && agent.kernel.fences.is_some() {
             true => Err("cannot set up fencing for the pod's static address: berth-agent got no usable path to the pod's network namespace \
-                (CNI_NETNS)".into()),
+                (CNI_NETNS); check that the agent's container mounts the node's /run with mountPropagation HostToContainer".into()),
             false => Ok(false),
         };
     };
     agent.pods.flush().map_err(|reason| {
-        format!("cannot save the pod's record in berth-agent's --state-dir: {reason}")
+        format!("cannot save the pod's record in berth-agent's --state-dir: {reason}; check the disk that holds that directory")
     })?;
     let Some(fences) = &agent.kernel.fences else {
         return Ok(false);
@@ -263,7 +266,7 @@ fn prepare(agent: &Agent, key: &Key, allocation: &Allocation) -> Result<bool, St
             let lifted = fences.lift(key, sandbox);
             lifted.map_err(|reason| {
                 format!(
-                    "cannot remove the fencing rules that block the pod's static address: {reason}"
+                    "cannot remove the fencing rules that block the pod's static address: {reason}; if this persists, re-create the pod"
                 )
             })?;
         }
@@ -272,7 +275,8 @@ fn prepare(agent: &Agent, key: &Key, allocation: &Allocation) -> Result<bool, St
     fences
         .install(key, sandbox, &allocation.addresses)
         .map_err(|reason| {
-            format!("cannot set up fencing for the pod's static address: {reason}")
+            format!("cannot set up fencing for the pod's static address: {reason}; if this persists, re-create the pod, or set the \
+                vSwitch's fencing to manual")
         })?;
     // Whoever ends it takes it off the list first, and then silences what is installed: one of both sees the other.
     let known = agent
@@ -304,7 +308,8 @@ fn announce(interface: String, allocation: Allocation) {
                  other hosts may not reach the pod until their ARP caches expire"
             ),
             Err(reason) => {
-                info!(interface, %reason, "cannot send a gratuitous ARP or neighbour advertisement for the pod's static address")
+                info!(interface, %reason, "cannot send a gratuitous ARP or neighbour advertisement for the pod's static address; other \
+                    hosts may not reach the pod until their ARP caches expire")
             }
         }
     });

@@ -169,7 +169,8 @@ fn announce(attachment: Attachment) {
     spawn_blocking(move || {
         let addresses: Vec<IpAddr> = attachment.request.ips().collect();
         if let Err(reason) = neighbour::announce_now(&attachment.uplink, &addresses) {
-            info!(uplink = attachment.uplink, %reason, "cannot send a gratuitous ARP or neighbour advertisement for the pod's address");
+            info!(uplink = attachment.uplink, %reason, "cannot send a gratuitous ARP or neighbour advertisement for the pod's address; \
+                other hosts may not reach the pod until their ARP caches expire");
         }
     });
 }

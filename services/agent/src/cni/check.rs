@@ -58,7 +58,7 @@ fn compare(
     let Some(known) = known else {
         return Err(refusal(
             RefusalCode::NotFound,
-            "no address is allocated to this container interface on this node",
+            "no address is allocated to this container interface on this node; if the pod is still running, re-create it",
         ));
     };
     let expected = request

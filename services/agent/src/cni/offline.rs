@@ -44,7 +44,8 @@ pub(super) async fn bind(
         };
         if let Some((address, mac)) = somebody_has(agent, &response).await {
             let holder = crate::kernel::neighbour::text(mac);
-            warn!(%address, holder, "another host on the network already uses this warm address; skipping it");
+            warn!(%address, holder, "another host on the network already uses this warm address; skipping it. Stop that host, or exclude \
+                the address from its vSwitch");
             continue;
         }
         enqueue(call, offline_add(request, &response)).await?;
@@ -137,7 +138,8 @@ pub(super) fn refused<T>(served: Result<T, Box<Refusal>>, why: &str) -> Result<T
     served.map_err(|said| match said.code() {
         RefusalCode::Unavailable | RefusalCode::Busy | RefusalCode::OutcomeUnknown => {
             let message = format!(
-                "cannot reach the leader of the Berth servers, and the node cannot assign this pod an address by itself: {why} ({})",
+                "cannot reach the leader of the Berth servers, and the node cannot assign this pod an address by itself: {why}. The pod \
+                 waits until the leader responds. Last error: {}",
                 said.message
             );
             refusal(RefusalCode::Unavailable, message)

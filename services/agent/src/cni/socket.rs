@@ -47,7 +47,7 @@ async fn check(path: &Path) -> io::Result<()> {
     match UnixStream::connect(path).await {
         Ok(_) => Err(io::Error::new(
             io::ErrorKind::AddrInUse,
-            "another agent is already listening on this socket",
+            "another agent is already listening on this socket; stop that agent first",
         )),
         Err(_) => Ok(()),
     }
@@ -64,7 +64,8 @@ pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStre
                 warn!(
                     uid = peer.uid(),
                     pid = peer.pid(),
-                    "rejected a connection: only root and the agent's user may use its socket"
+                    "rejected a connection: only root and the agent's user may use its socket; run the caller as root, or ignore this if \
+                     it should not have access"
                 );
             }
             welcome

@@ -28,7 +28,8 @@ pub async fn begin(agent: &Arc<Agent>, state: &Path, socket: &Path) {
     let folder = match prepare(state, socket) {
         Ok(folder) => folder,
         Err(reason) => {
-            warn!(%reason, "cannot set up the directory in which berth-cni queues DEL requests; pods cannot terminate while this agent is down");
+            warn!(%reason, "cannot set up the directory in which berth-cni queues DEL requests; pods cannot terminate while this agent \
+                is down. Check that --state-dir and the directory of --socket are writable, and restart the agent");
             return;
         }
     };

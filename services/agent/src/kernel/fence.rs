@@ -83,7 +83,7 @@ impl Fences {
             }
             if let Err(reason) = fence.arm(timeout_ms, now_ms) {
                 warn!(container = key.container_id, %reason, "cannot renew the lease of a pod's static address; its traffic will be blocked \
-                    when the lease expires");
+                    when the lease expires. The agent retries at the next renewal; if this persists, re-create the pod");
             }
             true
         });
@@ -98,7 +98,7 @@ impl Fences {
         {
             if let Err(reason) = fence.open_armed() {
                 warn!(container = key.container_id, %reason, "cannot apply the renewed lease of a pod's static address; its traffic may be \
-                    blocked until the next renewal");
+                    blocked until the next renewal. If this persists, re-create the pod");
             }
         }
     }
@@ -122,7 +122,7 @@ impl Fences {
         for key in others {
             info!(
                 container = key.container_id,
-                "the pod's static address is no longer assigned to this node; blocking its traffic"
+                "the pod's static address is no longer assigned to this node; blocking its traffic. If the pod still exists, delete it"
             );
             self.forget(&key);
         }

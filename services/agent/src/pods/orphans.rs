@@ -59,7 +59,8 @@ impl Orphans {
         let standing = match standing() {
             Ok(standing) => standing,
             Err(reason) => {
-                tracing::info!(%reason, "cannot inspect the node's network namespaces, so the agent cannot confirm that deleted pods are gone");
+                tracing::info!(%reason, "cannot inspect the node's network namespaces, so the agent cannot confirm that deleted pods are \
+                    gone; check that the agent's container mounts the node's /run with mountPropagation HostToContainer");
                 return Vec::new();
             }
         };

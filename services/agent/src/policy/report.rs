@@ -52,7 +52,8 @@ async fn look(agent: &Arc<Agent>, mode: PolicyMode) -> PolicyReport {
         Ok((node.take_denials()?, node.unenforced_pods()))
     });
     let (denials, mut unenforced) = looked.await.unwrap_or_else(|reason| {
-        warn!(%reason, "cannot read the connections that NetworkPolicies denied; `berthctl denials` may be incomplete");
+        warn!(%reason, "cannot read the connections that NetworkPolicies denied; `berthctl denials` may be incomplete, but enforcement \
+            is not affected by this. The agent retries by itself");
         (Denials::default(), Vec::new())
     });
     agent.metrics.denied(&denials);

@@ -38,7 +38,7 @@ impl BootFile {
         let is_copy = known.as_ref().is_some_and(|(_, own)| *own != number);
         if is_copy {
             warn!(file = %path.display(), "the agent's --state-dir is a copy, probably from another machine; ignoring the session and \
-                allocations saved in it");
+                allocations saved in it. No action is needed here, but leave this directory out of machine images");
         }
         let former = known.filter(|_| !is_copy).map(|(former, _)| former);
         Ok(Self {

@@ -211,7 +211,8 @@ pub async fn look(waiting: &Pending) -> Option<bool> {
     match looked {
         Ok(Ok(gone)) => Some(gone),
         Ok(Err(reason)) => {
-            info!(%reason, "cannot check whether a deleted pod's addresses are gone from its network namespace");
+            info!(%reason, "cannot check whether a deleted pod's addresses are gone from its network namespace, so the agent assumes \
+                that they are still in use; no action is needed");
             None
         }
         Err(_) => None,
@@ -265,7 +266,7 @@ async fn silence(agent: &Arc<Agent>, waiting: &Pending, is_first: bool) -> bool 
         Ok(Ok(is_silent)) => is_silent,
         Ok(Err(reason)) if is_first => {
             warn!(container, %reason, "cannot block a deleted pod's static addresses, which may still be on its interface; they may \
-                conflict with the next pod that gets them");
+                conflict with the next pod that gets them. Check that the container runtime has removed the deleted pod's sandbox");
             false
         }
         Ok(Err(_)) | Err(_) => false,

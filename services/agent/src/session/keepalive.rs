@@ -88,7 +88,7 @@ async fn open(agent: &Arc<Agent>, fenced_revision: u64) {
         }
         Err(error) if are_older(&error) => {
             info!(
-                "the servers are too old to support sessions; the agent forwards CNI calls without one"
+                "the servers are too old to support sessions; the agent forwards CNI calls without one until you upgrade them"
             );
             Box::new(move |session| session.unknown(now_ms))
         }
@@ -97,7 +97,8 @@ async fn open(agent: &Arc<Agent>, fenced_revision: u64) {
             if agent.session.state.borrow().trouble() != Some(&refusal.message) {
                 warn!(
                     reason = refusal.message,
-                    "the servers refused to open a session for this node; retrying"
+                    "the servers refused to open a session for this node; retrying, but new pods may not start here until the reason \
+                     is resolved"
                 );
             }
             let is_restored = refusal.code() == RefusalCode::Recovering;
@@ -180,7 +181,7 @@ async fn take_over(agent: &Arc<Agent>, response: OpenSessionResponse) -> bool {
                 if let Err(reason) = fence(fences, key, allocation) {
                     warn!(
                         container = key.container_id,
-                        reason, "cannot apply the vSwitch's fencing mode to a pod's static address"
+                        reason, "cannot apply the vSwitch's fencing mode to a pod's static address; re-create the pod"
                     );
                 }
             }
@@ -209,7 +210,8 @@ fn end_again(agent: &Agent, ended: NodeAllocation) {
     };
     if let Err(reason) = agent.session.outbox.push(waiting) {
         warn!(%reason, "the servers were restored from a backup that lists a pod that has since ended, and the agent cannot queue the \
-            release of that pod's address; it stays allocated until the next CNI GC");
+            release of that pod's address; it stays allocated until the next CNI GC. Check the disk that holds --state-dir; `berthctl \
+            allocation release NAMESPACE/POD` frees the address sooner");
     }
 }
 
@@ -312,7 +314,8 @@ async fn silence_all(agent: &Arc<Agent>) {
         fences.for_each(|fences| fences.retain(|_| false));
     });
     if let Err(panic) = silenced.await {
-        warn!(%panic, "cannot block this node's static addresses now; they are blocked when their leases expire");
+        warn!(%panic, "cannot block this node's static addresses now; they are blocked when their leases expire. This is a bug in Berth; \
+            please report it");
     }
 }
 
@@ -322,7 +325,8 @@ fn confirm(agent: &Agent, response: RenewSessionResponse) -> News {
     for (key, _) in &ended {
         warn!(
             container = key.container_id,
-            "the servers have released this pod's static address, because the pod was reported gone; blocking its traffic"
+            "the servers have released this pod's static address, because the pod was reported gone; blocking its traffic. If the pod is \
+             still running, delete it"
         );
     }
     // Before anything is opened.
@@ -350,7 +354,8 @@ fn unanswered(agent: &Agent, error: &Error, now_ms: u64) {
         // This is an answer, not an outage: the node may have been removed, and its warm addresses be another node's.
         return agent.session.state.send_modify(|session| {
             if !session.trouble().is_some_and(berth_client::says_revoked) {
-                warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address");
+                warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address. Give the node \
+                    a new certificate, or see `berthctl identity list` and `berthctl identity restore`");
             }
             session.refused(error.to_string(), now_ms);
         });
@@ -365,7 +370,7 @@ fn unanswered(agent: &Agent, error: &Error, now_ms: u64) {
         info!(
             warm = agent.session.warm_pool.len(),
             "this node has no session with the servers: running pods keep running, new pods get warm addresses, new pods with static \
-             addresses wait, and DELs are queued"
+             addresses wait, and DELs are queued. The agent keeps trying to reach the servers"
         );
     }
 }

@@ -60,7 +60,7 @@ pub enum Error {
     )]
     Full,
     /// The disk.
-    #[error("cannot save the request in berth-agent's --state-dir: {0}")]
+    #[error("cannot save the request in berth-agent's --state-dir: {0}; check the disk that holds that directory")]
     Disk(#[from] io::Error),
 }
 
@@ -119,7 +119,8 @@ impl Outbox {
         if unread > 0 {
             tracing::warn!(
                 unread,
-                "skipped queued requests that cannot be parsed; a newer version of the agent probably wrote them"
+                "skipped queued requests that cannot be parsed; a newer version of the agent probably wrote them. If a deleted pod's \
+                 address stays allocated, free it with `berthctl allocation release NAMESPACE/POD`"
             );
         }
         let (count, _) = watch::channel(waiting.len());

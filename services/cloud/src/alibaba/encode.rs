@@ -87,7 +87,8 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
 /// Refuses a list that is empty or too long.
 fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     match count {
-        0 => Err(format!("at least one {what} is required")),
+        0 => Err(format!("at least one {what} is required; if your pool or PodNetworking lists none, add one, otherwise report this as a \
+            bug in Berth")),
         _ => at_most(what, count, most),
     }
 }
@@ -96,7 +97,8 @@ fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
 fn at_most(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     if count > most {
         return Err(format!(
-            "the cloud API call has {count} {what} entries, but at most {most} are allowed"
+            "the cloud API call has {count} {what} entries, but at most {most} are allowed; if the list comes from your command or \
+             settings, shorten it, otherwise report this as a bug in Berth"
         ));
     }
     Ok(())

@@ -42,7 +42,7 @@ pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
     });
     asks.map(|key| {
         format!(
-            "the pod's annotation {key} may request a static address, or several addresses at once"
+            "the pod's annotation {key} may request a static address, or several addresses at once, which only the servers can assign"
         )
     })
 }

@@ -159,7 +159,7 @@ struct Document {
 impl Document {
     fn key(self, action: &'static str) -> Result<Key, Error> {
         let ends = humantime::parse_rfc3339(&self.expiration).map_err(|_| {
-            let message = "cannot parse the expiration time of the temporary credentials";
+            let message = "cannot parse the expiration time of the temporary credentials; if this persists, report it as a bug in Berth";
             Error::of(action, Cause::Credentials, message)
         })?;
         Ok(Key {

@@ -94,7 +94,7 @@ impl Transport {
             if !still_wanted() {
                 self.rest(endpoint, connection);
                 return Err(Failure::NotSent(
-                    "Berth cancelled the cloud API call because it is no longer needed".to_owned(),
+                    "Berth cancelled the cloud API call because it is no longer needed; you can ignore this".to_owned(),
                 ));
             }
             let exchange = exchange(&mut connection, request);
@@ -122,7 +122,8 @@ impl Transport {
         if let Some(connection) = self.rested(endpoint) {
             return Ok((connection, false));
         }
-        let not_sent = |why: String| Failure::NotSent(format!("cannot reach {endpoint}: {why}"));
+        let not_sent = |why: String| Failure::NotSent(format!("cannot reach {endpoint}: {why}; if this persists, check DNS and the \
+            firewall"));
         let connected = timeout(CONNECT_LIMIT, self.connect(endpoint)).await;
         let connected = connected.unwrap_or_else(|_| {
             let seconds = CONNECT_LIMIT.as_secs();

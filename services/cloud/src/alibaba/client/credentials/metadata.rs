@@ -33,7 +33,7 @@ pub(super) async fn key(client: &Client, role: Option<&str>, old_way: bool) -> R
         Error::of(
             ACTION,
             Cause::Credentials,
-            format!("the metadata service returned no credentials for RAM role {role:?}"),
+            format!("the metadata service returned no credentials for RAM role {role:?}; check that this role is attached to the instance"),
         )
     })?;
     document.key(ACTION)
