@@ -129,7 +129,7 @@ pub enum Refusal {
     },
     /// The ADD was invoked before a DEL of the same attachment.
     #[error(
-        "the CNI ADD for pod interface {key} arrived too late: a DEL has already deleted the interface"
+        "the CNI ADD for pod interface {key} arrived too late: a DEL has already deleted the interface; no action is needed"
     )]
     Tombstone {
         /// The attachment that was deleted.
@@ -158,7 +158,8 @@ pub enum Refusal {
     },
     /// The generation named is not the one that is bound.
     #[error(
-        "allocation {key} has changed: the request is for generation {named}, but the current one is {bound}"
+        "allocation {key} has changed: the request is for generation {named}, but the current one is {bound}; nothing was released, \
+         because the pod interface has been set up again since then"
     )]
     StaleGeneration {
         /// The attachment that is bound with another generation.
@@ -169,7 +170,9 @@ pub enum Refusal {
         bound: Generation,
     },
     /// The node has no slot left.
-    #[error("node {node} has {used} of {capacity} addresses in use, and no room for more")]
+    #[error(
+        "node {node} has {used} of {capacity} addresses in use, and no room for more; new pods must wait until one ends, or run on another node"
+    )]
     NodeFull {
         /// Where.
         node: NodeName,
@@ -197,7 +200,8 @@ pub enum Refusal {
     /// A vSwitch is limited to other namespaces.
     #[error(
         "namespace \"{namespace}\" is not allowed to use vSwitch {vswitch}; use another vSwitch, or add the namespace to spec.namespaces \
-         of the VSwitch object (without one: `berthctl vswitch set {vswitch} --namespace FULL_LIST`)"
+         of the VSwitch object (if there is no such object, run `berthctl vswitch set {vswitch}` with one --namespace flag for each \
+         allowed namespace)"
     )]
     NamespaceNotAllowed {
         /// The vSwitch that is limited.
@@ -230,7 +234,8 @@ pub enum Refusal {
     },
     /// The cluster version does not go back.
     #[error(
-        "cannot lower the cluster version from {current} to {to}: the log may contain entries that version {to} does not support"
+        "cannot lower the cluster version from {current} to {to}: the log may contain entries that version {to} does not support; \
+         keep running a release that supports version {current}"
     )]
     VersionLowered {
         /// What the cluster has.
@@ -262,7 +267,7 @@ pub enum Refusal {
     },
     /// A job is at another step than the one reported on: somebody was faster, or the report is late.
     #[error(
-        "ignored an outdated result for cloud job {job}, which has already moved on to step {step}, attempt {attempt}"
+        "ignored an outdated result for cloud job {job}, which has already moved on to step {step}, attempt {attempt}; no action is needed"
     )]
     JobMovedOn {
         /// Which.
@@ -273,7 +278,9 @@ pub enum Refusal {
         attempt: u32,
     },
     /// The node has as many ENIs as it can.
-    #[error("node {node} has {used} of {capacity} ENIs for pods, and no room for another")]
+    #[error(
+        "node {node} has {used} of {capacity} ENIs for pods, and no room for another; new pods must wait until one ends, or run on another node"
+    )]
     NoEniSlot {
         /// Where.
         node: NodeName,
@@ -293,7 +300,7 @@ pub enum Refusal {
         capacity: u32,
     },
     /// Who speaks for a node does so for an older boot or session of it: its word does not count any more.
-    #[error("node {node} {reason}; its agent must open a new session")]
+    #[error("node {node} {reason}; its agent must open a new session, which it does by itself")]
     SessionOver {
         /// Which.
         node: NodeName,

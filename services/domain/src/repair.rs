@@ -55,10 +55,10 @@ fn lost_allocations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     lost.into_iter().map(|row| Finding {
         rule: "A13",
         what: format!(
-            "allocation {} is on node {}, which does not exist",
+            "allocation {} is on the node with ID {}, which does not exist",
             row.key, row.node
         ),
-        remedy: "release the allocation; its addresses become free after cooling, or stay with their claim",
+        remedy: "release the allocation; its addresses become free after the reuse delay (cooling), or stay with their claim",
         command: Command::Repair(Repair::EndAllocation {
             key: (*row.key).clone(),
             generation: row.generation,
@@ -73,7 +73,7 @@ fn stray_addresses(ledger: &Ledger) -> impl Iterator<Item = Finding> {
         Some(Finding {
             rule: "A13",
             what: format!("{address} {why}"),
-            remedy: "free the address after its cooling period",
+            remedy: "free the address after the reuse delay (cooling)",
             command: Command::Repair(Repair::FreeAddress { address }),
         })
     })
@@ -94,7 +94,7 @@ fn idle_claims(
                 "claim {} should have been deleted with its pod, which no longer exists",
                 claim.name
             ),
-            remedy: "delete the claim; its addresses become free after cooling",
+            remedy: "delete the claim; its addresses become free after the reuse delay (cooling)",
             command: Command::Repair(Repair::EndClaim {
                 claim: claim.id,
                 generation: claim.generation,

@@ -135,7 +135,7 @@ impl Acceptor {
         let from = connection.peer_addr().ok().map(|at| at.ip().to_canonical());
         let (config, doorman) = self
             .config()
-            .inspect_err(|error| warn!(%error, "cannot set up TLS for an incoming connection"))
+            .inspect_err(|error| warn!(%error, "cannot set up TLS for an incoming connection; check the server's certificate, key and CA files"))
             .ok()?;
         let handshake = TlsAcceptor::from(Arc::new(config)).accept(connection);
         match timeout(HANDSHAKE_TIMEOUT, handshake.into_fallible()).await {
@@ -191,7 +191,7 @@ impl Acceptor {
             match Made::new(&pem, &self.provider) {
                 Ok(fresh) => *made = fresh,
                 Err(error) => {
-                    warn!(%error, "cannot use the server's renewed TLS certificate and key; still using the previous ones");
+                    warn!(%error, "cannot use the server's renewed TLS certificate and key; still using the previous ones until you correct the files");
                     made.number = pem.number;
                 }
             }
@@ -204,7 +204,7 @@ impl Acceptor {
         let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
         let reason = match inner {
             Some(rustls::Error::NoCertificatesPresented) => {
-                Some("presented no client certificate".to_owned())
+                Some("presented no client certificate; give the client one, or ignore this if it is a probe or a port scan".to_owned())
             }
             Some(rustls::Error::InvalidMessage(_)) => {
                 Some("connected without TLS; clients must use an https:// endpoint".to_owned())

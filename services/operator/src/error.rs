@@ -55,7 +55,7 @@ pub enum Error {
     #[error("cannot set up logging and tracing")]
     Telemetry(#[from] berth_telemetry::Error),
     /// The listener for metrics and probes.
-    #[error("cannot listen on {address}")]
+    #[error("cannot listen on {address} for metrics and health probes (choose another address, or free the port)")]
     Listen {
         /// As given.
         address: std::net::SocketAddr,
@@ -79,7 +79,7 @@ pub enum Error {
         reason: String,
     },
     /// What is told must be true, and nobody can say whether it still is.
-    #[error("exiting after failing to list or watch {kind} for {} s", for_so_long.as_secs())]
+    #[error("exiting after failing to list or watch {kind} for {} s (check that this pod can reach the Kubernetes API server)", for_so_long.as_secs())]
     Blind {
         /// "pods"
         kind: &'static str,

@@ -107,7 +107,7 @@ async fn apply(vswitches: &Resources, file: &Path) -> Result<(), Trouble> {
             Err(failure) => return Err(failure.into()),
         };
         let note = format!(
-            "Kubernetes rejected the subnet {name} from the Helm value subnets: {}",
+            "Kubernetes rejected the subnet {name} from the Helm value subnets: {}; correct the value, and run `helm upgrade`",
             status.message
         );
         match vswitches.get(&name).await? {

@@ -16,7 +16,7 @@ impl Blocks {
         let holes = except.iter().map(|text| match parse(text)? {
             hole if hole.addr().is_ipv4() == block.addr().is_ipv4() => Ok(hole),
             _ => Err(format!(
-                "the ipBlock exception {text} is not of the same IP family as {cidr}"
+                "the ipBlock exception {text} is not of the same IP family as {cidr}; remove that exception"
             )),
         });
         let mut open = vec![(block, holes.collect::<Result<Vec<_>, _>>()?)];
@@ -33,7 +33,7 @@ impl Blocks {
             }
             if prefixes.len() > prefixes_max {
                 return Err(format!(
-                    "the ipBlock {cidr} has too many exceptions: it expands to more than {prefixes_max} prefixes"
+                    "the ipBlock {cidr} has too many exceptions: it expands to more than {prefixes_max} prefixes; use fewer exceptions"
                 ));
             }
         }

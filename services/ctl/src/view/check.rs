@@ -20,6 +20,18 @@ use observations::Standing;
 use crate::output::Document;
 use crate::table;
 
+/// The next step when one server's history is broken.
+const IF_DAMAGED: &str = "if the other servers pass this check, rebuild this one from them (see \"When a server loses its data\" in the \
+                          manual); if they fail too, please report it as a bug";
+
+/// The next step when two servers disagree.
+const IF_DIVERGED: &str = "rebuild the server that differs from the majority (see \"When a server loses its data\" in the manual), and \
+                           please report this as a bug";
+
+/// The next step when a server has gone backwards.
+const IF_ROLLED_BACK: &str = "unless you have just restarted, rebuilt or restored that server, check its disk and its log, and please \
+                              report this as a bug";
+
 /// The findings of `berthctl check`.
 #[derive(Debug, Serialize)]
 pub struct CheckReport {

@@ -115,9 +115,9 @@ impl Recovery {
             waiting: self.waiting.len() as u32,
             first: match known {
                 Some(node) => {
-                    name(*node).map_or_else(|| format!("node {node}"), |name| name.to_string())
+                    name(*node).map_or_else(|| format!("node with ID {node}"), |name| name.to_string())
                 }
-                None => "any nodes that joined after the backup".into(),
+                None => "any nodes that joined after the backup; if there are none, run `berthctl recover confirm --unknown-nodes`".into(),
             },
         }
     }

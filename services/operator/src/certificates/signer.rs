@@ -111,7 +111,7 @@ impl Signer {
                 info!(
                     name,
                     reason,
-                    "skipped a CertificateSigningRequest because Kubernetes rejected the update"
+                    "skipped a CertificateSigningRequest because Kubernetes rejected the update; no action is needed unless this repeats"
                 );
                 Ok(())
             }

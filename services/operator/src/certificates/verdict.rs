@@ -118,7 +118,7 @@ fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Re
     let request = CertificateSigningRequestParams::from_pem(&text).map_err(|error| {
         refusal(
             "Unreadable",
-            format!("cannot parse the certificate request: {error}"),
+            format!("cannot parse the certificate request: {error}; spec.request must be a PKCS #10 request in PEM format"),
         )
     })?;
     if !request.params.subject_alt_names.is_empty() {

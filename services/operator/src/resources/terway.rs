@@ -51,7 +51,8 @@ async fn look(theirs: &Resources, ours: &Resources) -> Result<Option<String>, Fa
         .await;
         if let Err(Failure::Refused(status)) = &copied {
             let note = format!(
-                "Berth cannot apply this PodNetworking, because Kubernetes rejected its berth.io copy: {}",
+                "Berth cannot apply this PodNetworking, because Kubernetes rejected its berth.io copy: {}; correct the PodNetworking \
+                 if this names one of its fields",
                 status.message
             );
             theirs.warn(original, "NotCopied", &note).await;

@@ -3,6 +3,8 @@
 use berth_proto::v1;
 use serde::Serialize;
 
+use super::IF_DAMAGED;
+
 /// One replica's.
 #[derive(Debug, Serialize)]
 pub struct HistoryCheck {
@@ -19,7 +21,11 @@ pub struct HistoryCheck {
 
 impl HistoryCheck {
     pub(super) fn findings(&self) -> Vec<String> {
-        let of_history = |what: &String| format!("{}, history: {what}", self.endpoint);
+        let endpoint = &self.endpoint;
+        let of_history = |what: &String| match self.finished {
+            true => format!("{endpoint}, history: {what}; {IF_DAMAGED}"),
+            false => format!("{endpoint}, history: {what}"),
+        };
         self.verdict.violations.iter().map(of_history).collect()
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use berth_proto::v1;
 
-use super::{CheckReport, ReplicaCheck};
+use super::{CheckReport, IF_DIVERGED, ReplicaCheck};
 
 /// Answers gathered until every replica has been seen at an index where another was seen too.
 #[derive(Debug, Default)]
@@ -101,7 +101,9 @@ impl Observations {
             }
             _ => format!("also has {others} on {interface}, which Berth did not assign to it"),
         };
-        self.differing.push(format!("node {node}: {whose} {what}"));
+        self.differing.push(format!(
+            "node {node}: {whose} {what}; unless you changed its addresses on purpose, re-create the pod"
+        ));
     }
 
     /// What is wrong with a pod's address or a node, in a sentence.
@@ -182,7 +184,8 @@ impl Observations {
             };
             for (other, other_said) in answers.filter(|(_, other_said)| *other_said != said) {
                 findings.push(format!(
-                    "R5: the ledgers of {first} and {other} differ at log index {index}: digest {} vs. {}, history hash {} vs. {}",
+                    "R5: the ledgers of {first} and {other} differ at log index {index}: digest {} vs. {}, history hash {} vs. {}; \
+                     {IF_DIVERGED}",
                     said.0, other_said.0, said.1, other_said.1
                 ));
             }
@@ -198,7 +201,8 @@ impl Observations {
             let term = standing.term;
             if let Some(other) = leaders.insert(term, endpoint) {
                 findings.push(format!(
-                    "R1: {other} and {endpoint} both claim to be the leader in Raft term {term}"
+                    "R1: {other} and {endpoint} both claim to be the leader in Raft term {term}; if both belong to the same cluster, \
+                     this is a bug in Berth; please report it"
                 ));
             }
         }
@@ -218,7 +222,8 @@ impl Observations {
             (Some(Ok(read)), Some((endpoint, standing))) if *read < standing.revision => {
                 let revision = standing.revision;
                 Some(format!(
-                    "R9: the servers returned outdated data: {endpoint} had applied revision {revision}, but a later read returned revision {read}"
+                    "R9: the servers returned outdated data: {endpoint} had applied revision {revision}, but a later read returned revision \
+                     {read}; if all endpoints belong to the same cluster, this is a bug in Berth; please report it"
                 ))
             }
             _ => None,
@@ -232,11 +237,12 @@ impl Observations {
         for (endpoint, (revision, answer)) in &self.hashes {
             match (answer, first) {
                 (Err(why), _) => findings.push(format!(
-                    "H1: cannot read revision {revision} from the history of {endpoint}: {why}"
+                    "H1: cannot read revision {revision} from the history of {endpoint}: {why}; run the check again, and read that \
+                     server's log if this persists"
                 )),
                 (Ok(chain), None) => first = Some((endpoint, chain)),
                 (Ok(chain), Some((other, known))) if chain != known => findings.push(format!(
-                    "H3: the histories of {other} and {endpoint} differ at revision {revision}: hash {known} vs. {chain}"
+                    "H3: the histories of {other} and {endpoint} differ at revision {revision}: hash {known} vs. {chain}; {IF_DIVERGED}"
                 )),
                 _ => {}
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::CheckReport;
+use super::{CheckReport, IF_ROLLED_BACK};
 use crate::moment::{Moment, zone};
 use crate::output::Document;
 
@@ -47,13 +47,14 @@ impl Watched {
             let reached = self.reached.entry(standing.member).or_default();
             if standing.term < reached.0 {
                 findings.push(format!(
-                    "R6: the Raft term of {endpoint} went backwards, from {} to {}; that server may have lost data",
+                    "R6: the Raft term of {endpoint} went backwards, from {} to {}; that server may have lost data; {IF_ROLLED_BACK}",
                     reached.0, standing.term
                 ));
             }
             if standing.leads && standing.revision < reached.1 {
                 findings.push(format!(
-                    "R3: the leader {endpoint} is at revision {}, although it had already applied revision {}; changes may have been lost",
+                    "R3: the leader {endpoint} is at revision {}, although it had already applied revision {}; changes may have been lost; \
+                     {IF_ROLLED_BACK}",
                     standing.revision, reached.1
                 ));
             }

@@ -70,7 +70,7 @@ fn slots_and_zones() {
     let said = cloud.refused(cloud.create(&["10.1.0.7"])).to_string();
     assert_eq!(
         said,
-        "node worker-9 has 2 of 2 ENIs for pods, and no room for another"
+        "node worker-9 has 2 of 2 ENIs for pods, and no room for another; new pods must wait until one ends, or run on another node"
     );
     let far = cloud.far_node();
     let refused = cloud.world.refused(Command::BeginJob(BeginJob {

@@ -259,7 +259,7 @@ fn a_full_node() {
     let refusal = world.refused(Command::Bind(bind.clone()));
     assert_eq!(
         refusal.to_string(),
-        "node worker-3 has 2 of 2 addresses in use, and no room for more"
+        "node worker-3 has 2 of 2 addresses in use, and no room for more; new pods must wait until one ends, or run on another node"
     );
     bind.addresses = vec![ip("10.0.0.6")];
     world.bind(bind);
