@@ -25,7 +25,7 @@ pub const STALE_AFTER_MS: u64 = 120_000;
 /// A source says something every ten seconds. What is older does not tell that nothing has changed.
 const FRESH_MS: u64 = 30_000;
 /// Epochs with a fencing token are above: those without one are milliseconds since 1970, or small numbers.
-pub(super) const FENCED: u64 = 1 << 42;
+pub const FENCED: u64 = 1 << 42;
 
 /// What Kubernetes says of one pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -224,7 +224,7 @@ fn known(
         Err(why) => why,
     };
     let decision = match lookup {
-        Lookup::Gone(version) if is_told => {
+        Lookup::Gone(version) if is_told && !unsaid::will_be_reported(add, version) => {
             return Ok(Known {
                 fact: unsaid::unnamed(add),
                 version: Some(version),

@@ -2,10 +2,11 @@
 //! the reason. A node's agent follows the same rule while no leader answers (`berth_domain::lending`).
 
 use super::{CLAIM_ANNOTATION, Known, STATIC_ANNOTATION, of_zone, wishes};
-use crate::facts::{Lookup, PodFact};
+use crate::facts::{FENCED, Lookup, PodFact};
 use crate::node::state::World;
 use crate::node::work::Add;
 use crate::release_policy;
+use berth_domain::command::FactsVersion;
 use berth_domain::id::VSwitchId;
 use berth_domain::lending::{may_be_of, may_forbid, may_rule};
 use berth_domain::row::{AllocationType, Node, PodNetworking, Policy};
@@ -41,6 +42,15 @@ pub(super) fn known(
         fact: Some(fact),
         ..Known::default()
     })
+}
+
+/// Whether the pod's absence from these facts means only that they are late, or that it was deleted.
+///
+/// The operator, whose epochs are fenced, reports every pod of the API server, but its watch may lag for a minute. Those pods have a UUID.
+/// The kubelet's static pods have a hash instead, and may never be reported.
+pub(super) fn will_be_reported(add: &Add, facts: FactsVersion) -> bool {
+    let groups = add.request.pod.uid.as_str().split('-');
+    facts.epoch >= FENCED && groups.map(str::len).eq([8, 4, 4, 4, 12])
 }
 
 /// What is known of a pod that no source names: its annotations, if its runtime says them.

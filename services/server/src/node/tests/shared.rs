@@ -2,7 +2,7 @@
 
 use super::world::{Play, told};
 use crate::engine::samples::*;
-use crate::facts::Session;
+use crate::facts::{FENCED, Session};
 use crate::failure::Failure;
 use berth_domain::command::*;
 use berth_domain::id::*;
@@ -87,6 +87,47 @@ fn pods_take_free_slots() {
     assert_eq!(first.claim.expect("static").to_string(), "one/web/web#0");
     drop(play.add(add_pod("c3", "n1", "api-a")));
     assert_eq!(play.asks().len(), 1, "a dynamic address is looked for");
+}
+
+/// Promise: while the operator's watch lags, a pod of the API server waits, and then gets its slot. A kubelet's static pod starts, and so
+/// does a pod that another kind of source has left out (controls).
+#[test]
+fn a_pod_waits_for_a_lagging_watch() {
+    const UUID: &str = "0b1c6a52-7f0e-4c1d-9a57-3e2f8d9b6c44";
+    const HASH: &str = "5d41402abc4b2a76b9719d911017c592";
+    for (epoch, uid, waits) in [
+        (FENCED, UUID, true),
+        (FENCED, HASH, false),
+        (2, UUID, false),
+    ] {
+        let (mut play, _) = playing(1, Overflow::Wait, &[]);
+        let mut session = play.begin_facts_in(epoch);
+        play.say(&mut session, Report::Synced(v1::FactsSynced {}));
+        let mut request = add_pod("c1", "n1", "web-6d4cf-x7k2p");
+        request.pod.uid = PodUid::new(uid).expect("a uid");
+        request.annotations = Some(Default::default());
+        let mut answer = play.add(request);
+        play.clock.advance(5_000);
+        play.say(&mut session, Report::Heartbeat(v1::FactsHeartbeat {}));
+        play.wake();
+        assert_eq!(play.asks().is_empty(), waits, "{epoch} {uid}");
+        if !waits {
+            continue;
+        }
+        let fact = v1::PodFact {
+            namespace: "web".into(),
+            name: "web-6d4cf-x7k2p".into(),
+            uid: uid.into(),
+            owner: WEB.into(),
+            ..v1::PodFact::default()
+        };
+        play.say(&mut session, Report::Pod(fact));
+        play.clock.advance(500);
+        play.wake();
+        assert_eq!(play.settle(), ["bind"]);
+        let bound = told(&mut answer).expect("told").expect("bound");
+        assert_eq!(address(&bound), ip("10.0.0.50"));
+    }
 }
 
 /// Promise: a repeat of an ADD, and a newer sandbox of the same pod, get the slot that the pod has, though a lower one is free by then.

@@ -289,11 +289,15 @@ impl Play {
     }
 
     pub fn begin_facts(&mut self) -> Session {
+        self.begin_facts_in(1)
+    }
+
+    pub fn begin_facts_in(&mut self, epoch: u64) -> Session {
         self.version = 0;
         let begin = v1::FactsBegin {
             cluster: "one".into(),
             source: "test".into(),
-            epoch: 1,
+            epoch,
             ..v1::FactsBegin::default()
         };
         self.facts.begin(&begin).expect("begins")
