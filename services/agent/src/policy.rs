@@ -66,8 +66,18 @@ impl Policy {
                     || state.revision >= generation && state.rules_of(pod).is_some()
             })
         };
-        if self.mode.is_some() {
-            drop(timeout(RULES_WITHIN, self.applied.subscribe().wait_for(is_ready)).await);
+        if self.mode.is_none() {
+            return;
+        }
+        let mut applied = self.applied.subscribe();
+        if timeout(RULES_WITHIN, applied.wait_for(is_ready))
+            .await
+            .is_err()
+        {
+            info!(
+                "pod {}/{} starts before its NetworkPolicy rules have reached this node; until they do, its traffic may be denied",
+                pod.namespace, pod.name
+            );
         }
     }
 

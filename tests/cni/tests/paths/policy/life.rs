@@ -11,9 +11,27 @@ use serde_json::json;
 
 use super::{guarded, reaches, until_cut_off};
 
+const STARTS_CLOSED: &str = "starts before its NetworkPolicy rules";
+
 fn assert_cut_off(from: &Running, to: &Running) {
     let names = (&from.pod.name, &to.pod.name);
     assert!(is_cut_off(from, to, to.addresses[0]), "{names:?}");
+}
+
+/// A new pod whose ADD has waited for its rules. On a busy machine the agent may give up waiting; it logs that, and
+/// another pod is tried.
+fn run_with_rules(world: &World, kubernetes: &Kubernetes, at: usize, app: &str) -> Running {
+    let (node, mut started, mut tries) = (&world.nodes[at], None, 0);
+    until("the rules arrive while an ADD waits", || {
+        tries += 1;
+        let name = format!("{app}-{tries}");
+        started = Some(kubernetes.run(world, at, &name, app));
+        !node
+            .agent
+            .log()
+            .contains(&format!("/{name} {STARTS_CLOSED}"))
+    });
+    started.expect("it was waited for")
 }
 
 /// Promise: the rules are in the kernel when ADD returns. The agent is frozen at that moment, and the node admits its own new client.
@@ -24,12 +42,12 @@ fn add_returns_after_the_rules() {
         let [db, web, other] = guarded(&world, &kubernetes);
         until_cut_off(&other, &db);
         let agent = &world.nodes[0].agent;
-        let second = kubernetes.run(&world, 0, "db-2", "db");
+        let second = run_with_rules(&world, &kubernetes, 0, "db");
         agent.signal(Signal::STOP);
         assert_cut_off(&other, &second);
         reaches(&web, &second);
         agent.signal(Signal::CONT);
-        let client = kubernetes.run(&world, 0, "web-2", "web");
+        let client = run_with_rules(&world, &kubernetes, 0, "web");
         agent.signal(Signal::STOP);
         reaches(&client, &db);
         agent.signal(Signal::CONT);
@@ -59,6 +77,8 @@ fn an_unknown_pod_starts_closed() {
 
     let annotated = json!({"runtimeConfig": {"io.kubernetes.cri.pod-annotations": {}}});
     let late = world.nodes[0].run_with(Pod::new("late"), &annotated);
+    let log = world.nodes[0].agent.log();
+    assert!(log.contains(&format!("/late {STARTS_CLOSED}")), "{log}");
     assert_cut_off(&old, &late);
     reaches(&late, &old);
     kubernetes.report([pod(0, "late", &[])]);
@@ -96,6 +116,8 @@ fn the_next_holder_inherits_nothing() {
     });
     let heir = world.nodes[0].run_with(heir, &asked);
     assert_eq!(heir.addresses, web.addresses);
+    // Its ADD waits until the node of `db` has heard of the addresses' new holder.
+    run_with_rules(&world, &kubernetes, 1, "marker");
     assert_cut_off(&heir, &db);
     kubernetes.report([gone(pod(0, "web", &[])), pod(0, "heir", &[("app", "web")])]);
     reaches(&heir, &db);
