@@ -42,5 +42,6 @@ chmod +x root/init
 (cd root && find . | cpio --create --format=newc --quiet) > initramfs
 
 # Without random addresses qemu translates each program once, not at each start.
-timeout --foreground 1200 qemu-system-x86_64 -accel tcg -m 2048 -nodefaults -display none -serial stdio -no-reboot \
+# With -icount the guest's clock counts its instructions and skips its idle time, so a busy host cannot make a deadline pass in there.
+timeout --foreground 2400 qemu-system-x86_64 -accel tcg -icount shift=0,sleep=off -m 2048 -nodefaults -display none -serial stdio -no-reboot \
   -kernel "$kernel"/boot/vmlinuz-* -initrd initramfs -append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off cryptomgr.notests no_timer_check norandmaps'
