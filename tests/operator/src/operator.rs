@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use crate::wait::until;
 
-/// The shortest that the operator takes: tests wait for it.
-const LEASE_SECONDS: &str = "2";
+/// Tests wait until it runs out. A shorter one is lost when a busy machine stalls.
+const LEASE_SECONDS: &str = "10";
 
 /// One process; killed and waited for when the value goes.
 pub struct Operator {

@@ -84,7 +84,7 @@ pub struct Arguments {
     /// Where the whole report goes, for programs
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Writes a Markdown page of everything there, as loadtest/RESULTS.md is one
+    /// Where the whole report goes, as a Markdown page
     #[arg(long, value_name = "FILE")]
     results: Option<PathBuf>,
 }

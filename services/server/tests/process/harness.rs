@@ -244,10 +244,16 @@ pub async fn refused_add(
     allocator: &mut AllocatorClient<Channel>,
     request: v1::AllocateRequest,
 ) -> Status {
+    refused_call(async || allocator.allocate(request.clone()).await).await
+}
+
+/// The same for any call that waits.
+pub async fn refused_call<T: std::fmt::Debug>(
+    mut call: impl AsyncFnMut() -> Result<T, Status>,
+) -> Status {
     let end = Instant::now() + PATIENCE;
     loop {
-        let answer = allocator.allocate(request.clone()).await;
-        let status = answer.expect_err("the ADD is refused");
+        let status = call().await.expect_err("the call is refused");
         if refusal(&status).code() != v1::RefusalCode::OutcomeUnknown {
             return status;
         }

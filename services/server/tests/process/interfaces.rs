@@ -281,10 +281,7 @@ async fn a_static_pod_keeps_the_address_of_each_interface() {
     for one in &mut hasty.interfaces {
         one.deadline_ms = 3_000;
     }
-    let refused = allocator
-        .allocate_all(hasty)
-        .await
-        .expect_err("net1 is held");
+    let refused = refused_call(async || allocator.allocate_all(hasty.clone()).await).await;
     assert!(refused.message().contains("db-0@net1"), "{refused:?}");
     assert_eq!(bound(&mut admin).await, ["one/net1"]);
 
