@@ -11,6 +11,8 @@ use std::collections::BTreeSet;
 
 /// Instance types that one call may name.
 const TYPES_PER_CALL: usize = 10;
+/// Instances or security groups that one call may name.
+const IDS_PER_CALL: usize = 100;
 /// So many pages are read of one list; a cloud that always names a next one must not hold us for ever.
 const PAGES: usize = 200;
 
@@ -35,13 +37,12 @@ pub(super) async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
 
 impl Looks<'_> {
     async fn instances(&mut self, question: &Question) {
-        if question.instances.is_empty() {
-            return;
-        }
-        let instances = question.instances.clone();
-        let body = self.asked(Call::DescribeInstances { instances }).await;
-        if let Some(Body::Instances(instances)) = body {
-            self.seen.instances = instances;
+        for instances in question.instances.chunks(IDS_PER_CALL) {
+            let instances = instances.to_vec();
+            let body = self.asked(Call::DescribeInstances { instances }).await;
+            if let Some(Body::Instances(instances)) = body {
+                self.seen.instances.extend(instances);
+            }
         }
     }
 
@@ -95,19 +96,19 @@ impl Looks<'_> {
     }
 
     async fn security_groups(&mut self, question: &Question) {
-        if question.security_groups.is_empty() {
-            return;
+        for groups in question.security_groups.chunks(IDS_PER_CALL) {
+            let call = |page| Call::DescribeSecurityGroups {
+                groups: groups.to_vec(),
+                vpc: None,
+                page,
+            };
+            let found = self.pages(call, |body| match body {
+                Body::SecurityGroups(page) => Some(page),
+                _ => None,
+            });
+            let found = found.await;
+            self.seen.security_groups.extend(found);
         }
-        let call = |page| Call::DescribeSecurityGroups {
-            groups: question.security_groups.clone(),
-            vpc: None,
-            page,
-        };
-        let found = self.pages(call, |body| match body {
-            Body::SecurityGroups(page) => Some(page),
-            _ => None,
-        });
-        self.seen.security_groups = found.await;
     }
 
     /// The ENIs of all VPCs that were seen, and one of them alone.

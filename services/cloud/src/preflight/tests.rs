@@ -147,3 +147,21 @@ fn vswitches_are_found() {
     let (seen, _) = asked(&cloud, &question("i-g7", &[], "sg-built-in"));
     assert!(seen.vswitches.len() > 1);
 }
+
+/// Promise: more instances and security groups than one call may name are all looked up.
+#[test]
+fn long_lists_take_several_calls() {
+    let mut question = question("i-g7", &["vsw-i"], "sg-built-in");
+    for number in 0..100 {
+        let instance = InstanceId::new(format!("i-absent{number}")).unwrap();
+        question.instances.insert(0, instance);
+        let group = SecurityGroupId::new(format!("sg-absent{number}")).unwrap();
+        question.security_groups.insert(0, group);
+    }
+    let (seen, missing) = asked(&Direct::new(None), &question);
+    assert_eq!((seen.instances.len(), seen.security_groups.len()), (1, 1));
+    assert!(
+        missing.iter().all(|one| one.contains("-absent")),
+        "{missing:?}"
+    );
+}
