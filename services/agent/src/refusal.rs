@@ -24,7 +24,9 @@ pub fn of_error(error: Error) -> Box<Refusal> {
         } if refusal.code() != RefusalCode::NotLeader => refusal,
         error @ (Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => refusal(
             RefusalCode::Unavailable,
-            format!("{error}; check that the Berth servers are running, and that this node can reach them"),
+            format!(
+                "{error}; check that the Berth servers are running, and that this node can reach them"
+            ),
         ),
         error => refusal(RefusalCode::Unavailable, error.to_string()),
     }

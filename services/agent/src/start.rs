@@ -71,7 +71,9 @@ pub enum Error {
     #[error("the agent cannot start: {0}")]
     System(#[from] io::Error),
     /// The socket broke.
-    #[error("the agent stopped because it cannot serve CNI calls on its socket (--socket): {0}; start the agent again")]
+    #[error(
+        "the agent stopped because it cannot serve CNI calls on its socket (--socket): {0}; start the agent again"
+    )]
     Serve(#[from] tonic::transport::Error),
 }
 

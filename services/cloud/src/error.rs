@@ -174,8 +174,12 @@ impl Cause {
                 "; detach ENIs that the instance does not need, or use a larger instance type"
             }
             Self::SecurityGroupLimit => "; use another security group, or request a higher quota",
-            Self::AddressTaken => "; if a pod needs that very address, free it in the cloud console",
-            Self::AddressInvalid => "; check that the vSwitch has the same CIDR in Berth as in the cloud",
+            Self::AddressTaken => {
+                "; if a pod needs that very address, free it in the cloud console"
+            }
+            Self::AddressInvalid => {
+                "; check that the vSwitch has the same CIDR in Berth as in the cloud"
+            }
             Self::EniAddressLimit | Self::AddressNotThere | Self::NoSuchEni | Self::WrongState => {
                 "; if this persists, run `berthctl check --cloud`"
             }

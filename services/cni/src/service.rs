@@ -63,7 +63,9 @@ impl From<berth_client::Error> for Error {
                 "; check that Berth is running, and that this node can connect to it"
             }
             E::OutcomeUnknown { .. } => "; try again",
-            E::Protocol { .. } => "; check the endpoint, and that berth-cni has the same version as the servers",
+            E::Protocol { .. } => {
+                "; check the endpoint, and that berth-cni has the same version as the servers"
+            }
             _ => "",
         };
         let message = format!("{error}{next}");

@@ -31,7 +31,13 @@ impl Kubectl {
     /// The same as JSON.
     pub fn json(&self, arguments: &[&str]) -> Result<Value, Error> {
         let said = self.run(&[arguments, &["--output", "json"]].concat())?;
-        serde_json::from_slice(&said).map_err(Error::Json)
+        serde_json::from_slice(&said).map_err(|error| {
+            let command = arguments.join(" ");
+            Error::with_remedy(
+                format!("kubectl's output is not JSON: {error}"),
+                format!("inspect it with `kubectl {command} --output json`"),
+            )
+        })
     }
 
     /// Makes an object.

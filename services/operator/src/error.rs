@@ -55,7 +55,9 @@ pub enum Error {
     #[error("cannot set up logging and tracing")]
     Telemetry(#[from] berth_telemetry::Error),
     /// The listener for metrics and probes.
-    #[error("cannot listen on {address} for metrics and health probes (choose another address, or free the port)")]
+    #[error(
+        "cannot listen on {address} for metrics and health probes (choose another address, or free the port)"
+    )]
     Listen {
         /// As given.
         address: std::net::SocketAddr,

@@ -35,10 +35,14 @@ use crate::codec;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The disk, or what is on it.
-    #[error("cannot read or write the history in the data directory (check its disk and free space)")]
+    #[error(
+        "cannot read or write the history in the data directory (check its disk and free space)"
+    )]
     Store(#[from] berth_store::Error),
     /// A stored group that this version cannot read.
-    #[error("cannot decode the history event at revision {revision} (run the same berthd version as the other servers)")]
+    #[error(
+        "cannot decode the history event at revision {revision} (run the same berthd version as the other servers)"
+    )]
     Group {
         /// Which.
         revision: u64,

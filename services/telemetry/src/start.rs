@@ -115,7 +115,10 @@ impl Drop for Guard {
         if let Some(exporter) = self.exporter.take()
             && let Err(reason) = exporter.finish()
         {
-            tracing::warn!(reason, "cannot export the remaining traces at shutdown; only these traces are lost, and no action is needed");
+            tracing::warn!(
+                reason,
+                "cannot export the remaining traces at shutdown; only these traces are lost, and no action is needed"
+            );
         }
     }
 }

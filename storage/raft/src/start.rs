@@ -73,10 +73,14 @@ pub enum Error {
     #[error("cannot read the data directory")]
     Store(#[from] log_store::Error),
     /// The machine refused its snapshot.
-    #[error("cannot load the ledger from the raft snapshot")]
+    #[error(
+        "cannot load the ledger from the raft snapshot (run the berthd version that wrote it, or start with --rejoin to join as a new member)"
+    )]
     Machine(#[from] state_machine::Error),
     /// Replaying the log failed.
-    #[error("cannot replay the raft log")]
+    #[error(
+        "cannot replay the raft log (run the berthd version that wrote it, or start with --rejoin to join as a new member)"
+    )]
     Replay(#[source] Box<Fatal>),
 }
 

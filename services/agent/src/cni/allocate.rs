@@ -34,8 +34,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 /// A choice that is begun later would have no time to be answered.
 const CHOICE_WITHIN: Duration = Duration::from_millis(500);
 
-const SUPERSEDED: &str =
-    "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
+const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
      needed";
 
 pub(super) async fn run(
@@ -181,8 +180,9 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<AllocateRespo
 pub(super) fn no_session(agent: &Agent) -> Box<Refusal> {
     let session = agent.session.state.borrow();
     let trouble = session.trouble().unwrap_or("the agent is still connecting");
-    let message =
-        format!("berth-agent on this node has no session with the Berth servers: {trouble}. The agent keeps trying to open one");
+    let message = format!(
+        "berth-agent on this node has no session with the Berth servers: {trouble}. The agent keeps trying to open one"
+    );
     refusal(RefusalCode::Unavailable, message)
 }
 

@@ -57,7 +57,8 @@ async fn check(path: &Path) -> io::Result<()> {
 pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStream>> {
     let own = rustix::process::geteuid().as_raw();
     let accepted = tokio_stream::wrappers::UnixListenerStream::new(listener);
-    tokio_stream::StreamExt::filter(accepted, move |connection| match connection {
+    tokio_stream::StreamExt::filter(accepted, move |connection| {
+        match connection {
         Ok(stream) => stream.peer_cred().is_ok_and(|peer| {
             let welcome = may_ask(peer.uid(), own);
             if !welcome {
@@ -71,6 +72,7 @@ pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStre
             welcome
         }),
         Err(_) => true,
+    }
     })
 }
 

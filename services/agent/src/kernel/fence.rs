@@ -122,7 +122,7 @@ impl Fences {
         for key in others {
             info!(
                 container = key.container_id,
-                "the pod's static address is no longer assigned to this node; blocking its traffic. If the pod still exists, delete it"
+                "the pod's static address is no longer assigned to this node; blocking its traffic. If the pod still runs here, delete it"
             );
             self.forget(&key);
         }

@@ -181,7 +181,8 @@ async fn take_over(agent: &Arc<Agent>, response: OpenSessionResponse) -> bool {
                 if let Err(reason) = fence(fences, key, allocation) {
                     warn!(
                         container = key.container_id,
-                        reason, "cannot apply the vSwitch's fencing mode to a pod's static address; re-create the pod"
+                        reason,
+                        "cannot apply the vSwitch's fencing mode to a pod's static address; re-create the pod"
                     );
                 }
             }
@@ -326,7 +327,7 @@ fn confirm(agent: &Agent, response: RenewSessionResponse) -> News {
         warn!(
             container = key.container_id,
             "the servers have released this pod's static address, because the pod was reported gone; blocking its traffic. If the pod is \
-             still running, delete it"
+             still running here, delete it"
         );
     }
     // Before anything is opened.

@@ -60,7 +60,9 @@ pub enum Error {
     )]
     Full,
     /// The disk.
-    #[error("cannot save the request in berth-agent's --state-dir: {0}; check the disk that holds that directory")]
+    #[error(
+        "cannot save the request in berth-agent's --state-dir: {0}; check the disk that holds that directory"
+    )]
     Disk(#[from] io::Error),
 }
 

@@ -175,8 +175,7 @@ impl Client {
         }
         // A key with characters that no header may have: nothing was sent, and nothing of it is said.
         let unfit = |_| {
-            let message =
-                "the credentials contain characters that are not allowed in an HTTP header; check the ALIBABA_CLOUD_* variables for line \
+            let message = "the credentials contain characters that are not allowed in an HTTP header; check the ALIBABA_CLOUD_* variables for line \
                  breaks";
             Error::of(request.action, Cause::Credentials, message)
         };

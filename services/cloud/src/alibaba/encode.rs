@@ -87,8 +87,10 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
 /// Refuses a list that is empty or too long.
 fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     match count {
-        0 => Err(format!("at least one {what} is required; if your pool or PodNetworking lists none, add one, otherwise report this as a \
-            bug in Berth")),
+        0 => Err(format!(
+            "at least one {what} is required; if your pool or PodNetworking lists none, add one, otherwise report this as a \
+            bug in Berth"
+        )),
         _ => at_most(what, count, most),
     }
 }

@@ -132,7 +132,8 @@ impl Client {
                 .map(|probe| scope.spawn(move || probe.failure_by(deadline)));
             let running: Vec<_> = running.collect();
             let join = |one: thread::ScopedJoinHandle<'_, _>| {
-                one.join().unwrap_or(Some("the probe crashed; run the test again".to_owned()))
+                one.join()
+                    .unwrap_or(Some("the probe crashed; run the test again".to_owned()))
             };
             running.into_iter().map(join).collect()
         });

@@ -74,9 +74,7 @@ async fn stream(mut pages: Pages<'_>, mut page: Events) -> Result<Printed, Error
         }
         let next = pages.next().await;
         (page, goes_on) = next.inspect_err(|_| {
-            note(
-                "berthctl: the export was interrupted, so the output is incomplete; run it again",
-            )
+            note("berthctl: the export was interrupted, so the output is incomplete; run it again")
         })?;
     }
     page.answer.groups.clear();

@@ -139,7 +139,8 @@ impl Importer<'_> {
         };
         let standing = self.session.client().who_has(request).await?;
         if standing.vswitch.is_empty() {
-            let why = "no vSwitch contains this address, so Berth never gives it out; it needs no import";
+            let why =
+                "no vSwitch contains this address, so Berth never gives it out; it needs no import";
             return Ok(Some((Outcome::Outside, why.to_owned())));
         }
         if standing.state() == v1::AddressState::Excluded {

@@ -104,8 +104,10 @@ impl Restore {
             .collect();
         let recovery = task.run(servers)?.map_err(|reason| {
             let next = match others.is_empty() {
-                true => "copy another backup file to the backup location, and name it with --backup"
-                    .to_owned(),
+                true => {
+                    "copy another backup file to the backup location, and name it with --backup"
+                        .to_owned()
+                }
                 false => format!("choose another backup with --backup: {}", others.join(", ")),
             };
             Error::with_remedy(reason, next)

@@ -25,10 +25,10 @@ impl Document for v1::GetRecoveryResponse {
         };
         if !self.strays.is_empty() {
             text.push_str(
-                "\n\nThese pods use addresses that the ledger could not assign to them. Berth gives these addresses to no other \
-                 pod until the listed pod ends:\n",
+                "\n\nThese pods run with addresses that Berth could not record as theirs. Re-create them when you can; until \
+                 then, Berth gives their addresses to no other pod:\n",
             );
-            let header = &["NODE", "POD", "ADDRESSES", "WHY", "SINCE"];
+            let header = &["NODE", "POD", "ADDRESSES", "WHY", "SINCE REVISION"];
             text.push_str(&table::columns(header, self.strays.iter().map(stray)));
         }
         text

@@ -246,7 +246,10 @@ fn check_exclusions(exclusions: &[AddressRange], row: &VSwitch) -> Result<(), Re
             let (field, ..) = fields(subnet.family());
             return Err(invalid(
                 field,
-                format!("{} has no address left after the exclusions; use a larger CIDR, or exclude less", subnet.cidr),
+                format!(
+                    "{} has no address left after the exclusions; use a larger CIDR, or exclude less",
+                    subnet.cidr
+                ),
             ));
         }
     }

@@ -31,7 +31,9 @@ pub enum Obstacle {
         ipv6: u32,
     },
     /// In exclusive mode one is enough.
-    #[error("does not support IPv6 addresses on ENIs, which dual stack needs; use another instance type, or IPv4 only")]
+    #[error(
+        "does not support IPv6 addresses on ENIs, which dual stack needs; use another instance type, or IPv4 only"
+    )]
     Ipv6Missing,
     /// Dual stack, and nobody has said.
     #[error(

@@ -241,15 +241,31 @@ impl Cause {
     /// For people.
     pub fn words(self) -> &'static str {
         match self {
-            Self::Unknown => "it is unknown whether the cloud API call took effect; Berth finds out by itself",
-            Self::AddressTaken => "an address is already in use in the cloud; see `berthctl check --cloud`",
-            Self::VSwitchFull => "the vSwitch has no address left; add a vSwitch to the pool or PodNetworking",
+            Self::Unknown => {
+                "it is unknown whether the cloud API call took effect; Berth finds out by itself"
+            }
+            Self::AddressTaken => {
+                "an address is already in use in the cloud; see `berthctl check --cloud`"
+            }
+            Self::VSwitchFull => {
+                "the vSwitch has no address left; add a vSwitch to the pool or PodNetworking"
+            }
             Self::Quota => "a cloud quota is exhausted; `berthctl cloud status` shows which one",
-            Self::SecurityGroup => "the security group does not exist or is full; check the security groups of the pool or PodNetworking",
-            Self::Elsewhere => "the instance or vSwitch does not exist, or is in another zone; check both in the cloud console",
-            Self::WrongState => "the ENI's current state does not allow this operation; Berth retries by itself",
-            Self::Credentials => "the cloud rejected the credentials; check the servers' cloud credentials and their permissions",
-            Self::Other => "the cloud rejected the request; see `berthctl cloud status` for the reason",
+            Self::SecurityGroup => {
+                "the security group does not exist or is full; check the security groups of the pool or PodNetworking"
+            }
+            Self::Elsewhere => {
+                "the instance or vSwitch does not exist, or is in another zone; check both in the cloud console"
+            }
+            Self::WrongState => {
+                "the ENI's current state does not allow this operation; Berth retries by itself"
+            }
+            Self::Credentials => {
+                "the cloud rejected the credentials; check the servers' cloud credentials and their permissions"
+            }
+            Self::Other => {
+                "the cloud rejected the request; see `berthctl cloud status` for the reason"
+            }
         }
     }
 }

@@ -87,7 +87,7 @@ impl Kind {
                  its last pod is gone"
             }
             Self::Elsewhere => {
-                "reattach the ENI to its node's instance in the cloud console, or delete the pods that use it"
+                "if pods use the ENI, reattach it to its node's instance in the cloud console, or delete those pods"
             }
             Self::Untagged => {
                 "restore its tags, or drain the node and delete the ENI yourself; until then, Berth does not change this ENI or put new \

@@ -30,7 +30,9 @@ pub enum Error {
     #[error("the client certificate cannot be read; issue a new one")]
     Unreadable,
     /// More than one URI name: which one counts would be a guess.
-    #[error("the client certificate has {0} URI names (SANs); at most one is allowed, so reissue it with one")]
+    #[error(
+        "the client certificate has {0} URI names (SANs); at most one is allowed, so reissue it with one"
+    )]
     Ambiguous(usize),
     /// No name of the form needed.
     #[error(

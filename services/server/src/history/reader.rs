@@ -420,11 +420,17 @@ pub(crate) async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
     let result = tokio::task::spawn_blocking(read).await;
-    result.unwrap_or_else(|error| Err(unavailable(format!("reading the history failed: {error}; try again, and report a bug if it recurs"))))
+    result.unwrap_or_else(|error| {
+        Err(unavailable(format!(
+            "reading the history failed: {error}; try again, and report a bug if it recurs"
+        )))
+    })
 }
 
 pub(crate) fn unreadable(error: berth_store::Error) -> Failure {
-    unavailable(format!("the history cannot be read: {error}; try another server, and check this server's disk"))
+    unavailable(format!(
+        "the history cannot be read: {error}; try another server, and check this server's disk"
+    ))
 }
 
 fn unavailable(reason: String) -> Failure {

@@ -164,8 +164,10 @@ fn check_type(wish: &Wish<'_>, node: &Node, pool: Option<&Arc<NodePool>>) -> Res
         ),
     };
     let ((what, name), kind) = (&wish.by, kind.name());
-    let reason = format!("{what} {name} requires ENI type {kind}, but {has}; schedule the pod on a node that provides this type (see \
-        `berthctl pool list`)");
+    let reason = format!(
+        "{what} {name} requires ENI type {kind}, but {has}; schedule the pod on a node that provides this type (see \
+        `berthctl pool list`)"
+    );
     Err(invalid("eni_type", reason))
 }
 

@@ -365,7 +365,9 @@ impl Running {
         self.closing.send_replace(true);
         let drained = timeout(DRAIN, futures::future::join_all(self.doors)).await;
         if drained.is_err() {
-            warn!("some requests did not finish in time for the shutdown and were cancelled; no action is needed on this server");
+            warn!(
+                "some requests did not finish in time for the shutdown and were cancelled; no action is needed on this server"
+            );
         }
         for task in self.helpers.iter().chain(&self.peers) {
             task.abort();

@@ -168,9 +168,7 @@ pub enum ChangeRefused {
     #[error("member {0} is already in the cluster")]
     AlreadyMember(u64),
     /// There is nobody to change.
-    #[error(
-        "member {0} is not in the cluster; `berthctl member list` shows the members"
-    )]
+    #[error("member {0} is not in the cluster; `berthctl member list` shows the members")]
     NotMember(u64),
     /// Only learners are promoted.
     #[error("member {0} is already a voter; only a learner can be promoted")]

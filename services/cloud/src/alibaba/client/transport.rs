@@ -122,8 +122,12 @@ impl Transport {
         if let Some(connection) = self.rested(endpoint) {
             return Ok((connection, false));
         }
-        let not_sent = |why: String| Failure::NotSent(format!("cannot reach {endpoint}: {why}; if this persists, check DNS and the \
-            firewall"));
+        let not_sent = |why: String| {
+            Failure::NotSent(format!(
+                "cannot reach {endpoint}: {why}; if this persists, check DNS and the \
+            firewall"
+            ))
+        };
         let connected = timeout(CONNECT_LIMIT, self.connect(endpoint)).await;
         let connected = connected.unwrap_or_else(|_| {
             let seconds = CONNECT_LIMIT.as_secs();

@@ -38,7 +38,7 @@ impl Sheet {
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let (_, separator, place) = best.ok_or((
             "has no header with a column for addresses, subnets or pods".to_owned(),
-            "name such a column address, range, cidr or pod; see `berthctl import csv --help`",
+            "give that column the header \"address\", \"range\", \"cidr\" or \"pod\"; see `berthctl import csv --help`",
         ))?;
         let mut rows: Vec<Record> = records(&text, separator).collect();
         if let Some((number, _)) = rows.pop().filter(|(_, cells)| *cells != [END]) {

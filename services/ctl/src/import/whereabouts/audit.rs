@@ -248,7 +248,9 @@ fn compare_reservations<'a>(
             plan.note(
                 Kind::Mismatch,
                 Some(one.address),
-                format!("IPPool {pool} allocates this address to pod {pod}, but {why}; {PODS_DECIDE}"),
+                format!(
+                    "IPPool {pool} allocates this address to pod {pod}, but {why}; {PODS_DECIDE}"
+                ),
             );
         }
         for one in own {

@@ -88,7 +88,7 @@ impl Conducting {
                 "; if the instance was released, run `berthctl node remove NODE --confirmed-dead` for its node"
             }
             CloudCause::VSwitchFull => {
-                "; add a vSwitch to the node's pool (spec.vSwitchOptions of its NodePool object, or without one `berthctl pool set POOL \
+                "; add a vSwitch to the node's pool (spec.vSwitchOptions of its NodePool object, or, if there is none, `berthctl pool set POOL \
                  --vswitch NAME`, naming all its vSwitches)"
             }
             CloudCause::EniQuota => {

@@ -37,6 +37,8 @@ pub(super) async fn plan(
         }
     });
     planned.await.map_err(|error| Failure::Unavailable {
-        reason: format!("cannot compute the repair plan: {error}; try again, and report a bug if it recurs"),
+        reason: format!(
+            "cannot compute the repair plan: {error}; try again, and report a bug if it recurs"
+        ),
     })
 }

@@ -84,7 +84,7 @@ fn check<'a>(
     if node.pool.is_some() && definition.limits().is_some() {
         return Err(refused(format!(
             "{key} has a range start, end or exclusions, which are unsupported on node {} because it uses ENIs; exclude the addresses in \
-             the vSwitch instead (spec.exclude of its VSwitch object, or without one `berthctl vswitch set {} --add-exclude RANGE`)",
+             the vSwitch instead (spec.exclude of its VSwitch object, or, if there is none, `berthctl vswitch set {} --add-exclude RANGE`)",
             node.name, row.name
         )));
     }

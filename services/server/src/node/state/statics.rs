@@ -156,7 +156,10 @@ impl NodeState {
         out: &mut Vec<Out>,
     ) -> Failure {
         let node = world.view.node_by_id(from.node);
-        let name = node.map_or_else(|| format!("with ID {}", from.node), |node| node.name.to_string());
+        let name = node.map_or_else(
+            || format!("with ID {}", from.node),
+            |node| node.name.to_string(),
+        );
         let waits = Failure::Unavailable {
             reason: format!(
                 "the address of claim {} is being moved from node {name}; the pod gets it when the cloud has finished",

@@ -149,8 +149,10 @@ impl NodeState {
             };
         }
         Failure::Unavailable {
-            reason: format!("node {name} is waiting for the cloud to assign addresses to its ENIs; if this persists, see `berthctl job \
-                list`"),
+            reason: format!(
+                "node {name} is waiting for the cloud to assign addresses to its ENIs; if this persists, see `berthctl job \
+                list`"
+            ),
         }
     }
 

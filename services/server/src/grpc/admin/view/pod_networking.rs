@@ -52,7 +52,10 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let selector = &spec.selector;
     let mut said = Vec::new();
     if !selector.match_all && selector.pods.is_none() && selector.namespaces.is_none() {
-        said.push("the rule has no selector, so it matches no pods; add a pod or namespace selector".into());
+        said.push(
+            "the rule has no selector, so it matches no pods; add a pod or namespace selector"
+                .into(),
+        );
     } else if let Some(first) = shadowed_by(ledger, row) {
         said.push(format!(
             "the rule never applies, because rule {} comes first and selects all of its pods; raise this rule's priority, or delete one of the two",
@@ -78,7 +81,7 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let has_trunks = { ledger.node_pools() }.any(|pool| pool.mode == NodeMode::SharedTrunk);
     if !groups.is_empty() && !has_trunks && !pools.any(|pool| pool.security_groups == *groups) {
         said.push("no node pool has the rule's security groups, so the pods that it selects cannot get an address; change the rule's \
-            groups, or add a pool that has them or trunk ENIs".into());
+            groups, or add a pool with these groups or with trunk ENIs".into());
     }
     let mut pools = ledger.node_pools();
     let has_type = match spec.eni_type {
