@@ -3,7 +3,7 @@
 //! Pure. What a job works on, or has worked on since the look began, is left out: there the two may differ for a moment. But a lost
 //! tag is said of everything.
 
-use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
+use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus, Tags};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::id::EniNumber;
@@ -21,8 +21,8 @@ pub struct Audit {
     pub enis: Vec<CloudEni>,
     /// ENIs that a job has worked on since.
     pub touched: BTreeSet<EniNumber>,
-    /// ENIs that lack a tag which they have to have.
-    pub untagged: BTreeSet<EniNumber>,
+    /// The ENIs that lack a required tag, each with the tags that it lacks.
+    pub untagged: BTreeMap<EniNumber, Tags>,
     /// ENIs without a row, and since when they were seen; monotonic.
     pub orphans: BTreeMap<CloudEniId, u64>,
 }
@@ -90,7 +90,7 @@ impl Kind {
                 "if pods use the ENI, reattach it to its node's instance in the cloud console, or delete those pods"
             }
             Self::Untagged => {
-                "restore its tags, or drain the node and delete the ENI yourself; until then, Berth does not change this ENI or put new \
+                "add these tags in the cloud console, or drain the node and delete the ENI yourself; until then, Berth does not change this ENI or put new \
                  pods on it"
             }
             Self::Missing => {
@@ -200,9 +200,9 @@ pub fn compare(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     for eni in ledger.enis() {
         // Also where a job works: it waits for the tag.
         if let Some(there) = eni.id.as_ref().and_then(|id| cloud.get(id.as_str()))
-            && audit.untagged.contains(&eni.number)
+            && let Some(lacking) = audit.untagged.get(&eni.number)
         {
-            found.push(untagged(there));
+            found.push(untagged(there, lacking));
         }
         let (Some(id), false) = (&eni.id, is_worked_on(ledger, audit, eni)) else {
             continue;
@@ -275,17 +275,14 @@ fn vanished(ledger: &Ledger, eni: &Eni, id: &str) -> Difference {
     }
 }
 
-fn untagged(there: &CloudEni) -> Difference {
-    let tags = there
-        .tags
-        .iter()
-        .map(|(key, value)| format!("{key}={value}"));
+fn untagged(there: &CloudEni, lacking: &Tags) -> Difference {
+    let tags = lacking.iter().map(|(key, value)| format!("{key}={value}"));
     Difference {
         kind: Kind::Untagged,
         eni: there.id.to_string(),
         address: None,
         what: format!(
-            "lacks a required tag; its tags are: {}",
+            "lacks required tags: {}",
             tags.collect::<Vec<_>>().join(", ")
         ),
     }

@@ -178,10 +178,24 @@ async fn an_eni_without_its_tag_is_left_alone() {
         own.next().expect("there").addresses.len()
     };
     assert_eq!(own(world.enis().await), 3, "nothing was taken off");
-    let tags: Vec<(String, String)> = tags.into_iter().collect();
+    let tags = tags_to_add(&world, &alone).await;
     world.cloud.with(|cloud| cloud.retag(&alone, &tags));
     world
         .until("it is Berth's again", async || !differs("untagged").await)
         .await;
     world.agree().await;
+}
+
+/// The tags that `berthctl check --cloud` tells an administrator to add to the ENI.
+async fn tags_to_add(world: &World, eni: &str) -> Vec<(String, String)> {
+    let request = v1::CompareCloudRequest::default();
+    let compared = world.client.compare_cloud(request).await.expect("compared");
+    let mut differences = compared.differences.iter();
+    let found = differences.find(|one| one.kind == "untagged" && one.eni == eni);
+    let message = &found.expect("reported").what;
+    let list = message.strip_prefix("lacks required tags: ");
+    let tags = list.expect("a list").split(", ");
+    tags.map(|tag| tag.split_once('=').expect("a key and a value"))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
 }

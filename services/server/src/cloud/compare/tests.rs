@@ -84,7 +84,7 @@ impl World {
     fn said_after(
         &self,
         enis: Vec<CloudEni>,
-        (touched, untagged): (BTreeSet<EniNumber>, BTreeSet<EniNumber>),
+        (touched, untagged): (BTreeSet<EniNumber>, BTreeMap<EniNumber, Tags>),
         are_orphans_known: bool,
     ) -> Vec<(Kind, String, Option<IpAddr>)> {
         let orphans = enis.iter().map(|eni| (eni.id.clone(), 0));
@@ -211,7 +211,7 @@ fn what_is_under_way_is_left_out() {
     let mut world = World::new();
     let touched = BTreeSet::from([world.eni]);
     assert_eq!(
-        world.said_after(vec![], (touched, BTreeSet::new()), true),
+        world.said_after(vec![], (touched, BTreeMap::new()), true),
         []
     );
     let orphan = vec![there("eni-1"), there("eni-9")];
@@ -233,7 +233,7 @@ fn a_lost_tag_is_always_said() {
         eni,
         addresses: vec![ip("10.1.0.7")],
     });
-    let untagged = BTreeSet::from([eni]);
+    let untagged = BTreeMap::from([(eni, Tags::from([("team".into(), "shop".into())]))]);
     let said = world.said_after(vec![there("eni-1")], (BTreeSet::new(), untagged), true);
     assert_eq!(said, [(Kind::Untagged, "eni-1".to_owned(), None)]);
 }
@@ -249,7 +249,7 @@ fn a_living_stray_keeps_its_eni() {
     let audit = Audit {
         began_ms: 0,
         orphans: [(orphan.id.clone(), 0)].into(),
-        untagged: BTreeSet::new(),
+        untagged: BTreeMap::new(),
         touched: BTreeSet::new(),
         enis: vec![orphan],
     };

@@ -7,7 +7,7 @@ use berth_cloud::Call;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::{Attachment, DescribeNetworkInterfaces, ENIS_BY_TAGS, ENIS_PER_CALL};
 use berth_cloud::conductor::tags_of_cluster;
-use berth_cloud::eni::Eni as CloudEni;
+use berth_cloud::eni::{Eni as CloudEni, Tags};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_cloud::reply::Page;
 use berth_domain::command::{BeginJob, Command, Plan};
@@ -38,7 +38,7 @@ pub(super) struct Audits {
     /// Of the last one.
     last: Option<(u64, Vec<CloudEni>)>,
     orphans: BTreeMap<CloudEniId, u64>,
-    untagged: BTreeSet<EniNumber>,
+    untagged: BTreeMap<EniNumber, Tags>,
 }
 
 /// An audit under way.
@@ -193,19 +193,20 @@ impl CloudState {
         ids.any(|id| tags_of_cluster(id.as_str()).iter().all(has))
     }
 
-    /// Those that lack a tag which they have to have.
-    fn untagged(&self, shown: &[CloudEni]) -> BTreeSet<EniNumber> {
+    /// The ENIs that lack a required tag, each with the tags that it lacks.
+    fn untagged(&self, shown: &[CloudEni]) -> BTreeMap<EniNumber, Tags> {
         let shown: BTreeMap<&str, &CloudEni> =
             shown.iter().map(|eni| (eni.id.as_str(), eni)).collect();
-        let lacks = |row: &&Arc<Eni>| {
-            let there = row.id.as_ref().and_then(|id| shown.get(id.as_str()));
-            there.is_some_and(|there| {
-                let has = |(key, value): (&String, &String)| there.tags.get(key) == Some(value);
-                !self.is_of_cluster(there) || !self.tags(row.node).iter().all(has)
-            })
+        let lacking = |row: &Arc<Eni>| {
+            let there = shown.get(row.id.as_ref()?.as_str())?;
+            let mut tags = self.tags(row.node);
+            if !self.is_of_cluster(there) {
+                tags.extend(tags_of_cluster(self.cluster.as_str()));
+            }
+            tags.retain(|key, value| there.tags.get(key) != Some(&*value));
+            (!tags.is_empty()).then_some((row.number, tags))
         };
-        let rows = self.enis.values().filter(lacks);
-        rows.map(|row| row.number).collect()
+        self.enis.values().filter_map(lacking).collect()
     }
 
     fn compared(
@@ -217,7 +218,7 @@ impl CloudState {
     ) {
         self.audits.is_out = false;
         self.audits.untagged = self.untagged(&auditing.enis);
-        troubles.leave_alone(self.audits.untagged.clone());
+        troubles.leave_alone(self.audits.untagged.keys().copied().collect());
         let orphans = self.orphans(&auditing);
         for eni in orphans.keys() {
             if !self.audits.orphans.contains_key(eni) {
