@@ -43,7 +43,7 @@ async function past() {
   await type("Prefix length", "23");
   await press("button", "What if?");
   await see("of 509");
-  await page.screenshot({ path: `${folder}/forecast.png` });
+  await audit("forecast");
   await type("Go to", "2020-01-01T10:00");
   await press("button", "Show");
   await see("retained history, which begins at");
