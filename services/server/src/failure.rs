@@ -164,6 +164,16 @@ pub enum Failure {
         /// Why not, and what to do.
         why: String,
     },
+    /// Something that a pod needs has not been created. Callers get the same code as for `Refusal::NotFound`.
+    #[error("{what} {name} does not exist; {advice}")]
+    Missing {
+        /// Which kind of thing.
+        what: &'static str,
+        /// Which one.
+        name: String,
+        /// How to create it.
+        advice: String,
+    },
     /// The node has another machine, or may have: its pods live there.
     #[error("{why}")]
     AnotherMachine {
@@ -249,7 +259,8 @@ impl Failure {
             Self::SlotsTaken { .. } => "SlotsTaken",
             Self::OutOfRange { .. } => "AddressOutOfRange",
             Self::FactsMissing { .. } => "FactsMissing",
-            Self::Unregistered { .. } => "UnknownNode",
+            Self::Unregistered { .. } | Self::Missing { what: "node", .. } => "UnknownNode",
+            Self::Missing { .. } => "Refused",
             Self::AnotherMachine { .. } => "AnotherMachine",
             Self::Denied { .. } => "Denied",
             Self::DiskLow { .. } => "DiskLow",

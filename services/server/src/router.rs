@@ -331,11 +331,12 @@ impl Router {
             (Some(node), _) => self.send(node, request),
             (None, Request::Del { .. }) => self.locate(request, context),
             (None, _) => {
-                let hint = |name| {
-                    format!("{name} (register it with `berthctl node register {name} --zone ZONE`)")
-                };
-                let name = name.map(hint).unwrap_or_default();
-                request.refuse(Failure::Refused(Refusal::NotFound { what: "node", name }));
+                let name = name.map(ToString::to_string).unwrap_or_default();
+                request.refuse(Failure::Missing {
+                    what: "node",
+                    advice: format!("register it with `berthctl node register {name} --zone ZONE`"),
+                    name,
+                });
             }
         }
     }

@@ -129,6 +129,10 @@ fn refusal(failure: &Failure) -> v1::Refusal {
             refusal.field = "node".into();
             RefusalCode::NotFound
         }
+        Failure::Missing { what, .. } => {
+            refusal.field = what.to_lowercase();
+            RefusalCode::NotFound
+        }
         Failure::AnotherMachine { .. } => {
             refusal.field = "node".into();
             RefusalCode::InUse

@@ -528,21 +528,19 @@ fn named(name: &str, world: &World<'_>) -> Result<Vec<Arc<VSwitch>>, Refusal> {
 }
 
 /// All of the node's zone, the oldest first; at least one.
-fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Refusal> {
+fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let anywhere = node.zone.as_str().is_empty();
     let fit = |vswitch: &&Arc<VSwitch>| anywhere || vswitch.zone == node.zone;
     let found: Vec<Arc<VSwitch>> = view.vswitches().filter(fit).cloned().collect();
     match found.is_empty() {
         false => Ok(found),
-        true => Err(Refusal::NotFound {
+        true => Err(Failure::Missing {
             what: "vSwitch",
             name: match anywhere {
-                true => "for pods (create one with `berthctl vswitch create`)".into(),
-                false => format!(
-                    "for zone {} of node {} (create one with `berthctl vswitch create`)",
-                    node.zone, node.name
-                ),
+                true => "for pods".into(),
+                false => format!("for zone {} of node {}", node.zone, node.name),
             },
+            advice: "create one with `berthctl vswitch create`".into(),
         }),
     }
 }

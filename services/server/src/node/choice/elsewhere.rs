@@ -43,7 +43,9 @@ pub(super) fn decide(
     }
     match plan(add, (node, claim), &known, allocations, world) {
         Ok(plan) if !plan.candidates.is_empty() => Ok(plan),
-        Ok(_) | Err(Failure::Refused(Refusal::NotFound { .. })) => Err(refuse(pinned)),
+        Ok(_) | Err(Failure::Missing { .. } | Failure::Refused(Refusal::NotFound { .. })) => {
+            Err(refuse(pinned))
+        }
         Err(failure) => Err(Box::new(Decision::Refuse(failure))),
     }
 }

@@ -6,6 +6,7 @@
 
 use super::{Allocations, of_zone};
 use crate::definition;
+use crate::failure::Failure;
 use crate::node::state::World;
 use crate::node::work::Add;
 use crate::request::MainPlugin;
@@ -25,13 +26,13 @@ pub(super) fn of_network(
     node: &Node,
     allocations: &Allocations,
     world: &World<'_>,
-) -> Result<Vec<Arc<VSwitch>>, Refusal> {
+) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let definition = add.request.definition.as_ref();
     // The oldest vSwitch is no guess for a secondary network, and neither is the next one when its own is full.
     let must_know =
         definition.is_some_and(|one| one.is_minimal) && !add.key.is_of_cluster_network();
     let mut found = match of_zone(node, world.view) {
-        Err(_) if must_know => return Err(which_subnet(add, &[])),
+        Err(_) if must_know => return Err(which_subnet(add, &[]).into()),
         found => found?,
     };
     // An ENI brings its own subnet, and the pool says which.
@@ -45,7 +46,7 @@ pub(super) fn of_network(
         .or_else(|| on_link(plugin, &found))
         .or_else(|| named(add.key.network.as_str(), &found));
     if must_know && place.is_none() {
-        return Err(which_subnet(add, &found));
+        return Err(which_subnet(add, &found).into());
     }
     // Else the oldest.
     let own = found.remove(place.unwrap_or(0));

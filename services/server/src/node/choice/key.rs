@@ -52,13 +52,13 @@ pub(super) fn decide(
 
 /// Nobody has made it, and the pod does not say how long it would last.
 pub(super) fn missing(add: &Add, key: &ClaimKey) -> Failure {
-    Failure::Refused(Refusal::NotFound {
+    Failure::Missing {
         what: "claim",
-        name: format!(
-            "{} (create it with `berthctl claim create`, or also annotate the pod with {STATIC_ANNOTATION})",
-            name(add, key)
+        name: name(add, key).to_string(),
+        advice: format!(
+            "create it with `berthctl claim create`, or also annotate the pod with {STATIC_ANNOTATION}"
         ),
-    })
+    }
 }
 
 pub(super) fn name(add: &Add, key: &ClaimKey) -> ClaimName {

@@ -155,10 +155,11 @@ impl Case<'_> {
         let namespace = &self.add.request.pod.namespace;
         match self.object(IPAM_CLAIM, reference) {
             Object::Known(fact, _) => Ok(fact.ipam_claim.clone().unwrap_or_default()),
-            Object::Gone(_) => Err(self.wait(Failure::Refused(Refusal::NotFound {
+            Object::Gone(_) => Err(self.wait(Failure::Missing {
                 what: "IPAMClaim",
-                name: format!("{namespace}/{reference} (the pod waits for it; create it, or check that KubeVirt's IPAM controller is running)"),
-            }))),
+                name: format!("{namespace}/{reference}"),
+                advice: "the pod waits for it. Create it, or check that KubeVirt's IPAM controller is running".into(),
+            })),
             Object::Missing(reason) => Err(self.await_facts(reason)),
             Object::Unreported => Err(self.await_facts(format!(
                 "include no IPAMClaims, but the pod refers to IPAMClaim {reference} (the IPAMClaim CRD must be installed, and \
