@@ -203,7 +203,7 @@ async fn a_machine_keeps_its_addresses() {
         "db.blue",
     )
     .await;
-    refused(&world, &blue(&source), "shop/db.blue (the pod waits for it").await;
+    refused(&world, &blue(&source), "shop/db.blue does not exist").await;
     create_claim(&world, "db.blue", "blue", owned_by(&vm)).await;
     let second = given(&world, &blue(&source)).await;
     let first = given(&world, &source).await;
@@ -340,7 +340,7 @@ async fn zones_keep_machines_dynamic() {
         let pod = format!("virt-launcher-{name}-a");
         let add = launch(&world, &instance, (&pod, "worker-1"), "unused").await;
         // This answer shows that the servers know the pod, and so all that the operator has reported before it.
-        refused(&world, &blue(&add), "shop/unused (the pod waits for it").await;
+        refused(&world, &blue(&add), "shop/unused does not exist").await;
         given(&world, &add).await.claim
     };
     assert_eq!(claim_of("db").await, "default/shop/vm=db");
