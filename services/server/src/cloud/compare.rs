@@ -90,8 +90,8 @@ impl Kind {
                 "if pods use the ENI, reattach it to its node's instance in the cloud console, or delete those pods"
             }
             Self::Untagged => {
-                "add these tags in the cloud console, or drain the node and delete the ENI yourself; until then, Berth does not change this ENI or put new \
-                 pods on it"
+                "add these tags in the cloud console, or drain the node and delete the ENI yourself; until then, Berth does not change \
+                 this ENI or put new pods on it"
             }
             Self::Missing => {
                 "assign the address to the ENI again in the cloud console; if another resource has taken it, delete the pod that uses it"
