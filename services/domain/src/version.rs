@@ -35,8 +35,10 @@ pub const MACHINES: ClusterVersion = ClusterVersion(5);
 /// Pools that are exempt from NetworkPolicies. Claims of virtual machines, and their live migration: `switch-sandbox`.
 /// Quotas, vSwitches that are limited to namespaces, and imported addresses.
 pub const OVERLAY: ClusterVersion = ClusterVersion(6);
+/// Restores whose result does not depend on the order in which nodes report. Addresses that are in use outside the ledger.
+pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// Of no release: what a program applies beyond this one when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(7);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(8);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
@@ -44,7 +46,7 @@ pub fn applies() -> VersionRange {
         lowest: BASE,
         highest: match has(Planted::NextVersion) {
             true => REHEARSAL,
-            false => OVERLAY,
+            false => AUDIT,
         },
     }
 }
