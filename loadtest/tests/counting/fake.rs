@@ -195,7 +195,10 @@ impl Facts for Fake {
     ) -> Result<Response<Self::ReportStream>, Status> {
         let acks = request.into_inner().map(|report| {
             let version = report?.version;
-            Ok(FactsAck { version })
+            Ok(FactsAck {
+                version,
+                clock_ms: 0,
+            })
         });
         Ok(Response::new(Box::pin(acks)))
     }

@@ -2553,18 +2553,30 @@ pub struct FactsBegin {
     /// The source reports Services and EndpointSlices. Without this, a list that has none says nothing, and nodes keep what they have.
     #[prost(bool, tag = "200")]
     pub reports_services: bool,
+    /// How long ago the API server last confirmed the list that follows. From then on only heartbeats make it younger.
+    /// Absent = the source does not know, and each of its reports counts as a confirmation.
+    #[prost(uint64, optional, tag = "320")]
+    pub age_ms: ::core::option::Option<u64>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FactsSynced {}
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FactsHeartbeat {}
+pub struct FactsHeartbeat {
+    /// When the API server last confirmed all that was reported before this, counted from the last FactsAck's `clock_ms`.
+    /// Unlike an age, it stays true while the message waits for a frozen server.
+    #[prost(sint64, optional, tag = "320")]
+    pub confirmed_at_ms: ::core::option::Option<i64>,
+}
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FactsAck {
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    /// The server's monotonic clock.
+    #[prost(uint64, tag = "320")]
+    pub clock_ms: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4104,6 +4116,19 @@ pub struct ServiceUpdate {
     /// Pods of the caller's node whose sockets must be left alone, from the moment that they are scheduled.
     #[prost(message, repeated, tag = "6")]
     pub opt_outs: ::prost::alloc::vec::Vec<ServiceOptOut>,
+    /// With `synced`: how long ago the API server last confirmed all this. A server that sets it sends an update every 3 s.
+    #[prost(uint64, optional, tag = "320")]
+    pub age_ms: ::core::option::Option<u64>,
+    /// Absent = unchanged. Each snapshot has it, unless the server is older.
+    #[prost(message, optional, tag = "321")]
+    pub scheduled: ::core::option::Option<ScheduledPods>,
+}
+/// All pods of the caller's node that the server knows. A pod that is missing here may yet turn out to opt out.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScheduledPods {
+    #[prost(string, repeated, tag = "1")]
+    pub uids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -15,6 +15,7 @@ use crate::policy::Policy;
 use crate::services::Services;
 use crate::session::Session;
 use crate::session::warm_pool::List;
+use crate::watch::Streams;
 
 /// The one agent of a node.
 pub struct Agent {
@@ -24,6 +25,7 @@ pub struct Agent {
     pub cluster: Cluster,
     pub policy: Policy,
     pub services: Services,
+    pub streams: Streams,
     pub kernel: Kernel,
     pub metrics: Metrics,
 }

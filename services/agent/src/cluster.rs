@@ -31,8 +31,6 @@ pub struct Cluster {
     file: PathBuf,
     /// The overlay's subnets. Sent after each change has reached the kernel.
     applied: watch::Sender<Vec<IpNet>>,
-    /// Why there is no stream, and since when on the boot-time clock.
-    stream_error: Mutex<Option<(String, u64)>>,
     check_now: Notify,
     /// None until the first check is over.
     pub report: watch::Sender<Option<Report>>,
@@ -50,7 +48,6 @@ impl Cluster {
             settings,
             file,
             applied: watch::Sender::default(),
-            stream_error: Mutex::default(),
             check_now: Notify::new(),
             report: watch::Sender::default(),
         })
@@ -75,6 +72,16 @@ impl Cluster {
     /// Whether the ledger has the address on this node.
     pub fn is_here(&self, address: IpAddr) -> bool {
         self.mirror().state.is_local(address) == Some(true)
+    }
+
+    /// Whether the overlay carries the address, and the ledger has it on no node.
+    pub fn is_unused(&self, address: IpAddr) -> bool {
+        let is_carried = self
+            .applied
+            .borrow()
+            .iter()
+            .any(|net| net.contains(&address));
+        is_carried && self.mirror().state.is_local(address).is_none()
     }
 
     /// Before a pod uses its addresses: waits until the stream has put them here. All nodes get that update together, so they can answer
@@ -102,11 +109,5 @@ impl Cluster {
     fn routes(&self) -> MutexGuard<'_, Routes> {
         // After a panic the next repair compares everything with the kernel.
         self.routes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn stream_error(&self) -> MutexGuard<'_, Option<(String, u64)>> {
-        self.stream_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -12,13 +12,16 @@ use axum::routing::get;
 use berth_client::Certificates;
 use berth_datapath::Denials;
 use berth_listener::{Acceptor, Listener, Port, serve_http};
-use berth_telemetry::{CONTENT_TYPE, CounterFamily, Gauge, HistogramFamily, Registry, Unit};
+use berth_telemetry::{
+    CONTENT_TYPE, CounterFamily, Gauge, GaugeFamily, HistogramFamily, Registry, Unit,
+};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
 use crate::session::state::Right;
+use crate::watch::Resource;
 
 /// Between two tries to listen.
 const PAUSE: Duration = Duration::from_secs(10);
@@ -45,6 +48,7 @@ pub struct Metrics {
     waiting: Gauge,
     certificate: Gauge,
     problems: Gauge,
+    ages: GaugeFamily,
     denied: CounterFamily,
     policy_errors: Gauge,
     datapath_v2: Gauge,
@@ -120,6 +124,12 @@ impl Metrics {
                 Unit::None,
                 "Network problems detected on this node, including unreachable nodes; the agent's log has the details",
             ),
+            ages: registry.gauge_family(
+                "agent_resource_age",
+                Unit::Seconds,
+                "Time since the source last confirmed this node's routes (the leader), policies or services (the API server)",
+                &["resource"],
+            ),
             denied: registry.counter_family(
                 "agent_policy_denied_packets",
                 "Packets denied by NetworkPolicies; in audit mode, packets that would have been denied",
@@ -164,6 +174,11 @@ impl Metrics {
             .set(agent.cluster.for_renewal().1.len() as f64);
         self.policy_errors
             .set(f64::from(agent.policy.error().is_some()));
+        for resource in Resource::ALL {
+            if let Some(age_ms) = agent.streams.of(resource).age_ms() {
+                self.ages.with(&[resource.label()]).set(age_ms as f64 / 1e3);
+            }
+        }
         self.read_fast_path(agent);
         self.registry.encode()
     }

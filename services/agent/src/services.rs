@@ -3,8 +3,8 @@
 mod stream;
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::time::Duration;
 
 use berth_client::Client;
 use berth_datapath::{Problem, Settings, services};
@@ -17,9 +17,9 @@ use tracing::{info, warn};
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
 use crate::kernel::links::UPKEEP_EVERY;
+use crate::watch::CURRENT_FOR_MS;
 
-/// Longer than an election or a server's restart.
-const STREAM_MISSED_AFTER_MS: u64 = 60_000;
+const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 /// The agent's part for Services. By default it is off.
 #[derive(Default)]
@@ -27,15 +27,12 @@ pub struct Services {
     kernel: Option<Arc<services::Services>>,
     /// Why it is off, although it should be on.
     fallback: Option<Problem>,
-    /// The stream is open, and has sent its snapshot. Else nobody knows which pods opt out.
-    is_current: AtomicBool,
-    /// Why the stream last ended, and since when there is none.
-    stream_error: Mutex<Option<(String, u64)>>,
+    started_at_ms: u64,
     udp_is_stranded: Notify,
 }
 
 impl Services {
-    /// Attaches the programs. The entries of an earlier run stay until the servers have sent a snapshot.
+    /// Attaches the programs. The entries of an earlier run stay until they expire, or the servers send a snapshot.
     pub fn open(settings: &Settings, cgroup: &Path, node: &str) -> Self {
         let Some(bpf_dir) = &settings.bpf_dir else {
             return Self::default();
@@ -44,6 +41,7 @@ impl Services {
         Self {
             fallback: opened.as_ref().err().cloned(),
             kernel: opened.ok().map(Arc::new),
+            started_at_ms: boot_time_ms(),
             ..Self::default()
         }
     }
@@ -56,46 +54,46 @@ impl Services {
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::from_iter(self.fallback.clone());
         problems.extend(self.kernel.iter().flat_map(|kernel| kernel.problems()));
-        if let Some((reason, since_ms)) = &*self.stream_error()
-            && boot_time_ms() > since_ms + STREAM_MISSED_AFTER_MS
-        {
-            let message = format!(
-                "this node receives no Service updates from the servers, so its Service backends may be outdated: {reason}. Run `berthctl \
-                 check`, and make sure that the servers are not older than the agent"
-            );
-            problems.push(Problem::new("NoClusterState", message));
-        }
         problems
     }
 
-    fn stream_error(&self) -> MutexGuard<'_, Option<(String, u64)>> {
-        // It is replaced whole.
-        (self.stream_error.lock()).unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn current(&self) -> Option<Arc<services::Services>> {
-        let is_current = self.is_current.load(Ordering::Relaxed);
-        self.kernel.clone().filter(|_| is_current)
+    /// Whether kube-proxy takes over when the Services are old.
+    pub fn has_kube_proxy(&self) -> bool {
+        self.kernel
+            .as_ref()
+            .is_some_and(|kernel| kernel.has_kube_proxy())
     }
 }
 
 /// Starts all that runs for ever.
 pub fn spawn(agent: &Arc<Agent>, client: Client) {
+    let Some(kernel) = &agent.services.kernel else {
+        return;
+    };
     tokio::spawn(stream::run(Arc::clone(agent), client));
-    tokio::spawn(keep_up(Arc::clone(agent)));
+    tokio::spawn(renew(Arc::clone(agent), Arc::clone(kernel)));
+    tokio::spawn(keep_up(Arc::clone(agent), Arc::clone(kernel)));
     tokio::spawn(disconnect_udp(Arc::clone(agent)));
 }
 
-/// Translates for the pods that the node has now. Without a stream a new pod may have a mesh, so it stays with kube-proxy until the next
-/// snapshot.
+fn freshness(agent: &Agent) -> services::Freshness {
+    services::Freshness {
+        started_at_ms: agent.services.started_at_ms,
+        confirmed_at_ms: agent.streams.services.confirmed_at_ms(),
+        is_current: agent.streams.services.is_current(),
+    }
+}
+
+/// Translates for the pods that the node has now.
 pub async fn update_pods(agent: &Agent) {
-    let Some(kernel) = agent.services.current() else {
+    let Some(kernel) = agent.services.kernel.clone() else {
         return;
     };
+    let freshness = freshness(agent);
     // Under the links' lock, so that an older list never replaces a newer one.
     let links = &agent.kernel.links;
     if let Err(reason) = links
-        .with(move |node| kernel.set_pods(node.attachments()))
+        .with(move |node| kernel.set_pods(node.attachments(), freshness))
         .await
     {
         warn!(%reason, "cannot enable DataPath V2's Service load balancing for some pods, which use kube-proxy for now; retrying");
@@ -108,7 +106,6 @@ async fn apply(agent: &Agent, updates: Vec<ServiceUpdate>) -> Result<(), JoinErr
         return Ok(());
     };
     let follow_up = spawn_blocking(move || kernel.apply(updates)).await?;
-    services.is_current.store(true, Ordering::Relaxed);
     if follow_up.set_pods {
         update_pods(agent).await;
     }
@@ -118,14 +115,49 @@ async fn apply(agent: &Agent, updates: Vec<ServiceUpdate>) -> Result<(), JoinErr
     Ok(())
 }
 
+/// Moves the kernel's expiry on as confirmations arrive, for ever.
+async fn renew(agent: Arc<Agent>, kernel: Arc<services::Services>) {
+    let mut logged = Ok(false);
+    loop {
+        let (kernel, freshness) = (Arc::clone(&kernel), freshness(&agent));
+        let has_expired =
+            match spawn_blocking(move || kernel.renew(freshness, CURRENT_FOR_MS)).await {
+                Ok(renewed) => renewed.map_err(|error| error.to_string()),
+                Err(panic) => Err(panic.to_string()),
+            };
+        match &has_expired {
+            _ if has_expired == logged => {}
+            Ok(true) => info!(
+                "this node's Services are outdated; kube-proxy handles them until they are current again"
+            ),
+            Ok(false) => info!("DataPath V2 handles Services again"),
+            Err(reason) => warn!(
+                reason,
+                "cannot decide whether kube-proxy should take over Services; retrying"
+            ),
+        }
+        logged = has_expired;
+        sleep(RENEW_EVERY).await;
+    }
+}
+
 /// Forgets deleted pods and writes what did not fit, for ever.
-async fn keep_up(agent: Arc<Agent>) {
+async fn keep_up(agent: Arc<Agent>, kernel: Arc<services::Services>) {
     loop {
         sleep(UPKEEP_EVERY).await;
         update_pods(&agent).await;
-        if let Some(kernel) = agent.services.current() {
-            drop(spawn_blocking(move || kernel.retry()).await);
-        }
+        let (agent, kernel) = (Arc::clone(&agent), Arc::clone(&kernel));
+        let upkeep = spawn_blocking(move || {
+            if agent.streams.services.is_current() {
+                kernel.retry();
+            } else if agent.streams.services.age_ms() >= Some(CURRENT_FOR_MS)
+                && agent.streams.routes.is_current()
+            {
+                // No operator reports deleted backends, but the ledger still releases their addresses. The next round tries again.
+                drop(kernel.disconnect_udp_from(|backend| agent.cluster.is_unused(backend)));
+            }
+        });
+        drop(upkeep.await);
     }
 }
 

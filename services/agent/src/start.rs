@@ -138,6 +138,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         identity,
         session: Arc::new(session),
         pods,
+        streams: Default::default(),
         metrics: Metrics::new(),
     });
     policy::restore(&agent).await;

@@ -1,63 +1,107 @@
-//! What the servers' streams to a node have in common: updates count only up to one that is `synced`.
+//! The one client for the servers' streams of routes, policies and Services. It reconnects, hands complete batches to the resource's
+//! [`Handler`], and records how old the resource is.
 
+mod status;
+mod updates;
+
+pub use status::{CURRENT_FOR_MS, Resource, Streams};
+
+use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::stream::ReadyChunks;
-use tokio::time::timeout;
+use berth_client::Client;
+use tokio::task::JoinError;
+use tokio::time::{sleep, timeout};
 use tonic::Streaming;
+use tracing::info;
 
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
+use crate::session::Session;
 use crate::session::state::Right;
+use status::Status;
+use updates::Updates;
 
-pub const OPENED_WITHIN: Duration = Duration::from_secs(5);
+const OPENED_WITHIN: Duration = Duration::from_secs(5);
 /// Between two tries to open a stream.
-pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
-pub const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// The servers send something at least every 15 s.
-const SILENT_AT_MOST: Duration = Duration::from_secs(35);
-/// Updates that have queued up reach the kernel together.
-const UPDATES_AT_ONCE: usize = 256;
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// An open stream.
-pub struct Updates<T> {
-    stream: ReadyChunks<Streaming<T>>,
-    is_synced: fn(&T) -> bool,
-    /// Half a snapshot is never applied.
-    pending: Vec<T>,
+/// What differs between the resources.
+pub trait Handler {
+    type Update: Default + PartialEq;
+    const RESOURCE: Resource;
+
+    async fn open(&self, client: &Client) -> Result<Streaming<Self::Update>, berth_client::Error>;
+
+    /// Whether the update completes a batch.
+    fn is_synced(update: &Self::Update) -> bool;
+
+    /// The resource's age when the server sent this synced update. None counts as 0.
+    fn age_ms(_: &Self::Update) -> Option<u64> {
+        None
+    }
+
+    /// Brings a batch into the kernel.
+    async fn apply(&self, updates: Vec<Self::Update>) -> Result<(), JoinError>;
+
+    /// The stream has ended, or could not be opened.
+    fn interrupted(&self) {}
+}
+
+/// Never returns. `client` has a connection of its own, so that a snapshot never delays an ADD.
+pub async fn run<H: Handler>(agent: &Agent, client: Client, handler: H) {
+    let status = agent.streams.of(H::RESOURCE);
+    status.start();
+    wait_for_session(&agent.session).await;
+    let (client, mut pause) = (client.within(OPENED_WITHIN), FIRST_PAUSE);
+    loop {
+        let Err(reason) = follow(&handler, &client, status).await;
+        handler.interrupted();
+        let previous = status.interrupt(reason.clone());
+        if previous.is_none() {
+            pause = FIRST_PAUSE;
+        }
+        if previous.as_ref() != Some(&reason) {
+            let noun = H::RESOURCE.noun();
+            info!(
+                reason,
+                "{noun} updates from the servers were interrupted; reconnecting"
+            );
+        }
+        sleep(pause).await;
+        pause = LONGEST_PAUSE.min(pause * 2);
+    }
 }
 
 /// A new node is registered only by its first session.
-pub async fn wait_for_session(agent: &Agent) {
-    let mut session = agent.session.state.subscribe();
-    let opened = session.wait_for(|state| state.right(boot_time_ms()) != Right::None);
+async fn wait_for_session(session: &Session) {
+    let mut state = session.state.subscribe();
+    let opened = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
     drop(timeout(OPENED_WITHIN, opened).await);
 }
 
-impl<T: Default + PartialEq> Updates<T> {
-    pub fn new(stream: Streaming<T>, is_synced: fn(&T) -> bool) -> Self {
-        Self {
-            stream: stream.ready_chunks(UPDATES_AT_ONCE),
-            is_synced,
-            pending: Vec::new(),
-        }
-    }
-
-    /// The next updates that belong together, or why the stream has ended.
-    pub async fn next(&mut self) -> Result<Vec<T>, String> {
-        loop {
-            let next = timeout(SILENT_AT_MOST, self.stream.next()).await;
-            let next = next.map_err(|_| "timed out waiting for updates from the server")?;
-            for update in next.ok_or("the server closed the stream")? {
-                let update = update.map_err(|status| status.message().to_owned())?;
-                // A server that waits for facts may send empty ones for days.
-                self.pending
-                    .extend((update != T::default()).then_some(update));
-            }
-            if let Some(last) = self.pending.iter().rposition(self.is_synced) {
-                return Ok(self.pending.drain(..=last).collect());
-            }
-        }
+/// Returns why the stream has ended.
+async fn follow<H: Handler>(
+    handler: &H,
+    client: &Client,
+    status: &Status,
+) -> Result<Infallible, String> {
+    let stream = handler
+        .open(client)
+        .await
+        .map_err(|error| error.to_string())?;
+    status.open();
+    let mut updates = Updates::new(stream, H::is_synced);
+    loop {
+        let batch = updates.next().await?;
+        let confirmed_at_ms = updates
+            .arrivals
+            .confirmed_at_ms(batch.last().and_then(H::age_ms));
+        handler
+            .apply(batch)
+            .await
+            .map_err(|panic| panic.to_string())?;
+        status.confirm(confirmed_at_ms);
     }
 }

@@ -1,13 +1,14 @@
 //! A source of facts: keeps the full list, and a stream to whoever leads, and begins again by itself when either side
 //! goes away.
 
+mod age;
 mod list;
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{FactsAck, FactsHeartbeat, FactsReport, RefusalCode};
+use berth_proto::v1::{FactsAck, FactsReport, RefusalCode};
 use futures::channel::mpsc;
 use futures::{Stream, StreamExt, stream};
 use tokio::sync::watch;
@@ -16,11 +17,14 @@ use tokio::time::{Instant, interval_at, sleep};
 use tonic::Streaming;
 
 use crate::{Client, Error};
+use age::LeaderClock;
 pub use list::{Facts, PolicyReporting};
 use list::{LeftOut, List, Reporting, Told, report};
 
 /// The server wants one at least each 30 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
+/// For a source that reports ages: each second of waiting adds to them.
+const AGE_HEARTBEAT: Duration = Duration::from_secs(2);
 /// Between two streams that ended. Doubled while they end soon: a server that refuses is asked less and less.
 const REOPEN_AFTER: Duration = Duration::from_millis(200);
 /// See [`REOPEN_AFTER`]. What was mended meanwhile is found out this late.
@@ -41,6 +45,7 @@ pub struct FactsSource {
     /// See [`FactsSource::fenced`].
     fencing_token: Option<u32>,
     reporting: Reporting,
+    confirmed_at: Option<Instant>,
 }
 
 /// A source at work. Dropping it ends the stream; what was reported then grows old.
@@ -82,6 +87,7 @@ impl FactsSource {
             source: source.to_owned(),
             fencing_token: None,
             reporting: Reporting::default(),
+            confirmed_at: None,
         }
     }
 
@@ -94,6 +100,12 @@ impl FactsSource {
     /// Whether the list has all of the cluster's Services and EndpointSlices. Otherwise none is sent, and nodes keep what they have.
     pub fn with_services(mut self, is_complete: bool) -> Self {
         self.reporting.has_services = is_complete;
+        self
+    }
+
+    /// When the API server last confirmed the first list. Such a source goes on with [`FactsSession::confirm`], or its facts grow old.
+    pub fn confirmed_at(mut self, at: Instant) -> Self {
+        self.confirmed_at = Some(at);
         self
     }
 
@@ -125,7 +137,7 @@ impl FactsSource {
 
     /// The same for a list that was made bit by bit.
     pub fn start_with(self, client: Client, facts: Facts) -> FactsSession {
-        let list = Arc::new(List::new(facts, self.reporting));
+        let list = Arc::new(List::new(facts, &self));
         let (standing, watched) = watch::channel(Standing::default());
         let (ending, asked) = watch::channel(false);
         let task = tokio::spawn(run(self, client, Arc::clone(&list), (standing, asked)));
@@ -144,6 +156,11 @@ impl FactsSession {
     /// A fact is new or has changed; with `gone` it is no more. Returns at once; see [`FactsSession::settled`].
     pub fn report(&self, fact: Report) {
         self.list.change(fact);
+    }
+
+    /// Every change up to that time has been reported.
+    pub fn confirm(&self, at: Instant) {
+        self.list.confirm(at);
     }
 
     /// Only a stream's first message says this, so a change begins a new stream.
@@ -293,16 +310,20 @@ async fn keep(
     list: &List,
     (standing, ending): (&watch::Sender<Standing>, &mut watch::Receiver<bool>),
 ) -> Option<Error> {
-    let mut heartbeat = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+    let period = list.confirmed_at().map_or(HEARTBEAT, |_| AGE_HEARTBEAT);
+    let mut heartbeat = interval_at(Instant::now() + period, period);
+    let mut clock = LeaderClock::default();
     let mut offer_all = std::pin::pin!(sleep(OFFER_ALL_EVERY));
     loop {
         tokio::select! {
-            () = list.changed() => match list.since(&mut feed.told) {
-                Some(facts) => feed.catch_up(facts),
-                None => return None,
-            },
+            () = list.changed() => feed.catch_up(list)?,
             () = &mut offer_all, if feed.told.left_out != LeftOut::Nothing => return None,
-            _ = heartbeat.tick() => feed.send(Report::Heartbeat(FactsHeartbeat {})),
+            _ = heartbeat.tick() => {
+                let heartbeat = clock.heartbeat(list.confirmed_at());
+                // It must not overtake the changes that it confirms.
+                feed.catch_up(list)?;
+                feed.send(Report::Heartbeat(heartbeat));
+            }
             _ = ending.changed() => {
                 drop(feed);
                 // The server has seen the end when it ends its own half.
@@ -311,6 +332,7 @@ async fn keep(
             }
             ack = acks.message() => match ack {
                 Ok(Some(ack)) => {
+                    clock.set(&ack);
                     if let Some(settled) = feed.acknowledged(ack.version) {
                         standing.send_modify(|standing| standing.settled = settled);
                     }
@@ -348,11 +370,13 @@ impl Feed {
         (feed, stream::iter(list).chain(receiver))
     }
 
-    fn catch_up(&mut self, facts: Vec<Report>) {
-        for fact in facts {
+    /// None = a new stream is needed.
+    fn catch_up(&mut self, list: &List) -> Option<()> {
+        for fact in list.since(&mut self.told)? {
             self.send(fact);
         }
         self.unsettled.push_back((self.version, self.told.changes));
+        Some(())
     }
 
     fn send(&mut self, report: Report) {

@@ -69,6 +69,12 @@ struct probe {
     __u64 namespace;
 };
 
+struct expiry {
+    // On the boot-time clock.
+    __u32 at_seconds;
+    __u32 has_kube_proxy;
+};
+
 // The agent writes these.
 MAP(namespaces, HASH, __u64, char[NAME_BYTES], 4096, BPF_F_NO_PREALLOC);
 MAP(node_addresses, HASH, struct address, __u32, 32768, BPF_F_NO_PREALLOC);
@@ -77,6 +83,9 @@ MAP(backends, HASH, struct slot, struct backend, 524288, BPF_F_NO_PREALLOC);
 // The backends again, as a set, where clients stay with one.
 MAP(members, HASH, struct member, __u32, 262144, BPF_F_NO_PREALLOC);
 MAP(probe, ARRAY, __u32, struct probe, 1, 0);
+MAP(expiry, ARRAY, __u32, struct expiry, 1, 0);
+// The namespaces whose packets do not pass kube-proxy's rules.
+MAP(no_fallback, HASH, __u64, __u32, 4096, BPF_F_NO_PREALLOC);
 
 // The programs write these. By namespace and frontend:
 MAP(affinities, LRU_HASH, struct client, struct choice, 32768, 0);
@@ -208,11 +217,21 @@ INLINE enum outcome try_to_choose(struct translation *t, __u64 namespace, __u64 
     return choose_at_random(t, count);
 }
 
+// The program decides this, because a dead or frozen agent cannot.
+INLINE bool is_left_to_kube_proxy(__u64 namespace) {
+    __u32 first = 0;
+    struct expiry *set = bpf_map_lookup_elem(&expiry, &first);
+    return set && set->has_kube_proxy && bpf_ktime_get_boot_ns() >= set->at_seconds * 1000000000ull &&
+           !bpf_map_lookup_elem(&no_fallback, &namespace);
+}
+
 // Fills in the frontend and the backend of `t->dialed`.
 INLINE enum outcome choose(struct bpf_sock_addr *ctx, struct translation *t, __u64 flow) {
     __u64 namespace = bpf_get_netns_cookie(ctx);
     __u32 protocol = ctx->protocol;
     if ((protocol != IPPROTO_TCP && protocol != IPPROTO_UDP) || !bpf_map_lookup_elem(&namespaces, &namespace))
+        return NO_SERVICE;
+    if (is_left_to_kube_proxy(namespace))
         return NO_SERVICE;
 #pragma nounroll
     for (int try = 0; try < TRIES; try++) {
@@ -260,6 +279,16 @@ INLINE int on_connect(struct bpf_sock_addr *ctx, bool is_ipv6) {
     return ALLOW;
 }
 
+INLINE bool is_connected_to(struct bpf_sock *socket, bool is_ipv6, const struct endpoint *dialed) {
+    struct endpoint peer = {.address = from_ipv4(socket->dst_ip4), .port = bpf_ntohs(socket->dst_port)};
+    if (is_ipv6) {
+#pragma unroll
+        for (int i = 0; i < 4; i++)
+            peer.address.words[i] = socket->dst_ip6[i];
+    }
+    return socket->state == BPF_TCP_ESTABLISHED && is_same_peer(&peer, dialed);
+}
+
 INLINE int on_send(struct bpf_sock_addr *ctx, bool is_ipv6) {
     struct translation t = {.dialed = read_peer(ctx, is_ipv6), .load_id = load_id};
     // A connected socket may name its peer again, and hears no other backend.
@@ -269,7 +298,9 @@ INLINE int on_send(struct bpf_sock_addr *ctx, bool is_ipv6) {
         return ALLOW;
     }
     __u64 socket = bpf_get_socket_cookie(ctx);
-    enum outcome outcome = choose(ctx, &t, socket);
+    // One that connected through kube-proxy would drop answers that come straight from a backend.
+    enum outcome outcome =
+        is_connected_to(ctx->sk, is_ipv6, &t.dialed) ? NO_SERVICE : choose(ctx, &t, socket);
     if (outcome == NO_BACKEND)
         return refuse();
     struct client client = {socket, outcome == CHOSEN ? t.backend : t.dialed, 0};

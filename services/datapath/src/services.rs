@@ -2,7 +2,9 @@
 
 mod catalog;
 mod describe;
+mod expiry;
 mod hooks;
+mod kube_proxy;
 mod layout;
 mod maps;
 mod namespaces;
@@ -13,7 +15,7 @@ pub use describe::{describe, is_in_use};
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -23,6 +25,8 @@ use crate::error::{During, Error};
 use crate::kernel::{bpf, sockets};
 use crate::{Attachment, Problem};
 use catalog::Catalog;
+use expiry::Expiry;
+use kube_proxy::Detector;
 use maps::Maps;
 use namespaces::Namespaces;
 use plan::Frontend;
@@ -37,6 +41,18 @@ const FALLBACK: &str = "DataPathFallback";
 pub struct Services {
     folder: PathBuf,
     state: Mutex<State>,
+    detector: Mutex<Detector>,
+}
+
+/// How current the caller's updates are. Times are on the boot-time clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Freshness {
+    /// When the caller began to follow the stream.
+    pub started_at_ms: u64,
+    /// When the API server last confirmed the updates that were applied.
+    pub confirmed_at_ms: Option<u64>,
+    /// The stream works now.
+    pub is_current: bool,
 }
 
 /// What the caller has to do after an update.
@@ -83,7 +99,32 @@ impl Services {
             )
         })?;
         let state = Mutex::new(state);
-        Ok(Self { folder, state })
+        Ok(Self {
+            folder,
+            state,
+            detector: Mutex::default(),
+        })
+    }
+
+    /// Lets the translation expire `lasts_ms` after its confirmation, if the node has kube-proxy. Returns whether it has expired.
+    pub fn renew(&self, freshness: Freshness, lasts_ms: u64) -> Result<bool, Error> {
+        let mut detector = self.detector.lock().unwrap_or_else(PoisonError::into_inner);
+        let (found, mut expiry) = (detector.has_kube_proxy(), Expiry::read(&self.folder));
+        // An earlier run's time stands, so that an agent that keeps crashing prolongs nothing. An older release set none.
+        let first_ms = (expiry.at_seconds == 0).then_some(freshness.started_at_ms);
+        if let Some(at_ms) = freshness.confirmed_at_ms.or(first_ms) {
+            expiry.at_seconds = ((at_ms + lasts_ms) / 1_000) as u32;
+        }
+        if let Ok(has_kube_proxy) = found {
+            expiry.has_kube_proxy = has_kube_proxy;
+        }
+        expiry.write(&self.folder)?;
+        found.map(|_| expiry.has_passed())
+    }
+
+    /// As [`Services::renew`] last found it.
+    pub fn has_kube_proxy(&self) -> bool {
+        Expiry::read(&self.folder).has_kube_proxy
     }
 
     /// Updates up to a `synced` one. The first call must bring a snapshot.
@@ -113,18 +154,57 @@ impl Services {
         }
     }
 
-    /// Translates for the node, and for these pods unless they opt out. Call it only while the list of those is current.
-    pub fn set_pods<'a>(&self, pods: impl Iterator<Item = &'a Attachment>) -> Result<(), Error> {
+    /// Translates for the node, and for these pods unless they opt out. A pod that the servers do not know yet may have a mesh, so it
+    /// stays with kube-proxy if it can.
+    pub fn set_pods<'a>(
+        &self,
+        pods: impl Iterator<Item = &'a Attachment>,
+        freshness: Freshness,
+    ) -> Result<(), Error> {
         let state = &mut *self.state();
-        let opt_outs = &state.catalog.opt_outs;
+        let (catalog, has_kube_proxy) = (&state.catalog, self.has_kube_proxy());
+        if !catalog.has_snapshot && state.table.0.is_empty() {
+            return Ok(());
+        }
+        let may_join = |pod: &Attachment| {
+            let added_at_ms = pod.request.invoked_at_ms;
+            let is_known = match &catalog.scheduled {
+                Some(uids) => uids.contains(&pod.request.pod_uid),
+                None => freshness.is_current,
+            };
+            let has_fallback = has_kube_proxy && namespaces::reaches_kube_proxy(pod);
+            // An earlier run may have left the pod out for an opt-out.
+            let is_undecided = catalog.has_snapshot || added_at_ms >= freshness.started_at_ms;
+            is_known
+                || freshness.confirmed_at_ms >= Some(added_at_ms)
+                || !has_fallback && is_undecided
+        };
         // Where Berth makes only a further interface, Services are another plugin's matter.
-        let served =
-            pods.filter(|pod| pod.request.owner.is_first() && !opt_outs.contains(&pod.request.pod));
-        state.namespaces.set(&mut state.maps, served)
+        let served = pods.filter(|pod| {
+            pod.request.owner.is_first() && !catalog.opt_outs.contains(&pod.request.pod)
+        });
+        state.namespaces.set(&mut state.maps, served, may_join)
     }
 
     /// Disconnects the UDP sockets whose backends no longer serve, and returns how many. It does not delay updates.
     pub fn disconnect_udp(&self) -> Result<usize, Error> {
+        self.disconnect_udp_if(|frontend, backend| {
+            !self.state().catalog.is_serving(frontend, backend)
+        })
+    }
+
+    /// The same for backends that the caller knows to be gone.
+    pub fn disconnect_udp_from(
+        &self,
+        is_gone: impl Fn(IpAddr) -> bool + Sync,
+    ) -> Result<usize, Error> {
+        self.disconnect_udp_if(|_, backend| is_gone(backend.ip()))
+    }
+
+    fn disconnect_udp_if(
+        &self,
+        is_dead: impl Fn(Frontend, SocketAddr) -> bool + Sync,
+    ) -> Result<usize, Error> {
         if self.state().udp_error.is_some() {
             return Ok(0);
         }
@@ -133,9 +213,7 @@ impl Services {
             let pair = connections
                 .get(&cookie)
                 .map(|words| layout::read_pair(&words));
-            pair.is_some_and(|(frontend, backend)| {
-                !self.state().catalog.is_serving(frontend, backend)
-            })
+            pair.is_some_and(|(frontend, backend)| is_dead(frontend, backend))
         };
         let pods = self.state().namespaces.pods();
         let counts = namespaces::open(&pods).map(|namespace| {

@@ -25,7 +25,7 @@ pub struct Record {
 pub struct Now {
     /// Monotonic, from any beginning.
     pub ms: u64,
-    /// Since 1970; decides nothing but the first token.
+    /// Since 1970; sets the least token of a new holder.
     pub wall_us: i64,
 }
 
@@ -38,6 +38,8 @@ pub struct Election {
     /// The record as last read, and when it was first read so.
     seen: Option<(Record, u64)>,
     lead: Option<Lead>,
+    /// The highest token ever read or written.
+    highest_token: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +48,8 @@ struct Lead {
     until_ms: u64,
 }
 
-/// 2025-01-01. A Lease that is made anew begins with the seconds since, not with 0: so its tokens are above those of one
-/// that was deleted, because no lease changes hands every second. In 31 bits until 2093.
+/// 2025-01-01. A token is at least the seconds since. No Lease changes hands every second, so it is above the tokens that a deleted
+/// Lease, or a restore of etcd, has lost. In 31 bits until 2093.
 const TOKENS_SINCE_S: i64 = 1_735_689_600;
 
 // === impl Election ===
@@ -60,6 +62,7 @@ impl Election {
             duration_ms,
             seen: None,
             lead: None,
+            highest_token: None,
         }
     }
 
@@ -75,10 +78,11 @@ impl Election {
         if !ours {
             self.lead = None;
         }
+        self.highest_token = self.highest_token.max(record.token);
         let token = if ours {
             record.token
         } else {
-            Some(next(record.token, now))
+            Some(next(self.highest_token, now))
         };
         self.seen = Some((record, since_ms));
         (ours || free).then(|| Record {
@@ -89,8 +93,18 @@ impl Election {
         })
     }
 
+    /// Whether the Lease shows an earlier renewal of this holder than its last one, which only a restore of etcd explains.
+    pub fn is_rolled_back(&self, found: &Record) -> bool {
+        let last = self.seen.as_ref().map(|(record, _)| record);
+        found.holder == self.identity
+            && last.is_some_and(|last| {
+                last.holder == found.holder && found.renewed_us < last.renewed_us
+            })
+    }
+
     /// The record was written, and nobody else's in between; `asked_ms` is from before the request.
     pub fn written(&mut self, record: Record, asked_ms: u64) {
+        self.highest_token = self.highest_token.max(record.token);
         self.lead = record.token.map(|token| Lead {
             token,
             // A third of the time is for clocks that run differently, and for what is under way.
@@ -116,6 +130,6 @@ impl Election {
 }
 
 fn next(token: Option<u32>, now: Now) -> u32 {
-    let first = || u32::try_from(now.wall_us / 1_000_000 - TOKENS_SINCE_S).unwrap_or_default();
-    token.map_or_else(first, |token| token.saturating_add(1))
+    let by_clock = u32::try_from(now.wall_us / 1_000_000 - TOKENS_SINCE_S).unwrap_or_default();
+    by_clock.max(token.map_or(0, |token| token.saturating_add(1)))
 }

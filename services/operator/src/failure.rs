@@ -28,6 +28,8 @@ pub const NOT_FOUND: u16 = 404;
 pub const CONFLICT: u16 = 409;
 /// What was asked for is forgotten.
 pub const GONE: u16 = 410;
+/// Among other things: the API server has not reached the version that was asked for.
+pub const TIMEOUT: u16 = 504;
 
 /// A request that takes longer would only be in the way of the next one.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);

@@ -1,13 +1,13 @@
 //! Everything that is followed, told to Berth: first all that there is, then what changes.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use berth_client::{Client, Facts, FactsSession, FactsSource, PolicyReporting};
 use berth_proto::v1::NetworkPolicyMode;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::Error;
@@ -36,26 +36,43 @@ pub struct Feed {
     objects: Directory,
     /// The cluster's choice, which may change.
     mode: watch::Receiver<NetworkPolicyMode>,
+    restores: watch::Receiver<()>,
     followed: Followed,
     /// None until everything was listed once.
     session: Option<FactsSession>,
 }
 
-/// The kinds that were listed, and are not forbidden now.
+/// The kinds that were listed, and are not forbidden now, with their last confirmations.
 #[derive(Default)]
-struct Followed(HashSet<&'static str>);
+struct Followed(HashMap<&'static str, Instant>);
 
 // === impl Followed ===
 
 impl Followed {
+    /// The oldest among the kinds that nodes' policies and Services are made of.
+    fn confirmed_at(&self) -> Instant {
+        let kinds = [
+            Node::KIND,
+            Namespace::KIND,
+            Pod::KIND,
+            NetworkPolicy::KIND,
+            Service::KIND,
+            EndpointSlice::KIND,
+        ];
+        let times = kinds
+            .into_iter()
+            .filter_map(|kind| self.0.get(kind).copied());
+        times.fold(Instant::now(), Instant::min)
+    }
+
     fn policies(&self, mode: NetworkPolicyMode) -> PolicyReporting {
-        let is_complete = self.0.contains(NetworkPolicy::KIND);
+        let is_complete = self.0.contains_key(NetworkPolicy::KIND);
         PolicyReporting { is_complete, mode }
     }
 
     /// Services without their slices would refuse every connection.
     fn has_services(&self) -> bool {
-        self.0.contains(Service::KIND) && self.0.contains(EndpointSlice::KIND)
+        self.0.contains_key(Service::KIND) && self.0.contains_key(EndpointSlice::KIND)
     }
 }
 
@@ -67,6 +84,7 @@ impl Feed {
         kubernetes: &kube::Client,
         health: &Health,
         mode: watch::Receiver<NetworkPolicyMode>,
+        restores: watch::Receiver<()>,
         follows_services: bool,
         with_vms: bool,
     ) -> Self {
@@ -78,6 +96,7 @@ impl Feed {
             kubernetes: kubernetes.clone(),
             objects: Directory::default(),
             mode,
+            restores,
             followed: Followed::default(),
             session: None,
         };
@@ -104,7 +123,7 @@ impl Feed {
         let (known, seen) = (Known::default(), self.health.seen(K::KIND));
         self.objects.add::<K>(&known);
         let follower = Follower::<K>::new(kubernetes.clone(), tell.clone(), (known, seen));
-        self.followers.spawn(follower.run());
+        self.followers.spawn(follower.run(self.restores.clone()));
     }
 
     /// Tells Berth for as long as Kubernetes can be followed; why it cannot any more.
@@ -118,6 +137,7 @@ impl Feed {
         let events = Events::new(kubernetes, &source.cluster, objects);
         let source = source
             .with_policies(self.followed.policies(*self.mode.borrow_and_update()))
+            .confirmed_at(self.followed.confirmed_at())
             .with_services(self.followed.has_services());
         let session = self
             .session
@@ -140,9 +160,9 @@ impl Feed {
                 error = ended(&mut self.followers) => return Err(error),
                 Some(told) = self.told.recv() => match told {
                     Told::Facts(facts) => everything.extend(facts),
-                    Told::Listed(kind) => {
+                    Told::Confirmed(kind, at) => {
                         answered.insert(kind);
-                        self.followed.0.insert(kind);
+                        self.followed.0.insert(kind, at);
                     }
                     Told::Forbidden(kind) => {
                         answered.insert(kind);
@@ -181,7 +201,7 @@ async fn forward<T>(
         tokio::select! {
             Some(told) = told.recv() => match told {
                 Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
-                Told::Listed(kind) => _ = followed.0.insert(kind),
+                Told::Confirmed(kind, at) => _ = followed.0.insert(kind, at),
                 Told::Forbidden(kind) => _ = followed.0.remove(kind),
             },
             Ok(()) = mode.changed() => {}
@@ -189,6 +209,7 @@ async fn forward<T>(
         }
         session.set_policies(followed.policies(*mode.borrow_and_update()));
         session.set_services(followed.has_services());
+        session.confirm(followed.confirmed_at());
     }
 }
 

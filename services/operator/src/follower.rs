@@ -1,4 +1,4 @@
-//! Follows one kind: a list, then its changes, and a new list when the server no longer knows the changes since.
+//! Follows one kind: a list, then its changes, and a new list when a watch expires or hangs, or etcd was restored.
 //!
 //! Gives up when the API server has been silent for a minute: what Berth is told counts as true while its source lives.
 
@@ -7,11 +7,11 @@ mod ask;
 use std::time::Duration;
 
 use berth_proto::v1::facts_report::Report;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
-use crate::failure::{FORBIDDEN, Failure, GONE, NOT_FOUND};
+use crate::failure::{FORBIDDEN, Failure, GONE, NOT_FOUND, TIMEOUT};
 use crate::health::Seen;
 use crate::known::Known;
 use crate::objects::Object;
@@ -24,13 +24,22 @@ const BLIND_AFTER: Duration = Duration::from_secs(60);
 /// A role that lacks a right stays so until somebody changes it.
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(10);
 
+/// A busy watch confirms no more often.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+
+/// How to go on after a watch.
+enum Next {
+    Watch,
+    List,
+}
+
 /// What a follower says.
 #[derive(Debug)]
 pub enum Told {
     /// What is new, in order.
     Facts(Vec<Report>),
-    /// A list of this kind is complete.
-    Listed(&'static str),
+    /// Every change of this kind up to that time has been told. The first follows a complete list.
+    Confirmed(&'static str, Instant),
     /// This optional kind may not be followed now.
     Forbidden(&'static str),
 }
@@ -46,6 +55,7 @@ pub struct Follower<K> {
     heard_at: Instant,
     /// When it was last asked.
     asked_at: Instant,
+    confirmed_at: Option<Instant>,
     /// The last request was, and the log says so.
     is_forbidden: bool,
 }
@@ -67,19 +77,16 @@ impl<K: Object> Follower<K> {
             pauses: Pauses::new(),
             heard_at: Instant::now(),
             asked_at: Instant::now(),
+            confirmed_at: None,
             is_forbidden: false,
         }
     }
 
     /// Follows for as long as it can; why it cannot any more.
-    pub async fn run(mut self) -> Error {
+    pub async fn run(mut self, mut restores: watch::Receiver<()>) -> Error {
         loop {
             let followed = match self.list().await {
-                Ok(version) => {
-                    self.is_forbidden = false;
-                    self.tell(Told::Listed(K::KIND)).await;
-                    self.watch_from(version).await
-                }
+                Ok(version) => self.watch_from(version, &mut restores).await,
                 Err(failure) => self.failed(failure).await,
             };
             if let Err(error) = followed {
@@ -91,7 +98,8 @@ impl<K: Object> Follower<K> {
     /// Tells all that there is, and what is no more; the version from which to watch.
     async fn list(&mut self) -> Result<String, Failure> {
         self.known.begin_list();
-        let mut rest = None;
+        // All pages show the moment of the first.
+        let (mut rest, mut version, listed_at) = (None, None, Instant::now());
         loop {
             self.asked_at = Instant::now();
             let page = self.ask.page(rest).await?;
@@ -100,25 +108,37 @@ impl<K: Object> Follower<K> {
                 let facts = self.known.there(object);
                 self.tell(Told::Facts(facts)).await;
             }
+            let version = version.get_or_insert(page.version);
             rest = page.rest;
             if rest.is_none() {
                 let gone = self.known.complete_list::<K>();
                 self.tell(Told::Facts(gone)).await;
                 self.tell(Told::Facts(Vec::from_iter(K::is_complete(true))))
                     .await;
-                info!(kind = K::KIND, count = self.known.count(), "listed");
+                if self.confirmed_at.is_none() || self.is_forbidden {
+                    info!(kind = K::KIND, count = self.known.count(), "listed");
+                }
                 self.seen.listed();
-                return Ok(page.version);
+                self.is_forbidden = false;
+                self.confirm(listed_at).await;
+                return Ok(version.clone());
             }
         }
     }
 
-    /// Tells changes until the server has forgotten those since the version; then a new list is needed.
-    async fn watch_from(&mut self, mut version: String) -> Result<(), Error> {
-        loop {
+    /// Tells changes until a new list is needed.
+    async fn watch_from(
+        &mut self,
+        mut version: String,
+        restores: &mut watch::Receiver<()>,
+    ) -> Result<(), Error> {
+        // After a restore the version is of another history, and a watch from it would skip changes without an error.
+        while !restores.borrow_and_update().has_changed() {
             match self.watch(&mut version).await {
                 // The server ends each watch after a while: the next one goes on where this one ended.
-                Ok(()) => self.pause().await,
+                Ok(Next::Watch) => self.pause().await,
+                Ok(Next::List) => return Ok(()),
+                Err(failure) if failure.is(TIMEOUT) => return self.failed(failure).await,
                 Err(failure) if failure.is(GONE) => {
                     info!(
                         kind = K::KIND,
@@ -134,32 +154,68 @@ impl<K: Object> Follower<K> {
                 return Ok(());
             }
         }
+        Ok(())
     }
 
-    async fn watch(&mut self, version: &mut String) -> Result<(), Failure> {
+    async fn watch(&mut self, version: &mut String) -> Result<Next, Failure> {
         self.asked_at = Instant::now();
         let mut changes = self.ask.changes(version).await?;
-        self.heard();
-        while let Some(change) = changes.next().await? {
-            self.heard();
-            let facts = match change {
-                Change::There(object) => {
-                    version.clone_from(&object.metadata().resource_version);
-                    self.known.there(object)
+        loop {
+            match changes.next().await {
+                Ok(Some(change)) => self.take(change, version).await,
+                // A proxy that closes each watch at once confirms nothing.
+                Ok(None) if self.asked_at.elapsed() < CONFIRM_EVERY => return Ok(Next::Watch),
+                Ok(None) => {
+                    self.confirm(changes.sent_at()).await;
+                    return Ok(Next::Watch);
                 }
-                Change::Deleted(object) => {
-                    version.clone_from(&object.metadata().resource_version);
-                    self.known.deleted(&object).into_iter().collect()
+                Err(Failure::Silence(_)) if self.heard_at > self.asked_at => {
+                    return Ok(Next::Watch);
                 }
-                Change::Nothing(now) => {
-                    *version = now;
-                    continue;
+                // The next watch may hang in the same way, so only a list shows what there is.
+                Err(Failure::Silence(_)) => {
+                    debug!(
+                        kind = K::KIND,
+                        "the watch neither spoke nor ended; listing the objects again"
+                    );
+                    return Ok(Next::List);
                 }
-            };
-            self.pauses.reset();
-            self.tell(Told::Facts(facts)).await;
+                Err(failure) => return Err(failure),
+            }
+            let sent_at = changes.sent_at();
+            if self
+                .confirmed_at
+                .is_none_or(|at| at + CONFIRM_EVERY <= sent_at)
+            {
+                self.confirm(sent_at).await;
+            }
         }
-        Ok(())
+    }
+
+    async fn take(&mut self, change: Change<K>, version: &mut String) {
+        self.heard();
+        let facts = match change {
+            Change::There(object) => {
+                version.clone_from(&object.metadata().resource_version);
+                self.known.there(object)
+            }
+            Change::Deleted(object) => {
+                version.clone_from(&object.metadata().resource_version);
+                self.known.deleted(&object).into_iter().collect()
+            }
+            Change::Nothing(now) => {
+                *version = now;
+                return;
+            }
+        };
+        self.pauses.reset();
+        self.tell(Told::Facts(facts)).await;
+    }
+
+    async fn confirm(&mut self, at: Instant) {
+        self.heard();
+        self.confirmed_at = Some(at);
+        self.tell(Told::Confirmed(K::KIND, at)).await;
     }
 
     fn heard(&mut self) {

@@ -7,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::PostParams;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
@@ -33,6 +34,7 @@ pub struct Candidate {
     options: Options,
     election: Election,
     started: Instant,
+    restores: watch::Sender<()>,
 }
 
 // === impl Candidate ===
@@ -46,7 +48,13 @@ impl Candidate {
             election: Election::new(options.identity.clone(), duration_ms),
             options,
             started: Instant::now(),
+            restores: watch::Sender::default(),
         }
+    }
+
+    /// Changes when the Lease shows that etcd was restored under this holder.
+    pub fn restores(&self) -> watch::Receiver<()> {
+        self.restores.subscribe()
     }
 
     /// Waits until this one leads; the fencing token of its time.
@@ -123,6 +131,15 @@ impl Candidate {
     async fn turn(&mut self) -> Result<(), Failure> {
         let found = within(self.leases.get_opt(&self.options.name)).await?;
         let now = self.now();
+        if found
+            .as_ref()
+            .is_some_and(|lease| self.election.is_rolled_back(&record(lease)))
+        {
+            warn!(
+                "the Lease has gone back in time, as after a restore of etcd; listing all objects again"
+            );
+            self.restores.send_replace(());
+        }
         let Some(record) = self.election.read(found.as_ref().map(record), now) else {
             return Ok(());
         };

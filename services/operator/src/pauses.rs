@@ -28,7 +28,7 @@ impl Pauses {
 
     /// How long to wait after a try that lasted so long.
     pub fn after(&mut self, lasted: Duration) -> Duration {
-        if lasted >= LONGEST {
+        if lasted >= LONGEST / 2 {
             self.reset();
         }
         let pause = self.next;

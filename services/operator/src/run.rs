@@ -66,7 +66,14 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     health.leads();
     let source = FactsSource::new(&arguments.cluster, SOURCE).fenced(token);
     let with_vms = arguments.objects.enabled || arguments.chart.subnets.is_some();
-    let mut feed = Feed::start(&kubernetes, &health, mode, arguments.services, with_vms);
+    let mut feed = Feed::start(
+        &kubernetes,
+        &health,
+        mode,
+        candidate.restores(),
+        arguments.services,
+        with_vms,
+    );
     let ended = tokio::select! {
         lost = candidate.hold(token) => Err(lost),
         blind = lead(arguments, way, async |berth| tokio::select! {

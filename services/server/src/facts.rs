@@ -2,6 +2,7 @@
 //!
 //! Knows nothing of who says it: the operator, a test and `berthctl facts report` are the same here.
 
+mod age;
 mod heard;
 mod list;
 mod place;
@@ -14,6 +15,7 @@ mod waiting;
 #[cfg(test)]
 mod tests;
 
+pub use age::AGE_EVERY;
 pub use heard::Wait;
 pub use list::NamedPod;
 pub use place::{NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};

@@ -1,18 +1,16 @@
 //! One node's stream of Kubernetes' Services. It pulls from the facts' logs, so a slow node holds no queue.
 
-use crate::facts::ServiceLogs;
+use crate::facts::{AGE_EVERY, Facts, ServiceLogs};
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use berth_client::http2::encode;
 use berth_domain::id::NodeName;
-use berth_proto::v1::ServiceUpdate;
+use berth_proto::v1::{ScheduledPods, ServiceUpdate};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// services.proto promises an update every 15 s.
-const HEARTBEAT: Duration = Duration::from_secs(10);
 /// A change costs one update per watcher, so the pause after an update grows with their number. Changes during the pause coalesce.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -35,6 +33,9 @@ struct Reader {
     positions: Option<(u64, u64)>,
     is_synced: bool,
     pause_until: Instant,
+    /// The node's pods may have changed.
+    are_pods_due: bool,
+    pods: Option<ScheduledPods>,
 }
 
 impl Services {
@@ -63,8 +64,15 @@ impl Services {
 impl Watcher {
     /// Waits for the next gRPC messages to send.
     pub async fn next(&mut self) -> Vec<Bytes> {
-        let news = timeout_at(Instant::now() + HEARTBEAT, self.news()).await;
-        news.unwrap_or_else(|_| vec![marker(false, self.reader.is_some())])
+        if let Ok(news) = timeout_at(Instant::now() + AGE_EVERY, self.news()).await {
+            return news;
+        }
+        let Some(reader) = &mut self.reader else {
+            return vec![encode(&ServiceUpdate::default())];
+        };
+        // The age must cover changes that still wait for the end of a pause.
+        reader.is_synced = false;
+        reader.pull(self.services.0.facts(), &self.node)
     }
 
     async fn news(&mut self) -> Vec<Bytes> {
@@ -81,7 +89,7 @@ impl Watcher {
                 self.reader = None;
                 continue;
             }
-            let messages = reader.pull();
+            let messages = reader.pull(self.services.0.facts(), &self.node);
             if !messages.is_empty() {
                 reader.pause_until = Instant::now() + self.services.pause();
                 return messages;
@@ -97,6 +105,8 @@ impl Reader {
             positions: None,
             is_synced: false,
             pause_until: Instant::now(),
+            are_pods_due: true,
+            pods: None,
         }
     }
 
@@ -111,34 +121,58 @@ impl Reader {
         };
         tokio::select! {
             changed = common => changed.ok(),
-            changed = self.logs.opt_outs.changed() => changed.ok(),
+            changed = self.logs.opt_outs.changed() => {
+                self.are_pods_due = true;
+                changed.ok()
+            }
         }
     }
 
+    /// Returns whether they have changed.
+    fn refresh_pods(&mut self, facts: &Facts, node: &NodeName) -> bool {
+        if !std::mem::take(&mut self.are_pods_due) {
+            return false;
+        }
+        let pods = facts.scheduled_pods(&self.logs.cluster, node.as_str());
+        std::mem::replace(&mut self.pods, pods) != self.pods
+    }
+
     /// Empty if the node lacks nothing.
-    fn pull(&mut self) -> Vec<Bytes> {
+    fn pull(&mut self, facts: &Facts, node: &NodeName) -> Vec<Bytes> {
+        // Both before the logs, so that the node has all the changes and opt-outs that they vouch for.
+        let age_ms = facts.age_ms(&self.logs.cluster).unwrap_or(u64::MAX);
+        let has_new_pods = self.refresh_pods(facts, node);
         let common = self.logs.common.borrow_and_update();
-        let opt_outs = self.logs.opt_outs.borrow_and_update();
+        let opt_outs = self.logs.opt_outs.borrow();
         let last = Some((common.last(), opt_outs.last()));
-        if self.positions == last {
+        if self.positions == last && self.is_synced && !has_new_pods {
             return Vec::new();
         }
         let changes = { self.positions }
             .and_then(|(one, other)| common.since(one).zip(opt_outs.since(other)));
-        let mut messages = Vec::from_iter(changes.is_none().then(|| marker(true, false)));
+        let scheduled = self
+            .pods
+            .as_ref()
+            .filter(|_| has_new_pods || changes.is_none())
+            .cloned();
+        let mut messages = Vec::from_iter(changes.is_none().then(snapshot_marker));
         let (one, other) = changes.unwrap_or_else(|| (common.snapshot(), opt_outs.snapshot()));
         self.positions = Some((one.position, other.position));
         messages.extend(one.messages.into_iter().chain(other.messages));
         self.is_synced = self.positions == last;
-        messages.extend(self.is_synced.then(|| marker(false, true)));
+        messages.push(encode(&ServiceUpdate {
+            synced: self.is_synced,
+            age_ms: self.is_synced.then_some(age_ms),
+            scheduled,
+            ..ServiceUpdate::default()
+        }));
         messages
     }
 }
 
-fn marker(begins_snapshot: bool, synced: bool) -> Bytes {
+fn snapshot_marker() -> Bytes {
     encode(&ServiceUpdate {
-        begins_snapshot,
-        synced,
+        begins_snapshot: true,
         ..ServiceUpdate::default()
     })
 }

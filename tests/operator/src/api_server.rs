@@ -123,6 +123,12 @@ impl ApiServer {
         self.inner.changed.send_modify(|_| {});
     }
 
+    /// Takes a snapshot, and returns what restores it. As with etcd, versions go back, and no watch is told.
+    pub fn snapshot(&self) -> impl FnOnce() {
+        let snapshot = lock(&self.inner.store).clone();
+        || *lock(&self.inner.store) = snapshot
+    }
+
     /// Everything that was asked of it so far, as RBAC sees it.
     pub fn asked(&self) -> BTreeSet<Asked> {
         lock(&self.inner.asked).clone()

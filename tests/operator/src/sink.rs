@@ -141,7 +141,10 @@ impl Memory {
             fact => state.apply(fact),
         }
         let version = report.version;
-        Ok(FactsAck { version })
+        Ok(FactsAck {
+            version,
+            clock_ms: 0,
+        })
     }
 
     async fn listen(self, stream: usize, mut reports: Streaming<FactsReport>, acks: Acks) {
@@ -180,7 +183,10 @@ impl Facts for Memory {
         let stream = self.begin(begin)?;
         let (acks, answer) = mpsc::unbounded_channel();
         let version = first.version;
-        drop(acks.send(Ok(FactsAck { version })));
+        drop(acks.send(Ok(FactsAck {
+            version,
+            clock_ms: 0,
+        })));
         tokio::spawn(self.clone().listen(stream, reports, acks));
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(
             answer,

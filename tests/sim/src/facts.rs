@@ -154,7 +154,7 @@ impl Stream {
                 return false;
             }
         }
-        !beats || self.say(Report::Heartbeat(v1::FactsHeartbeat {}))
+        !beats || self.say(Report::Heartbeat(v1::FactsHeartbeat::default()))
     }
 
     fn say(&mut self, report: Report) -> bool {

@@ -16,14 +16,12 @@ use tracing::{info, warn};
 
 use super::{Cluster, mirror, routes};
 use crate::agent::Agent;
-use crate::clock::boot_time_ms;
 use crate::kernel::links::Summary;
+use crate::watch::Resource;
 use diagnose::Facts;
 use probes::Probes;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
-/// Longer than an election or a server's restart.
-const STREAM_MISSED_AFTER_MS: u64 = 60_000;
 /// See sessions.proto.
 const PROBLEMS_MAX: usize = 20;
 
@@ -118,6 +116,7 @@ impl Checker {
         report.problems.extend(self.check_firewall(cluster, &pods));
         report.problems.extend(pods.fast_path_problem.clone());
         report.problems.extend(agent.services.problems());
+        report.problems.extend(check_ages(agent));
         if cluster.is_needed() {
             report.problems.extend(check_routes(cluster));
             match Uplink::find(&cluster.settings) {
@@ -211,14 +210,23 @@ fn check_routes(cluster: &Cluster) -> Vec<Problem> {
             .filter(|_| !wanted.direct_routes)
             .cloned(),
     );
-    if let Some((reason, since_ms)) = &*cluster.stream_error()
-        && boot_time_ms() > since_ms + STREAM_MISSED_AFTER_MS
-    {
-        let message = format!(
-            "this node receives no route updates from the servers, so it cannot reach new pods on other nodes: {reason}. Run `berthctl \
-             check`, and make sure that the servers are not older than the agent"
-        );
-        problems.push(Problem::new("NoClusterState", message));
-    }
     problems
+}
+
+fn check_ages(agent: &Agent) -> impl Iterator<Item = Problem> {
+    Resource::ALL.into_iter().filter_map(|resource| {
+        let consequence = match resource {
+            // Without an overlay the stream only serves the probes.
+            Resource::Routes if agent.cluster.settings.overlay.is_none() => return None,
+            Resource::Routes => "it cannot reach new pods on other nodes",
+            Resource::Policies => "changes to policies and labels have no effect on it",
+            Resource::Services if agent.services.has_kube_proxy() => {
+                "it leaves Services to kube-proxy"
+            }
+            Resource::Services => {
+                "its Service backends may be outdated (it has no kube-proxy to take over)"
+            }
+        };
+        agent.streams.problem(resource, consequence)
+    })
 }

@@ -7,6 +7,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{FactsBegin, FactsReport, NetworkPolicyMode};
 use prost::Message;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::FactsSource;
 
@@ -58,6 +59,7 @@ struct ListState {
     /// Since the stream began or caught up; none are kept while there is no stream.
     fresh: Vec<Report>,
     streaming: bool,
+    confirmed_at: Option<Instant>,
     changes: u64,
     epoch: u64,
     reporting: Reporting,
@@ -150,10 +152,11 @@ impl Told {
 // === impl List ===
 
 impl List {
-    pub(super) fn new(facts: Facts, reporting: Reporting) -> Self {
+    pub(super) fn new(facts: Facts, source: &FactsSource) -> Self {
         let state = ListState {
             facts,
-            reporting,
+            reporting: source.reporting,
+            confirmed_at: source.confirmed_at,
             // So that even an empty list is something to be settled.
             changes: 1,
             ..ListState::default()
@@ -189,6 +192,14 @@ impl List {
         }
     }
 
+    pub(super) fn confirm(&self, at: Instant) {
+        self.state().confirmed_at = Some(at);
+    }
+
+    pub(super) fn confirmed_at(&self) -> Option<Instant> {
+        self.state().confirmed_at
+    }
+
     /// How many changes there have been.
     pub(super) fn changes(&self) -> u64 {
         self.state().changes
@@ -218,6 +229,7 @@ impl List {
             reports_network_policies: told.has_policies(),
             network_policy_mode: state.reporting.policies.mode.into(),
             reports_services: told.has_services(),
+            age_ms: state.confirmed_at.map(|at| at.elapsed().as_millis() as u64),
         };
         let facts = { state.facts.0.iter() }
             .filter(|(key, _)| told.has_policies() || !key.0.starts_with(POLICY_KIND))

@@ -73,7 +73,7 @@ impl Facts for Listener {
                             return drop(acks.send(Err(empty_report())));
                         }
                         listener.heard.lock().expect("no panic").push((number, report));
-                        if listener.acknowledges && acks.send(Ok(FactsAck { version })).is_err() {
+                        if listener.acknowledges && acks.send(Ok(FactsAck { version, clock_ms: 0 })).is_err() {
                             return;
                         }
                     }

@@ -264,6 +264,7 @@ impl Facts for StandIn {
                 server.note(&report.report);
             }
             Ok(FactsAck {
+                clock_ms: 0,
                 version: report.version,
             })
         };

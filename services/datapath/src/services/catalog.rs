@@ -22,6 +22,9 @@ pub struct Catalog {
     claims_of_service: BTreeMap<Name, Vec<(Frontend, Kind)>>,
     /// Pods whose sockets are left alone.
     pub opt_outs: BTreeSet<Name>,
+    /// The uids of the pods that `opt_outs` covers. None = the server is older, and does not say.
+    pub scheduled: Option<BTreeSet<String>>,
+    pub has_snapshot: bool,
 }
 
 /// What updates have touched.
@@ -49,7 +52,11 @@ impl Catalog {
         for update in updates {
             if update.begins_snapshot {
                 *self = Self::new(self.topology.node.clone());
-                changes.is_snapshot = true;
+                (self.has_snapshot, changes.is_snapshot) = (true, true);
+            }
+            if let Some(pods) = update.scheduled {
+                self.scheduled = Some(pods.uids.into_iter().collect());
+                changes.opt_outs = true;
             }
             let services = update.services.into_iter();
             touched.extend(services.map(|fact| self.set_service(fact)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::expiry::Expiry;
 use super::maps::Maps;
 use super::plan::Frontend;
 use super::table::{Entries, Header};
@@ -34,6 +35,9 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
         true => {
             "Services: all are left to kube-proxy until the agent receives the list from the servers.\n"
                 .into()
+        }
+        false if Expiry::read(&bpf_dir.join(FOLDER)).has_passed() => {
+            "Services: left to kube-proxy, because this list is outdated; `berthctl check` says why.\n".into()
         }
         false => format!(
             "Services ({}), load-balanced by DataPath V2 for {}:\n",

@@ -22,7 +22,8 @@ type Cookie = [u32; 2];
 pub struct Namespaces {
     folder: PathBuf,
     node_cookie: Cookie,
-    /// The pods that are served, with their cookies. An owner may come back with another namespace, so the ADD's time is in the key.
+    no_fallback: bpf::Map<2, 1>,
+    /// The pods that do not opt out, with their cookies. An owner may come back with another namespace, so the ADD's time is in the key.
     pods: BTreeMap<(Owner, u64), (Attachment, Cookie)>,
 }
 
@@ -32,15 +33,18 @@ impl Namespaces {
         Ok(Self {
             folder: folder.to_owned(),
             node_cookie: cookie(folder)?,
+            no_fallback: bpf::Map::open(folder, "no_fallback")?,
             pods: BTreeMap::new(),
         })
     }
 
-    /// Makes the map list the node and these pods. One pod's failure does not concern the others.
+    /// Makes the map list the node and those of these pods that it lists already, or that may join.
+    /// One pod's failure does not concern the others.
     pub fn set<'a>(
         &mut self,
         maps: &mut Maps,
         pods: impl Iterator<Item = &'a Attachment>,
+        may_join: impl Fn(&Attachment) -> bool,
     ) -> Result<(), Error> {
         let (mut known, mut outcome) = (std::mem::take(&mut self.pods), Ok(()));
         for pod in pods {
@@ -55,16 +59,37 @@ impl Namespaces {
                 }
             }
         }
-        self.write(maps).and(outcome)
+        self.write_no_fallback()
+            .and(self.write(maps, may_join))
+            .and(outcome)
+    }
+
+    fn write_no_fallback(&mut self) -> Result<(), Error> {
+        let pods = self
+            .pods
+            .values()
+            .filter(|(pod, _)| !reaches_kube_proxy(pod));
+        let wanted = BTreeSet::from_iter(pods.map(|(_, cookie)| *cookie));
+        let present = BTreeSet::from_iter(self.no_fallback.keys());
+        present
+            .difference(&wanted)
+            .try_for_each(|cookie| self.no_fallback.remove(cookie))?;
+        wanted
+            .difference(&present)
+            .try_for_each(|cookie| self.no_fallback.insert(cookie, &[1]))
     }
 
     /// An entry that stays is not written again, because a program could miss it meanwhile.
-    fn write(&self, maps: &mut Maps) -> Result<(), Error> {
-        let pods = self.pods.values();
+    fn write(&self, maps: &mut Maps, may_join: impl Fn(&Attachment) -> bool) -> Result<(), Error> {
+        let present = BTreeSet::from_iter(maps.namespaces.keys());
+        let pods = self
+            .pods
+            .values()
+            .filter(|(pod, cookie)| present.contains(cookie) || may_join(pod));
         let mut missing =
             BTreeMap::from_iter(pods.map(|(pod, cookie)| (*cookie, &*pod.request.pod)));
         missing.insert(self.node_cookie, NODE);
-        for cookie in BTreeSet::from_iter(maps.namespaces.keys()) {
+        for cookie in present {
             if missing.remove(&cookie).is_none() {
                 maps.namespaces.remove(&cookie)?;
             }
@@ -76,6 +101,11 @@ impl Namespaces {
     pub fn pods(&self) -> Vec<Attachment> {
         self.pods.values().map(|(pod, _)| pod.clone()).collect()
     }
+}
+
+/// A pod that sends by an ENI itself passes the node only for the CIDRs that it routes there.
+pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
+    pod.request.mode.direct().is_none() || pod.request.routes.iter().any(|route| route.via_node)
 }
 
 /// The node's, then those of the pods that still have one.

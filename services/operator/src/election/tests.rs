@@ -50,7 +50,7 @@ fn the_silent_one_gives_up_first() {
     }
     assert_eq!(world.now_ms, silent_since_ms + DURATION_MS);
     assert_eq!(one.lead(silent_since_ms + DURATION_MS * 2 / 3), None);
-    assert_eq!(other.lead(world.now_ms).expect("it leads").0, first + 1);
+    assert!(other.lead(world.now_ms).expect("it leads").0 > first);
     assert_eq!(world.turn(&mut one), None);
 }
 
@@ -80,4 +80,22 @@ fn a_deleted_lease_takes_no_token_back() {
     let third = world.turn(&mut one).expect("it leads");
     assert!(first < second && second < third, "{first} {second} {third}");
     assert_eq!(world.turn(&mut other), None);
+}
+
+/// Promise: after a restore of etcd the next token is above all that were used since the snapshot.
+#[test]
+fn a_restored_lease_takes_no_token_back() {
+    let mut world = World::default();
+    let take_over = |world: &mut World, name| {
+        let mut next = candidate(name);
+        world.turn(&mut next);
+        world.now_ms += DURATION_MS;
+        world.turn(&mut next).expect("it leads")
+    };
+    take_over(&mut world, "first");
+    let snapshot = world.lease.clone();
+    take_over(&mut world, "second");
+    let used = take_over(&mut world, "third");
+    world.lease = snapshot;
+    assert!(take_over(&mut world, "fourth") > used);
 }

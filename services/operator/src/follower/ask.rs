@@ -8,19 +8,20 @@ use futures::{Stream, TryStreamExt};
 use kube::api::{ListParams, WatchParams};
 use kube::core::{Request, WatchEvent};
 use serde::Deserialize;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::failure::Failure;
 use crate::objects::Object;
 
 /// As client-go has it: larger pages hurt the API server, smaller ones take longer.
 const PAGE_SIZE: u32 = 500;
-/// The server ends a watch after so long, which shows that it lives where nothing changes.
-const WATCH_SECONDS: u32 = 30;
+/// The server ends a watch after so long. Where nothing changes, only that shows that the watch is alive, and nodes need to know it
+/// several times before their Services expire.
+const WATCH_FOR: Duration = Duration::from_secs(5);
 /// A page of large pods from a busy server takes seconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// A watch that has neither spoken nor ended by then has lost its connection.
-const SILENT_FOR: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
+/// A watch that has not ended by then is given up.
+const ENDED_WITHIN: Duration = Duration::from_secs(8);
 
 /// Asks for one kind.
 pub struct Ask<K> {
@@ -41,6 +42,7 @@ pub struct Page<K> {
 /// Since a version.
 pub struct Changes<K> {
     events: Pin<Box<dyn Stream<Item = kube::Result<WatchEvent<K>>> + Send>>,
+    opened_at: Instant,
 }
 
 pub enum Change<K> {
@@ -98,23 +100,33 @@ impl<K: Object> Ask<K> {
     /// What has changed since a version, and changes from now on.
     pub async fn changes(&self, since: &str) -> Result<Changes<K>, Failure> {
         let parameters = WatchParams {
-            timeout: Some(WATCH_SECONDS),
+            timeout: Some(WATCH_FOR.as_secs() as u32),
             ..WatchParams::default()
         };
         let request = self.request.watch(&parameters, since);
         let request = request.map_err(kube::Error::BuildRequest)?;
-        let events = timeout(ANSWER_WITHIN, self.kubernetes.request_events(request)).await??;
+        let events = timeout(ENDED_WITHIN, self.kubernetes.request_events(request)).await??;
         let events = Box::pin(events);
-        Ok(Changes { events })
+        Ok(Changes {
+            events,
+            opened_at: Instant::now(),
+        })
     }
 }
 
 // === impl Changes ===
 
 impl<K> Changes<K> {
+    /// The latest time at which the server can have sent what was just read.
+    pub fn sent_at(&self) -> Instant {
+        Instant::now().min(self.opened_at + WATCH_FOR)
+    }
+
     /// None when the server has ended the watch.
     pub async fn next(&mut self) -> Result<Option<Change<K>>, Failure> {
-        let Some(event) = timeout(SILENT_FOR, self.events.try_next()).await?? else {
+        let Some(event) =
+            timeout_at(self.opened_at + ENDED_WITHIN, self.events.try_next()).await??
+        else {
             return Ok(None);
         };
         Ok(Some(match event {

@@ -194,6 +194,10 @@ impl List {
         let before = self.pods.get(key);
         let has_ended = before.is_some_and(|fact| fact.uid == uid && fact.no_address);
         if !has_ended && self.epoch >= FENCED {
+            if before.is_some() {
+                // It may have ended once, before a restore of etcd brought it back.
+                self.ended_pods.remove(uid);
+            }
             return;
         }
         if self.ended_pods.len() >= FACTS_MAX {

@@ -11,8 +11,9 @@ use super::place::ZONE_LABEL;
 use super::store::{Facts, invalid};
 use crate::annotations;
 use crate::failure::Failure;
+use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{PodFact, ServiceNode, ServiceOptOut};
+use berth_proto::v1::{PodFact, ScheduledPods, ServiceNode, ServiceOptOut};
 use bytes::Bytes;
 use log::{Key, entry};
 use std::collections::HashMap;
@@ -58,9 +59,11 @@ enum Change {
 
 /// What one node reads. Both close when the cluster's Services are no longer known.
 pub struct ServiceLogs {
+    /// The node's cluster.
+    pub cluster: ClusterName,
     /// Services, slices and nodes.
     pub common: watch::Receiver<Log>,
-    /// Of the node's pods.
+    /// Of the node's pods. It also wakes its reader when a pod is scheduled to the node.
     pub opt_outs: watch::Receiver<Log>,
 }
 
@@ -70,14 +73,29 @@ impl Facts {
         let now_ms = self.now_ms();
         let state = &mut *self.state();
         let cluster = state.cluster_of(node, now_ms).map(|(name, _)| name.clone());
-        let cluster = cluster.and_then(|name| state.clusters.get_mut(&name));
-        let Some(logs) = cluster.and_then(|cluster| cluster.services.current.as_mut()) else {
+        let known = cluster
+            .as_ref()
+            .and_then(|name| state.clusters.get_mut(name));
+        let logs = known.and_then(|known| known.services.current.as_mut());
+        let Some((cluster, logs)) = cluster.zip(logs) else {
             return Err(state.nodes_changed.subscribe());
         };
         Ok(ServiceLogs {
+            cluster,
             common: logs.common.subscribe(),
             opt_outs: logs.by_node.entry(node.to_owned()).or_default().subscribe(),
         })
+    }
+
+    /// The node's pods that need an address, however old the facts are.
+    pub fn scheduled_pods(&self, cluster: &ClusterName, node: &str) -> Option<ScheduledPods> {
+        let state = self.state();
+        let list = state.clusters.get(cluster)?.current.as_ref()?;
+        let keys = list.scheduled.get(node).into_iter().flatten();
+        let uids = keys
+            .filter_map(|key| Some(list.pods.get(key)?.uid.clone()))
+            .collect();
+        Some(ScheduledPods { uids })
     }
 }
 
@@ -109,6 +127,11 @@ impl Services {
                 Change::of(report)
                     .into_iter()
                     .for_each(|one| logs.apply(one));
+                if let Report::Pod(pod) = report
+                    && let Some(log) = logs.by_node.get(&said(&pod.node))
+                {
+                    log.send_modify(|_| ());
+                }
                 logs.common.borrow().count()
             }
             _ => return Ok(()),
@@ -157,6 +180,9 @@ impl Logs {
         // Those of nodes that have left.
         self.by_node
             .retain(|_, log| log.receiver_count() > 0 || log.borrow().count() > 0);
+        self.by_node
+            .values()
+            .for_each(|log| log.send_modify(|_| ()));
     }
 
     fn set_opt_out(&mut self, pod: PodKey, opt_out: Option<OptOut>) {

@@ -1,5 +1,6 @@
 //! Stores each cluster's facts: a full list, then changes, with the source's epoch and version.
 
+use super::age::Age;
 use super::heard::Heard;
 use super::list::{List, NamedPod};
 use super::place::NodePlace;
@@ -129,13 +130,14 @@ pub(super) struct Cluster {
     /// Which stream may speak.
     session: u64,
     epoch: u64,
-    /// The highest epoch with a fencing token that has ever begun.
+    /// The highest epoch with a fencing token that has begun, unless its source fell silent and another followed.
     fenced: u64,
     /// The list that decides, once one is complete.
     pub(super) current: Option<List>,
     /// The list under way; takes the place of `current` when it is complete.
     coming: Option<List>,
     pub(super) services: Services,
+    pub(super) age: Age,
     /// A source spoke under the former leader: it is waited for until this monotonic time, ms.
     expected_until_ms: Option<u64>,
     /// The source ended its stream in good order: once its facts are stale they are forgotten.
@@ -165,7 +167,7 @@ pub struct Observation {
     pub namespaces: usize,
     /// Workloads in it.
     pub workloads: usize,
-    /// Since the source was last heard, ms; none = no complete list yet.
+    /// Since the API server last confirmed the list; none = no complete list yet.
     pub age_ms: Option<u64>,
 }
 
@@ -217,6 +219,7 @@ impl Facts {
         }
         known.ended = false;
         known.speaks = true;
+        known.age.begin(begin.age_ms, now_ms);
         known.services.begin(begin.reports_services);
         known.coming = Some(List {
             epoch: begin.epoch,
@@ -257,7 +260,11 @@ impl Facts {
         };
         let fact = list.pods.get(&(pod.namespace.clone(), pod.name.clone()));
         let uid = pod.uid.as_str();
-        list.ended_pods.contains(uid) || fact.is_some_and(|fact| fact.uid == uid && fact.no_address)
+        // A restore of etcd can bring an ended pod back, and its kubelet then starts it again.
+        match fact.filter(|fact| fact.uid == uid) {
+            Some(fact) => fact.no_address,
+            None => list.ended_pods.contains(uid),
+        }
     }
 
     /// What was last said of this very pod, however long ago. Its annotations are older than its sandbox.
@@ -550,7 +557,8 @@ impl Facts {
         self.state().on_node_word = Some(Box::new(call));
     }
 
-    pub(super) fn now_ms(&self) -> u64 {
+    /// The monotonic clock by which facts age.
+    pub fn now_ms(&self) -> u64 {
         self.inner.clock.now_ms()
     }
 
@@ -670,6 +678,8 @@ impl Cluster {
         let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.heard_at_ms));
         let is_over = self.ended || silent_ms > self.stale_after_ms;
         let newest = match epoch >= FENCED {
+            // A restore of etcd can roll the token back. A deposed operator ends within its Lease, so one that still asks holds it.
+            true if silent_ms > self.stale_after_ms => 0,
             true => self.fenced,
             false if is_over => 0,
             false => self.epoch,
@@ -710,6 +720,7 @@ impl Cluster {
         let Some(report) = message.report else {
             return Err(invalid("report", "is empty".into()));
         };
+        let is_complete = self.coming.is_none() || matches!(report, Report::Synced(_));
         let list = match (&mut self.coming, &mut self.current) {
             (Some(list), _) | (None, Some(list)) => list,
             (None, None) => {
@@ -729,6 +740,9 @@ impl Cluster {
         list.version = message.version;
         list.heard_at_ms = now_ms;
         self.services.take(&report)?;
+        if is_complete {
+            self.age.take(&report, now_ms);
+        }
         if matches!(report, Report::Synced(_)) {
             if let Some(mut list) = self.coming.take() {
                 if let Some(before) = self.current.take() {
@@ -751,7 +765,7 @@ impl Cluster {
             nodes: count(|list| list.nodes.len()),
             namespaces: count(|list| list.namespaces.len()),
             workloads: count(|list| list.workloads.len()),
-            age_ms: list.map(|list| now_ms.saturating_sub(list.heard_at_ms)),
+            age_ms: self.age.ms(now_ms),
         }
     }
 }

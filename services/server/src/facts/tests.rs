@@ -101,7 +101,10 @@ fn stale_facts_decide_nothing() {
         Lookup::Missing("are 120 s old".into())
     );
     world
-        .say(&mut session, Report::Heartbeat(v1::FactsHeartbeat {}))
+        .say(
+            &mut session,
+            Report::Heartbeat(v1::FactsHeartbeat::default()),
+        )
         .expect("taken");
     assert!(matches!(world.lookup("web-0"), Lookup::Gone(_)));
     session.end();
@@ -203,7 +206,10 @@ fn waiters_are_told() {
     assert!(told.try_recv().is_err());
     world.clock.advance(STALE_AFTER_MS + 1);
     world
-        .say(&mut session, Report::Heartbeat(v1::FactsHeartbeat {}))
+        .say(
+            &mut session,
+            Report::Heartbeat(v1::FactsHeartbeat::default()),
+        )
         .expect("taken");
     assert!(told.try_recv().is_ok());
 }
@@ -321,7 +327,7 @@ fn pods_are_named_with_their_namespace() {
 }
 
 /// Promise: while an operator speaks, a source that somebody starts by hand is refused, with what to do; when the operator is silent or has
-/// taken its leave it is heard. An operator that was deposed is not, however late it comes, and the next one always is.
+/// taken its leave it is heard. An operator that was deposed is not while another source reports, and the next one always is.
 #[test]
 fn facts_by_hand_follow_a_silent_operator() {
     let (by_hand, operator) = (1_790_000_000_000, 60_000_000_u64 << 32);
@@ -341,4 +347,34 @@ fn facts_by_hand_follow_a_silent_operator() {
     let next = world.begin(operator + 2).map(|last| (next, last));
     next.expect("the next one").1.end();
     world.begin(by_hand).expect("it has taken its leave");
+}
+
+/// Promise: after a restore of etcd, an operator with a lower token follows a silent one, and an ended pod that is back has not ended.
+#[test]
+fn a_restore_of_etcd_heals() {
+    let mut world = World::leading();
+    let cluster = ClusterName::new("one").expect("a name");
+    let identity = berth_domain::id::PodIdentity {
+        namespace: Namespace::new("web").expect("a name"),
+        name: PodName::new("job").expect("a name"),
+        uid: berth_domain::id::PodUid::new("uid-job").expect("a uid"),
+    };
+    let mut ended = pod("job", false);
+    if let Report::Pod(fact) = &mut ended {
+        fact.no_address = true;
+    }
+    let mut session = world.begin(FENCED + 2).expect("begins");
+    for report in [ended, Report::Synced(v1::FactsSynced {}), pod("job", true)] {
+        world.say(&mut session, report).expect("taken");
+    }
+    assert!(world.facts.has_ended(&cluster, &identity));
+    assert!(world.begin(FENCED).is_err());
+    world.clock.advance(STALE_AFTER_MS + 1);
+    let mut session = world.begin(FENCED).expect("the other is silent");
+    world.say(&mut session, pod("job", false)).expect("taken");
+    // The second is a deletion by force.
+    for report in [Report::Synced(v1::FactsSynced {}), pod("job", true)] {
+        world.say(&mut session, report).expect("taken");
+        assert!(!world.facts.has_ended(&cluster, &identity));
+    }
 }

@@ -58,9 +58,11 @@ impl Facts for FactsService {
             reports,
             session,
         };
+        let clock_ms = self.gate.facts().now_ms();
         let begun = stream::once(async move {
             Ok(FactsAck {
                 version: first.version,
+                clock_ms,
             })
         });
         let acks = stream::try_unfold(source, |mut source| async {
@@ -90,6 +92,7 @@ impl Source {
             return Ok(None);
         };
         let version = self.session.report(report)?;
-        Ok(Some(FactsAck { version }))
+        let clock_ms = self.gate.facts().now_ms();
+        Ok(Some(FactsAck { version, clock_ms }))
     }
 }

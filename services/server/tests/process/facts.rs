@@ -139,7 +139,7 @@ async fn a_confused_source_is_refused() {
     let mut client = FactsClient::new(berthd.channel().await);
     let heartbeat = FactsReport {
         version: 1,
-        report: Some(Report::Heartbeat(v1::FactsHeartbeat {})),
+        report: Some(Report::Heartbeat(v1::FactsHeartbeat::default())),
     };
     let status = client
         .report(futures::stream::iter([heartbeat]))

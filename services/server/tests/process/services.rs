@@ -9,7 +9,8 @@ use berth_client::{Client, FactsSource};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{self, RefusalCode, ServiceUpdate};
 use prost::Message;
-use tokio::time::timeout;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 
 struct Node(Streaming<ServiceUpdate>);
@@ -33,15 +34,31 @@ impl Node {
                 all.synced = false;
                 let bytes = self.next().await.encode_to_vec();
                 all.merge(&bytes[..]).expect("an update");
+                (all.age_ms, all.scheduled) = (None, None);
             }
         };
         timeout(PATIENCE * 2, read).await.expect("news in time");
         all
     }
 
-    /// The first heartbeat comes after ten seconds.
+    /// A heartbeat of the previous list may still be on its way.
     async fn gets_nothing(&mut self) {
-        assert_eq!(self.next().await, ServiceUpdate::default());
+        let read = async {
+            loop {
+                let update = self.next().await;
+                if update == ServiceUpdate::default() {
+                    break;
+                }
+                assert_eq!(
+                    ServiceUpdate {
+                        age_ms: None,
+                        ..update
+                    },
+                    changes()
+                );
+            }
+        };
+        timeout(PATIENCE, read).await.expect("an empty heartbeat");
     }
 }
 
@@ -305,4 +322,25 @@ async fn a_new_leader_waits_for_services() {
     after.gets_nothing().await;
     let _source = list(all[leader(&all).await], "main", true, shop(&["db"])).await;
     assert_eq!(after.news().await, snapshot);
+}
+
+/// Promise: a node gets the age that the operator reports. Neither changes nor heartbeats make it younger, only a confirmation does.
+#[tokio::test]
+async fn the_age_covers_the_operator() {
+    const HOUR_MS: u64 = 3_600_000;
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let client = client(&[&berthd]);
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    let source = FactsSource::new("main", "test").with_services(true);
+    let source = source.confirmed_at(Instant::now() - Duration::from_millis(HOUR_MS));
+    let session = source.start(client.clone(), shop(&["db"]));
+    let mut node = Node::watch(&client, "worker-1").await;
+    node.news().await;
+    session.report(Report::Service(service("new")));
+    node.news().await;
+    assert!(node.next().await.age_ms >= Some(HOUR_MS));
+    session.confirm(Instant::now());
+    let is_young = async { while node.next().await.age_ms.expect("an age") >= HOUR_MS {} };
+    timeout(PATIENCE, is_young).await.expect("in time");
 }

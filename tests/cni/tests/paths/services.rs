@@ -1,5 +1,6 @@
 //! Services at the socket. No node has kube-proxy's rules, unless a test writes one to show that it takes over.
 
+mod expiry;
 mod life;
 mod own_eni;
 

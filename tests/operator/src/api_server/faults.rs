@@ -33,6 +33,8 @@ pub enum Deafness {
     ToDeletes,
     /// The version of a watch is too old: it just goes on from now.
     ToGone,
+    /// Anything: watches are accepted, and neither speak nor end.
+    ToWatches,
 }
 
 /// When to fail.
@@ -87,7 +89,7 @@ impl Plan {
 
     pub fn muffled(seed: u64, deafness: Deafness) -> Self {
         let faults: &[Fault] = match deafness {
-            Deafness::ToDeletes => &[],
+            Deafness::ToDeletes | Deafness::ToWatches => &[],
             // There must be something to be deaf to.
             Deafness::ToGone => &[Fault::Forgetting],
         };

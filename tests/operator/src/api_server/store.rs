@@ -24,7 +24,7 @@ type Key = (String, String, String);
 type Objects = Arc<BTreeMap<Key, Arc<Value>>>;
 
 /// All of it.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Store {
     objects: Objects,
     version: u64,

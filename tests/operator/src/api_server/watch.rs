@@ -67,6 +67,9 @@ pub(super) fn answer(
 impl Watch {
     /// The next lines; an error cuts the connection.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {
+        if self.inner.plan.deafness == Some(Deafness::ToWatches) {
+            return std::future::pending().await;
+        }
         while !self.is_over {
             self.changed.borrow_and_update();
             if self.inner.plan.is_down() {

@@ -103,3 +103,38 @@ async fn a_deaf_operator_is_found_out() {
         );
     }
 }
+
+/// Promise: changes arrive although every watch hangs.
+#[tokio::test]
+async fn a_hanging_watch_is_replaced_by_a_list() {
+    let (server, sink) = (
+        ApiServer::muffled(1, Deafness::ToWatches).await,
+        Sink::start().await,
+    );
+    let kubernetes = Kubernetes::of(&server).await;
+    let _operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
+    until("a first list", async || sink.picture()).await;
+    history::play(&kubernetes, 1, CHANGES / 3).await;
+    same(&kubernetes, &sink).await;
+}
+
+/// Promise: after a restore of etcd under a running operator, objects that came back or vanished are reported so.
+#[tokio::test]
+async fn a_restore_of_etcd_is_followed() {
+    let (server, sink) = (ApiServer::start().await, Sink::start().await);
+    let kubernetes = Kubernetes::of(&server).await;
+    history::play(&kubernetes, 1, CHANGES / 3).await;
+    let _operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
+    same(&kubernetes, &sink).await;
+    let (restore, before) = (server.snapshot(), sink.picture());
+    let lease = kubernetes.get(crate::leader::LEASE).await;
+    history::play(&kubernetes, 2, CHANGES / 3).await;
+    same(&kubernetes, &sink).await;
+    assert_ne!(sink.picture(), before);
+    until("the Lease is renewed", async || {
+        (kubernetes.get(crate::leader::LEASE).await != lease).then_some(())
+    })
+    .await;
+    restore();
+    same(&kubernetes, &sink).await;
+}

@@ -8,7 +8,7 @@ use berth_operator_tests::sink::Sink;
 use berth_operator_tests::wait::until;
 use serde_json::json;
 
-const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/berth-operator";
+pub const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/berth-operator";
 
 async fn holder(kubernetes: &Kubernetes) -> Option<String> {
     let lease = kubernetes.get(LEASE).await?;

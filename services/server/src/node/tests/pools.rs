@@ -227,7 +227,10 @@ fn old_facts_take_nothing_over() {
     play.clock.advance(3_000);
     play.wake();
     assert!(!takes_over(&mut play), "the source was silent since");
-    play.say(&mut source, Report::Heartbeat(v1::FactsHeartbeat {}));
+    play.say(
+        &mut source,
+        Report::Heartbeat(v1::FactsHeartbeat::default()),
+    );
     play.clock.advance(3_000);
     play.wake();
     assert!(takes_over(&mut play));

@@ -108,7 +108,10 @@ fn a_pod_waits_for_a_lagging_watch() {
         request.annotations = Some(Default::default());
         let mut answer = play.add(request);
         play.clock.advance(5_000);
-        play.say(&mut session, Report::Heartbeat(v1::FactsHeartbeat {}));
+        play.say(
+            &mut session,
+            Report::Heartbeat(v1::FactsHeartbeat::default()),
+        );
         play.wake();
         assert_eq!(play.asks().is_empty(), waits, "{epoch} {uid}");
         if !waits {

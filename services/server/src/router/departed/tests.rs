@@ -143,7 +143,7 @@ impl World {
         // The leader looks at sessions too, and so its time goes on.
         assert!(self.evidence.sessions.due(std::iter::empty()).is_empty());
         if self.is_told {
-            self.say(Report::Heartbeat(v1::FactsHeartbeat {}));
+            self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
         }
         let seen = self.evidence.look(&self.ledger, self.departed.after);
         let now_ms = self.evidence.sessions.served_ms().expect("it leads");

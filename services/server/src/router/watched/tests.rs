@@ -151,7 +151,7 @@ impl World {
     fn pass(&mut self, seconds: u64) -> bool {
         for _ in 0..seconds {
             self.clock.advance(1_000);
-            self.say(Report::Heartbeat(v1::FactsHeartbeat {}));
+            self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
             let now_ms = self.now_ms();
             let view = LedgerView::of(&self.ledger);
             let looked = self

@@ -1,0 +1,170 @@
+//! How old each resource is on this node, and what to tell the administrator when it is too old.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use berth_datapath::Problem;
+
+use crate::clock::boot_time_ms;
+
+/// A healthy chain stays under half of this.
+pub const CURRENT_FOR_MS: u64 = 25_000;
+/// Longer than an election, a server's restart, or the wait for a dead operator's Lease.
+const PROBLEM_AFTER_MS: u64 = 40_000;
+
+#[derive(Clone, Copy, Debug)]
+pub enum Resource {
+    Routes,
+    Policies,
+    Services,
+}
+
+#[derive(Default)]
+pub struct Streams {
+    pub routes: Status,
+    pub policies: Status,
+    pub services: Status,
+}
+
+/// Of one resource.
+#[derive(Default)]
+pub struct Status(Mutex<State>);
+
+/// Times are on the boot-time clock.
+#[derive(Default)]
+struct State {
+    /// None = this node does not follow the resource.
+    started_at_ms: Option<u64>,
+    confirmed_at_ms: Option<u64>,
+    is_open: bool,
+    /// Why the last stream ended. None once the next has delivered a batch.
+    error: Option<String>,
+}
+
+impl Resource {
+    pub const ALL: [Self; 3] = [Self::Routes, Self::Policies, Self::Services];
+
+    /// In metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Routes => "routes",
+            Self::Policies => "policies",
+            Self::Services => "services",
+        }
+    }
+
+    pub(super) fn noun(self) -> &'static str {
+        match self {
+            Self::Routes => "route",
+            Self::Policies => "NetworkPolicy",
+            Self::Services => "Service",
+        }
+    }
+}
+
+impl Streams {
+    pub fn of(&self, resource: Resource) -> &Status {
+        match resource {
+            Resource::Routes => &self.routes,
+            Resource::Policies => &self.policies,
+            Resource::Services => &self.services,
+        }
+    }
+
+    /// Some if the resource is too old. The text has no age in it, so that it is logged and reported once.
+    pub fn problem(&self, resource: Resource, consequence: &str) -> Option<Problem> {
+        let cause = self.of(resource).state().cause(boot_time_ms())?;
+        let noun = resource.noun();
+        let message = format!("this node receives no {noun} updates, so {consequence}: {cause}");
+        Some(Problem::new("NoClusterState", message))
+    }
+}
+
+impl Status {
+    /// Since the source last confirmed the resource, or else since the agent's start. None = the node does not follow it.
+    pub fn age_ms(&self) -> Option<u64> {
+        self.state().age_ms(boot_time_ms())
+    }
+
+    /// The stream is open, has delivered its snapshot, and is confirmed recently.
+    pub fn is_current(&self) -> bool {
+        self.state().is_current(boot_time_ms())
+    }
+
+    /// On the boot-time clock.
+    pub fn confirmed_at_ms(&self) -> Option<u64> {
+        self.state().confirmed_at_ms
+    }
+
+    pub(super) fn start(&self) {
+        self.state().started_at_ms = Some(boot_time_ms());
+    }
+
+    pub(super) fn open(&self) {
+        self.state().is_open = true;
+    }
+
+    /// A batch is in the kernel. A new leader that has no facts yet does not make the node's older.
+    pub(super) fn confirm(&self, at_ms: Option<u64>) {
+        let mut state = self.state();
+        state.confirmed_at_ms = state.confirmed_at_ms.max(at_ms);
+        state.error = None;
+    }
+
+    /// Returns the previous reason, unless a stream has worked since.
+    pub(super) fn interrupt(&self, reason: String) -> Option<String> {
+        let mut state = self.state();
+        state.is_open = false;
+        state.error.replace(reason)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // Each field is valid by itself.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn age_ms(&self, now_ms: u64) -> Option<u64> {
+        Some(now_ms.saturating_sub(self.confirmed_at_ms.or(self.started_at_ms)?))
+    }
+
+    fn is_current(&self, now_ms: u64) -> bool {
+        let is_recent = |at_ms| now_ms < at_ms + CURRENT_FOR_MS;
+        self.error.is_none() && self.confirmed_at_ms.is_some_and(is_recent)
+    }
+
+    fn cause(&self, now_ms: u64) -> Option<String> {
+        let is_old = self.age_ms(now_ms)? > PROBLEM_AFTER_MS;
+        is_old.then(|| match &self.error {
+            Some(reason) if !self.is_open => format!(
+                "{reason}. Run `berthctl check`, and make sure that the servers are not older than the agent"
+            ),
+            _ => "the servers have no current data from Kubernetes. Make sure that berth-operator runs and reaches the API server, \
+                and that this node's Node object exists".into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Status;
+
+    /// Promise: a change of leader raises no alarm, and an old resource names the broken link of the chain.
+    #[test]
+    fn an_old_resource_names_its_cause() {
+        let status = Status::default();
+        let cause = |now_ms| status.state().cause(now_ms);
+        let is_current = |now_ms| status.state().is_current(now_ms);
+        assert_eq!(cause(900_000), None, "nobody follows it");
+        status.confirm(Some(100_000));
+        assert!(is_current(124_000) && !is_current(125_000));
+        status.interrupt("no leader".into());
+        assert!(!is_current(101_000));
+        assert_eq!(cause(130_000), None);
+        assert!(cause(141_000).is_some_and(|text| text.contains("no leader")));
+        status.open();
+        status.confirm(None);
+        assert_eq!(cause(130_000), None);
+        assert!(cause(141_000).is_some_and(|text| text.contains("berth-operator")));
+    }
+}

@@ -1,0 +1,109 @@
+//! One open stream, read in batches that end with a `synced` update.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::ReadyChunks;
+use tokio::time::timeout;
+use tonic::Streaming;
+
+use crate::clock::boot_time_ms;
+
+/// The servers send something at least every 15 s. The connection's pings find a frozen server sooner.
+const SILENT_AT_MOST: Duration = Duration::from_secs(35);
+/// Updates that have queued up reach the kernel together.
+const UPDATES_AT_ONCE: usize = 256;
+/// Ages come every 3 s. After a longer gap, updates may have waited in a buffer, for example while the agent was frozen.
+const GAP_MS: u64 = 5_000;
+const BUFFERS_DRAIN_MS: u64 = 1_000;
+
+pub struct Updates<T> {
+    stream: ReadyChunks<Streaming<T>>,
+    is_synced: fn(&T) -> bool,
+    /// Half a snapshot is never applied.
+    pending: Vec<T>,
+    pub arrivals: Arrivals,
+}
+
+/// Turns an update's age into a time on this node's clock. Pure.
+pub struct Arrivals {
+    read_at_ms: u64,
+    /// When the updates that were read last count as sent.
+    sent_at_ms: u64,
+    drained_at_ms: u64,
+}
+
+impl<T: Default + PartialEq> Updates<T> {
+    pub fn new(stream: Streaming<T>, is_synced: fn(&T) -> bool) -> Self {
+        Self {
+            stream: stream.ready_chunks(UPDATES_AT_ONCE),
+            is_synced,
+            pending: Vec::new(),
+            arrivals: Arrivals::new(boot_time_ms()),
+        }
+    }
+
+    /// The next batch, or why the stream has ended.
+    pub async fn next(&mut self) -> Result<Vec<T>, String> {
+        loop {
+            let next = timeout(SILENT_AT_MOST, self.stream.next()).await;
+            let next = next.map_err(|_| "timed out waiting for updates from the server")?;
+            self.arrivals.record(boot_time_ms());
+            for update in next.ok_or("the server closed the stream")? {
+                let update = update.map_err(|status| status.message().to_owned())?;
+                // A server that waits for facts may send empty ones for days.
+                self.pending
+                    .extend((update != T::default()).then_some(update));
+            }
+            if let Some(last) = self.pending.iter().rposition(self.is_synced) {
+                return Ok(self.pending.drain(..=last).collect());
+            }
+        }
+    }
+}
+
+impl Arrivals {
+    fn new(now_ms: u64) -> Self {
+        Self {
+            read_at_ms: now_ms,
+            sent_at_ms: now_ms,
+            drained_at_ms: now_ms,
+        }
+    }
+
+    fn record(&mut self, now_ms: u64) {
+        if now_ms > self.read_at_ms + GAP_MS {
+            self.sent_at_ms = self.read_at_ms;
+            self.drained_at_ms = now_ms + BUFFERS_DRAIN_MS;
+        } else if now_ms >= self.drained_at_ms {
+            self.sent_at_ms = now_ms;
+        }
+        self.read_at_ms = now_ms;
+    }
+
+    /// When the source last confirmed the batch that was just read. None = before the boot, or never.
+    pub fn confirmed_at_ms(&self, age_ms: Option<u64>) -> Option<u64> {
+        match age_ms {
+            Some(age_ms) => self.sent_at_ms.checked_sub(age_ms),
+            None => Some(self.read_at_ms),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Arrivals;
+
+    /// Promise: heartbeats that waited for a frozen agent do not make a resource young, and the next live one does.
+    #[test]
+    fn buffered_updates_are_as_old_as_the_gap() {
+        let mut arrivals = Arrivals::new(10_000);
+        let confirmed = [13_000, 90_000, 90_010, 93_000].map(|now_ms| {
+            arrivals.record(now_ms);
+            arrivals.confirmed_at_ms(Some(1_000))
+        });
+        assert_eq!(confirmed, [12_000, 12_000, 12_000, 92_000].map(Some));
+        assert_eq!(arrivals.confirmed_at_ms(Some(u64::MAX)), None);
+        assert_eq!(arrivals.confirmed_at_ms(None), Some(93_000));
+    }
+}

@@ -1,0 +1,26 @@
+//! Tells the leader when the API server last confirmed the facts, on the leader's own clock.
+
+use berth_proto::v1::{FactsAck, FactsHeartbeat};
+use tokio::time::Instant;
+
+/// The leader's clock in its last acknowledgement, and when that was read. A delay on the way only makes the facts seem older.
+#[derive(Default)]
+pub(super) struct LeaderClock(Option<(u64, Instant)>);
+
+impl LeaderClock {
+    pub(super) fn set(&mut self, ack: &FactsAck) {
+        self.0 = Some((ack.clock_ms, Instant::now()));
+    }
+
+    pub(super) fn heartbeat(&self, confirmed_at: Option<Instant>) -> FactsHeartbeat {
+        let confirmed_at_ms = self.0.zip(confirmed_at).map(|((clock_ms, read_at), at)| {
+            // One of the two is zero.
+            let (later, earlier) = (
+                at.saturating_duration_since(read_at),
+                read_at.saturating_duration_since(at),
+            );
+            (clock_ms as i64).saturating_add(later.as_millis() as i64 - earlier.as_millis() as i64)
+        });
+        FactsHeartbeat { confirmed_at_ms }
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds kube-proxy by what it has put into the kernel, in any of its modes.
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use crate::error::{During, Error};
+use crate::kernel::Kernel;
+use crate::kernel::nftables::{Family, Nftables, TableId};
+
+const NFTABLES_TABLE: &str = "kube-proxy";
+const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
+const IPVS_LINK: &str = "kube-ipvs0";
+const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
+/// A run of iptables-legacy copies the whole table, which is large if kube-proxy uses it.
+const LEGACY_FOUND_FOR: Duration = Duration::from_secs(60);
+const LEGACY_MISSING_FOR: Duration = Duration::from_secs(5);
+
+/// Looks at the calling thread's network namespace.
+#[derive(Debug, Default)]
+pub struct Detector {
+    is_in_legacy: bool,
+    next_legacy_run: Option<Instant>,
+}
+
+impl Detector {
+    pub fn has_kube_proxy(&mut self) -> Result<bool, Error> {
+        Ok(is_in_nftables()? || Kernel::open()?.link(IPVS_LINK)?.is_some() || self.check_legacy())
+    }
+
+    fn check_legacy(&mut self) -> bool {
+        let families = Vec::from_iter(
+            FAMILIES
+                .into_iter()
+                .filter(|family| has_legacy_nat(*family)),
+        );
+        if families.is_empty() {
+            return false;
+        }
+        if self.next_legacy_run.is_none_or(|at| at <= Instant::now()) {
+            // A run fails while kube-proxy holds the lock.
+            let before = self.is_in_legacy;
+            self.is_in_legacy = families
+                .into_iter()
+                .any(|family| is_in_legacy(family).unwrap_or(before));
+            let pause = if self.is_in_legacy {
+                LEGACY_FOUND_FOR
+            } else {
+                LEGACY_MISSING_FOR
+            };
+            self.next_legacy_run = Some(Instant::now() + pause);
+        }
+        self.is_in_legacy
+    }
+}
+
+/// In mode nftables, or through iptables-nft.
+fn is_in_nftables() -> Result<bool, Error> {
+    const STEP: &str = "look for kube-proxy's rules";
+    let mut nftables = Nftables::open()?;
+    for family in FAMILIES {
+        let output = nftables
+            .rules(&TableId::new(family, "nat"), Some("OUTPUT"))
+            .during(STEP)?;
+        if output.iter().any(|rule| rule.mentions(IPTABLES_CHAIN))
+            || nftables
+                .has_table(&TableId::new(family, NFTABLES_TABLE))
+                .during(STEP)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Running iptables-legacy would create the table.
+fn has_legacy_nat(family: Family) -> bool {
+    let tables = fs::read_to_string(format!(
+        "/proc/thread-self/net/{}_tables_names",
+        family.name()
+    ));
+    tables.is_ok_and(|tables| tables.lines().any(|table| table == "nat"))
+}
+
+fn is_in_legacy(family: Family) -> Option<bool> {
+    let output = Command::new(format!("{}tables-legacy", family.name()))
+        .args(["--wait", "2", "--table", "nat", "--list-rules", "OUTPUT"])
+        .output()
+        .ok()?;
+    let is_listed = String::from_utf8_lossy(&output.stdout).contains(IPTABLES_CHAIN);
+    output.status.success().then_some(is_listed)
+}

@@ -1,0 +1,45 @@
+//! The age of a cluster's facts: the time since the API server last confirmed them. No two machines' clocks are compared.
+
+use super::store::Facts;
+use berth_domain::id::ClusterName;
+use berth_proto::v1::facts_report::Report;
+use std::time::Duration;
+
+/// How often a stream tells its node the age.
+pub const AGE_EVERY: Duration = Duration::from_secs(3);
+
+/// Times are on this server's monotonic clock, and may lie before its start.
+#[derive(Default)]
+pub(super) struct Age {
+    /// Of the list that the open stream reports. None = its source says no ages.
+    reported_at_ms: Option<i64>,
+    /// Of the list that decides.
+    confirmed_at_ms: Option<i64>,
+}
+
+impl Facts {
+    /// None while the cluster has no complete list.
+    pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
+        self.state().clusters.get(cluster)?.age.ms(self.now_ms())
+    }
+}
+
+impl Age {
+    pub(super) fn begin(&mut self, age_ms: Option<u64>, now_ms: u64) {
+        self.reported_at_ms = age_ms.map(|age_ms| (now_ms as i64).saturating_sub_unsigned(age_ms));
+    }
+
+    /// Takes a report that completes the list, or follows its completion.
+    pub(super) fn take(&mut self, report: &Report, now_ms: u64) {
+        let now_ms = now_ms as i64;
+        if let Report::Heartbeat(heartbeat) = report {
+            let at_ms = heartbeat.confirmed_at_ms.map(|at_ms| at_ms.min(now_ms));
+            self.reported_at_ms = self.reported_at_ms.max(at_ms);
+        }
+        self.confirmed_at_ms = self.reported_at_ms.or(Some(now_ms));
+    }
+
+    pub(super) fn ms(&self, now_ms: u64) -> Option<u64> {
+        Some(now_ms.saturating_sub_signed(self.confirmed_at_ms?))
+    }
+}
