@@ -1811,6 +1811,10 @@ pub struct OpenSessionRequest {
     /// Berth serves only secondary networks there. If the node joins by this call, it needs no vSwitch yet and keeps no warm addresses.
     #[prost(bool, tag = "210")]
     pub secondary_only: bool,
+    /// The agent has sent no NodeReport since its last session. A restored cluster then asks for one before the node's first session,
+    /// even if an administrator has confirmed the node.
+    #[prost(bool, tag = "310")]
+    pub can_report: bool,
 }
 /// What a machine wrote down of a boot that had a session. Another machine with a copy of it has an older one: the first has renewed its session since.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -9178,7 +9182,7 @@ pub struct WaitingNode {
     /// What the ledger knows to be there.
     #[prost(uint32, tag = "3")]
     pub allocations: u32,
-    /// What takes the place of its report, if no agent is there to send it.
+    /// What takes the place of its report, if no agent is there to send it. Empty for a node that has an agent.
     #[prost(string, tag = "110")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub command: ::prost::alloc::string::String,
@@ -9220,10 +9224,15 @@ pub struct NodeReportRequest {
     /// Every sandbox with an address of ours, complete: what is not named does not live. At most 2,048.
     #[prost(message, repeated, tag = "4")]
     pub live: ::prost::alloc::vec::Vec<LiveSandbox>,
+    /// Where other nodes reach this one; the backup may not know. Absent = unchanged.
+    #[prost(message, optional, tag = "310")]
+    pub endpoint: ::core::option::Option<NodeEndpoint>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LiveSandbox {
+    /// Absent = `addresses` are in use on the node, but the agent has no record of them; without addresses, any may be. Servers before
+    /// 0.4.0 refuse that. An empty cluster = the agent has read the key from the pod's link.
     #[prost(message, optional, tag = "1")]
     pub attachment: ::core::option::Option<AttachmentKey>,
     #[prost(message, optional, tag = "2")]
@@ -9237,6 +9246,19 @@ pub struct LiveSandbox {
     /// Without prefix length; 1 to 8.
     #[prost(string, repeated, tag = "5")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of its bind in the lost cluster. 0 = not said, and the fields below do not count. 1 = the servers had stopped listing it.
+    /// 2^64 - 1 = the agent answered the ADD by itself, or has lost its record.
+    #[prost(uint64, tag = "310")]
+    pub generation: u64,
+    /// "cluster/namespace/name"; empty = the addresses are dynamic.
+    #[prost(string, tag = "311")]
+    pub claim: ::prost::alloc::string::String,
+    /// The target of a live migration, which the guest has not reached.
+    #[prost(bool, tag = "312")]
+    pub standby: bool,
+    /// The CIDRs of its addresses, if the agent knows them.
+    #[prost(string, repeated, tag = "313")]
+    pub subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmNodeRequest {
@@ -9406,7 +9428,8 @@ pub mod recovery_client {
                 .insert(GrpcMethod::new("berth.v1.Recovery", "GetRecovery"));
             self.inner.unary(req, path, codec).await
         }
-        /// A node's own word: everything that lives there. Of a node that owes no report it changes nothing, so it may be repeated.
+        /// A node's own word: everything that lives there. It may be repeated. A node that owes no report can only add sandboxes, until
+        /// its first session.
         pub async fn node_report(
             &mut self,
             request: impl tonic::IntoRequest<super::NodeReportRequest>,
@@ -9494,7 +9517,8 @@ pub mod recovery_server {
             tonic::Response<super::GetRecoveryResponse>,
             tonic::Status,
         >;
-        /// A node's own word: everything that lives there. Of a node that owes no report it changes nothing, so it may be repeated.
+        /// A node's own word: everything that lives there. It may be repeated. A node that owes no report can only add sandboxes, until
+        /// its first session.
         async fn node_report(
             &self,
             request: tonic::Request<super::NodeReportRequest>,

@@ -5,6 +5,7 @@ pub mod delivery;
 pub mod keepalive;
 pub mod outbox;
 mod recovery;
+pub mod report;
 pub mod state;
 pub mod warm_pool;
 

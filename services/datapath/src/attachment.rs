@@ -162,7 +162,7 @@ pub struct Attachment {
     /// How an exclusive ENI was before it went into the pod.
     pub(crate) before: Option<LinkState>,
     /// Since when only that ENI's return is awaited, boot-time clock.
-    pub(crate) ended_at_ms: Option<u64>,
+    pub ended_at_ms: Option<u64>,
     /// It was made before the node had a policy state, and is closed until there is one.
     #[serde(default)]
     pub(crate) starts_closed: bool,

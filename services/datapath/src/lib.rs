@@ -9,7 +9,7 @@ mod attachment;
 pub use attachment::{Address, Attachment, HostPort, Mac, Mode, Owner, Request, Route, Transport};
 
 mod node;
-pub use node::{ClusterSubnets, Held, Node};
+pub use node::{ClusterSubnets, Held, Node, PodLink, pod_links};
 
 mod records;
 pub use records::Records;

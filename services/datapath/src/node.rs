@@ -1,5 +1,6 @@
 //! All attachments of a node: ADD, CHECK and DEL. Every method blocks.
 
+mod alias;
 mod connections;
 mod enis;
 mod fast_path;
@@ -8,6 +9,7 @@ mod lookup;
 mod table;
 mod upkeep;
 
+pub use alias::{PodLink, pod_links};
 pub use upkeep::{ClusterSubnets, Held};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,6 +220,7 @@ impl Node {
         let request = &attachment.request;
         let links = self.links(kernel, attachment)?;
         let items = plan::on_node(attachment, &links);
+        alias::write(kernel, request, &links);
         self.addresses = kernel.addresses()?;
         self.on_link
             .extend(upkeep::on_link(request, &links, &self.addresses));

@@ -66,6 +66,7 @@ use crate::version::MACHINES;
 pub use begin_job::JOB_ADDRESSES_MAX;
 pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
+pub(crate) use confirm_node::resolve_stray;
 pub use create_claim::taken_over;
 pub(crate) use given::{in_range, in_use};
 pub use reclaim::settled_at_ms;

@@ -3,7 +3,7 @@
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
 use crate::id::*;
-use crate::row::{Policy, Quota, RecoveryKind};
+use crate::row::{Policy, Quota, RecoveryKind, ReportedBind};
 use crate::stored::{Error, Input, Message, Output, stored};
 use crate::version::ClusterVersion;
 use std::net::IpAddr;
@@ -396,7 +396,7 @@ stored! {
 }
 
 stored! {
-    /// See [`Command::ConfirmNode`]. A node that owes nothing changes nothing.
+    /// See [`Command::ConfirmNode`]. A node that owes nothing can only add sandboxes, until its first session.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ConfirmNode {
         /// Which; [`crate::row::UNKNOWN_NODES`] = those that the ledger does not know.
@@ -433,6 +433,8 @@ stored! {
         pub eni: Option<EniId> = 5,
         /// What it uses, IPv4 first.
         pub addresses: Vec<IpAddr> = 6,
+        /// None if the agent is of an older release.
+        pub bind: Option<ReportedBind> = 310 => late,
     }
 }
 

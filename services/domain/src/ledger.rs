@@ -24,6 +24,7 @@ pub(crate) mod requests;
 mod sessions;
 mod slab;
 pub(crate) mod sorted;
+mod strays;
 pub(crate) mod vswitches;
 mod warm;
 
@@ -183,6 +184,7 @@ impl Ledger {
             let next = proposals.as_slice();
             self.warm(&next[..next.len().min(warm::TOGETHER)]);
             for proposal in proposals.by_ref().take(warm::TOGETHER) {
+                let first_group = applied.groups.len();
                 let answer = match proposal.command {
                     Command::BindAll(_) => self.bind_all(proposal, &mut applied.groups),
                     Command::Import(_) => self.import(proposal, &mut applied.groups),
@@ -193,6 +195,7 @@ impl Ledger {
                     }
                 };
                 applied.answers.push(answer);
+                self.resolve_strays(&mut applied.groups, first_group);
             }
         }
         applied

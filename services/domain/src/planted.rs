@@ -30,6 +30,8 @@ pub enum Planted {
     SourceEndsTarget,
     /// A claim gets its next holder while the second sandbox of a migration still lives.
     StandbyIgnored,
+    /// A pod that did not fit the ledger when its node reported is never adopted or routed.
+    StraysForgotten,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

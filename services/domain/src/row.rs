@@ -43,7 +43,9 @@ pub use pod_networking::{
 };
 pub use pool::{IdleSettings, NodePool, VSwitchChoice};
 pub use quota::Quota;
-pub use recovery::{Recovery, RecoveryKind, Stray, StrayCause, UNKNOWN_NODES};
+pub use recovery::{
+    Recovery, RecoveryKind, ReportedBind, Stray, StrayCause, StrayDetails, UNKNOWN_NODES,
+};
 pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
 pub use transition::{CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, allowed, claim_allowed};
 

@@ -33,7 +33,7 @@ pub use identities::CertificateNote;
 pub use joining::Joined;
 pub use lending::{GivenBind, Lent};
 pub use raise::Raiser;
-pub use report::Report;
+pub use report::{Report, Unrecorded};
 pub use session::{Opened, Opening, Renewal, Renewed};
 
 use crate::backup;

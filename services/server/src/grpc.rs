@@ -39,7 +39,7 @@ pub use facts::FactsService;
 pub use network_policy::{NetworkPoliciesService, WATCH_POLICIES};
 pub use peer::PeerService;
 pub use queries::Queries;
-pub use recovery::RecoveryService;
+pub use recovery::{RecoveryService, decode_report};
 pub use sessions::SessionsService;
 
 use principal::Caller;

@@ -6,6 +6,7 @@
 mod backlog;
 mod changes;
 mod feed;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod wire;

@@ -89,7 +89,7 @@ impl Mirror {
         for update in updates {
             self.apply_topology(update, changes, is_snapshot && self.is_merged);
             for list in &update.locations {
-                self.apply_locations(list, changes);
+                self.apply_locations(list, changes, is_partial);
             }
             for node in &update.removed_nodes {
                 changes.topology |= self.state.nodes.remove(node).is_some();
@@ -124,7 +124,12 @@ impl Mirror {
         }
     }
 
-    fn apply_locations(&mut self, list: &AddressLocations, changes: &mut Changes) {
+    fn apply_locations(
+        &mut self,
+        list: &AddressLocations,
+        changes: &mut Changes,
+        is_partial: bool,
+    ) {
         let (node, is_static) = (list.node, list.is_static);
         let location = (node != 0).then_some(Location { node, is_static });
         let ipv4 = list
@@ -142,12 +147,30 @@ impl Mirror {
             .copied()
             .map(IpAddr::from);
         for address in ipv4.chain(ipv6) {
+            // Until all nodes have reported, the servers may know only an earlier holder.
+            if is_partial && self.is_on_another_node(address, node) {
+                continue;
+            }
             let before = self.state.locate(address, location);
             if before != location && !changes.everything {
                 changes.addresses.insert(address);
                 changes.statics |= is_static || before.is_some_and(|before| before.is_static);
             }
         }
+    }
+
+    /// By name, because a restored cluster may have other ids. A node without an endpoint is of no use either.
+    fn is_on_another_node(&self, address: IpAddr, node: u64) -> bool {
+        let nodes = &self.state.nodes;
+        let known = self
+            .state
+            .location(address)
+            .and_then(|at| nodes.get(&at.node));
+        known.is_some_and(|known| {
+            nodes
+                .get(&node)
+                .is_none_or(|said| said.name != known.name || said.addresses.is_empty())
+        })
     }
 
     fn snapshot(&self) -> NetworkUpdate {

@@ -213,6 +213,7 @@ impl Attachments {
     fn take_listed(&mut self, key: &Key, mut listed: Allocation) {
         if let Some(known) = self.get(key) {
             listed.sandbox.clone_from(&known.sandbox);
+            listed.eni.clone_from(&known.eni);
             listed.invoked_at_ms = listed.invoked_at_ms.max(known.invoked_at_ms);
         } else {
             let former = self.records.get(key).and_then(Record::sandbox);

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use berth_proto::v1::{AbsentSandbox, AttachmentKey, NodeAllocation};
 
 use crate::pods::record::Key;
-use crate::pods::sandbox::{Sandbox, standing_in, standing_in_all};
+use crate::pods::sandbox::{Sandbox, standing_in_all};
 
 /// Where runtimes keep the network namespaces of their sandboxes.
 const FOLDERS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
@@ -84,26 +84,8 @@ impl Orphans {
     }
 }
 
-/// Whether a runtime's sandbox has addresses, and none of these.
-pub fn has_others(known: &BTreeSet<IpAddr>) -> bool {
-    let entries = FOLDERS.iter().flat_map(fs::read_dir).flatten().flatten();
-    let sandboxes = entries.filter_map(|one| Sandbox::at(&one.path().to_string_lossy()).ok());
-    let is_a_links = |at: &IpAddr| {
-        at.is_loopback() || matches!(at, IpAddr::V6(at) if at.is_unicast_link_local())
-    };
-    let sandboxes: Vec<Sandbox> = sandboxes.collect();
-    standing_in(&sandboxes)
-        .into_iter()
-        .flatten()
-        .any(|standing| {
-            let own = standing.iter().map(|(_, at)| at);
-            let mut own = own.filter(|at| !is_a_links(at)).peekable();
-            own.peek().is_some() && !own.any(|at| known.contains(at))
-        })
-}
-
 /// The addresses in all network namespaces of the machine. An error if the agent does not see what runtimes make there.
-fn standing() -> io::Result<BTreeSet<IpAddr>> {
+pub fn standing() -> io::Result<BTreeSet<IpAddr>> {
     let mut sees_some = false;
     for folder in FOLDERS {
         let Ok(entries) = fs::read_dir(folder) else {

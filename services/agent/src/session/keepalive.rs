@@ -144,6 +144,7 @@ async fn ask(agent: &Agent, fenced_revision: u64) -> Result<OpenSessionResponse,
             machine: agent.identity.machine.clone(),
             former: Some(agent.session.boot.former()),
             secondary_only: agent.identity.secondary_only,
+            can_report: agent.session.recovery.can_report(),
         };
         match client.open_session(request).await {
             Err(Error::Refused(refusal))

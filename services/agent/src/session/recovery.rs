@@ -1,128 +1,182 @@
 //! After a restore: the servers give nothing out before this node has said what lives on it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use berth_client::Error;
-use berth_proto::v1::{AttachmentKey, LiveSandbox, NodeAllocation, NodeReportRequest};
+use berth_proto::v1::{ConfirmNodeResponse, LiveSandbox, NodeAllocation, NodeReportRequest};
 use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::report::Survey;
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
+use crate::pods::attachments::Attachments;
 use crate::pods::orphans;
 use crate::pods::record::{Allocation, Key};
 
 /// One report is one commit.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a restored cluster was told, and when, on the boot-time clock.
+/// The report since the last session.
 #[derive(Debug, Default)]
-pub struct Recovery(Mutex<Option<(BTreeSet<Key>, u64)>>);
+pub struct Recovery(Mutex<Option<Sent>>);
+
+#[derive(Debug)]
+struct Sent {
+    live: Vec<LiveSandbox>,
+    /// On the boot-time clock.
+    at_ms: u64,
+}
 
 impl Recovery {
+    /// False once it has reported, so that the servers do not ask again.
+    pub fn can_report(&self) -> bool {
+        self.reported().is_none()
+    }
+
     /// Of the first list after a report: what the backup has, but had ended before the report. Its DEL went to the old cluster.
     pub fn ended_since_backup(&self, list: &[NodeAllocation]) -> Vec<NodeAllocation> {
-        let Some((live, at_ms)) = self.reported().take() else {
+        let Some(Sent { live, at_ms }) = self.reported().take() else {
             return Vec::new();
         };
-        let is_over = |one: &&NodeAllocation| {
-            let key = one.attachment.as_ref().map(Key::from);
-            one.invoked_at_ms < at_ms && key.is_some_and(|key| !live.contains(&key))
+        let is_over = |listed: &&NodeAllocation| {
+            listed.invoked_at_ms < at_ms && !live.iter().any(|one| may_be(one, listed))
         };
         list.iter().filter(is_over).cloned().collect()
     }
 
-    fn reported(&self) -> MutexGuard<'_, Option<(BTreeSet<Key>, u64)>> {
+    fn reported(&self) -> MutexGuard<'_, Option<Sent>> {
         // It is replaced as a whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Says it; whether it was the last that was waited for. Whoever owes no report changes nothing by it, so it may be said again.
+fn may_be(live: &LiveSandbox, listed: &NodeAllocation) -> bool {
+    match live.attachment.as_ref().zip(listed.attachment.as_ref()) {
+        Some((one, other)) => Key::from(one).may_be(&Key::from(other)),
+        None => {
+            live.addresses.is_empty()
+                || listed
+                    .addresses
+                    .iter()
+                    .any(|one| live.addresses.contains(one))
+        }
+    }
+}
+
+/// Reports the node's pods, and returns whether no other report is missing. It may be repeated.
 pub async fn report(agent: &Arc<Agent>) -> bool {
-    let looking = Arc::clone(agent);
-    let Ok(Some(live)) = spawn_blocking(move || live_sandboxes(&looking)).await else {
+    // A new agent learns the node's endpoint from its first check of the network.
+    drop(
+        timeout(
+            PATIENCE,
+            agent.cluster.report.subscribe().wait_for(Option::is_some),
+        )
+        .await,
+    );
+    let (shared, at_ms) = (Arc::clone(agent), boot_time_ms());
+    let looked = spawn_blocking(move || {
+        let attachments = shared.pods.attachments().clone();
+        survey(&shared, &attachments).report(&attachments)
+    });
+    // After a panic the servers ask again.
+    let Ok(live) = looked.await else { return false };
+    let outcome = send_to_any_release(agent, &live).await;
+    let sandboxes = live.iter().filter(|one| one.attachment.is_some()).count();
+    // A report that can never be taken must not cost the node its session.
+    let is_final = outcome.is_ok()
+        || matches!(&outcome, Err(Error::Refused(refusal)) if refusal.field.starts_with("live"));
+    if is_final {
+        *agent.session.recovery.reported() = Some(Sent { live, at_ms });
+    }
+    match &outcome {
+        Ok(said) => info!(
+            sandboxes,
+            waiting = said.waiting,
+            "reported this node's pods to the servers, which were restored from a backup"
+        ),
+        Err(error) => {
+            warn!(%error, "cannot report this node's pods to the servers, which were restored from a backup; retrying")
+        }
+    }
+    outcome.is_ok_and(|said| said.waiting == 0)
+}
+
+/// Servers before 0.4.0 take only recorded sandboxes, and end all others.
+async fn send_to_any_release(
+    agent: &Agent,
+    live: &[LiveSandbox],
+) -> Result<ConfirmNodeResponse, Error> {
+    let outcome = send(agent, live.to_vec()).await;
+    if !matches!(&outcome, Err(Error::Refused(refusal)) if ["attachment", "attachment.cluster"].contains(&refusal.field.as_str()))
+    {
+        return outcome;
+    }
+    if !agent.pods.attachments().is_exhaustive() {
         warn!(
-            "the servers were restored from a backup and need this node's list of pods, but some pods may have got their addresses without \
-             this agent or before its first session. Delete those pods or, if there are none, run `berthctl recover confirm --node {}`",
-            agent.identity.node
+            "this agent has no list of the node's pods, and the servers are too old to take what it has found; upgrade the servers"
         );
-        return false;
+        return outcome;
+    }
+    let is_recorded = |one: &&LiveSandbox| {
+        one.attachment
+            .as_ref()
+            .is_some_and(|key| !key.cluster.is_empty())
     };
-    let (looked_at_ms, names) = (boot_time_ms(), live.keys().cloned().collect());
-    let sandboxes = live.len();
-    let live: Vec<LiveSandbox> = live.into_values().collect();
+    send(agent, live.iter().filter(is_recorded).cloned().collect()).await
+}
+
+/// As the first identity that the servers have for this node.
+async fn send(agent: &Agent, live: Vec<LiveSandbox>) -> Result<ConfirmNodeResponse, Error> {
     let client = agent.session.client.within(PATIENCE);
-    let mut outcome = Ok(false);
-    for identity in &agent.identity.identities {
+    let mut identities = agent.identity.identities.iter().peekable();
+    loop {
         let request = NodeReportRequest {
             node: agent.identity.node.clone(),
-            identity: identity.clone(),
+            identity: identities.next().cloned().unwrap_or_default(),
             boot_id: agent.identity.boot_id.clone(),
             live: live.clone(),
+            endpoint: agent.cluster.for_renewal().0,
         };
-        outcome = client.node_report(request).await.map(|said| {
-            info!(
-                sandboxes,
-                waiting = said.waiting,
-                "reported this node's pods to the servers, which were restored from a backup"
-            );
-            said.waiting == 0
-        });
-        let is_another_word = |refusal: &berth_proto::v1::Refusal| refusal.field == "identity";
-        if !matches!(&outcome, Err(Error::Refused(refusal)) if is_another_word(refusal)) {
-            break;
-        }
-    }
-    match outcome {
-        Ok(is_last) => {
-            *agent.session.recovery.reported() = Some((names, looked_at_ms));
-            is_last
-        }
-        Err(error) => {
-            warn!(%error, "cannot report this node's pods to the servers, which were restored from a backup; retrying");
-            false
+        match client.node_report(request).await {
+            Err(Error::Refused(refusal))
+                if refusal.field == "identity" && identities.peek().is_some() => {}
+            outcome => return outcome,
         }
     }
 }
 
-/// Every sandbox that has an address. None = there may be more. Blocks while it looks into namespaces.
-fn live_sandboxes(agent: &Agent) -> Option<BTreeMap<Key, LiveSandbox>> {
-    let attachments = agent.pods.attachments().clone();
-    if !attachments.is_exhaustive() {
-        return None;
+/// Blocks while it looks into namespaces.
+fn survey(agent: &Agent, attachments: &Attachments) -> Survey {
+    let mut survey = Survey {
+        // Without them the pods' addresses are still reported, from their namespaces.
+        links: berth_datapath::pod_links().unwrap_or_default(),
+        addresses: orphans::standing().ok(),
+        ..Survey::default()
+    };
+    for (key, record) in attachments.records() {
+        if record.allocation.as_ref().is_some_and(Allocation::is_gone) {
+            survey.gone.insert(key.clone());
+        }
+        let target = record.link.as_ref().filter(|link| link.request.is_standby);
+        if target.is_some_and(|link| {
+            !link
+                .request
+                .ips()
+                .all(|address| agent.cluster.is_here(address))
+        }) {
+            survey.standbys.insert(key.clone());
+        }
     }
-    let live: Vec<_> = attachments
-        .iter()
-        .filter(|(_, one)| !one.is_gone())
-        .collect();
-    // `berth-cni` may have asked the servers without the agent.
-    let known = live.iter().flat_map(|(_, one)| &one.addresses).copied();
-    if orphans::has_others(&known.collect()) {
-        return None;
-    }
-    let described = live
-        .into_iter()
-        .map(|(key, one)| (key.clone(), describe(key, one)));
-    Some(described.collect())
-}
-
-fn describe(key: &Key, allocation: &Allocation) -> LiveSandbox {
-    LiveSandbox {
-        attachment: Some(AttachmentKey::from(key)),
-        pod: allocation.pod.clone(),
-        invoked_at_ms: allocation.invoked_at_ms,
-        eni: allocation.eni.clone(),
-        addresses: allocation.addresses.iter().map(IpAddr::to_string).collect(),
-    }
+    survey
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use berth_proto::v1::AttachmentKey;
 
     fn listed(container: &str, invoked_at_ms: u64) -> NodeAllocation {
         NodeAllocation {
@@ -138,7 +192,11 @@ mod tests {
         let recovery = Recovery::default();
         let list = [listed("lives", 0), listed("ended", 0), listed("later", 101)];
         assert_eq!(recovery.ended_since_backup(&list), []);
-        *recovery.reported() = Some(([Key::of_container("lives")].into(), 100));
+        let live = vec![LiveSandbox {
+            attachment: list[0].attachment.clone(),
+            ..LiveSandbox::default()
+        }];
+        *recovery.reported() = Some(Sent { live, at_ms: 100 });
         assert_eq!(recovery.ended_since_backup(&list), [listed("ended", 0)]);
         assert_eq!(recovery.ended_since_backup(&list), []);
     }

@@ -11,11 +11,11 @@ use crate::view::recovery::Confirmed;
 
 /// After a restore or recovery, confirm that a node runs no pods other than those that Berth knows
 ///
-/// Use this only for a node that cannot report its pods, because it is gone or was wiped. If it still runs a pod whose address is not in
+/// Use this only for a node without berth-agent; an agent reports by itself. If the node runs a pod whose address is not in
 /// the backup, another pod can get the same address.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  berthctl recover confirm --node worker-7 --reason 'the machine is scrapped'\n  \
+    after_help = "Examples:\n  berthctl recover confirm --node worker-7 --reason 'it has no agent and no new pod'\n  \
                   berthctl recover confirm --unknown-nodes --reason 'no node joined since the backup'"
 )]
 #[group(required = true, multiple = false, id = "whose", args = ["node", "unknown_nodes"])]

@@ -72,7 +72,7 @@ impl Document for Plan {
              2. Delete the servers' PersistentVolumeClaims. The volumes and their data are kept.\n\
              3. Write the new cluster's data to a new volume, and start {} server(s).\n\
              4. Wait for each node to report its pods. New pods get no addresses until all nodes have reported and you have\n   \
-             confirmed the nodes that are gone or unknown.",
+             confirmed that no unknown node runs pods.",
             self.replicas
         );
         if !self.alternatives.is_empty() {

@@ -24,10 +24,11 @@ impl Document for v1::GetRecoveryResponse {
             Some(recovery) => in_full(recovery),
         };
         if !self.strays.is_empty() {
-            text.push_str(
-                "\n\nThese pods run with addresses that Berth could not record as theirs. Re-create them when you can; until \
-                 then, Berth gives their addresses to no other pod:\n",
-            );
+            text.push_str(match self.holds() {
+                false => "\n\nThese pods keep their addresses, and Berth records them when all nodes have reported:\n",
+                true => "\n\nThese pods run with addresses that Berth could not record as theirs, and gives to no other pod. Create \
+                         their vSwitch again if the backup lacks it; otherwise re-create them when you can:\n",
+            });
             let header = &["NODE", "POD", "ADDRESSES", "WHY", "SINCE REVISION"];
             text.push_str(&table::columns(header, self.strays.iter().map(stray)));
         }
@@ -89,12 +90,18 @@ fn in_full(recovery: &v1::RecoveryState) -> String {
             "WAITS FOR",
             "IDENTITY",
             "ALLOCATIONS",
-            "IF IT CANNOT REPORT, RUN",
+            "IF IT HAS NO AGENT, RUN",
         ];
         text.push_str(&table::columns(
             header,
             recovery.waiting.iter().map(waiting),
         ));
+    }
+    if recovery.waiting.iter().any(|node| node.command.is_empty()) {
+        text.push_str(
+            "\n\nAgents report by themselves. If a node stays on this list, start berth-agent there, or read its log.\nOnly if the \
+             machine is switched off for good, run `berthctl node remove NAME --confirmed-dead`.",
+        );
     }
     if recovery.unknown_nodes {
         text.push_str(
@@ -110,7 +117,10 @@ fn waiting(node: &v1::WaitingNode) -> Vec<String> {
         node.name.clone(),
         node.identity.clone(),
         node.allocations.to_string(),
-        node.command.clone(),
+        match node.command.as_str() {
+            "" => "-".to_owned(),
+            command => command.to_owned(),
+        },
     ]
 }
 

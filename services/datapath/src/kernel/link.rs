@@ -18,6 +18,7 @@ use crate::error::{During, Error};
 pub struct Link {
     pub index: u32,
     pub name: String,
+    pub alias: String,
     pub mac: Mac,
     pub mtu: u32,
     pub is_up: bool,
@@ -65,6 +66,7 @@ impl Link {
         for attribute in message.attributes {
             match attribute {
                 Attribute::IfName(name) => link.name = name,
+                Attribute::IfAlias(alias) => link.alias = alias,
                 Attribute::Mtu(mtu) => link.mtu = mtu,
                 Attribute::Address(bytes) => link.mac = Mac(bytes.try_into().unwrap_or_default()),
                 Attribute::MaxMtu(mtu) => link.max_mtu = mtu,
@@ -239,6 +241,13 @@ impl Kernel {
         .during(format_args!(
             "set the MTU of the interface with index {index} to {mtu}"
         ))
+    }
+
+    pub fn set_alias(&mut self, link: &Link, alias: String) -> Result<(), Error> {
+        let request = message(link.index, vec![Attribute::IfAlias(alias)]);
+        self.ask(Message::SetLink(request), 0)
+            .map(drop)
+            .during(format_args!("set the alias of interface {}", link.name))
     }
 
     fn create(&mut self, link: LinkMessage, name: &str) -> Result<(), Error> {

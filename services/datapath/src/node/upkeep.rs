@@ -36,6 +36,7 @@ impl Node {
         host::enlarge_neighbour_tables(kernel);
         self.clear_enis(kernel, &links)?;
         self.end_lost(kernel, &links);
+        self.keep_up_aliases(kernel);
         let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());
         for request in self.requests() {
             let items = self

@@ -2,7 +2,10 @@
 
 mod adopt;
 mod place;
+mod resolve;
 mod stray;
+
+pub(crate) use resolve::resolve_stray;
 
 use super::ending::{self, Ending};
 use super::recovering::{self, is_own, settled};
@@ -37,42 +40,25 @@ struct Work<'a, 'b> {
 
 pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
     check(context, command)?;
-    let owed = context.ledger.recovery();
-    let owed = owed.filter(|row| row.is_open() && row.waiting.contains(&command.node));
-    let Some(recovery) = owed else {
-        let waiting = context.ledger.recovery().map_or(0, |row| row.waiting.len());
-        return Ok(Decision::nothing(Outcome::Confirmed {
-            adopted: 0,
-            strays: 0,
-            waiting: waiting as u32,
-        }));
-    };
-    let waiting = recovery.waiting.len() as u32 - 1;
-    let mut work = Work {
-        context,
-        command,
-        named: command.live.iter().map(|live| &live.key).collect(),
-        changes: Vec::new(),
-        now: BTreeMap::new(),
-        began: recovery.began,
-        adopted: 0,
-        strays: 0,
-    };
-    work.take_over();
-    work.free_idle();
-    let Work {
-        mut changes,
-        adopted,
-        strays,
-        ..
-    } = work;
-    recovering::settle(context, &mut changes, command.node);
+    let ledger = context.ledger;
+    let is_owed = ledger
+        .recovery()
+        .is_some_and(|row| row.is_open() && row.waiting.contains(&command.node));
+    let waiting = ledger.recovery().map_or(0, |row| row.waiting.len() as u32);
+    let mut work = Work::new(context, command);
+    if is_owed {
+        work.take_over();
+        work.free_idle();
+        recovering::settle(context, &mut work.changes, command.node);
+    } else if ledger.accepts_late_report(command.node) {
+        work.add_late();
+    }
     Ok(Decision {
-        changes,
+        changes: work.changes,
         outcome: Outcome::Confirmed {
-            adopted,
-            strays,
-            waiting,
+            adopted: work.adopted,
+            strays: work.strays,
+            waiting: waiting - u32::from(is_owed),
         },
     })
 }
@@ -133,7 +119,23 @@ fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
 
 // === impl Work ===
 
-impl<'a> Work<'a, '_> {
+impl<'a, 'b> Work<'a, 'b> {
+    fn new(context: &'a Context<'b>, command: &'a ConfirmNode) -> Self {
+        Self {
+            context,
+            command,
+            named: command.live.iter().map(|live| &live.key).collect(),
+            changes: Vec::new(),
+            now: BTreeMap::new(),
+            began: context
+                .ledger
+                .recovery()
+                .map_or(Revision(0), |row| row.began),
+            adopted: 0,
+            strays: 0,
+        }
+    }
+
     /// Those that fit first, so that what does not fit sees them.
     fn take_over(&mut self) {
         let command = self.command;
@@ -148,7 +150,8 @@ impl<'a> Work<'a, '_> {
                 continue;
             }
             match self.place(live) {
-                Ok(place) => self.adopt(live, place),
+                Ok(fit) if fit.must_wait(live) => unfit.push((live, StrayCause::Undecided)),
+                Ok(fit) => self.adopt(live, fit, self.next_generation()),
                 Err(cause) => unfit.push((live, cause)),
             }
         }

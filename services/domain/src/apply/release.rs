@@ -3,7 +3,7 @@
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, SETTLE_MS, ahead, invalid, recovering, session};
 use crate::command::{Proof, Release};
-use crate::id::{AttachmentKey, Generation, NodeId};
+use crate::id::{AttachmentKey, NodeId};
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{Allocation, Change, Stray};
@@ -36,7 +36,7 @@ fn end(context: &Context, command: &Release) -> Decided {
     };
     let strays = strays_named(context, command)?;
     if let (Some(named), Some(stray)) = (command.generation, strays.first())
-        && Generation(stray.since.0) == named
+        && stray.has_generation(named)
     {
         let mut changes = Vec::new();
         recovering::end_strays(context, &mut changes, &strays, settle_ms(command));
@@ -123,7 +123,7 @@ fn strays_named(context: &Context, command: &Release) -> Result<Vec<Arc<Stray>>,
         ));
     }
     let ends = |stray: &Arc<Stray>| match command.generation {
-        Some(named) => Generation(stray.since.0) == named,
+        Some(named) => stray.has_generation(named),
         None => {
             let here = command.node == NodeId(0) || command.node == stray.node;
             let later = command.boot == stray.boot && stray.invoked_at_ms > command.invoked_at_ms;

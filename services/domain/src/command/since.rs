@@ -6,7 +6,9 @@
 use super::{BindClaim, Command, Note, Plan, Proof, Report, Vote};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Policy};
-use crate::version::{BASE, CARE, CLOUD, ClusterVersion, MACHINES, OVERLAY, REHEARSAL, STATIC};
+use crate::version::{
+    AUDIT, BASE, CARE, CLOUD, ClusterVersion, MACHINES, OVERLAY, REHEARSAL, STATIC,
+};
 
 /// The first form, or the one that says what the cloud calls it.
 fn or_cloud(of_a_cloud: bool) -> ClusterVersion {
@@ -85,6 +87,9 @@ impl Command {
             Self::BindAll(all) => {
                 let binds = all.binds.iter().map(|bind| of_bind(&bind.claim));
                 binds.fold(STATIC, Ord::max)
+            }
+            Self::ConfirmNode(report) if report.live.iter().any(|live| live.bind.is_some()) => {
+                AUDIT
             }
             Self::Repair(_) | Self::Recover(_) | Self::ConfirmNode(_) => CARE,
             Self::BeginJob(begin) => match begin.plan {

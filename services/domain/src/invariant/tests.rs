@@ -440,6 +440,7 @@ fn stray(world: &World, at: &str) -> Change {
         addresses: vec![ip(at)],
         cause: StrayCause::UsedTwice,
         since: Revision(3),
+        details: None,
     };
     Change::Stray {
         node: row.node,

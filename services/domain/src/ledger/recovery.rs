@@ -69,9 +69,13 @@ impl Recoveries {
 
     /// Those of a key, by node.
     pub(crate) fn of_key(&self, key: &AttachmentKey) -> impl Iterator<Item = &Arc<Stray>> {
-        // Few: no allocation of a key only to look for it.
-        let same = move |row: &&Arc<Stray>| *row.key == *key;
-        self.strays.values().filter(same)
+        // Every DEL asks, and mostly there are none: then no key is copied.
+        let first = (!self.strays.is_empty()).then(|| (Arc::new(key.clone()), NodeId(0)));
+        let rows = first
+            .into_iter()
+            .flat_map(|first| self.strays.range(first..));
+        rows.map(|(_, row)| row)
+            .take_while(move |row| *row.key == *key)
     }
 
     /// Those that use an address, by key and node.

@@ -1,5 +1,7 @@
 //! What a restore or a forced recovery leaves open: which nodes still owe their word, and what they said that does not fit.
 
+use super::{Allocation, Policy, UNKNOWN_PARAMETERS};
+use crate::address::Subnet;
 use crate::event::Writer;
 use crate::id::*;
 use crate::outcome::Refusal;
@@ -75,6 +77,91 @@ stored! {
         pub cause: StrayCause = 7,
         /// Known since this revision; an administrator who ends it names it as the generation.
         pub since: Revision = 8,
+        /// None if it was reported before cluster version 7.
+        pub details: Option<StrayDetails> = 310 => late,
+    }
+}
+
+stored! {
+    /// What it takes to adopt a stray later.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct StrayDetails {
+        /// Its agent knows it by this number, which it keeps when it is adopted.
+        pub generation: Generation = 1,
+        /// None on a routed network.
+        pub eni: Option<EniId> = 2,
+        /// None if its agent is of an older release.
+        pub bind: Option<ReportedBind> = 3,
+    }
+}
+
+stored! {
+    /// What an agent remembers of a bind that the lost cluster made.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ReportedBind {
+        /// In the lost cluster, where the later of two binds of one address had ended the earlier.
+        pub generation: Generation = 1,
+        /// None = the addresses are dynamic, as far as the agent knows.
+        pub claim: Option<ClaimName> = 2,
+        /// For the claim, if the backup lacks it.
+        pub policy: Policy = 3,
+        /// The target of a live migration, which the guest has not reached.
+        pub is_standby: bool = 4,
+        /// For the routes, if the backup lacks the vSwitch.
+        pub subnets: Vec<Subnet> = 5,
+    }
+}
+
+impl ReportedBind {
+    /// In place of a generation: the servers had stopped listing the bind, but its link is still there.
+    pub const OLDEST: Generation = Generation(1);
+    /// In place of a generation: the agent answered the ADD by itself, or has lost its record.
+    pub const NEWEST: Generation = Generation(u64::MAX);
+}
+
+impl Stray {
+    /// What its agent remembers of its bind.
+    pub fn bind(&self) -> Option<&ReportedBind> {
+        self.details.as_ref()?.bind.as_ref()
+    }
+
+    /// The name of the claim that it held in the lost cluster.
+    pub fn claim(&self) -> Option<&ClaimName> {
+        self.bind()?.claim.as_ref()
+    }
+
+    /// The number by which its agent knows it.
+    pub fn generation(&self) -> Generation {
+        let details = self.details.as_ref();
+        details.map_or(Generation(self.since.0), |details| details.generation)
+    }
+
+    /// Whether a release that names this generation means it.
+    pub fn has_generation(&self, named: Generation) -> bool {
+        named == self.generation() || named.0 == self.since.0
+    }
+
+    /// For those who treat all running pods alike. It has no vSwitch and no claim.
+    pub fn allocation(&self) -> Allocation {
+        Allocation {
+            key: self.key.clone(),
+            generation: self.generation(),
+            node: self.node,
+            boot: self.boot.clone(),
+            invoked_at_ms: self.invoked_at_ms,
+            pod: self.pod.clone(),
+            vswitch: VSwitchId(0),
+            eni: self
+                .details
+                .as_ref()
+                .and_then(|details| details.eni.clone()),
+            addresses: self.addresses.clone(),
+            claim: None,
+            parameters: UNKNOWN_PARAMETERS,
+            bound_at_ms: 0,
+            bound_wall_ms: 0,
+            is_standby: false,
+        }
     }
 }
 
@@ -93,6 +180,8 @@ pub enum StrayCause {
     UsedTwice,
     /// The same sandbox is bound on another node, or with other addresses.
     BoundElsewhere,
+    /// Another node may report a later holder of its addresses.
+    Undecided,
 }
 
 // === impl Recovery ===
@@ -150,13 +239,14 @@ impl RecoveryKind {
 
 impl StrayCause {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::OutOfRange,
         Self::Families,
         Self::BoundToAnother,
         Self::HeldForAnother,
         Self::UsedTwice,
         Self::BoundElsewhere,
+        Self::Undecided,
     ];
 
     /// What is wrong, in words.
@@ -169,6 +259,7 @@ impl StrayCause {
             Self::BoundToAnother => "one of its addresses is assigned to another pod",
             Self::HeldForAnother => "one of its addresses belongs to another pod's claim",
             Self::UsedTwice => "another pod also uses one of this pod's addresses",
+            Self::Undecided => "a pod on another node may also have its addresses",
             Self::BoundElsewhere => {
                 "the ledger has the same pod sandbox on another node, or with other addresses"
             }

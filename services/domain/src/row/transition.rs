@@ -179,12 +179,19 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
             Held,
             "release, remove-node: the stray is gone; recover",
         ),
-        (Disputed, Quarantined, "delete-claim, expire"),
+        (Disputed, Quarantined, "delete-claim, expire, confirm-node"),
         (
             Quarantined,
             Cooling,
             "release, remove-node: the stray is gone",
         ),
+        (Quarantined, Bound, "confirm-node: its stray is adopted"),
+        (
+            Quarantined,
+            Disputed,
+            "confirm-node: its stray's claim is made again",
+        ),
+        (Disputed, Bound, "confirm-node: its stray is adopted"),
         (Quarantined, Free, "recover: every node reports anew"),
     ]
 };

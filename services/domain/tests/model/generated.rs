@@ -550,6 +550,7 @@ fn live_as(boot: BootId, key: AttachmentKey, pod: &str, addresses: Vec<IpAddr>) 
         },
         eni: None,
         addresses,
+        bind: None,
     }
 }
 

@@ -210,6 +210,7 @@ fn live(word: &str, words: &Words, now_ms: u64) -> Option<Live> {
             .split(',')
             .map(|text| text.parse().expect("an address"))
             .collect(),
+        bind: None,
     })
 }
 

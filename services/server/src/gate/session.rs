@@ -14,7 +14,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, FactsVersion, OpenSession};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
-use berth_domain::row::{Allocation, Certificate, NodeEndpoint, VSwitch};
+use berth_domain::row::{Allocation, Certificate, NodeEndpoint, Stray, VSwitch};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -44,6 +44,8 @@ pub struct Opening {
     pub former: Former,
     /// Berth serves only secondary networks there.
     pub secondary_only: bool,
+    /// The agent has not reported its pods since its last session, and would if a restored cluster asked.
+    pub can_report: bool,
 }
 
 /// What the agent is told.
@@ -53,6 +55,8 @@ pub struct Opened {
     pub epoch: SessionEpoch,
     /// What is bound on the node, each with its vSwitch and the name of its claim.
     pub allocations: Vec<(Arc<Allocation>, Arc<VSwitch>, Option<ClaimName>)>,
+    /// Its pods that the ledger could not adopt after a restore. The agent must keep them too.
+    pub strays: Vec<Arc<Stray>>,
     /// The revision at which this was true.
     pub revision: Revision,
     /// For while no leader answers.
@@ -121,6 +125,9 @@ impl AdmissionGate {
         self.serving()?;
         let known = self.machine(&opening).await?;
         let node = known.node.id;
+        if opening.can_report && !known.is_open {
+            self.ask_for_report(&known.node).await?;
+        }
         let last = known.last.as_deref();
         if let Some(own) = last.filter(|row| known.is_open && row.boot == opening.boot) {
             self.hear(own.epoch)?;
@@ -316,6 +323,7 @@ fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, 
     Ok(Opened {
         epoch,
         allocations: ledger.node_allocations(node).filter_map(row).collect(),
+        strays: ledger.node_strays(node).cloned().collect(),
         revision: ledger.revision(),
         lent: Lent::of(ledger, node),
     })
@@ -340,8 +348,10 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         }
     })?;
     let missed = renewal.absent.iter().filter_map(|(key, generation)| {
-        let row = ledger.allocation(key)?;
-        (row.generation == *generation && row.node == node).then(|| Arc::clone(row))
+        let stray = ledger.node_strays(node).find(|row| *row.key == *key);
+        let stray = stray.map(|row| Arc::new(row.allocation()));
+        let row = stray.or_else(|| ledger.allocation(key).cloned())?;
+        (row.generation == *generation && row.node == node).then_some(row)
     });
     let renewed = Renewed {
         ended: ended(ledger, node, renewal.open.as_deref().unwrap_or_default()),
@@ -361,7 +371,8 @@ fn ended(ledger: &Ledger, node: NodeId, open: &[Generation]) -> Vec<Generation> 
         return Vec::new(); // most nodes fence nothing
     }
     let bound = ledger.node_allocations(node).map(|row| row.generation);
-    let bound: BTreeSet<Generation> = bound.collect();
+    let strays = ledger.node_strays(node).map(|row| row.generation());
+    let bound: BTreeSet<Generation> = bound.chain(strays).collect();
     let ended = open.iter().filter(|one| !bound.contains(one));
     ended.copied().collect()
 }

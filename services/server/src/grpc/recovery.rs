@@ -5,6 +5,8 @@ mod report;
 mod save;
 mod state;
 
+pub use report::decode_report;
+
 use super::taken;
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;

@@ -1,6 +1,6 @@
 //! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
 
-mod network;
+pub(super) mod network;
 
 use super::allocator::{self, assigned, fencing, own_node};
 use super::decode::{self, Decoded, name, optional_name};
@@ -143,6 +143,7 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
         fenced: Revision(request.fenced_revision),
         machine: optional_name("machine", &request.machine, NodeIdentity::new)?,
         secondary_only: request.secondary_only,
+        can_report: request.can_report,
         former: match &request.former {
             None => Former::Unsaid,
             Some(former) => {
@@ -291,5 +292,9 @@ fn allocations(opened: &Opened) -> Vec<NodeAllocation> {
         claim: claim.as_ref().map(ToString::to_string).unwrap_or_default(),
         ..doubted(row)
     });
-    one.collect()
+    let strays = opened.strays.iter().map(|row| NodeAllocation {
+        claim: row.claim().map(ToString::to_string).unwrap_or_default(),
+        ..doubted(&row.allocation())
+    });
+    one.chain(strays).collect()
 }

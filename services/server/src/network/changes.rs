@@ -1,11 +1,13 @@
 //! What the ledger's changes mean for nodes. Pure. It keeps no copy of the addresses: each change has its row before and after.
 
+use super::strays;
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{MemberId, NetworkName, NodeId, Revision, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change, Node, VSwitch};
 use berth_proto::v1;
+use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,6 +49,9 @@ pub struct Tracker {
     head: Head,
     first_member: Option<MemberId>,
     routed: BTreeMap<VSwitchId, Routed>,
+    /// The addresses that strays use.
+    contested: BTreeSet<IpAddr>,
+    stray_subnets: BTreeMap<IpNet, BTreeSet<NetworkName>>,
     subnets_changed: bool,
     changes: Changes,
 }
@@ -81,6 +86,11 @@ impl Tracker {
             },
             first_member: ledger.members().next().map(|member| member.id),
             routed: BTreeMap::new(),
+            contested: ledger
+                .strays()
+                .flat_map(|row| row.addresses.clone())
+                .collect(),
+            stray_subnets: strays::subnets(ledger),
             subnets_changed: false,
             changes: Changes::default(),
         };
@@ -115,10 +125,16 @@ impl Tracker {
         };
         let addresses = self.routed.keys().flat_map(|id| ledger.addresses(*id));
         let nodes = ledger.nodes().map(|row| (row.id, Some(Arc::clone(row))));
+        let strays = strays::routed(ledger).map(|(address, row)| {
+            let (node, is_static) = (row.node.0, row.claim().is_some());
+            (address, Location { node, is_static })
+        });
+        let mut locations: BTreeMap<_, _> = addresses.filter_map(located).collect();
+        locations.extend(strays);
         Changes {
             subnets: Some(self.subnets()),
             nodes: nodes.collect(),
-            locations: addresses.filter_map(located).collect(),
+            locations,
         }
     }
 
@@ -153,7 +169,9 @@ impl Tracker {
     /// not reported yet.
     fn needs_snapshot(&self, change: &Change) -> bool {
         match change {
-            Change::Recovery { .. } | Change::OwedReport { .. } => true,
+            Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
+            Change::Address { address, .. } => self.contested.contains(address),
+            Change::VSwitch { .. } if !self.contested.is_empty() => true,
             Change::Node { .. } | Change::VSwitch { .. } => self.head.is_partial,
             // The origin changes.
             Change::Member { id, before, after } => {
@@ -237,11 +255,17 @@ impl Tracker {
     }
 
     fn subnets(&self) -> v1::PodSubnets {
-        let subnets = self.routed.values().flat_map(|routed| {
-            routed.row.subnets().map(|subnet| v1::PodSubnet {
-                cidr: subnet.cidr.to_string(),
-                networks: routed.allocations.keys().map(ToString::to_string).collect(),
-            })
+        let mut all = self.stray_subnets.clone();
+        for routed in self.routed.values() {
+            for subnet in routed.row.subnets() {
+                all.entry(subnet.cidr)
+                    .or_default()
+                    .extend(routed.allocations.keys().cloned());
+            }
+        }
+        let subnets = all.iter().map(|(cidr, networks)| v1::PodSubnet {
+            cidr: cidr.to_string(),
+            networks: networks.iter().map(ToString::to_string).collect(),
         });
         v1::PodSubnets {
             subnets: subnets.collect(),

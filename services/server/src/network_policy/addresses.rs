@@ -74,16 +74,22 @@ impl Addresses {
             .keys()
             .map(|name| (name.clone(), HashMap::new()))
             .collect();
+        let mut bind = |row: &Allocation, address| {
+            if let Some(binding) = addresses
+                .binding(row)
+                .filter(|_| !ledger.has_rival(address))
+            {
+                bound
+                    .entry(row.key.cluster.clone())
+                    .or_default()
+                    .insert(address, binding);
+            }
+        };
         for row in ledger.allocations_unordered() {
-            let Some(binding) = addresses.binding(row) else {
-                continue;
-            };
-            let certain = row
-                .addresses
-                .iter()
-                .filter(|address| !ledger.is_contested(**address));
-            let cluster = bound.entry(row.key.cluster.clone()).or_default();
-            cluster.extend(certain.map(|address| (*address, binding.clone())));
+            row.addresses.iter().for_each(|address| bind(row, *address));
+        }
+        for (address, stray) in ledger.stray_holders() {
+            bind(&stray.allocation(), address);
         }
         for (cluster, bindings) in bound {
             models.of(&cluster).replace_bindings(bindings);

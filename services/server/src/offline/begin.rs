@@ -9,6 +9,7 @@ use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersio
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
 use berth_domain::row::RecoveryKind;
+use berth_domain::version::AUDIT;
 use berth_raft::start::{BOOTSTRAP_INDEX, found};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
@@ -88,9 +89,9 @@ pub fn anew(mut ledger: Ledger, kind: RecoveryKind, order: &Order) -> Result<Ane
         command,
     };
     let mut proposals = Vec::new();
-    if ledger.version() < recover.since() {
-        // The new cluster's only member is this program.
-        let to = recover.since();
+    if ledger.version() < AUDIT {
+        // The new cluster's only member is this program, and the nodes' reports need this version.
+        let to = AUDIT;
         proposals.push(proposal(Command::SetClusterVersion(SetClusterVersion {
             to,
         })));

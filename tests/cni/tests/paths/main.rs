@@ -10,5 +10,6 @@ mod migration;
 mod overlay;
 mod policy;
 mod reach;
+mod restore;
 mod services;
 mod stacked;

@@ -181,12 +181,14 @@ impl Fleet {
             invoked_at_ms: sandbox.invoked_at_ms,
             eni: String::new(),
             addresses: sandbox.addresses.clone(),
+            ..Default::default()
         });
         let report = NodeReportRequest {
             node: node.into(),
             identity: identity(node),
             boot_id: boot(node),
             live: live.collect(),
+            endpoint: None,
         };
         self.runtime
             .block_on(self.client.node_report(report))

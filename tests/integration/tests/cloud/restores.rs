@@ -32,6 +32,7 @@ fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
                 .iter()
                 .map(|at| at.address.clone())
                 .collect(),
+            ..Default::default()
         }
     });
     v1::NodeReportRequest {
@@ -39,6 +40,7 @@ fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
         identity: "i-1".into(),
         boot_id: "boot-1".into(),
         live: live.collect(),
+        endpoint: None,
     }
 }
 

@@ -224,6 +224,7 @@ impl Fleet {
             machine: None,
             former: self.machines[machine].former.clone(),
             secondary_only: false,
+            can_report: false,
         }))
     }
 

@@ -29,6 +29,7 @@ impl Fleet {
             pod: sandbox::identity(s.pod, s.uid),
             eni: None,
             addresses: s.addresses.clone(),
+            bind: None,
         });
         let report = Report {
             principal: make::principal("local"),
@@ -36,6 +37,8 @@ impl Fleet {
             node: make::node_name(machine),
             identity: Some(self.identity(machine)),
             live: live.collect(),
+            unrecorded: Default::default(),
+            endpoint: None,
         };
         Some(Wish {
             body: Body::Report(Box::new(report)),

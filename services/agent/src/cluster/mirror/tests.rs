@@ -138,3 +138,19 @@ fn a_saved_state_is_not_current() {
     fs::write(&path, &bytes[..bytes.len() - 1]).expect("written");
     assert_eq!(Mirror::load(&path, "node-1").position().1, 0);
 }
+
+/// Promise: while a restored cluster waits for reports, it adds addresses but moves none. Its complete snapshot does (control).
+#[test]
+fn a_partial_snapshot_moves_nothing() {
+    for (partial, expected) in [(true, [1, 2, 1]), (false, [2, 2, 1])] {
+        let mut mirror = mirror();
+        apply(
+            &mut mirror,
+            NetworkUpdate {
+                partial,
+                ..snapshot(6, &[(7, 2), (8, 2), (9, 1)])
+            },
+        );
+        assert_eq!(holders(&mirror), expected);
+    }
+}

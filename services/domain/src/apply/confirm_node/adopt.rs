@@ -11,8 +11,8 @@ use std::sync::Arc;
 // === impl Work ===
 
 impl Work<'_, '_> {
-    pub(super) fn adopt(&mut self, live: &Live, fit: Fit) {
-        let allocation = Arc::new(self.allocation(live, &fit));
+    pub(super) fn adopt(&mut self, live: &Live, fit: Fit, generation: Generation) {
+        let allocation = Arc::new(self.allocation(live, &fit, generation));
         let before = fit.ended.iter().find(|row| row.key == allocation.key);
         let mut changes = vec![Change::Allocation {
             key: allocation.key.clone(),
@@ -87,12 +87,12 @@ impl Work<'_, '_> {
         })
     }
 
-    fn allocation(&self, live: &Live, fit: &Fit) -> Allocation {
+    fn allocation(&self, live: &Live, fit: &Fit, generation: Generation) -> Allocation {
         let attachment = self.context.ledger.attachments.get(&live.key);
         let key: Option<Arc<AttachmentKey>> = attachment.map(|row| row.key().clone());
         Allocation {
             key: key.unwrap_or_else(|| Arc::new(live.key.clone())),
-            generation: self.generation(),
+            generation,
             node: self.command.node,
             boot: live.boot.clone(),
             invoked_at_ms: live.invoked_at_ms,
@@ -110,11 +110,11 @@ impl Work<'_, '_> {
 
     /// A generation is of one bind, and one word adopts many: they get numbers that the jump skipped, so no revision has
     /// or will have them. From above, far from what the old cluster gave.
-    fn generation(&self) -> Generation {
+    pub(super) fn next_generation(&self) -> Generation {
         let since = self.context.revision.0.saturating_sub(self.began.0);
         let used = since.saturating_mul(LIVE_MAX as u64);
         let below = used
-            .saturating_add(u64::from(self.adopted))
+            .saturating_add(u64::from(self.adopted + self.strays))
             .saturating_add(1);
         Generation(self.began.0.saturating_sub(below))
     }

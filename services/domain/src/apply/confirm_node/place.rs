@@ -4,7 +4,8 @@ use super::Work;
 use crate::apply::given;
 use crate::command::Live;
 use crate::id::VSwitchId;
-use crate::row::{AddressState, Allocation, Claim, StrayCause};
+use crate::row::{AddressState, Allocation, Claim, ReportedBind, StrayCause};
+use crate::version::AUDIT;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -15,6 +16,19 @@ pub(super) struct Fit {
     pub(super) claim: Option<Arc<Claim>>,
     /// Of this node, not named by it, and in the way: gone by the node's own word.
     pub(super) ended: Vec<Arc<Allocation>>,
+}
+
+impl Fit {
+    /// A static address can pass on while its old sandbox exists, so only all reports together say who holds it. On an ENI the cloud
+    /// has decided that.
+    pub(super) fn must_wait(&self, live: &Live) -> bool {
+        live.bind.as_ref().is_some_and(|bind| {
+            let claim = self.claim.as_ref().map(|claim| &claim.name);
+            bind.generation == ReportedBind::OLDEST
+                || claim != bind.claim.as_ref()
+                || claim.is_some() && live.eni.is_none()
+        })
+    }
 }
 
 // === impl Work ===
@@ -73,6 +87,7 @@ impl Work<'_, '_> {
                 | AddressState::Cooling { .. }
                 | AddressState::Answered { .. },
             ) => Ok(()),
+            Some(AddressState::Foreign) if ledger.version() >= AUDIT => Ok(()),
             Some(_) => Err(StrayCause::UsedTwice),
         }
     }

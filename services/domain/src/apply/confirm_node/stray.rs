@@ -3,13 +3,32 @@
 use super::Work;
 use crate::command::Live;
 use crate::id::AttachmentKey;
-use crate::row::{AddressState, Change, Stray, StrayCause};
+use crate::row::{AddressState, Change, Phase, Stray, StrayCause, StrayDetails};
+use crate::version::AUDIT;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 // === impl Work ===
 
 impl Work<'_, '_> {
+    /// The report of a node that an administrator has confirmed too early. It ends nothing, because the ledger has gone on since.
+    pub(super) fn add_late(&mut self) {
+        let (ledger, command) = (self.context.ledger, self.command);
+        let is_the_clouds =
+            |address: &IpAddr| matches!(ledger.phase(*address), Phase::Reserved | Phase::Releasing);
+        for live in command.live.iter().filter(|live| live.bind.is_some()) {
+            let is_reported = self.is_known(live)
+                || ledger
+                    .recoveries
+                    .of_key(&live.key)
+                    .any(|row| row.node == command.node);
+            if !is_reported && !self.is_buried(live) && !live.addresses.iter().any(is_the_clouds) {
+                let cause = self.place(live).err();
+                self.keep_from_everybody(live, cause.unwrap_or(StrayCause::Undecided));
+            }
+        }
+    }
+
     pub(super) fn keep_from_everybody(&mut self, live: &Live, cause: StrayCause) {
         let key: Arc<AttachmentKey> = Arc::new(live.key.clone());
         let row = Stray {
@@ -21,6 +40,11 @@ impl Work<'_, '_> {
             addresses: live.addresses.clone(),
             cause,
             since: self.context.revision,
+            details: (self.context.ledger.version() >= AUDIT).then(|| StrayDetails {
+                generation: self.next_generation(),
+                eni: live.eni.clone(),
+                bind: live.bind.clone(),
+            }),
         };
         self.change(vec![Change::Stray {
             node: self.command.node,
@@ -51,6 +75,9 @@ impl Work<'_, '_> {
                 | AddressState::Cooling { .. }
                 | AddressState::Answered { .. },
             ) => {
+                self.pass(address, AddressState::Quarantined { since });
+            }
+            Some(AddressState::Foreign) if self.context.ledger.version() >= AUDIT => {
                 self.pass(address, AddressState::Quarantined { since });
             }
             Some(AddressState::Held { claim, .. }) => {

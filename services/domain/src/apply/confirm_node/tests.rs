@@ -18,6 +18,7 @@ fn live(container: &str, address: &str) -> Live {
         },
         eni: None,
         addresses: vec![ip(address)],
+        bind: None,
     }
 }
 

@@ -249,6 +249,7 @@ fn the_chain_of_a_recovery_is_golden() {
         addresses: vec![ip("10.0.0.5"), ip("fd00::5")],
         cause: StrayCause::BoundElsewhere,
         since: Revision(1_000_008),
+        details: None,
     };
     let changes = vec![
         Change::Recovery {

@@ -17,7 +17,11 @@ pub enum ClaimPhase {
 pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
     use ClaimPhase::*;
     &[
-        (Gone, Held, &["create-claim", "set-claim-template"]),
+        (
+            Gone,
+            Held,
+            &["create-claim", "set-claim-template", "confirm-node"],
+        ),
         (Gone, Bound, &["bind", "create-claim"]),
         (Held, Bound, &["bind", "confirm-node"]),
         (
@@ -78,6 +82,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "delete-claim",
                 "set-claim-template",
                 "delete-claim-template",
+                "confirm-node",
                 "repair",
             ],
         ),

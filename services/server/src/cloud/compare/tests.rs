@@ -276,6 +276,7 @@ fn a_living_stray_keeps_its_eni() {
             pod: add.pod,
             eni: None,
             addresses: vec![ip("172.16.0.9")],
+            bind: None,
         }],
     }));
     assert!(world.ledger.recovery().is_some_and(|row| !row.is_open()));

@@ -27,6 +27,7 @@ pub(super) fn opening(node: &str, boot: &str) -> Opening {
         machine: None,
         former: Former::None,
         secondary_only: false,
+        can_report: false,
     }
 }
 

@@ -47,8 +47,17 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
         name: node.name.to_string(),
         identity: node.identity.to_string(),
         allocations: ledger.usage(node.id).map_or(0, |usage| usage.allocations),
-        command: format!("berthctl recover confirm --node {}", node.name),
+        command: match may_have_agent(ledger, node) {
+            true => String::new(),
+            false => format!("berthctl recover confirm --node {}", node.name),
+        },
     }
+}
+
+/// Silence does not show that an agent is dead. The backup cannot say whether a node has got one since, so in a cluster with agents
+/// every node may have one.
+fn may_have_agent(ledger: &Ledger, node: &Node) -> bool {
+    node.joined || ledger.sessions_from(NodeId(0)).next().is_some()
 }
 
 fn stray(ledger: &Ledger, row: &Stray) -> v1::StraySandbox {

@@ -12,7 +12,7 @@ const PROBLEMS_MAX: usize = 20;
 const REASON_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 900;
 
-pub(super) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndpoint> {
+pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndpoint> {
     let addresses = reported.addresses.iter();
     let addresses = addresses.map(|text| decode::address("endpoint", text));
     let port = reported.vxlan_port;

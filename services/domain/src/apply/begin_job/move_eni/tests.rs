@@ -232,6 +232,7 @@ fn after_a_restore_it_is_where_its_pod_is() {
             },
             eni: Some(name("eni-1", EniId::new)),
             addresses: bind.addresses,
+            bind: None,
         };
         let nodes: Vec<NodeId> = world.ledger.nodes().map(|node| node.id).collect();
         for node in nodes {

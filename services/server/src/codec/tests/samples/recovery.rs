@@ -20,15 +20,37 @@ pub(super) fn recovery_kind() -> impl Strategy<Value = RecoveryKind> {
     prop_oneof![Just(RecoveryKind::Restored), Just(RecoveryKind::Forced)]
 }
 
+fn reported_bind() -> impl Strategy<Value = ReportedBind> {
+    let subnets = prop::collection::vec(subnet(), 0..3);
+    (
+        any::<(u64, bool)>(),
+        option::of(claim_name()),
+        policy(),
+        subnets,
+    )
+        .prop_map(
+            |((generation, is_standby), claim, policy, subnets)| ReportedBind {
+                generation: Generation(generation),
+                claim,
+                policy,
+                is_standby,
+                subnets,
+            },
+        )
+}
+
 pub(super) fn live() -> impl Strategy<Value = Live> {
-    (allocation(), any::<u64>()).prop_map(|(row, invoked_at_ms)| Live {
-        key: (*row.key).clone(),
-        boot: row.boot,
-        invoked_at_ms,
-        pod: row.pod,
-        eni: row.eni,
-        addresses: row.addresses,
-    })
+    (allocation(), any::<u64>(), option::of(reported_bind())).prop_map(
+        |(row, invoked_at_ms, bind)| Live {
+            key: (*row.key).clone(),
+            boot: row.boot,
+            invoked_at_ms,
+            pod: row.pod,
+            eni: row.eni,
+            addresses: row.addresses,
+            bind,
+        },
+    )
 }
 
 pub(super) fn recovery() -> impl Strategy<Value = Recovery> {
@@ -71,5 +93,10 @@ pub(super) fn stray() -> impl Strategy<Value = Stray> {
         addresses: live.addresses,
         cause,
         since: Revision(since),
+        details: (since % 2 == 0).then_some(StrayDetails {
+            generation: Generation(node),
+            eni: live.eni,
+            bind: live.bind,
+        }),
     })
 }

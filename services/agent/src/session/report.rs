@@ -1,0 +1,149 @@
+//! What a node tells a restored cluster about its pods. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use berth_datapath::{PodLink, Request};
+use berth_proto::v1::{AttachmentKey, LiveSandbox, PodIdentity};
+
+use crate::pods::attachments::Attachments;
+use crate::pods::record::{Allocation, Key};
+
+/// In place of a generation; see recovery.proto.
+const OLDEST: u64 = 1;
+const NEWEST: u64 = u64::MAX;
+
+/// What the agent has found on the node, beside its records.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// The recorded attachments whose sandboxes are gone.
+    pub gone: BTreeSet<Key>,
+    /// The targets of live migrations that the guest has not reached.
+    pub standbys: BTreeSet<Key>,
+    /// Berth's veths.
+    pub links: Vec<PodLink>,
+    /// The addresses in all network namespaces. None = the agent cannot look.
+    pub addresses: Option<BTreeSet<IpAddr>>,
+}
+
+impl Survey {
+    /// All that is known. Only the servers can tell which addresses without a record are Berth's, so they get them all.
+    pub fn report(&self, attachments: &Attachments) -> Vec<LiveSandbox> {
+        let mut live = self.recorded(attachments);
+        let is_lost = |link: &&PodLink| {
+            !link.addresses.is_empty()
+                && !attachments
+                    .records()
+                    .keys()
+                    .any(|key| key.is_of(&link.owner))
+        };
+        live.extend(self.links.iter().filter(is_lost).map(of_alias));
+        let named: BTreeSet<&String> = live.iter().flat_map(|one| &one.addresses).collect();
+        let others = self
+            .addresses
+            .iter()
+            .flatten()
+            .filter(|address| is_routable(address));
+        let addresses: Vec<String> = others
+            .map(IpAddr::to_string)
+            .filter(|one| !named.contains(one))
+            .collect();
+        if !addresses.is_empty() || self.addresses.is_none() && !attachments.is_exhaustive() {
+            live.push(LiveSandbox {
+                addresses,
+                ..LiveSandbox::default()
+            });
+        }
+        live
+    }
+
+    fn recorded(&self, attachments: &Attachments) -> Vec<LiveSandbox> {
+        let records = attachments
+            .records()
+            .iter()
+            .filter(|(key, _)| !self.gone.contains(key));
+        let described = records.filter_map(|(key, record)| {
+            let link = record
+                .link
+                .as_ref()
+                .filter(|link| link.ended_at_ms.is_none());
+            let link = link.map(|link| of_link(&link.request));
+            let known = match &record.allocation {
+                Some(allocation) => of_allocation(allocation, link.unwrap_or_default()),
+                None => link?,
+            };
+            Some(LiveSandbox {
+                attachment: Some(AttachmentKey::from(key)),
+                standby: self.standbys.contains(key),
+                ..known
+            })
+        });
+        described.filter(|one| !one.addresses.is_empty()).collect()
+    }
+}
+
+fn of_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
+    LiveSandbox {
+        pod: allocation.pod.clone(),
+        invoked_at_ms: allocation.invoked_at_ms,
+        eni: match allocation.eni.is_empty() {
+            true => link.eni,
+            false => allocation.eni.clone(),
+        },
+        addresses: allocation.addresses.iter().map(IpAddr::to_string).collect(),
+        generation: match allocation.generation {
+            0 => NEWEST,
+            known => known,
+        },
+        claim: allocation.claim.clone(),
+        ..link
+    }
+}
+
+/// Servers that ran without data before the restore have emptied the agent's list, but the links are still there.
+fn of_link(link: &Request) -> LiveSandbox {
+    LiveSandbox {
+        pod: pod(&link.pod, &link.pod_uid),
+        invoked_at_ms: link.invoked_at_ms,
+        eni: link.eni.clone(),
+        addresses: link.ips().map(|address| address.to_string()).collect(),
+        subnets: link
+            .addresses
+            .iter()
+            .map(|one| one.address.trunc().to_string())
+            .collect(),
+        generation: OLDEST,
+        ..LiveSandbox::default()
+    }
+}
+
+fn of_alias(link: &PodLink) -> LiveSandbox {
+    LiveSandbox {
+        attachment: Some(AttachmentKey {
+            cluster: String::new(),
+            network: link.network.clone(),
+            container_id: link.owner.container_id.clone(),
+            interface: link.owner.interface.clone(),
+        }),
+        pod: pod(&link.pod, &link.pod_uid),
+        eni: link.eni.clone(),
+        addresses: link.addresses.iter().map(IpAddr::to_string).collect(),
+        invoked_at_ms: link.invoked_at_ms,
+        generation: NEWEST,
+        ..LiveSandbox::default()
+    }
+}
+
+fn pod(name: &str, uid: &str) -> Option<PodIdentity> {
+    let (namespace, name) = name.split_once('/')?;
+    Some(PodIdentity {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        uid: uid.to_owned(),
+    })
+}
+
+fn is_routable(address: &IpAddr) -> bool {
+    !address.is_loopback()
+        && !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
+}

@@ -1,0 +1,186 @@
+//! Once all nodes have reported: repeats for one stray, step by step, what the lost cluster did after its backup.
+
+use super::Work;
+use super::place::Fit;
+use crate::apply::ending::{self, Ending};
+use crate::apply::{Context, SETTLE_MS, create_claim, delete_claim, given, recovering};
+use crate::command::{ConfirmNode, Live, Word};
+use crate::id::{ClaimId, ClaimIdentity, ClaimName, Generation, VSwitchId};
+use crate::ledger::Ledger;
+use crate::row::{
+    AddressState, Allocation, Change, Claim, ClaimState, Phase, Policy, ReportedBind, Stray,
+};
+use std::sync::Arc;
+
+/// The next step towards a stray's adoption or end. None = it stays a stray for now.
+pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec<Change>> {
+    let ledger = context.ledger;
+    if ledger.is_superseded(stray) {
+        let mut changes = Vec::new();
+        recovering::end_strays(
+            context,
+            &mut changes,
+            std::slice::from_ref(stray),
+            SETTLE_MS,
+        );
+        return Some(changes);
+    }
+    let addresses = || stray.addresses.iter().copied();
+    if !addresses().all(|address| ledger.stray_holder(address) == Some(stray)) {
+        return None;
+    }
+    let earlier = addresses().find_map(|address| ledger.holder(address));
+    if let Some(earlier) = earlier.or_else(|| ledger.allocation(&stray.key)) {
+        return end_earlier(context, stray, earlier);
+    }
+    let vswitch = fitting_vswitch(ledger, stray)?;
+    match addresses().find_map(|address| ledger.claim_with(address)) {
+        Some(claim) if is_own(claim, stray) => Some(adopt(context, stray, vswitch, Some(claim))),
+        Some(claim) => end_claim(context, stray, claim),
+        None => restore_claim(context, stray, vswitch)
+            .or_else(|| Some(adopt(context, stray, vswitch, None))),
+    }
+}
+
+fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> Option<Vec<Change>> {
+    // Container ids are unique only on their node.
+    let is_namesake = earlier.key == stray.key
+        && earlier.node != stray.node
+        && earlier.addresses != stray.addresses;
+    if is_namesake || !context.ledger.is_outdated_by(earlier.generation, stray) {
+        return None;
+    }
+    let mut changes = Vec::new();
+    ending::end(context, &mut changes, earlier, Ending::default());
+    changes.push(ending::row_removed(earlier));
+    Some(changes)
+}
+
+/// The vSwitch that has all its addresses, and keeps them for it.
+fn fitting_vswitch(ledger: &Ledger, stray: &Stray) -> Option<VSwitchId> {
+    let vswitch = ledger.vswitch_containing(*stray.addresses.first()?)?;
+    given::families_complete(vswitch, &stray.addresses).ok()?;
+    let are_kept = stray.addresses.iter().all(|address| {
+        given::in_range(vswitch, *address).is_ok()
+            && matches!(ledger.phase(*address), Phase::Quarantined | Phase::Disputed)
+    });
+    let lacks_its_eni = stray.details.is_none() && ledger.node(stray.node)?.pool.is_some();
+    (are_kept && !lacks_its_eni).then_some(vswitch.id)
+}
+
+fn is_own(claim: &Claim, stray: &Stray) -> bool {
+    let is_remembered = |bind: &ReportedBind| {
+        ![ReportedBind::OLDEST, ReportedBind::NEWEST].contains(&bind.generation)
+    };
+    let is_named = match stray.claim() {
+        Some(name) => *name == claim.name,
+        // An agent does not hear of a claim that is made for its running pod.
+        None => claim.name.pod().is_some() || !stray.bind().is_some_and(is_remembered),
+    };
+    is_named && claim.addresses == stray.addresses && claim.name.admits(&stray.key, &stray.pod)
+}
+
+/// The lost cluster could bind the stray only after this claim had ended, moved or changed hands.
+fn end_claim(context: &Context, stray: &Stray, claim: &Arc<Claim>) -> Option<Vec<Change>> {
+    let is_held = matches!(claim.state, ClaimState::Held { .. });
+    if !is_held || !context.ledger.is_outdated_by(claim.generation, stray) {
+        return None;
+    }
+    let mut changes = Vec::new();
+    delete_claim::cool(context, &mut changes, claim);
+    changes.push(ending::removed(claim));
+    Some(changes)
+}
+
+/// None = it has no claim, or its claim cannot be made again.
+fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option<Vec<Change>> {
+    let ledger = context.ledger;
+    let name = stray
+        .claim()
+        .filter(|name| name.admits(&stray.key, &stray.pod))?;
+    let policy = policy(ledger, name, vswitch, stray.bind()?.policy)?;
+    if let Some(moved) = ledger.claim_named(name) {
+        return end_claim(context, stray, moved);
+    }
+    let claim = ClaimId::of(context.revision, 0);
+    let disputed = stray.addresses.iter().map(|address| {
+        let before = ledger.address_state(*address);
+        Change::address(
+            vswitch,
+            *address,
+            before,
+            Some(AddressState::Disputed { claim }),
+        )
+    });
+    let made = create_claim::made(Claim {
+        vswitch,
+        addresses: stray.addresses.clone(),
+        ..create_claim::fresh(context, claim, name, policy)
+    });
+    Some(disputed.chain([made]).collect())
+}
+
+/// None for a slot that no template has.
+fn policy(
+    ledger: &Ledger,
+    name: &ClaimName,
+    vswitch: VSwitchId,
+    reported: Policy,
+) -> Option<Policy> {
+    let ClaimIdentity::Slot { number, .. } = name.identity else {
+        return Some(
+            create_claim::check_policy(name, reported).map_or(Policy::Never, |()| reported),
+        );
+    };
+    let template = ledger.claim_template(&name.template()?)?;
+    (number < template.slots && template.vswitch == vswitch).then_some(template.policy)
+}
+
+fn adopt(
+    context: &Context,
+    stray: &Arc<Stray>,
+    vswitch: VSwitchId,
+    claim: Option<&Arc<Claim>>,
+) -> Vec<Change> {
+    let command = ConfirmNode {
+        node: stray.node,
+        word: Word::Report,
+        live: Vec::new(),
+    };
+    let fit = Fit {
+        vswitch,
+        claim: claim.cloned(),
+        ended: Vec::new(),
+    };
+    // Without details it shares its number with the other strays of its report.
+    let generation = stray
+        .details
+        .as_ref()
+        .map_or(Generation(context.revision.0), |row| row.generation);
+    let mut work = Work::new(context, &command);
+    work.changes.push(Change::Stray {
+        node: stray.node,
+        key: stray.key.clone(),
+        before: Some(stray.clone()),
+        after: None,
+    });
+    work.adopt(&Live::from(&stray.allocation()), fit, generation);
+    work.changes
+}
+
+impl From<&Allocation> for Live {
+    fn from(row: &Allocation) -> Self {
+        Self {
+            key: (*row.key).clone(),
+            boot: row.boot.clone(),
+            invoked_at_ms: row.invoked_at_ms,
+            pod: row.pod.clone(),
+            eni: row.eni.clone(),
+            addresses: row.addresses.clone(),
+            bind: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Which of an address' users holds it after a restore, and when strays are adopted.
+
+use super::Ledger;
+use crate::apply::{Context, resolve_stray};
+use crate::command::{Command, ConfirmNode, Proposal, Word};
+use crate::event::EventGroup;
+use crate::id::{Generation, NodeId, RequestId, Revision};
+use crate::planted::{self, Planted};
+use crate::row::{Allocation, Change, ReportedBind, Stray, UNKNOWN_NODES};
+use crate::version::AUDIT;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+impl Ledger {
+    /// The stray that gets an address' packets and policy rights: its only user, or the one that the lost cluster bound last.
+    pub fn stray_holder(&self, address: IpAddr) -> Option<&Arc<Stray>> {
+        if planted::has(Planted::StraysForgotten) {
+            return None;
+        }
+        let best = self.strays_at(address).max_by_key(|stray| rank(stray))?;
+        let equals = self
+            .strays_at(address)
+            .filter(|other| rank(other) == rank(best));
+        let gives_way = |bound: &Arc<Allocation>| {
+            let is_unreported = self
+                .recovery()
+                .is_some_and(|row| row.waiting.contains(&bound.node));
+            is_unreported || !is_standby(best) && self.is_outdated_by(bound.generation, best)
+        };
+        (equals.count() == 1 && self.holder(address).is_none_or(gives_way)).then_some(best)
+    }
+
+    /// Every address that has a [`Self::stray_holder`].
+    pub fn stray_holders(&self) -> impl Iterator<Item = (IpAddr, &Arc<Stray>)> {
+        let addresses = self.strays().flat_map(|stray| &stray.addresses);
+        addresses.filter_map(|address| Some((*address, self.stray_holder(*address)?)))
+    }
+
+    /// The strays that a node's agent keeps. It has forgotten those from before cluster version 7.
+    pub fn node_strays(&self, node: NodeId) -> impl Iterator<Item = &Arc<Stray>> {
+        self.strays()
+            .filter(move |row| row.node == node && row.details.is_some())
+    }
+
+    /// Whether a pod other than its holder may be sending from an address.
+    pub fn has_rival(&self, address: IpAddr) -> bool {
+        self.strays_at(address).any(|stray| {
+            self.stray_holder(address) != Some(stray)
+                && !is_standby(stray)
+                && !self.is_superseded(stray)
+        })
+    }
+
+    /// Whether a node can still add sandboxes that the restored ledger lacks. With its first session its agent takes the ledger's list.
+    pub fn accepts_late_report(&self, node: NodeId) -> bool {
+        self.version() >= AUDIT && self.recovery().is_some() && self.session(node).is_none()
+    }
+
+    /// Whether a bind or claim of this generation comes from the backup, and the lost cluster bound the stray after it.
+    pub(crate) fn is_outdated_by(&self, generation: Generation, stray: &Stray) -> bool {
+        let is_restored = self
+            .recovery()
+            .is_some_and(|row| generation.0 <= row.follows.0);
+        is_restored
+            && stray
+                .bind()
+                .is_some_and(|bind| bind.generation > generation)
+    }
+
+    /// Whether its static address has passed to a later holder, which took a proof that this one is silent.
+    pub(crate) fn is_superseded(&self, stray: &Stray) -> bool {
+        let Some(bind) = stray.bind().filter(|bind| !bind.is_standby) else {
+            return false;
+        };
+        stray.addresses.iter().any(|address| {
+            let is_static = bind.claim.is_some()
+                || bind.generation == ReportedBind::OLDEST && self.claim_with(*address).is_some();
+            is_static
+                && match self.stray_holder(*address) {
+                    Some(holder) => rank(holder) > rank(stray),
+                    None => self
+                        .holder(*address)
+                        .is_some_and(|row| row.generation > bind.generation),
+                }
+        })
+    }
+
+    /// Runs after each command, whose groups begin at `first`. It waits for the last report, so their order does not matter.
+    /// Each step is a group of its own, decided on the result of the one before.
+    pub(super) fn resolve_strays(&mut self, groups: &mut Vec<EventGroup>, first: usize) {
+        if self.recoveries.strays_len() == 0 || self.version() < AUDIT || self.is_recovering() {
+            return;
+        }
+        let concerns_strays =
+            |group: &&EventGroup| group.changes.iter().any(|one| self.concerns_strays(one));
+        let Some(cause) = groups[first..].iter().find(concerns_strays) else {
+            return;
+        };
+        let proposal = in_the_name_of(cause);
+        loop {
+            let before = self.revision;
+            for stray in Vec::from_iter(self.strays().cloned()) {
+                groups.extend(self.step(&stray, &proposal));
+            }
+            if self.revision == before {
+                return;
+            }
+        }
+    }
+
+    fn step(&mut self, stray: &Arc<Stray>, proposal: &Proposal) -> Option<EventGroup> {
+        let revision = Revision(self.revision.0 + 1);
+        let context = Context {
+            ledger: self,
+            revision,
+            now_ms: self.ledger_time_ms,
+            wall_ms: self.wall_time_ms,
+        };
+        let changes = resolve_stray(&context, stray)?;
+        Some(self.take_effect(revision, proposal.clone(), changes))
+    }
+
+    fn concerns_strays(&self, change: &Change) -> bool {
+        match change {
+            Change::Address { address, .. } => self.is_contested(*address),
+            Change::Stray { .. }
+            | Change::Recovery { .. }
+            | Change::VSwitch { .. }
+            | Change::Cluster { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+fn is_standby(stray: &Stray) -> bool {
+    stray.bind().is_some_and(|bind| bind.is_standby)
+}
+
+/// An older agent names no generation, but reports only what its servers listed.
+fn rank(stray: &Stray) -> impl Ord + use<> {
+    let generation = stray.bind().map(|bind| bind.generation);
+    (
+        !is_standby(stray),
+        generation != Some(ReportedBind::OLDEST),
+        generation,
+    )
+}
+
+/// The history shows the steps as parts of the nodes' reports, by whoever made them possible.
+fn in_the_name_of(cause: &EventGroup) -> Proposal {
+    Proposal {
+        principal: cause.principal.clone(),
+        request_id: RequestId::new("").expect("the empty id is valid"),
+        trace_id: None,
+        reason: cause.reason.clone(),
+        facts: None,
+        command: Command::ConfirmNode(ConfirmNode {
+            node: UNKNOWN_NODES,
+            word: Word::Report,
+            live: Vec::new(),
+        }),
+    }
+}
