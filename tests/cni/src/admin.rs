@@ -236,8 +236,12 @@ impl Admin {
 
 /// [`PATIENCE`], or more on an emulated processor, which is many times slower.
 pub fn patience() -> Duration {
-    let is_emulated = crate::virtual_machine::is_inside();
-    PATIENCE * if is_emulated { 8 } else { 1 }
+    PATIENCE * if is_emulated() { 8 } else { 1 }
+}
+
+/// Whether this process runs in the tests' virtual machine.
+pub fn is_emulated() -> bool {
+    std::env::var_os("BERTH_IN_VIRTUAL_MACHINE").is_some()
 }
 
 /// Until the condition holds; a test that waits in vain fails with what it waited for.

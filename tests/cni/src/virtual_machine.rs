@@ -7,10 +7,7 @@ use berth_testkit::namespace::Namespace;
 use berth_testkit::process::binary;
 use berth_testkit::shell::{run, try_run};
 
-/// Whether this process runs there.
-pub fn is_inside() -> bool {
-    std::env::var_os("BERTH_IN_VIRTUAL_MACHINE").is_some()
-}
+pub use crate::admin::is_emulated as is_inside;
 
 /// The machine starts without them, and loads no module by itself.
 pub fn load_vlan_and_ipvlan() {

@@ -6,6 +6,7 @@
 
 mod built;
 pub mod packages;
+mod scope;
 mod side_by_side;
 mod stage;
 mod tally;
@@ -18,15 +19,20 @@ use clap::{Args, ValueEnum};
 
 use crate::error::{Error, Result};
 use crate::sim;
+use crate::test::built::Program;
+use crate::test::scope::{SUITES, Scope};
 use crate::test::stage::{Stage, Stages};
 use crate::workspace;
 
 /// The test chore's command line.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only what needs no root; what is left out is listed
+    /// Only what needs nothing but Rust and a C compiler; what is left out is listed
     #[arg(long)]
     portable: bool,
+    /// Only what --portable leaves out
+    #[arg(long, conflicts_with = "portable")]
+    remaining: bool,
     /// Only this stage; may be given more than once
     #[arg(long, value_name = "STAGE")]
     only: Vec<Name>,
@@ -52,69 +58,36 @@ pub enum Name {
     Cluster,
 }
 
-/// Features that compile the tests that need more than a toolchain, what they test, and what they need.
-const FULL_TESTS: [(&str, &str, &str); 9] = [
-    (
-        "berth-store/root-tests",
-        "power cuts and full disks, on loop devices",
-        "root",
-    ),
-    (
-        "berth-cni-tests/root-tests",
-        "pods in network namespaces that ping each other, and a real containerd",
-        "root",
-    ),
-    (
-        "berth-integration/root-tests",
-        "three servers in network namespaces: kills, partitions, failing disks, power cuts, each with its negative control",
-        "root",
-    ),
-    (
-        "berth-integration/console-tests",
-        "the console in a browser, HTTPS, forecasts, and the alert rules on recorded series",
-        "root, Node.js 20 and promtool",
-    ),
-    (
-        "berth-cloud/sdk-tests",
-        "the simulated cloud, driven by the official Python SDK",
-        "python3-venv and the network",
-    ),
-    (
-        "berthd/s3-tests",
-        "scheduled backups in a real S3 server",
-        "SeaweedFS",
-    ),
-    (
-        "berth-tidy/helm-tests",
-        "the Helm chart, and the plain manifest that is made from it",
-        "helm",
-    ),
-    (
-        "berth-tidy/shellcheck-tests",
-        "the shell scripts",
-        "shellcheck",
-    ),
-    (
-        "berth-operator-tests/api-server-tests",
-        "the chart and the configuration objects on Kubernetes' own API servers",
-        "helm, kubectl, etcd and kube-apiserver",
-    ),
-];
-
-/// With it there is `berthd-planted`, in which tests take safeguards out.
-const CONTROLS: &str = "berthd/planted";
-
 /// Of the simulation: seeds, and events at least.
 const SIMULATED: [&str; 4] = ["--seeds", "60", "--events", "1500000"];
 /// The same where little time is given.
 const SIMULATED_BRIEFLY: [&str; 2] = ["--seeds", "10"];
+/// The seeds that a brief run leaves out.
+const SIMULATED_REMAINING: [&str; 6] = ["--from", "11", "--seeds", "50", "--events", "1250000"];
 /// Seeds in which each planted bug must be found; the one that found it before is tried first.
 const PLANTED: [&str; 2] = ["--planted", "500"];
+
+impl Arguments {
+    fn scope(&self) -> Scope {
+        match (self.portable, self.remaining) {
+            (true, _) => Scope::Portable,
+            (_, true) => Scope::Remaining,
+            _ => Scope::All,
+        }
+    }
+
+    fn wants(&self, stage: Name) -> bool {
+        match self.only.is_empty() {
+            true => !(self.remaining && matches!(stage, Name::Format | Name::Planted)),
+            false => self.only.contains(&stage),
+        }
+    }
+}
 
 /// Runs every stage even if an earlier one failed; whether all of them held.
 pub fn run(arguments: Arguments) -> Result<bool> {
     let full = !arguments.portable;
-    let wanted = |name: Name| arguments.only.is_empty() || arguments.only.contains(&name);
+    let wanted = |name: Name| arguments.wants(name);
     if !full && arguments.only.contains(&Name::Cluster) {
         return Err(Error::new(
             "the stage cluster needs root: leave out --portable",
@@ -133,12 +106,10 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     let builds = tests || cluster || wanted(Name::Build);
     let mut programs = Vec::new();
     if builds {
-        let (stage, built) = built::build(everything(full)?)?;
-        stages.add(stage);
-        programs = built;
+        programs = build(arguments.scope(), &mut stages)?;
     }
     thread::scope(|scope| {
-        let beside = scope.spawn(|| beside(full, builds, wanted));
+        let beside = scope.spawn(|| beside(arguments.scope(), builds, wanted));
         if tests {
             stages.add(side_by_side::run(&programs, full)?);
         }
@@ -155,6 +126,22 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     Ok(stages.held())
 }
 
+/// Builds everything, and returns the programs with the tests that are to run.
+fn build(scope: Scope, stages: &mut Stages) -> Result<Vec<Program>> {
+    // Only the portable build shows which tests are portable. After a portable run it compiles nothing.
+    let done = match scope {
+        Scope::Remaining => build(Scope::Portable, &mut Stages::default())?,
+        _ => Vec::new(),
+    };
+    let (stage, mut programs) = built::build(everything(scope)?)?;
+    stages.add(stage);
+    scope::list(&mut programs)?;
+    Ok(match scope {
+        Scope::Portable => scope::portable(programs),
+        _ => scope::remaining(programs, &done),
+    })
+}
+
 /// With the programs that the stage `build` has made.
 fn cluster_test() -> Result<Command> {
     let mut command = Command::new(workspace::root()?.join("tests/kubernetes/test.sh"));
@@ -163,8 +150,12 @@ fn cluster_test() -> Result<Command> {
 }
 
 /// What needs the processor only; if everything is built, at the lowest priority, because tests run.
-fn beside(full: bool, is_built: bool, wanted: impl Fn(Name) -> bool) -> Result<Vec<Stage>> {
-    let seeds: &[&str] = if full { &SIMULATED } else { &SIMULATED_BRIEFLY };
+fn beside(scope: Scope, is_built: bool, wanted: impl Fn(Name) -> bool) -> Result<Vec<Stage>> {
+    let seeds: &[&str] = match scope {
+        Scope::All => &SIMULATED,
+        Scope::Portable => &SIMULATED_BRIEFLY,
+        Scope::Remaining => &SIMULATED_REMAINING,
+    };
     let all = [(Name::Simulation, seeds), (Name::Planted, &PLANTED)];
     let wanted = all.into_iter().filter(|(name, _)| wanted(*name));
     let run = |(name, arguments)| match is_built {
@@ -180,8 +171,9 @@ fn sum_up(stages: &Stages, arguments: &Arguments) -> Result<()> {
         times::keep(stages)?;
     }
     if arguments.portable {
-        println!("\nleft out by --portable:");
-        for (feature, what, needed) in FULL_TESTS {
+        println!("\nleft out by --portable, and run by --remaining:");
+        for suite in SUITES {
+            let (what, feature, needed) = (suite.what, suite.feature, suite.needs);
             println!("  {what} (feature {feature}; needs {needed})");
         }
         println!(
@@ -202,18 +194,14 @@ fn cargo(arguments: &[&str]) -> Result<Command> {
 }
 
 /// A cargo command for every program and every test there is.
-fn everything(full: bool) -> Result<Command> {
-    let more = FULL_TESTS.iter().map(|(feature, ..)| *feature);
-    let features: Vec<&str> = std::iter::once(CONTROLS)
-        .chain(more.filter(|_| full))
-        .collect();
+fn everything(scope: Scope) -> Result<Command> {
     cargo(&[
         "build",
         "--locked",
         "--workspace",
         "--all-targets",
         "--features",
-        &features.join(","),
+        &scope.features(),
     ])
 }
 

@@ -1,5 +1,6 @@
 //! Builds everything once, with clippy's lints, and learns from cargo where the test programs are.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -20,6 +21,8 @@ pub struct Program {
     pub path: PathBuf,
     /// Its package's folder, in which cargo would run it.
     pub folder: PathBuf,
+    /// The tests to run; empty until they are listed.
+    pub tests: BTreeSet<String>,
 }
 
 /// Runs a `cargo build` by clippy, which compiles what it lints, so that nothing is read twice. With a warning the stage does not
@@ -68,6 +71,7 @@ impl Program {
             name,
             path,
             folder: folder.to_owned(),
+            tests: BTreeSet::new(),
         })
     }
 }

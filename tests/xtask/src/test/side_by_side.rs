@@ -113,6 +113,8 @@ impl Program {
     fn command(&self, programs: &Path, threads: usize) -> Command {
         let mut command = Command::new(&self.path);
         command
+            .arg("--exact")
+            .args(&self.tests)
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
             .env("BERTH_BIN_DIR", programs)
