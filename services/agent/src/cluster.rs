@@ -1,7 +1,7 @@
 //! What the node knows about its cluster, the routes that follow from it, and whether they work.
 
 pub mod health;
-mod mirror;
+pub mod mirror;
 pub mod routes;
 pub mod stream;
 

@@ -175,7 +175,7 @@ fn tell_bound_pods(agent: &Agent, node: &mut Node) {
     }
 }
 
-fn load(file: &Path) -> Option<NodeState> {
+pub(crate) fn load(file: &Path) -> Option<NodeState> {
     let records = journal::read(&fs::read(file).ok()?).records;
     let mut state = NodeState::default();
     state.apply(&PolicyUpdate::decode(&records.first()?[..]).ok()?);

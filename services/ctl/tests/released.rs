@@ -18,7 +18,7 @@ use serde_json::Value;
 use stand_in::StandIn;
 
 /// (its name, its wire)
-const RELEASES: [(&str, &[u8]); 2] = [
+const RELEASES: [(&str, &[u8]); 3] = [
     (
         "0.1.0-cluster-4",
         include_bytes!("../../../tests/integration/tests/golden/0.1.0-cluster-4/wire.bin"),
@@ -26,6 +26,10 @@ const RELEASES: [(&str, &[u8]); 2] = [
     (
         "0.2.0",
         include_bytes!("../../../tests/integration/tests/golden/0.2.0/wire.bin"),
+    ),
+    (
+        "0.3.0",
+        include_bytes!("../../../tests/integration/tests/golden/0.3.0/wire.bin"),
     ),
 ];
 

@@ -60,6 +60,12 @@ past() {
   done
   berthctl allocation release "shop/pod-$1-1" --force --reason 'the DEL was lost'
 
+  berthctl claim set "shop/db-$1" --description 'orders database'
+  berthctl quota set "tenant-$1" --addresses 500 --static-addresses 20
+  berthctl vswitch create "tenant-$1" --zone b --cidr "10.5$1.0.0/24" --namespace "tenant-$1"
+  printf 'address,owner\n10.4%s.0.230,printers\n' "$1" >rows.csv
+  berthctl import csv rows.csv
+
   # A node that registers itself, once Kubernetes has it.
   { seq --format '{"kind": "node", "name": "joined-%g", "uid": "uid"}' "$1"; echo '{"kind": "synced"}'; } | berthctl facts report
   berth-agent --node "joined-$1" --identity "joined-machine-$1" --socket "$work/agent.sock" --state-dir "agent-$1" --probe-ms 0 --log-filter warn &

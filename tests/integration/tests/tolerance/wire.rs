@@ -7,7 +7,7 @@ use prost_reflect::prost_types::FileDescriptorSet;
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, MessageDescriptor};
 
 /// Every release; their programs keep working.
-const RELEASES: [&str; 3] = ["0.1.0", "0.1.0-cluster-4", "0.2.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.1.0-cluster-4", "0.2.0", "0.3.0"];
 
 /// Everything of an older wire that means something else now, in sentences.
 fn changes(old: &DescriptorPool, new: &DescriptorPool) -> Vec<String> {

@@ -89,7 +89,7 @@ fn allocation(container: &str) -> Allocation {
 
 /// Promise: a state folder of release 14a9aa53 opens with every pod whole, and the journal alone has them from then on.
 #[test]
-fn the_last_releases_folder_opens() {
+fn the_folder_of_0_2_0_opens() {
     let folder = golden();
     let migrated = open(&folder);
     assert_eq!(summary(&migrated), RUNNING);
@@ -106,6 +106,25 @@ fn the_last_releases_folder_opens() {
     let web = attachments.get(&Key::of_container("web")).expect("it runs");
     assert_eq!(web.pod.as_ref().map(|pod| &*pod.uid), Some("uid-web"));
     assert_eq!(web.addresses.len(), 2);
+}
+
+/// Promise: a state folder of release 0.3.0 opens with every pod and link, the queued calls, the routes and the policy rules. Its
+/// agent ran the pods of [`GOLDEN`] on the overlay, with a policy for `db-0`, and `remote` ran on another node.
+#[test]
+fn the_folder_of_0_3_0_opens() {
+    let folder = TempDir::new().expect("a folder");
+    copy(&Path::new(GOLDEN).with_file_name("c26adba1"), folder.path());
+    let boot = "00000000-0000-4000-8000-0000c26adba1";
+    let store = Store::open(folder.path(), boot, false).expect("it opens");
+    let offline = "offline 10.88.0.5 /run/netns/offline link";
+    assert_eq!(summary(&store), [RUNNING[0], offline, RUNNING[2]]);
+    assert!(store.attachments().is_exhaustive());
+    let outbox = Outbox::open(&folder.path().join("releases")).expect("it opens");
+    assert!(outbox.concern(&Key::of_container("queued"), 0));
+    let mirror = crate::cluster::mirror::Mirror::load(&folder.path().join("cluster"), "worker-1");
+    assert!(mirror.is_announced([10, 88, 0, 50].into()));
+    let policies = crate::policy::load(&folder.path().join("policies"));
+    assert!(policies.is_some_and(|state| state.has_policies()));
 }
 
 /// Promise: a crash at any step of the migration loses nothing.
