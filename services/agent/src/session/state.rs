@@ -209,8 +209,9 @@ impl State {
         self.is_alone = false;
     }
 
-    /// The servers give this node none.
+    /// The servers refused a session. The next try starts afresh, because they may not know the revision that this one named.
     pub fn refused(&mut self, why: String, now_ms: u64) {
+        (self.again, self.unsaid) = (None, None);
         self.standing = Standing::None;
         self.next(now_ms + REFUSED_RETRY_MS, now_ms + REFUSED_RETRY_MS);
         self.trouble = Some(why);

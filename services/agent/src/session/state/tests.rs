@@ -30,6 +30,25 @@ fn it_is_kept_by_renewals() {
     );
 }
 
+/// Promise: a `fenced_revision` that the servers refused is not sent again, and the next list's is. Control: an unanswered one is.
+#[test]
+fn a_refused_revision_is_dropped() {
+    let fenced = News {
+        all_fenced: true,
+        ..News::default()
+    };
+    let mut session = State::new();
+    session.opened(GRANT, 0, 900, true);
+    session.renewed(0, fenced);
+    session.unanswered(String::new(), 0);
+    assert_eq!(session.step(false, 1_000), Step::Open(900));
+    session.refused(String::new(), 1_000);
+    assert_eq!(session.step(false, 6_000), Step::Open(0));
+    session.opened(GRANT, 6_000, 40, true);
+    session.renewed(6_000, fenced);
+    assert_eq!(session.step(false, 6_000), Step::Open(40));
+}
+
 /// Promise: it counts from when a renewal was sent, however late the answer came, and ends by itself.
 #[test]
 fn it_counts_from_the_sending() {
