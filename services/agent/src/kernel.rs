@@ -9,7 +9,7 @@ pub mod neighbour;
 
 use std::io;
 
-use berth_datapath::{Fence, Node, Settings};
+use berth_datapath::{Node, Settings};
 use tracing::{info, warn};
 
 use crate::arguments::Arguments;
@@ -61,8 +61,8 @@ impl Kernel {
 }
 
 fn fences() -> Option<Fences> {
-    match Fence::check_support() {
-        Ok(()) => Some(Fences::default()),
+    match Fences::new() {
+        Ok(fences) => Some(fences),
         Err(reason) => {
             warn!(fence = "none", %reason, "this node cannot install fencing rules, so its static addresses use fencing \
                 \"manual\" even if their vSwitch sets fencing \"lease\"; if you need \"lease\", fix the cause and restart the agent");

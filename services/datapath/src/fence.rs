@@ -4,12 +4,16 @@
 //! is in the set that the rule names. There are two such sets, whose elements expire in the kernel. One is *armed* before a renewal is
 //! sent, and the rules name it only once the renewal is confirmed. So the time runs from before the sending, whatever happens to the agent.
 
+mod proxy;
+
+pub use proxy::ProxyFence;
+
 use std::io;
 use std::net::IpAddr;
 
 use crate::kernel::nftables::{
-    Chain, Family, Field, Hook, Key, Nftables, Rule, Set, SetKind, Step, Table, TableId,
-    Transaction,
+    Chain, Family, Field, Hook, Key, ListedRule, Nftables, Rule, Set, SetKind, Step, Table,
+    TableId, Transaction,
 };
 use crate::kernel::octets;
 
@@ -128,13 +132,7 @@ impl Fence {
         let mut nftables = nftables()?;
         self.sees_frames = nftables.has_table(&self.id(Family::Netdev))?;
         let rules = nftables.rules(&self.id(Family::Inet), None)?;
-        let is_named = |side: &Side| {
-            let sets = [side.set(false), side.set(true)];
-            rules
-                .iter()
-                .any(|rule| sets.iter().any(|set| rule.mentions(set)))
-        };
-        Ok([Side::A, Side::B].into_iter().find(is_named))
+        Ok(named_side(&rules))
     }
 
     fn families(&self) -> &'static [Family] {
@@ -187,6 +185,15 @@ impl Fence {
         };
         self.addresses_in(family).flat_map(of).collect()
     }
+}
+
+fn named_side(rules: &[ListedRule]) -> Option<Side> {
+    [Side::A, Side::B].into_iter().find(|side| {
+        let sets = [side.set(false), side.set(true)];
+        rules
+            .iter()
+            .any(|rule| sets.iter().any(|set| rule.mentions(set)))
+    })
 }
 
 /// The kinds of packets that a family sees, each with the field that names its sender.

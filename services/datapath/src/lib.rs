@@ -47,7 +47,7 @@ mod firewall;
 pub use firewall::Firewall;
 
 mod fence;
-pub use fence::{Fence, Side};
+pub use fence::{Fence, ProxyFence, Side};
 
 mod host;
 

@@ -8,7 +8,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use berth_datapath::{Fence as Rules, Side};
+use berth_datapath::{Fence as Rules, ProxyFence, Side};
 use nix::net::if_::if_nametoindex;
 use tracing::{debug, info, warn};
 
@@ -17,8 +17,9 @@ use crate::pods::sandbox::{Sandbox, inside};
 use crate::session::state::RENEWALS_PER_FENCE;
 
 /// All that this agent has to keep open. Every method blocks, for some milliseconds for each sandbox.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Fences {
+    proxy: Mutex<ProxyFence>,
     all: Mutex<BTreeMap<Key, Fence>>,
     /// Sandboxes whose addresses were given back and left standing, each with the interface: closed, and no renewal opens them.
     silenced: Mutex<Vec<(Sandbox, String)>>,
@@ -43,6 +44,16 @@ fn is_there(interface: &str) -> bool {
 // === impl Fences ===
 
 impl Fences {
+    /// Fails if this kernel cannot fence.
+    pub fn new() -> io::Result<Self> {
+        Rules::check_support()?;
+        Ok(Self {
+            proxy: Mutex::new(ProxyFence::new()?),
+            all: Mutex::default(),
+            silenced: Mutex::default(),
+        })
+    }
+
     /// From now on nothing is sent from these addresses, until a renewal is confirmed that begins after this.
     pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
         self.forgive(key, sandbox);
@@ -87,10 +98,17 @@ impl Fences {
             }
             true
         });
+        let addresses = Vec::from_iter(
+            self.all()
+                .values()
+                .flat_map(|fence| fence.rules.addresses.clone()),
+        );
+        self.change_proxy(|proxy| proxy.arm(&addresses, timeout_ms));
     }
 
     /// The renewal for which the time runs is confirmed.
     pub fn open(&self) {
+        self.change_proxy(ProxyFence::confirm);
         for (key, fence) in self
             .all()
             .iter_mut()
@@ -188,6 +206,15 @@ impl Fences {
         let silenced = self.silenced();
         let mut silenced = silenced.iter();
         silenced.any(|(known, interface)| known == sandbox && *interface == key.interface)
+    }
+
+    fn change_proxy(&self, change: impl FnOnce(&mut ProxyFence) -> io::Result<()>) {
+        // It reads its state from the kernel at each renewal, so a panic leaves nothing wrong.
+        let mut proxy = self.proxy.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(reason) = change(&mut proxy) {
+            warn!(%reason, "cannot renew the lease of this node's ARP and ND answers for its static addresses; the agent retries at the \
+                next renewal. If this persists, check whether another program changes the nftables tables berth-fence");
+        }
     }
 
     fn forgive(&self, key: &Key, sandbox: &Sandbox) {

@@ -33,6 +33,8 @@ pub enum Field {
     SourcePort,
     DestinationPort,
     IcmpType,
+    /// Of an ICMPv6 neighbour advertisement.
+    NeighbourTarget,
     /// Of a VXLAN packet.
     Vni,
     ConnectionState,
@@ -95,6 +97,7 @@ impl Field {
         match self {
             Self::Source { is_ipv6: true } | Self::Destination { is_ipv6: true } => 4,
             Self::InputName | Self::OutputName | Self::RouteOutputName => 4,
+            Self::NeighbourTarget => 4,
             Self::EtherSource => 2,
             _ => 1,
         }
@@ -139,6 +142,7 @@ impl Field {
             Self::SourcePort => payload(2, 0, 2),
             Self::DestinationPort => payload(2, 2, 2),
             Self::IcmpType => payload(2, 0, 1),
+            Self::NeighbourTarget => payload(2, 8, 16),
             Self::Vni => payload(2, 12, 3),
             Self::ConnectionState => ("ct", start().number(2, 0)),
             Self::ConnectionDirection => ("ct", start().number(2, 1)),

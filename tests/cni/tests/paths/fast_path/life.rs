@@ -1,14 +1,14 @@
 //! Switching DataPath V2 on and off, restarts, fallbacks and full maps.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{IpAddr, TcpStream};
 
 use berth_cni_tests::admin::{PATIENCE, until, until_within};
-use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
-use berth_cni_tests::paths::node::Node;
+use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::process::binary;
 use berth_testkit::shell::run;
@@ -134,7 +134,8 @@ fn a_fallback_is_explained() {
     });
 }
 
-/// Promise: a fence silences a static address on the fast path too. An ordinary pod of the same dead agent goes on (control).
+/// Promise: a fence silences a static address on the fast path too, and its node stops answering ARP and ND for it. An ordinary
+/// pod of the same dead agent goes on (control).
 #[test]
 fn a_fence_holds() {
     let mut world = with_v2(World::routed(2));
@@ -155,6 +156,22 @@ fn a_fence_holds() {
         far.addresses[1]
     ));
     talks_and_pings(&plain, &far);
+    let is_answered = |pod: &Running, family: usize| {
+        let (asker, address) = (&world.nodes[1].namespace, pod.addresses[family]);
+        ip(asker, &format!("neigh flush to {address}"));
+        arrives(&far, far.addresses[family], pod, address);
+        ip(asker, &format!("neigh show to {address}")).contains("lladdr")
+    };
+    for family in 0..2 {
+        until("the node is silent", || !is_answered(&fenced, family));
+        until("it answers for the other pod", || {
+            is_answered(&plain, family)
+        });
+    }
+    world.nodes[0].restart_agent();
+    for address in &fenced.addresses {
+        until("the pod is back", || !is_cut_off(&far, &fenced, *address));
+    }
 }
 
 /// The agent takes it for an earlier run's.

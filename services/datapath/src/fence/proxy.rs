@@ -1,0 +1,117 @@
+//! The fence of the node's own ARP and ND answers for its pods. Proxy entries never expire, so a node whose agent is dead would
+//! go on drawing the packets of an address that has moved.
+//!
+//! It uses the two sides of a pod's fence. Each renewal writes all addresses again, so an ended pod leaves nothing behind.
+
+use std::io;
+use std::net::IpAddr;
+
+use super::{CHAIN, Side, named_side, nftables, sets};
+use crate::kernel::nftables::{
+    Chain, Element, Family, Field, Hook, Key, Nftables, Rule, Set, SetKind, Step, Table, TableId,
+    Transaction,
+};
+use crate::kernel::octets;
+
+/// The addresses that the node answers for only while the named side has them.
+const FENCED: &str = "fenced";
+const ICMPV6: u8 = 58;
+const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
+
+/// The tables `arp berth-fence` and `ip6 berth-fence` in the node's namespace.
+#[derive(Debug)]
+pub struct ProxyFence {
+    /// Kept open, because closing it waits for the kernel, and a static pod's ADD waits for a renewal.
+    nftables: Nftables,
+    /// What [`Self::confirm`] commits.
+    pending: Option<Transaction>,
+}
+
+impl ProxyFence {
+    /// In the calling thread's network namespace. It changes nothing yet.
+    pub fn new() -> io::Result<Self> {
+        Ok(Self {
+            nftables: nftables()?,
+            pending: None,
+        })
+    }
+
+    /// Starts the kernel's timer for all fenced addresses of the node, before a renewal is sent.
+    pub fn arm(&mut self, addresses: &[IpAddr], timeout_ms: u64) -> io::Result<()> {
+        self.pending = None;
+        let (mut now, mut confirmed) = (Transaction::default(), Transaction::default());
+        for is_ipv6 in [false, true] {
+            let id = id(is_ipv6);
+            let own = addresses.iter().filter(|one| one.is_ipv6() == is_ipv6);
+            let elements: Vec<Element> = own.map(|one| octets(*one).into()).collect();
+            let named = named_side(&self.nftables.rules(&id, None)?);
+            if elements.is_empty() {
+                if named.is_some() {
+                    confirmed.delete_table(&id);
+                }
+                continue;
+            }
+            if named.is_none() {
+                now.replace_table(&table(is_ipv6));
+            }
+            let side = named.unwrap_or(Side::A).other();
+            now.flush_set(&id, side.set(is_ipv6));
+            now.add_elements(&id, side.set(is_ipv6), &elements, Some(timeout_ms));
+            confirmed.flush_set(&id, FENCED);
+            confirmed.add_elements(&id, FENCED, &elements, None);
+            confirmed.flush_chain(&id, CHAIN);
+            confirmed.add_rule(&id, CHAIN, &rule(is_ipv6, side), None);
+        }
+        self.commit(now)?;
+        self.pending = Some(confirmed);
+        Ok(())
+    }
+
+    /// The renewal was confirmed: the rules use the timer that was started for it.
+    pub fn confirm(&mut self) -> io::Result<()> {
+        let changes = self.pending.take().unwrap_or_default();
+        self.commit(changes)
+    }
+
+    fn commit(&mut self, changes: Transaction) -> io::Result<()> {
+        match changes.is_empty() {
+            true => Ok(()),
+            false => self.nftables.commit(changes),
+        }
+    }
+}
+
+fn id(is_ipv6: bool) -> TableId {
+    let family = if is_ipv6 { Family::Ip6 } else { Family::Arp };
+    TableId::new(family, "berth-fence")
+}
+
+fn table(is_ipv6: bool) -> Table {
+    let fenced = Set {
+        name: FENCED.into(),
+        key: Key::Address { is_ipv6 },
+        kind: SetKind::Plain,
+        elements: Default::default(),
+    };
+    let hook = match is_ipv6 {
+        true => Hook::Output,
+        false => Hook::ArpOutput,
+    };
+    Table {
+        id: id(is_ipv6),
+        sets: sets().chain([fenced]).collect(),
+        chains: vec![Chain::filter(CHAIN, hook, 0, vec![rule(is_ipv6, Side::A)])],
+    }
+}
+
+fn rule(is_ipv6: bool, side: Side) -> Rule {
+    let (mut steps, mut claimed) = (Vec::new(), Field::ArpSender);
+    if is_ipv6 {
+        steps.push(Field::Protocol.is(&[ICMPV6]));
+        steps.push(Field::IcmpType.is(&[NEIGHBOUR_ADVERTISEMENT]));
+        claimed = Field::NeighbourTarget;
+    }
+    let is_armed = claimed.is_in(side.set(is_ipv6));
+    steps.extend([claimed.is_in(FENCED), !is_armed, Step::Drop]);
+    Rule::from(steps)
+}
