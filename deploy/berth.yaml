@@ -1701,3 +1701,49 @@ spec:
         resources:
           requests:
             storage: "10Gi"
+---
+# A StatefulSet ignores disruption budgets, and restarts one server while another is down. This makes it wait.
+# Both objects outlive the release: once the last binding is deleted, an API server stops watching the parameters until it restarts.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-rollout.berth
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: apps/v1, kind: StatefulSet}
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "berth"}
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: berth
+        app.kubernetes.io/component: server
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
+  matchConditions:
+    - name: by-the-controller
+      expression: request.userInfo.username in ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager']
+  variables:
+    - name: isRollout
+      expression: >-
+        params.spec.replicas > 1 && !has(params.metadata.deletionTimestamp) &&
+        oldObject.metadata.ownerReferences.exists(owner, owner.uid == params.metadata.uid) &&
+        int(oldObject.metadata.name.split('-')[1]) < params.spec.replicas
+    - name: isReady
+      expression: oldObject.status.?conditions.orValue([]).exists(condition, condition.type == 'Ready' && condition.status == 'True')
+  validations:
+    - expression: "!variables.isRollout || !variables.isReady || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
+      message: another Berth server is not ready, and restarting this one would cost the majority. The rollout continues when that server is ready; see its pod's events and log
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-rollout.berth
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  policyName: berth-rollout.berth
+  paramRef: {name: berth, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]

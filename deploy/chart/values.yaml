@@ -100,6 +100,8 @@ server:
   storageClass: ""
   hostPath: /var/lib/berth
   size: 10Gi
+  # Installs an admission policy that holds a rollout while another server is not ready.
+  rolloutGuard: true
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}

@@ -83,7 +83,12 @@ spec:
   template:
     metadata:
       {{- $config := dict "berth.io/config" (.Values.server.config | toJson | sha256sum | trunc 16) }}
-      {{- include "berth.metadata" (list "server" .Values.server.podLabels (merge $config (.Values.server.podAnnotations | default dict))) | nindent 6 }}
+      {{- /* An autoscaler would delete the only data with the node. Unlike a disruption budget, these let an administrator drain it. */}}
+      {{- $pinned := dict }}
+      {{- if eq (int .Values.replicas) 1 }}
+        {{- $pinned = dict "karpenter.sh/do-not-disrupt" "true" "cluster-autoscaler.kubernetes.io/safe-to-evict" "false" }}
+      {{- end }}
+      {{- include "berth.metadata" (list "server" .Values.server.podLabels (merge $config (.Values.server.podAnnotations | default dict) $pinned)) | nindent 6 }}
     spec:
       serviceAccountName: berth
       {{- with .Values.imagePullSecrets }}

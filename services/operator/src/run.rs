@@ -81,7 +81,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
             never = configure(arguments, &kubernetes, berth) => match never {},
         }) => Err(blind),
         never = make_volumes(arguments, &kubernetes) => match never {},
-        never = publish_hosts(arguments, &kubernetes) => match never {},
+        never = keep_servers(arguments, &kubernetes) => match never {},
         never = keep_network(network) => match never {},
         () = &mut stopped => Ok(()),
     };
@@ -143,7 +143,7 @@ async fn configure(arguments: &Arguments, kubernetes: &kube::Client, berth: &Cli
     }
 }
 
-async fn publish_hosts(arguments: &Arguments, kubernetes: &kube::Client) -> Infallible {
+async fn keep_servers(arguments: &Arguments, kubernetes: &kube::Client) -> Infallible {
     let Some(selector) = &arguments.chart.servers else {
         return pending().await;
     };
@@ -151,6 +151,7 @@ async fn publish_hosts(arguments: &Arguments, kubernetes: &kube::Client) -> Infa
     let publisher = servers::Publisher::new(kubernetes, namespace, selector);
     tokio::select! {
         never = publisher.run() => never,
+        never = servers::Rollout::new(kubernetes, namespace, selector).run() => never,
         never = servers::mirror(arguments, Some(namespace)) => never,
     }
 }

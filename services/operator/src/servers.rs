@@ -3,11 +3,13 @@
 mod hosts;
 mod mirror;
 mod mover;
+mod rollout;
 mod verdict;
 
 pub use hosts::Publisher;
 pub use mirror::mirror;
 pub use mover::Mover;
+pub use rollout::Rollout;
 
 use std::time::Duration;
 

@@ -274,3 +274,17 @@ fn backups_go_where_the_values_say() {
         assert!(refused.contains(named), "{refused}");
     }
 }
+
+/// Promise: autoscalers are told to leave the only server alone, and a drain is still allowed. Control: one of three may go.
+#[test]
+fn the_only_server_is_kept_from_autoscalers() {
+    let [one, three] =
+        ["replicas=1", "replicas=3"].map(|value| rendered(&[PLAIN[0], value]).expect("it renders"));
+    for key in [
+        "karpenter.sh/do-not-disrupt",
+        "cluster-autoscaler.kubernetes.io/safe-to-evict",
+    ] {
+        assert!(one.contains(key) && !three.contains(key), "{key}");
+    }
+    assert!(one.contains("spec:\n  maxUnavailable: 1\n"));
+}

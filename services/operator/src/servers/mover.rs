@@ -141,7 +141,7 @@ fn claim_of(pod: &Pod) -> Option<&str> {
 }
 
 /// This very object, and no later one of its name.
-async fn delete<K>(api: &Api<K>, object: &K) -> Result<(), Failure>
+pub(super) async fn delete<K>(api: &Api<K>, object: &K) -> Result<(), Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned,
 {

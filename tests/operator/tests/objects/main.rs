@@ -7,6 +7,7 @@ mod deleted;
 mod import;
 mod network;
 mod policies;
+mod rollout;
 mod services;
 mod tenants;
 mod terway;

@@ -1,0 +1,73 @@
+//! The admission policy that keeps a rollout from costing the servers' majority.
+
+use berth_operator_tests::wait::until;
+
+use crate::world::{Api, releases};
+
+const CONTROLLER: &str = "--as=system:serviceaccount:kube-system:statefulset-controller";
+const ADMINISTRATOR: &str = "--as=administrator";
+
+fn patch(api: &Api, object: &str, json: &str) {
+    api.kubectl(&format!(
+        "--namespace=berth patch {object} --type=merge --patch={json}"
+    ));
+}
+
+fn add_server(api: &Api, name: &str, ready: &str) {
+    let uid =
+        api.kubectl("--namespace=berth get statefulset/berth --output=jsonpath={.metadata.uid}");
+    let labels = "app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
+    api.kubectl(&format!(
+        "--namespace=berth run {name} --image=berth --labels={labels}"
+    ));
+    let owner =
+        format!(r#"{{"apiVersion":"apps/v1","kind":"StatefulSet","name":"berth","uid":"{uid}"}}"#);
+    patch(
+        api,
+        &format!("pod/{name}"),
+        &format!(r#"{{"metadata":{{"ownerReferences":[{owner}]}}}}"#),
+    );
+    let status =
+        format!(r#"{{"status":{{"conditions":[{{"type":"Ready","status":"{ready}"}}]}}}}"#);
+    patch(api, &format!("pod/{name} --subresource=status"), &status);
+}
+
+fn set_ready(api: &Api, count: u8) {
+    let status = format!(r#"{{"status":{{"replicas":3,"readyReplicas":{count}}}}}"#);
+    patch(api, "statefulset/berth --subresource=status", &status);
+}
+
+fn delete(api: &Api, user: &str, pod: &str) -> Result<String, String> {
+    let words = format!(
+        "--namespace=berth delete pod {pod} --dry-run=server {user} --as-group=system:masters"
+    );
+    api.run("kubectl", &Vec::from_iter(words.split(' ')), "")
+}
+
+/// Promise: while one server is down, the StatefulSet cannot restart another. Controls: it can replace the one that is down, scale
+/// down, and go on when all are ready; an administrator is never held up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollout_waits_for_a_server_that_is_down() {
+    for release in releases() {
+        let api = Api::start(&release).await;
+        add_server(&api, "berth-0", "False");
+        add_server(&api, "berth-2", "True");
+        let is_held = async || delete(&api, CONTROLLER, "berth-2").err();
+        let goes_on = async || delete(&api, CONTROLLER, "berth-2").ok();
+        set_ready(&api, 2);
+        let refusal = until("the rollout is held", is_held).await;
+        assert!(refusal.contains("would cost the majority"), "{refusal}");
+        delete(&api, CONTROLLER, "berth-0").expect("it is down already");
+        delete(&api, ADMINISTRATOR, "berth-2").expect("not a rollout");
+        set_ready(&api, 3);
+        until("the rollout goes on", goes_on).await;
+        set_ready(&api, 2);
+        until("it is held again", is_held).await;
+        patch(&api, "statefulset/berth", r#"{"spec":{"replicas":0}}"#);
+        until("scaling down is no rollout", goes_on).await;
+
+        api.kubectl("delete validatingadmissionpolicybinding berth-rollout.berth");
+        let refusal = api.helm(&[]).expect_err("nothing would hold this upgrade");
+        assert!(refusal.contains("only two"), "{refusal}");
+    }
+}
