@@ -66,7 +66,8 @@ fn services_leave_with_the_operator_and_return() {
     }
 
     drop(kubernetes);
-    let (meshed, plain) = (node.run("meshed"), node.run("plain"));
+    let annotated = json!({"runtimeConfig": {"io.kubernetes.cri.pod-annotations": {}}});
+    let [meshed, plain] = ["meshed", "plain"].map(|name| node.run_with(Pod::new(name), &annotated));
     assert!(!is_translated(&meshed) && !is_translated(&plain));
     until_expired(&client);
     assert!(node.inspect().contains("this list is outdated"));
@@ -77,7 +78,8 @@ fn services_leave_with_the_operator_and_return() {
         );
     }
     let late = forms.map(|at| connected(&client, at));
-    assert!(is_translated(&bare.run("new")) && is_translated(&bare.namespace));
+    let new = bare.run_with(Pod::new("new"), &annotated);
+    assert!(is_translated(&new) && is_translated(&bare.namespace));
 
     let more = [
         Report::Service(service("empty", 1)),
