@@ -1,5 +1,5 @@
 #!/bin/bash
-# Process 1 of a node. Its /etc, /opt, /var/lib and /var/log are on its own disk; /run and the boot id are new at each start.
+# Process 1 of a node. Its /etc, /opt/cni, /var/lib and /var/log are on its own disk; /run and the boot id are new at each start.
 set -eu
 . "$(dirname "$0")/env.sh"
 node=$1 folder=$STATE/nodes/$1 pki=$STATE/pki
@@ -16,11 +16,12 @@ mount -t sysfs sysfs /sys
 mount --move /run/cgroup /sys/fs/cgroup
 mkdir -p "$folder"/{disk/etc,overlay}
 mount -t overlay -o "lowerdir=/etc,upperdir=$folder/disk/etc,workdir=$folder/overlay" overlay /etc
-for path in /opt /var/lib /var/log /etc/cni; do
+# Not all of /opt, which may have this checkout or Kubernetes' programs.
+for path in /opt/cni /opt/containerd /var/lib /var/log /etc/cni; do
   mkdir -p "$folder/disk/own$path" "$path"
   mount --bind "$folder/disk/own$path" "$path"
 done
-if [ ! -e /opt/cni ]; then
+if [ ! -e /opt/cni/bin ]; then
   mkdir -p /opt/cni/bin /etc/cni/net.d /etc/kubernetes /etc/containerd
   [ "$CNI_BIN" = none ] || cp "$CNI_BIN"/* /opt/cni/bin/
   [ -z "$STRICT" ] || chown --recursive 999 /opt/cni/bin /etc/cni/net.d
@@ -79,6 +80,13 @@ clusterDomain: cluster.local
 evictionHard: {memory.available: 100Mi}
 imageGCHighThresholdPercent: 100
 END
+if [ -n "$LEAN" ]; then
+  export GOGC=300 GOMAXPROCS=1
+  cat >>/etc/kubernetes/kubelet.yaml <<END
+featureGates: {KubeletCrashLoopBackOffMax: true}
+crashLoopBackOff: {maxContainerRestartPeriod: 20s}
+END
+fi
 
 # service NAME COMMAND...: started again whenever it ends, except while /run/hold/NAME exists. Its pid is in /run/NAME.pid.
 service() {
@@ -117,7 +125,7 @@ for archive in "$STATE"/images/*; do
   touch "/var/lib/containerd/${archive##*/}.loaded"
 done
 service kubelet "$K8S_BIN/kubelet" --config /etc/kubernetes/kubelet.yaml --kubeconfig "$pki/$node.conf" --node-ip "$addresses" \
-  ${taints:+--register-with-taints "$taints"}
+  ${LEAN:+--housekeeping-interval 60s} ${taints:+--register-with-taints "$taints"}
 [ "$PROXY" = none ] || service kube-proxy "$K8S_BIN/kube-proxy" --kubeconfig "$pki/proxy.conf" --proxy-mode "$PROXY" \
   ${POD_CIDR:+--cluster-cidr "$POD_CIDR"} --oom-score-adj 0 --conntrack-max-per-core 0
 
