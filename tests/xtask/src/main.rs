@@ -44,7 +44,7 @@ enum Chore {
     Test(test::Arguments),
     /// The servers in one deterministic process, under seeds of trouble; all arguments are berth-sim's
     Sim(sim::Arguments),
-    /// Faults on real servers, drawn by a seed, until stopped; needs root
+    /// Faults on real servers or on a real Kubernetes, drawn by a seed; needs root
     Soak(soak::Arguments),
     /// No quorum for ten minutes, agents upgraded and killed: do running pods lose a packet? Needs root
     Outage(outage::Arguments),
@@ -57,6 +57,9 @@ enum Chore {
     /// Runs a program that dies with this one; the demo's own
     #[command(hide = true, name = child::TETHER)]
     Tether(child::TetherArguments),
+    /// The program of the soak's pods
+    #[command(hide = true, name = soak::probe::VERB)]
+    SoakPod(soak::probe::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
         Chore::Bench(arguments) => bench::run(arguments),
         Chore::Dist(arguments) => dist::run(arguments),
         Chore::Tether(arguments) => child::tether(arguments),
+        Chore::SoakPod(arguments) => soak::probe::run(arguments),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,

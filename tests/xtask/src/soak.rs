@@ -1,5 +1,7 @@
 //! `cargo xtask soak`: faults on real servers until stopped. Builds the server as it ships and the harness beside it, and
-//! leaves the rest to `berth-soak`.
+//! leaves the rest to `berth-soak`. With `--kubernetes`, see [`kubernetes`].
+
+mod kubernetes;
 
 use std::path::PathBuf;
 
@@ -9,11 +11,12 @@ use crate::build;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 use crate::workspace;
+pub use kubernetes::probe;
 
 /// The soak chore's command line.
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// How long; without it until Ctrl-C
+    /// How long; without it until Ctrl-C, or 20 with --kubernetes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     minutes: Option<u64>,
     /// Of the first round; each round has the next [default: drawn]
@@ -25,6 +28,11 @@ pub struct Arguments {
     /// Only checks the record of an earlier run again
     #[arg(long, value_name = "FOLDER", conflicts_with_all = ["minutes", "seed", "json"])]
     check: Option<PathBuf>,
+    /// Overlapping faults on real kubelets, judged by the pods' packets and interfaces
+    #[arg(long, conflicts_with = "json")]
+    kubernetes: bool,
+    #[command(flatten)]
+    options: kubernetes::Options,
 }
 
 /// Whether nothing was violated.
@@ -34,6 +42,12 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         return Err(Error::new(
             "network namespaces, loop devices and packet filters need root: run it as root",
         ));
+    }
+    if arguments.kubernetes {
+        return match arguments.check {
+            Some(folder) => kubernetes::check(&folder),
+            None => kubernetes::run(arguments.options, arguments.seed, arguments.minutes),
+        };
     }
     // Berth-soak hears Ctrl-C itself, ends its round and shows the sums.
     let interrupt = Interrupt::listen()?;
