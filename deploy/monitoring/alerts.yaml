@@ -45,11 +45,42 @@ groups:
 
       - alert: BerthNetworkBroken
         expr: max by (job) (berth_nodes_with_network_problems) > 0
-        for: 2m
+        for: 15s
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} nodes report problems with the pod network."
           description: "Run `berthctl check` to see each node's problem and how to fix it."
+
+      - alert: BerthAddressConflict
+        expr: max by (job, reason) (berth_findings{reason=~"DuplicateAddress|AddressNotRecorded|AddressMissing|ClaimInUse"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Pods' addresses differ from Berth's ledger ({{ $labels.reason }})."
+          description: "Run `berthctl check` to see the addresses, their users, and which pod to delete."
+
+      - alert: BerthPolicyNotEnforced
+        expr: max by (job, reason) (berth_findings{reason=~"NotEnforced|PodNotEnforced|RulesNotInstalled|StalePolicyPeer"}) > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "A NetworkPolicy may not be enforced ({{ $labels.reason }})."
+          description: "Run `berthctl check` to see the policy or node, and how to fix it."
+
+      - alert: BerthAuditIncomplete
+        expr: max by (job) (berth_findings{reason="NotCompared"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Berth cannot compare its ledger with all pods."
+          description: "Run `berthctl check` to see which agent or operator does not report, and since when."
+
+      - alert: BerthNodeStateStale
+        expr: berth_agent_resource_age_seconds > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The agent at {{ $labels.instance }} has outdated {{ $labels.resource }}."
+          description: "Run `berthctl check`, and make sure that berth-operator runs and that the node reaches the servers."
 
       - alert: BerthPolicyRulesFailing
         expr: berth_agent_policy_errors > 0

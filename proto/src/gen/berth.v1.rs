@@ -373,6 +373,16 @@ pub struct AllocateRequest {
     pub definition: ::core::option::Option<
         ::prost::alloc::boxed::Box<NetworkDefinition>,
     >,
+    /// Only from a berth-cni that calls the servers without an agent.
+    #[prost(message, optional, tag = "300")]
+    pub host_local: ::core::option::Option<HostLocalLeases>,
+}
+/// The addresses that host-local's files on the node name for this network. No pod gets them.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HostLocalLeases {
+    #[prost(string, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A network's `ipam` object, with the keys of Whereabouts and host-local. The servers judge it, because only they know whether the
 /// network has pods already: such a network is never stopped.
@@ -1956,7 +1966,7 @@ pub struct RenewSessionRequest {
     /// It does say so. Agents of the release before do not.
     #[prost(bool, tag = "41")]
     pub says_open: bool,
-    /// Where something else stands in a pod's network namespace than the agent gave it, by its last look, which is some minutes old. Complete each time, and at
+    /// Where something else stands in a pod's network namespace than the agent gave it, by its last scan. Complete each time, and at
     /// most 20. It changes nothing.
     #[prost(message, repeated, tag = "50")]
     pub differences: ::prost::alloc::vec::Vec<AddressDifference>,
@@ -1975,6 +1985,36 @@ pub struct RenewSessionRequest {
     /// Complete each time, and at most 20.
     #[prost(message, repeated, tag = "181")]
     pub network_problems: ::prost::alloc::vec::Vec<NetworkProblem>,
+    /// Absent = the last one stands.
+    #[prost(message, optional, tag = "300")]
+    pub scan: ::core::option::Option<AddressScan>,
+}
+/// The addresses in a node's network namespaces, whoever assigned them. The leader compares them with the ledger.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AddressScan {
+    #[prost(message, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<SeenAddress>,
+    /// Why there may be more, and what to do; empty = these are all.
+    #[prost(string, tag = "2")]
+    pub incomplete: ::prost::alloc::string::String,
+    /// An ADD waits for it, so the leader compares it before it answers.
+    #[prost(bool, tag = "3")]
+    pub is_urgent: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SeenAddress {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Identifies the network namespace, also across nodes.
+    #[prost(fixed64, tag = "2")]
+    pub sandbox: u64,
+    #[prost(enumeration = "SeenAddressKind", tag = "3")]
+    pub kind: i32,
+    /// For people: "pod shop/web-0". May be empty.
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2042,6 +2082,46 @@ pub struct RenewSessionResponse {
     /// What is wrong with the node, in a sentence each, for the agent's log.
     #[prost(string, repeated, tag = "140")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SeenAddressKind {
+    /// The agent has no record of giving it to this sandbox.
+    Unspecified = 0,
+    /// The agent gave it to this sandbox.
+    Assigned = 1,
+    /// The sandbox's allocation has ended, but the address is still there.
+    Released = 2,
+    /// The agent gave it to this sandbox, which cannot become a second user: it has a fence, or lacks the address.
+    Silent = 3,
+    /// The node itself has it.
+    Host = 4,
+}
+impl SeenAddressKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SEEN_ADDRESS_KIND_UNSPECIFIED",
+            Self::Assigned => "SEEN_ADDRESS_KIND_ASSIGNED",
+            Self::Released => "SEEN_ADDRESS_KIND_RELEASED",
+            Self::Silent => "SEEN_ADDRESS_KIND_SILENT",
+            Self::Host => "SEEN_ADDRESS_KIND_HOST",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SEEN_ADDRESS_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "SEEN_ADDRESS_KIND_ASSIGNED" => Some(Self::Assigned),
+            "SEEN_ADDRESS_KIND_RELEASED" => Some(Self::Released),
+            "SEEN_ADDRESS_KIND_SILENT" => Some(Self::Silent),
+            "SEEN_ADDRESS_KIND_HOST" => Some(Self::Host),
+            _ => None,
+        }
+    }
 }
 /// Generated client implementations.
 pub mod sessions_client {
@@ -2660,6 +2740,23 @@ pub struct PodFact {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Absent = the source does not report addresses.
+    #[prost(message, optional, tag = "300")]
+    pub addresses: ::core::option::Option<PodAddresses>,
+}
+/// What Kubernetes says that a pod has.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PodAddresses {
+    /// status.podIPs, which the kubelet writes.
+    #[prost(string, repeated, tag = "1")]
+    pub status: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The others in Multus' network status. The pod's author can write that annotation.
+    #[prost(string, repeated, tag = "2")]
+    pub annotated: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// It is being deleted, and may show addresses that it has given back.
+    #[prost(bool, tag = "3")]
+    pub is_terminating: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9982,6 +10079,9 @@ pub struct ListTroublesResponse {
     /// At most 1,000; nodes first, then the pods that came last. After them, at most 500 of NetworkPolicies.
     #[prost(message, repeated, tag = "1")]
     pub troubles: ::prost::alloc::vec::Vec<Trouble>,
+    /// What the ledger could not be compared with, and since when; a sentence each.
+    #[prost(string, repeated, tag = "300")]
+    pub not_compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

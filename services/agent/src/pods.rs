@@ -3,9 +3,12 @@
 pub mod attachments;
 pub mod drift;
 mod in_flight;
+mod inventory;
+mod namespaces;
 pub mod orphans;
 pub mod record;
 pub mod sandbox;
+pub mod scan;
 mod store;
 
 use std::io;
@@ -29,6 +32,7 @@ pub struct Pods {
     pub in_flight: InFlight,
     pub drift: Drift,
     pub orphans: Orphans,
+    pub scanner: scan::Scanner,
 }
 
 impl Pods {
@@ -39,6 +43,7 @@ impl Pods {
             in_flight: InFlight::default(),
             drift: Drift::default(),
             orphans: Orphans::default(),
+            scanner: scan::Scanner::default(),
         })
     }
 

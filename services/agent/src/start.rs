@@ -23,7 +23,7 @@ use crate::cni::{Service, socket, spool};
 use crate::kernel::eni_config::EniConfig;
 use crate::kernel::{Kernel, dad, fast_path, links};
 use crate::metrics::{self, Metrics};
-use crate::pods::{Pods, drift};
+use crate::pods::{Pods, scan};
 use crate::policy::{self, Policy};
 use crate::services::{self, Services};
 use crate::session::{RenewalRequests, Session, delivery, keepalive};
@@ -215,7 +215,7 @@ fn spawn_tasks(
     tokio::spawn(links::run(Arc::clone(agent)));
     fast_path::hook_soon(agent);
     tokio::spawn(dad::run(Arc::clone(agent)));
-    tokio::spawn(drift::run(Arc::clone(agent)));
+    tokio::spawn(scan::run(Arc::clone(agent)));
     Ok(())
 }
 

@@ -4,6 +4,11 @@
 pub const OWN: &str = "berth.io/";
 /// Multus' list of a pod's secondary networks.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
+/// The addresses that Multus says a pod has; the second is its name before version 4. Only the addresses are passed on.
+pub const NETWORK_STATUS: [&str; 2] = [
+    "k8s.v1.cni.cncf.io/network-status",
+    "k8s.v1.cni.cncf.io/networks-status",
+];
 /// Calico's addresses of a pod.
 pub const CALICO: [&str; 2] = [
     "cni.projectcalico.org/ipAddrs",

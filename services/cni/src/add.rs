@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::error::{Code, Error};
 use crate::request::Request;
-use crate::result;
+use crate::{host_local, result};
 
 /// The success result. After a failure, known or unknown, the runtime sends a DEL, which takes back whatever was given;
 /// so nothing is undone here: between the two, another ADD of the same attachment may already use the address.
@@ -14,7 +14,9 @@ pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
     if let Some(error) = request.beyond_limits() {
         return Err(error);
     }
-    let response = client.allocate(request.allocate()?).await?;
+    let mut allocate = request.allocate()?;
+    allocate.host_local = host_local::leases(request);
+    let response = client.allocate(allocate).await?;
     let mut result = result_of(request, response)?;
     if let Some(dns) = &request.config.ipam.definition.dns {
         result["dns"] = dns.clone();

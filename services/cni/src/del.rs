@@ -7,7 +7,7 @@ use berth_proto::v1::{RefusalCode, ReleaseRequest};
 use crate::config::Server;
 use crate::error;
 use crate::request::{self, Request};
-use crate::spool;
+use crate::{host_local, spool};
 
 /// Needs neither `CNI_NETNS` nor `prevResult`. What Berth never had is a success; a server that is away is not:
 /// the runtime asks again. Only an agent that is away finds the DEL when it is back.
@@ -23,6 +23,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         ));
         return Ok(());
     }
+    host_local::release(request);
     let mut attachment = request.attachment();
     if config.beyond_limits.is_some() {
         // The network was called otherwise at the ADD.

@@ -20,6 +20,8 @@ mod service;
 
 mod spool;
 
+mod host_local;
+
 mod add;
 
 mod del;

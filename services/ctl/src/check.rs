@@ -32,12 +32,14 @@ What is checked, with the rule ids that appear in findings:
   - all servers have the same ledger at the same log index (R5), and the same history (H3)
   - reads reach a quorum and see all earlier changes (R9, R11)
   - each server's ledger is consistent (A1 to A17)
-  - pods have the addresses that the ledger records; the nodes' agents verify this every five minutes
+  - pods have the addresses that the ledger records, and no address has two users
+  - the nodes have routes to the pods, and filter those that a NetworkPolicy selects
   - pods that should have a static address have one, and their Berth annotations are spelled correctly
   - the nodes' labels still match how the nodes are registered
   - with --history: each server's history has no gaps, has valid hashes (H1, H3), and replays to its ledger (H2)
 
-Health problems, such as a subnet that is nearly full or will be full within a week, are warnings and leave the exit status 0.";
+Health problems, such as a subnet that is nearly full or will be full within a week, are warnings and leave the exit status 0. So does an
+agent or operator that does not report: the check then says what it could not compare, and since when.";
 
 /// Check that all servers' ledgers agree and are consistent, and optionally repair them
 ///

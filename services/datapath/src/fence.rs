@@ -127,6 +127,11 @@ impl Fence {
         }
     }
 
+    /// Whether an interface has a fence, open or closed.
+    pub fn exists(interface: &str) -> io::Result<bool> {
+        nftables()?.has_table(&TableId::new(Family::Inet, &format!("berth-{interface}")))
+    }
+
     /// Takes over what an earlier run installed, and returns the side that its rules name.
     pub fn adopt(&mut self) -> io::Result<Option<Side>> {
         let mut nftables = nftables()?;

@@ -11,10 +11,12 @@ mod netlink;
 pub mod nftables;
 pub mod sockets;
 pub mod tc;
+mod wiring;
 
 pub use item::{Item, MAIN, MARK, Protocol, Selector, VIA_POD_MARK, set, setting};
 pub use link::{Link, Stacked, Vxlan};
 pub use namespace::Namespace;
+pub use wiring::Wiring;
 
 use std::io;
 

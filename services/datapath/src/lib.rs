@@ -52,8 +52,8 @@ pub use fence::{Fence, ProxyFence, Side};
 mod host;
 
 mod kernel;
-pub use kernel::Namespace;
 pub use kernel::bpf::take_refused_entries;
+pub use kernel::{Namespace, Wiring};
 
 mod error;
 pub use error::Error;

@@ -6,6 +6,7 @@ mod enis;
 mod fast_path;
 mod filters;
 mod lookup;
+mod routes;
 mod table;
 mod upkeep;
 

@@ -2,6 +2,7 @@
 
 mod filter;
 mod plan;
+mod routes;
 
 pub use plan::{Hop, POD_TABLE, Path};
 

@@ -55,6 +55,7 @@ mod tenants;
 pub(crate) mod testing;
 mod transfer_claim;
 mod warm;
+mod withhold;
 
 use crate::command::{Command, Proposal};
 use crate::id::{NodeId, Revision, VSwitchId};
@@ -144,6 +145,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::NoteVSwitch(command) => note_vswitch::decide(context, command),
         Command::SetQuota(quota) => tenants::set_quota(context, quota),
         Command::Adopt(command) => adopt::decide(context, command),
+        Command::Withhold(command) => withhold::decide(context, command),
         Command::SetVSwitch(command) => set_vswitch::decide(context, command),
         Command::SetPodNetworking(command) => set_pod_networking::decide(context, command),
         Command::DeletePodNetworking(command) => delete_pod_networking::decide(context, command),

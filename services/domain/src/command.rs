@@ -23,6 +23,7 @@ mod pool;
 mod release;
 mod session;
 mod since;
+mod withhold;
 
 pub use adopt::Adopt;
 pub use bind::{Bind, BindClaim};
@@ -40,6 +41,7 @@ pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodePool};
 pub use release::{Proof, Release};
 pub use session::{ExpireSession, OpenSession, SetNodeEndpoint, SetNodeUid};
+pub use withhold::Withhold;
 
 stored! {
     /// Everything that can be asked.
@@ -99,6 +101,8 @@ stored! {
         SetQuota(quota: Quota) = 230 hashed 230,
         /// Records addresses that a running pod has from another IPAM.
         Adopt(command: Adopt) = 231 hashed 231,
+        /// Free, warm and cooling addresses become foreign, until a [`Command::NoteForeign`] frees them.
+        Withhold(command: Withhold) = 300 hashed 232,
         /// A new PodNetworking, or another meaning of a known one.
         SetPodNetworking(command: SetPodNetworking) = 40 hashed 24,
         /// Ends a PodNetworking.
@@ -527,6 +531,7 @@ impl Command {
             Self::BeginJob(_) => "begin-job",
             Self::AdvanceJob(_) => "advance-job",
             Self::NoteForeign(_) => "note-foreign",
+            Self::Withhold(_) => "withhold",
             Self::SetNodePool(_) => "set-node-pool",
             Self::DeleteNodePool(_) => "delete-node-pool",
             Self::SetVSwitch(_) => "set-vswitch",

@@ -29,8 +29,6 @@ use due::Due;
 
 /// A pod that waits for so long is worth a word.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Servers of an older release, or none that leads.
-const REST: Duration = Duration::from_secs(60);
 /// The action of events about NetworkPolicies.
 const ENFORCE: &str = "EnforcePolicy";
 
@@ -67,15 +65,12 @@ impl Events {
         loop {
             let cluster = self.cluster.clone();
             match berth.list_troubles(ListTroublesRequest { cluster }).await {
-                Ok(answer) => {
-                    self.write(answer.troubles).await;
-                    sleep(LOOK_EVERY).await;
-                }
+                Ok(answer) => self.write(answer.troubles).await,
                 Err(error) => {
-                    debug!(%error, "Berth does not say what is wrong; asking again later");
-                    sleep(REST).await;
+                    debug!(%error, "Berth does not say what is wrong; asking again later")
                 }
             }
+            sleep(LOOK_EVERY).await;
         }
     }
 
@@ -83,11 +78,15 @@ impl Events {
         let events = troubles.into_iter().filter_map(|one| self.event(one));
         // Several pods of one workload may wait for the same.
         let events: BTreeMap<_, Event> = events.map(|event| (key(&event), event)).collect();
-        // After an upgrade every policy may have a trouble. They must not use up the writes that waiting pods need.
-        let (policies, urgent): (Vec<_>, Vec<_>) = events
-            .into_iter()
-            .partition(|(_, event)| event.action.as_deref() == Some(ENFORCE));
-        let (keys, events): (Vec<_>, Vec<_>) = urgent.into_iter().chain(policies).unzip();
+        // After an upgrade every policy may have a trouble. They must not use up the writes that duplicates and waiting pods need.
+        let mut events = Vec::from_iter(events);
+        events.sort_by_key(|(_, event)| {
+            (
+                event.reason.as_deref() != Some("DuplicateAddress"),
+                event.action.as_deref() == Some(ENFORCE),
+            )
+        });
+        let (keys, events): (Vec<_>, Vec<_>) = events.into_iter().unzip();
         for (place, said) in self.due.look(&keys, self.started.elapsed()) {
             let (event, key) = (&events[place], &keys[place]);
             match self.say(event, said).await {

@@ -4,10 +4,12 @@
 //! disk or the history cannot follow, where too much is under way.
 
 mod admission;
+mod audit;
 mod definitions;
 mod differences;
 mod disk;
 mod doubt;
+mod first_contact;
 mod identities;
 mod instance;
 mod interfaces;
@@ -26,6 +28,8 @@ mod take_back;
 
 pub(crate) use admission::Admission;
 pub use admission::{DEADLINE_MS_MIN, REQUESTS_MAX};
+pub(crate) use audit::Auditor;
+pub use audit::Scan;
 pub use definitions::{Definitions, Place};
 pub use differences::Seen;
 pub use disk::Disk;
@@ -96,6 +100,7 @@ pub(crate) struct Parts {
     pub disk: Disk,
     pub versions: Versions,
     pub admission: Admission,
+    pub auditor: Auditor,
     pub definitions: Definitions,
     pub refusals: Refusals,
 }
@@ -117,8 +122,11 @@ impl AdmissionGate {
     }
 
     /// A request has half a kilobyte, which every future and message on its way would copy.
-    async fn allocate_shared(&self, request: Arc<Allocate>) -> Result<Allocated, Failure> {
+    async fn allocate_shared(&self, mut request: Arc<Allocate>) -> Result<Allocated, Failure> {
         let _admitted = self.admit(Effort::Allocate, request.deadline_ms)?;
+        if self.needs_audit(&request) {
+            Box::pin(self.audit_before(Arc::make_mut(&mut request))).await;
+        }
         if let Some(plugin) = &request.plugin {
             self.parts
                 .sessions
@@ -223,7 +231,11 @@ impl AdmissionGate {
         };
         let _admitted = self.admit(effort, PROPOSE_PATIENCE_MS)?;
         let doubted = self.doubt(&proposal.command).await?;
+        let paused = self.pause_for_new_addresses(&proposal.command).await;
         let answer = self.propose_repeatable(proposal, PROPOSE_PATIENCE_MS).await;
+        if let Some(term) = paused {
+            self.audit_round(term).await;
+        }
         if matches!(&answer, Ok(Answer { result: Err(_), .. })) {
             self.undoubt(&doubted);
         }

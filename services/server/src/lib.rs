@@ -47,6 +47,8 @@ pub mod hand_over;
 pub mod refusals;
 pub mod sessions;
 
+pub mod audit;
+
 // The log and what is applied.
 pub mod archive;
 

@@ -1,6 +1,10 @@
 //! Explains why pods get no addresses, why nodes do not match their Node objects, and what breaks their networks, for Kubernetes
 //! events. No decision depends on it.
 
+mod audited;
+
+pub use audited::not_compared;
+
 use crate::facts::{Facts, Lookup, PodFact, Waiting};
 use crate::failure::Failure;
 use crate::gate::{AdmissionGate, Joined};
@@ -59,7 +63,8 @@ async fn find(gate: &AdmissionGate, network_troubles_max: usize) -> Result<Vec<T
     let unmet = unmet::of(gate, None).await?;
     let (gate, facts) = (gate.clone(), gate.facts().clone());
     let found = tokio::task::spawn_blocking(move || {
-        let mut found = nodes(&ledger, &gate, network_troubles_max);
+        let mut found = audited::troubles(&ledger, &gate, network_troubles_max / 2);
+        found.extend(nodes(&ledger, &gate, network_troubles_max));
         for waiting in facts.waiting() {
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }

@@ -28,8 +28,9 @@ fn site_with_strangers(taken: &[u8]) -> Site {
 
 fn take(site: &Site, taken: &[u8]) {
     for last in taken {
-        let own = format!("{}/24", address(*last));
-        site.outside.ip(&["addr", "add", &own, "dev", "eth0"]);
+        // The host answers ARP for it on its link. On that link itself, the audit would take the host for a container of the node.
+        let own = format!("{}/32", address(*last));
+        site.outside.ip(&["addr", "add", &own, "dev", "lo"]);
     }
 }
 
@@ -97,7 +98,7 @@ fn a_claims_address_stays_its_own() {
         assert!(refused.contains("keeps this static address"), "{refused}");
         assert!(foreign(&site).is_empty());
         site.outside
-            .ip(&["addr", "del", "198.51.100.2/24", "dev", "eth0"]);
+            .ip(&["addr", "del", "198.51.100.2/32", "dev", "lo"]);
         let again = Pod::of("db-0", "db-0-again");
         assert_eq!(site.add(0, &again, PATIENCE_MS), Ok(address(2)));
     });

@@ -39,7 +39,10 @@ impl Checks for Troubles {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        Ok(Response::new(ListTroublesResponse { troubles }))
+        Ok(Response::new(ListTroublesResponse {
+            troubles,
+            ..Default::default()
+        }))
     }
 
     async fn hash_at(&self, _: Request<HashAtRequest>) -> Result<Response<HashAtResponse>, Status> {

@@ -2,6 +2,7 @@
 
 mod diagnose;
 mod probes;
+mod unrouted;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ pub struct Report {
 struct Checker {
     firewall: Firewall,
     probes: Probes,
+    unrouted: unrouted::Unrouted,
     has_removed_overlay: bool,
 }
 
@@ -113,6 +115,7 @@ impl Checker {
         report
             .problems
             .extend(self.check_old_overlay(cluster, &pods));
+        report.problems.extend(self.unrouted.check(agent));
         report.problems.extend(self.check_firewall(cluster, &pods));
         report.problems.extend(pods.fast_path_problem.clone());
         report.problems.extend(agent.services.problems());

@@ -21,6 +21,8 @@ pub struct Routes {
     pub overlay: Option<Overlay>,
     /// Why a change did not reach the kernel. It stays until a repair succeeds.
     pub error: Option<String>,
+    /// A lookup has missed a route, so the next repair compares all.
+    pub has_gaps: bool,
     is_saved: bool,
 }
 
@@ -29,6 +31,7 @@ impl Routes {
         Self {
             overlay,
             error: None,
+            has_gaps: false,
             is_saved: true,
         }
     }
@@ -106,7 +109,7 @@ fn repair(cluster: &Cluster, round: usize) {
     if mirror.revision == 0 {
         return;
     }
-    let has_failed = routes.error.take().is_some();
+    let has_failed = routes.error.take().is_some() | std::mem::take(&mut routes.has_gaps);
     let is_due = round.is_multiple_of(1 + mirror.state.locations().len() / ADDRESSES_PER_ROUND);
     routes.change(cluster, |overlay| {
         match is_due || has_failed || !overlay.seems_intact(&mirror.state)? {

@@ -20,6 +20,7 @@ use crate::clock::boot_time_ms;
 use crate::kernel::neighbour;
 use crate::pods::record::{self, Allocation, CLOUD, Key};
 use crate::pods::sandbox::{Sandbox, inside};
+use crate::pods::scan;
 use crate::refusal::{of_error, refusal};
 use crate::session::state::State;
 use crate::session::warm_pool::texts;
@@ -56,6 +57,7 @@ pub(super) async fn run(
     if let Some(response) = agent.pods.attachments().offline_response(&key) {
         return Ok(response); // a repeat of an ADD that the servers have not heard of yet
     }
+    scan::before_add(&agent, &key.network, call.deadline).await;
     if !agent.session.is_alone() {
         let patience = EARLIER_DELS_WITHIN.min(call.deadline.duration_since(Instant::now()));
         agent.session.outbox.none_within(patience).await;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use berth_datapath::{Error, Held, Mac, Mode, Node, Owner, Problem, Request};
 use berth_proto::v1::{LinkOptions, MissingEni};
 use ipnet::IpNet;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
@@ -37,6 +37,8 @@ pub struct Links {
     summary: Arc<Mutex<Summary>>,
     keep_up_now: Notify,
     arrivals: migration::Arrivals,
+    /// As of the last upkeep: the addresses whose packets miss their pods, with the pods' names.
+    pub unrouted: watch::Sender<Vec<(IpAddr, String)>>,
     /// By the ENI's id.
     missing: Mutex<BTreeMap<String, Missing>>,
 }
@@ -113,6 +115,7 @@ impl Links {
             arrivals: migration::Arrivals::default(),
             node: Arc::new(tokio::sync::Mutex::new(node)),
             defaults,
+            unrouted: watch::Sender::default(),
             missing: Mutex::default(),
         }
     }
@@ -251,7 +254,9 @@ pub async fn run(agent: Arc<Agent>) {
                 node.set_cluster(shared.cluster.subnets());
                 let mut held = held(&shared);
                 migration::hold_back(&shared, node, held.as_mut());
-                node.keep_up(held.as_ref())?;
+                let repaired = node.keep_up(held.as_ref());
+                shared.kernel.links.unrouted.send_replace(node.unrouted()?);
+                repaired?;
                 shared.kernel.links.arrivals.announce(node, held.as_ref());
             }
             shared.kernel.links.look_for_enis(node)

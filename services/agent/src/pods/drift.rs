@@ -1,27 +1,25 @@
 //! Drift: pods whose namespaces have other addresses than they were given. Each renewal reports it, and `berthctl check`
 //! shows it. The agent repairs nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use berth_datapath::Owner;
 use berth_proto::v1::{AddressDifference, AttachmentKey};
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
-use crate::agent::Agent;
 use crate::clock::boot_time_ms;
+use crate::kernel::links::owner;
+use crate::pods::Pods;
 use crate::pods::attachments::Attachments;
+use crate::pods::inventory::Inventory;
 use crate::pods::record::{Allocation, Key};
-use crate::pods::sandbox::{Sandbox, Standing, standing_in};
-use crate::session::state::{Right, State};
+use crate::pods::sandbox::Standing;
 
-const LOOK_EVERY: Duration = Duration::from_secs(300);
-/// While there is a difference: perhaps somebody mends it.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
-/// What a plugin is about to set up, or has just taken away before its DEL, is no difference.
-const LASTS_FOR: Duration = Duration::from_secs(10);
+/// What a plugin has just taken away before its DEL is no difference. Each namespace is read again within this time.
+const LASTS_MS: u64 = 17_000;
+/// Another main plugin may take so long to set up the address that it was given.
+const SET_UP_WITHIN_MS: u64 = 300_000;
 /// What the servers are told; see sessions.proto. With so many, something is wrong with all of them.
 const DIFFERENCES_MAX: usize = 20;
 /// Of one interface.
@@ -29,7 +27,16 @@ const OTHERS_MAX: usize = 4;
 
 /// What was seen last.
 #[derive(Debug, Default)]
-pub struct Drift(Mutex<Vec<Difference>>);
+pub struct Drift(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    lasting: Vec<Difference>,
+    /// When each present difference has lasted long enough.
+    due_ms: BTreeMap<Key, u64>,
+    /// The attachments that were as they should be.
+    sound: BTreeSet<Key>,
+}
 
 /// A sandbox in which other addresses stand than it was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,60 +48,6 @@ struct Difference {
     missing: Vec<IpAddr>,
     /// On its interface, and not given to it.
     others: Vec<IpAddr>,
-}
-
-/// Looks once the session is open, and then every few minutes, for ever.
-pub async fn run(agent: Arc<Agent>) {
-    let mut session = agent.session.state.subscribe();
-    loop {
-        let is_open = |session: &State| matches!(session.right(boot_time_ms()), Right::Session(_));
-        // The sender lives as long as the agent, so the wait cannot fail.
-        let _ = session.wait_for(is_open).await;
-        let seen = lasting(&agent).await;
-        let pause = if seen.is_empty() {
-            LOOK_EVERY
-        } else {
-            LOOK_AGAIN
-        };
-        *agent.pods.drift.seen() = seen;
-        sleep(pause).await;
-    }
-}
-
-/// What two looks agree on.
-async fn lasting(agent: &Arc<Agent>) -> Vec<Difference> {
-    let first = look(agent).await;
-    if first.is_empty() {
-        return first;
-    }
-    sleep(LASTS_FOR).await;
-    let mut second = look(agent).await;
-    second.retain(|one| first.contains(one));
-    // A pod without its address comes first.
-    second.sort_by_key(|one| one.missing.is_empty());
-    second.truncate(DIFFERENCES_MAX);
-    second
-}
-
-async fn look(agent: &Arc<Agent>) -> Vec<Difference> {
-    let agent = Arc::clone(agent);
-    let looked = spawn_blocking(move || {
-        let mut held = agent.pods.attachments().with_sandbox();
-        // Its plugin waits for the answer still.
-        held.retain(|(key, _)| !agent.pods.in_flight.has(key));
-        // A link may have only one family of them.
-        let mut links = agent.kernel.links.addresses();
-        for (key, one) in &mut held {
-            if let Some(addresses) = links.remove(&crate::kernel::links::owner(key)) {
-                one.addresses = addresses;
-            }
-        }
-        let sandboxes = held.iter().filter_map(|(_, one)| one.sandbox.clone());
-        let sandboxes: Vec<Sandbox> = sandboxes.collect();
-        compare(&held, &standing_in(&sandboxes))
-    });
-    // A panic has seen nothing.
-    looked.await.unwrap_or_default()
 }
 
 /// `standing`: in the network namespace of each of `held`, in their order.
@@ -162,15 +115,86 @@ impl From<&Difference> for AddressDifference {
 // === impl Drift ===
 
 impl Drift {
+    /// Compares after a scan; `links` has the addresses of the links that Berth has made. Whether the result has changed.
+    pub(super) fn update(
+        &self,
+        pods: &Pods,
+        links: BTreeMap<Owner, Vec<IpAddr>>,
+        inventory: &Inventory,
+    ) -> bool {
+        let mut held = pods.attachments().with_sandbox();
+        // Its plugin waits for the answer still.
+        held.retain(|(key, _)| !pods.in_flight.has(key));
+        let (mut standing, mut set_up) = (Vec::new(), BTreeSet::new());
+        for (key, one) in &mut held {
+            let link = links.get(&owner(key));
+            if link.is_some()
+                || one
+                    .sandbox
+                    .as_ref()
+                    .is_some_and(|sandbox| pods.attachments().is_inherited(sandbox))
+            {
+                set_up.insert(key.clone());
+            }
+            // A link may have only one family of them.
+            one.addresses = link.unwrap_or(&one.addresses).clone();
+            standing.push(
+                one.sandbox
+                    .as_ref()
+                    .and_then(|sandbox| inventory.standing(sandbox))
+                    .cloned(),
+            );
+        }
+        let (mut found, now_ms, mut state) =
+            (compare(&held, &standing), boot_time_ms(), self.seen());
+        let due_ms = |one: &Difference| {
+            let was_set_up = set_up.contains(&one.key)
+                || state.sound.contains(&one.key)
+                || !one.others.is_empty();
+            let first_ms = now_ms
+                + if was_set_up {
+                    LASTS_MS
+                } else {
+                    SET_UP_WITHIN_MS
+                };
+            (
+                one.key.clone(),
+                state
+                    .due_ms
+                    .get(&one.key)
+                    .map_or(first_ms, |due_ms| first_ms.min(*due_ms)),
+            )
+        };
+        state.due_ms = found.iter().map(due_ms).collect();
+        let read = held
+            .into_iter()
+            .zip(standing)
+            .filter_map(|((key, _), standing)| standing.map(|_| key));
+        state.sound = read.filter(|key| !state.due_ms.contains_key(key)).collect();
+        found.retain(|one| {
+            state
+                .due_ms
+                .get(&one.key)
+                .is_some_and(|due_ms| now_ms >= *due_ms)
+        });
+        // A pod without its address comes first.
+        found.sort_by_key(|one| one.missing.is_empty());
+        found.truncate(DIFFERENCES_MAX);
+        std::mem::replace(&mut state.lasting, found) != state.lasting
+    }
+
     /// Those of what the node still holds, for the servers.
     pub fn of_held(&self, attachments: &Attachments) -> Vec<AddressDifference> {
         let seen = self.seen();
-        let held = seen.iter().filter(|one| one.is_of_held(attachments));
+        let held = seen
+            .lasting
+            .iter()
+            .filter(|one| one.is_of_held(attachments));
         held.map(AddressDifference::from).collect()
     }
 
-    fn seen(&self) -> MutexGuard<'_, Vec<Difference>> {
-        // It is replaced as a whole.
+    fn seen(&self) -> MutexGuard<'_, State> {
+        // Its parts are replaced whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -261,7 +285,7 @@ mod tests {
     fn what_has_ended_is_not_said() {
         let drift = Drift::default();
         let (key, allocation) = held("a", &["198.51.100.7"]);
-        *drift.seen() = compare(&[(key.clone(), allocation.clone())], &[standing(&[])]);
+        drift.seen().lasting = compare(&[(key.clone(), allocation.clone())], &[standing(&[])]);
         let mut attachments = Attachments::default();
         attachments.insert(key.clone(), allocation.clone());
         let told = drift.of_held(&attachments);

@@ -3,17 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use berth_proto::v1::{AbsentSandbox, AttachmentKey, NodeAllocation};
 
+use crate::pods::namespaces;
 use crate::pods::record::Key;
-use crate::pods::sandbox::{Sandbox, standing_in_all};
 
-/// Where runtimes keep the network namespaces of their sandboxes.
-const FOLDERS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
 /// Runtimes' ids have 64 digits. A short one may be a part of anything.
 const CONTAINER_ID_LEAST: usize = 32;
 
@@ -56,7 +53,7 @@ impl Orphans {
         if orphans.is_empty() {
             return Vec::new();
         }
-        let standing = match standing() {
+        let standing = match namespaces::all_addresses() {
             Ok(standing) => standing,
             Err(reason) => {
                 tracing::info!(%reason, "cannot inspect the node's network namespaces, so the agent cannot confirm that deleted pods are \
@@ -81,32 +78,6 @@ impl Orphans {
     fn all(&self) -> MutexGuard<'_, BTreeMap<Key, Suspect>> {
         // Nothing that runs under the lock can leave it half changed.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// The addresses in all network namespaces of the machine. An error if the agent does not see what runtimes make there.
-pub fn standing() -> io::Result<BTreeSet<IpAddr>> {
-    let mut sees_some = false;
-    for folder in FOLDERS {
-        let Ok(entries) = fs::read_dir(folder) else {
-            continue;
-        };
-        sees_some = true;
-        for entry in entries {
-            // Where mounts do not reach the agent, their places are plain files.
-            let path = entry?.path();
-            match Sandbox::at(&path.to_string_lossy()) {
-                Err(reason) if path.exists() => return Err(reason),
-                _ => {}
-            }
-        }
-    }
-    match sees_some {
-        true => standing_in_all(),
-        false => Err(io::Error::other(format!(
-            "neither {} nor {} is a readable directory",
-            FOLDERS[0], FOLDERS[1]
-        ))),
     }
 }
 
@@ -158,7 +129,7 @@ mod tests {
         let list = [listed("here", "127.0.0.1"), listed("gone", "192.0.2.77")];
         assert!(orphans.listed(&list));
         assert!(!orphans.listed(&list), "it is known");
-        if standing().is_err() {
+        if namespaces::all_addresses().is_err() {
             assert_eq!(orphans.gone(|_| false), [], "nothing is said blindly");
             return;
         }

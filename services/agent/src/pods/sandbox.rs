@@ -1,11 +1,11 @@
 //! Pods' network namespaces: entering one, seeing which addresses stand in it, and whether it is there at all.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use berth_datapath::Namespace;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
@@ -42,56 +42,6 @@ pub fn standing() -> io::Result<Standing> {
         Some((found.interface_name, ipv4.or_else(ipv6)?))
     };
     Ok(getifaddrs()?.filter_map(one).collect())
-}
-
-/// In each of these. None = it is gone or cannot be entered, or it is the caller's own, which is no pod's.
-pub fn standing_in(sandboxes: &[Sandbox]) -> Vec<Option<Standing>> {
-    let own = Namespace::current().map(|own| own.inode).ok();
-    let look = |sandbox: &Sandbox| {
-        let namespace = Namespace::at(&sandbox.path).ok()?;
-        let is_pods = namespace.inode == sandbox.inode && Some(namespace.inode) != own;
-        is_pods.then(|| namespace.run(standing).flatten().ok())?
-    };
-    sandboxes.iter().map(look).collect()
-}
-
-/// In every network namespace of the machine: those that are mounted somewhere, and those that processes live in.
-pub fn standing_in_all() -> io::Result<BTreeSet<IpAddr>> {
-    let mut namespaces: BTreeMap<u64, PathBuf> = BTreeMap::new();
-    for process in fs::read_dir("/proc")? {
-        // Processes end while they are looked at: those are in none.
-        let Ok(process) = process else { continue };
-        let path = process.path().join("ns/net");
-        if let Ok(found) = fs::metadata(&path) {
-            namespaces.entry(found.ino()).or_insert(path);
-        }
-    }
-    let mounts = fs::read_to_string("/proc/thread-self/mountinfo")?;
-    for path in mounts.lines().filter_map(mounted_namespace) {
-        if let Ok(found) = fs::metadata(&path) {
-            namespaces.insert(found.ino(), path);
-        }
-    }
-    let mut all = BTreeSet::new();
-    for path in namespaces.values() {
-        let found = match Namespace::at(path) {
-            Ok(namespace) => namespace.run(standing)??,
-            // Its last process has ended.
-            Err(_) if !path.exists() => continue,
-            Err(reason) => return Err(reason),
-        };
-        all.extend(found.into_iter().map(|(_, address)| address));
-    }
-    Ok(all)
-}
-
-/// Where a line of mountinfo (proc(5)) has a network namespace: "… 0:4 net:[4026532412] /run/netns/a rw … - nsfs nsfs rw".
-fn mounted_namespace(line: &str) -> Option<PathBuf> {
-    let mut fields = line.split(' ').skip(3);
-    let (root, path) = (fields.next()?, fields.next()?);
-    // A space in a path is written so.
-    root.starts_with("net:[")
-        .then(|| PathBuf::from(path.replace("\\040", " ")))
 }
 
 // === impl Sandbox ===
@@ -161,7 +111,7 @@ fn inhabited(inode: u64) -> io::Result<Option<String>> {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
-    use super::{Sandbox, standing, standing_in};
+    use super::{Sandbox, standing};
 
     /// Promise: a namespace that lost its path is not gone while a process lives in it with the pod's address, and one that nobody is in
     /// is, also when another pod has got its number. A path that now leads to another namespace is not it.
@@ -207,16 +157,5 @@ mod tests {
     fn the_loopback_is_seen() {
         let loopback = ("lo".to_owned(), IpAddr::from(Ipv4Addr::LOCALHOST));
         assert!(standing().expect("a look").contains(&loopback));
-    }
-
-    /// Promise: a sandbox that is gone, and the agent's own namespace, are not looked into.
-    #[test]
-    fn only_pods_are_looked_into() {
-        let own = Sandbox::at("/proc/self/ns/net").expect("a kernel with namespaces");
-        let gone = Sandbox {
-            path: "/run/netns/nobody".to_owned(),
-            inode: 1,
-        };
-        assert_eq!(standing_in(&[own, gone]), [None, None]);
     }
 }

@@ -10,6 +10,7 @@ use berth_proto::v1::{
     AbsentSandbox, AttachmentKey, NodeAllocation, OpenSessionRequest, OpenSessionResponse,
     RefusalCode, ReleaseRequest, RenewSessionRequest, RenewSessionResponse,
 };
+use prost::Message;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -249,7 +250,7 @@ async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> 
             agent.pods.drift.of_held(&attachments),
         )
     };
-    let request = RenewSessionRequest {
+    let mut request = RenewSessionRequest {
         node: agent.identity.node.clone(),
         boot_id: agent.identity.boot_id.clone(),
         epoch: grant.epoch,
@@ -264,7 +265,9 @@ async fn renew(agent: &Arc<Agent>, grant: Grant, warnings: &mut Vec<String>) -> 
         missing_enis: agent.kernel.links.missing_enis(),
         endpoint,
         network_problems,
+        scan: None,
     };
+    request.scan = agent.pods.scanner.for_renewal(request.encoded_len());
     // Later than the arming: the kernel's time began first.
     let sent_ms = boot_time_ms();
     let outcome = agent

@@ -13,8 +13,8 @@ use super::report::Survey;
 use crate::agent::Agent;
 use crate::clock::boot_time_ms;
 use crate::pods::attachments::Attachments;
-use crate::pods::orphans;
 use crate::pods::record::{Allocation, Key};
+use crate::pods::scan;
 
 /// One report is one commit.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -153,7 +153,7 @@ fn survey(agent: &Agent, attachments: &Attachments) -> Survey {
     let mut survey = Survey {
         // Without them the pods' addresses are still reported, from their namespaces.
         links: berth_datapath::pod_links().unwrap_or_default(),
-        addresses: orphans::standing().ok(),
+        addresses: scan::unrecorded(agent),
         ..Survey::default()
     };
     for (key, record) in attachments.records() {

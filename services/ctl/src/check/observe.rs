@@ -30,11 +30,12 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
         }
     }
     let mut health = v1::ListWarningsResponse::default();
+    let mut not_compared = Vec::new();
     if see_freshly(session, &mut seen).await {
         see_gateways(session, &mut seen).await;
         hear_agents(session, &mut seen).await;
         look_at_pods(session, &mut seen).await;
-        look_at_nodes(session, &mut seen).await;
+        not_compared = look_at_troubles(session, &mut seen).await;
         health = warnings(session).await;
     }
     for round in 0..ROUNDS_MAX {
@@ -53,6 +54,7 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     }
     compare_histories(session, endpoints, &mut seen).await?;
     let mut report = seen.report();
+    report.not_compared = not_compared;
     health.warnings.retain(|one| {
         !report
             .findings
@@ -156,15 +158,44 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// Nodes of which Kubernetes says something else than when they joined, or that lack an ENI. What only waits is no broken rule.
-async fn look_at_nodes(session: &Session, seen: &mut Observations) {
-    // A leader that went away meanwhile is found out otherwise, and a server that does not know the question knows no such nodes.
-    let answer = session.client().list_troubles(Default::default()).await;
-    let troubles = answer.map_or_else(|_| Vec::new(), |answer| answer.troubles);
-    let wrong = troubles
+/// The troubles that fail the check. What only waits is no broken rule.
+const FAILURES: [&str; 7] = [
+    "StalePolicyPeer",
+    "DuplicateAddress",
+    "AddressNotRecorded",
+    "PodNotEnforced",
+    "RulesNotInstalled",
+    "Relabelled",
+    "EniMissing",
+];
+
+/// Notes where the world differs from the ledger, and returns what the leader could not compare.
+async fn look_at_troubles(session: &Session, seen: &mut Observations) -> Vec<String> {
+    let answer = match session.client().list_troubles(Default::default()).await {
+        Ok(answer) => answer,
+        Err(error) => {
+            return vec![format!(
+                "could not compare the ledger with the pods: {error}; run the check again"
+            )];
+        }
+    };
+    let failures = answer
+        .troubles
         .iter()
-        .filter(|one| ["Relabelled", "EniMissing"].contains(&one.reason.as_str()));
-    wrong.for_each(|one| seen.warned(&one.message));
+        .filter(|one| FAILURES.contains(&one.reason.as_str()));
+    let mut sentences: Vec<String> = failures
+        .map(|one| match one.kind.as_str() {
+            "NetworkPolicy" => format!(
+                "NetworkPolicy {}/{}: {}",
+                one.namespace, one.name, one.message
+            ),
+            _ => one.message.clone(),
+        })
+        .collect();
+    // Each user of a duplicate has the same one.
+    sentences.dedup();
+    sentences.iter().for_each(|sentence| seen.warned(sentence));
+    answer.not_compared
 }
 
 /// At the newest revision that all have, all histories have one hash.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use berth_address::parse;
+use berth_client::annotations::NETWORK_STATUS;
 use berth_proto::v1;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -12,11 +13,6 @@ use crate::error::Error;
 use crate::kubectl::Kubectl;
 
 const PAGE_SIZE: u32 = 2_500;
-/// What Multus writes; the second is its name before version 4.
-const NETWORK_STATUS: [&str; 2] = [
-    "k8s.v1.cni.cncf.io/network-status",
-    "k8s.v1.cni.cncf.io/networks-status",
-];
 /// The uid that the node knows a static pod by.
 const MIRROR: &str = "kubernetes.io/config.mirror";
 

@@ -32,6 +32,9 @@ const IF_DIVERGED: &str = "rebuild the server that differs from the majority (se
 const IF_ROLLED_BACK: &str = "unless you have just restarted, rebuilt or restored that server, check its disk and its log, and please \
                               report this as a bug";
 
+/// The reason of a warning about an agent or operator that does not report.
+const NOT_COMPARED: &str = "NotCompared";
+
 /// The findings of `berthctl check`.
 #[derive(Debug, Serialize)]
 pub struct CheckReport {
@@ -45,6 +48,8 @@ pub struct CheckReport {
     pub findings: Vec<String>,
     /// What is perhaps wrong, and cannot be told from here.
     pub notes: Vec<String>,
+    /// What the ledger could not be compared with, and since when.
+    pub not_compared: Vec<String>,
     /// Poor health, which breaks no rule.
     pub warnings: Vec<v1::Trouble>,
     /// What the warnings lack.
@@ -70,6 +75,11 @@ pub struct ReplicaCheck {
 // === impl CheckReport ===
 
 impl CheckReport {
+    /// Whether a witness that the cluster should have is missing.
+    fn is_incomplete(&self) -> bool {
+        self.warnings.iter().any(|one| one.reason == NOT_COMPARED)
+    }
+
     /// What was read of the histories.
     pub fn add(&mut self, histories: Vec<HistoryCheck>) {
         self.findings
@@ -102,6 +112,9 @@ impl Document for CheckReport {
         )];
         parts.extend(self.histories.iter().map(HistoryCheck::line));
         match self.holds {
+            true if self.is_incomplete() => {
+                parts.push("all replicas agree, but the check is INCOMPLETE".to_owned())
+            }
             true => parts.push("all replicas agree, and all consistency checks passed".to_owned()),
             false => parts.push(
                 self.findings
@@ -111,8 +124,18 @@ impl Document for CheckReport {
                     .join("\n"),
             ),
         }
-        parts.extend(self.notes.iter().map(|note| format!("? {note}")));
-        parts.extend(self.warnings.iter().map(warning));
+        parts.extend(
+            self.not_compared
+                .iter()
+                .chain(&self.notes)
+                .map(|note| format!("? {note}")),
+        );
+        parts.extend(
+            self.warnings
+                .iter()
+                .filter(|one| one.reason != NOT_COMPARED)
+                .map(warning),
+        );
         parts.join("\n\n")
     }
 

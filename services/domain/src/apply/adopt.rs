@@ -3,7 +3,7 @@
 //! Unlike a bind it ends nothing, and asks no claim or rule: an importer cannot tell which of a pod's sandboxes is the newest,
 //! and the pod uses the addresses whatever a rule says.
 
-use super::{Context, Decided, Decision, given, invalid, recovering};
+use super::{Context, Decided, Decision, given, invalid, recovering, withhold};
 use crate::command::Adopt;
 use crate::id::{BootId, Generation};
 use crate::outcome::{Outcome, Refusal};
@@ -94,6 +94,9 @@ fn available(
     address: IpAddr,
 ) -> Result<Option<AddressState>, Refusal> {
     given::in_range(vswitch, address)?;
+    if withhold::is_withheld(context, vswitch, address) {
+        return Ok(Some(AddressState::Foreign));
+    }
     given::free(context, address)
         .map_err(|taken| given::in_use(context.ledger, address).unwrap_or(taken))
 }

@@ -120,7 +120,7 @@ pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
             ),
             None => "no known pod, but is unavailable until every node has reported its pods after the restore".into(),
         },
-        AddressState::Foreign => "a device or service outside Berth".into(),
+        AddressState::Foreign => "a device or service outside Berth, or a pod that Berth has not imported (see `berthctl status`)".into(),
         AddressState::Answered { by, until_ms } => {
             let left_s = until_ms.saturating_sub(ledger.ledger_time_ms()) / 1_000;
             format!("another host on the link ({by}); Berth tries the address again in {left_s} s")

@@ -1,7 +1,7 @@
-//! A node's warm addresses become free; or cooling ones do, for the pod that had them.
+//! A node's warm addresses become free; or cooling or withheld ones do, for the pod that had or has them.
 
 use super::bind::addresses::is_ours;
-use super::{Context, Decided, Decision, SETTLE_MS, given, recovering};
+use super::{Context, Decided, Decision, SETTLE_MS, given, recovering, withhold};
 use crate::command::Reclaim;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
@@ -47,7 +47,11 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
             {
                 recovering::none_open(context)?;
             }
-            Some(_) if command.node == NO_NODE && has_settled(*address) => {
+            Some(_)
+                if command.node == NO_NODE
+                    && (has_settled(*address)
+                        || withhold::is_withheld(context, vswitch, *address)) =>
+            {
                 recovering::none_open(context)?;
             }
             _ => return Err(Refusal::Taken { address: *address }),

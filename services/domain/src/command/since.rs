@@ -112,6 +112,7 @@ impl Command {
             | Self::SetVSwitch(_) => CLOUD,
             Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
             Self::SetQuota(_) | Self::Adopt(_) => OVERLAY,
+            Self::Withhold(_) => crate::version::AUDIT,
             Self::NoteVSwitch(command) if matches!(command.note, Note::Namespaces(_)) => OVERLAY,
             Self::NoteVSwitch(_) => MACHINES,
             Self::SetNodeEndpoint(_) | Self::SetNodeUid(_) => OVERLAY,

@@ -84,6 +84,8 @@ pub fn cooled_down(group: &EventGroup) -> Result<(), Violation> {
             && group.cause != "confirm-node"
             // The pod that had it asks for it again, and its old link is gone.
             && group.cause != "reclaim"
+            // Nobody gets it by that.
+            && group.cause != "withhold"
             && group.ledger_time_ms < *until_ms
         {
             let now_ms = group.ledger_time_ms;

@@ -20,6 +20,8 @@ pub struct Metadata {
     pub labels: HashMap<String, String>,
     /// All of them; see [`Metadata::annotations_of_berth`].
     pub annotations: HashMap<String, String>,
+    /// Set while it is being deleted.
+    pub deletion_timestamp: Option<String>,
     /// Who made it, among others.
     pub owner_references: Vec<Owner>,
 }

@@ -1,7 +1,9 @@
 //! Pods: where they are, whose they are, and whether they need an address.
 
+use berth_address::parse;
+use berth_client::annotations::NETWORK_STATUS;
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{NamedPort, PodFact};
+use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
 use serde::Deserialize;
 use tracing::warn;
 
@@ -15,6 +17,8 @@ const MIRRORED_UID: &str = "kubernetes.io/config.mirror";
 const TEMPLATE_HASH: &str = "pod-template-hash";
 /// The servers read it, after the reasons that are found here.
 const SOCKET_SERVICES: &str = "berth.io/socket-services";
+/// The servers read no more of one pod's.
+const ANNOTATED_ADDRESSES_MAX: usize = 32;
 /// A runtime class whose name has a word that starts like one of these has a kernel or network stack of its own.
 const SANDBOXES: [&str; 10] = [
     "kata",
@@ -54,6 +58,20 @@ struct Spec {
 #[serde(default)]
 struct Status {
     phase: String,
+    #[serde(rename = "podIPs")]
+    pod_ips: Vec<PodIp>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodIp {
+    ip: String,
+}
+
+/// One interface in Multus' network status.
+#[derive(Deserialize)]
+struct NetworkStatus {
+    ips: Option<Vec<String>>,
 }
 
 // === impl Pod ===
@@ -128,6 +146,32 @@ impl Pod {
         None
     }
 
+    /// An annotation that cannot be read names no address: anybody may have written it.
+    fn addresses(&self) -> PodAddresses {
+        let status: Vec<String> = self
+            .status
+            .pod_ips
+            .iter()
+            .map(|one| one.ip.clone())
+            .collect();
+        let annotation = NETWORK_STATUS
+            .iter()
+            .find_map(|key| self.metadata.annotations.get(*key));
+        let interfaces: Vec<NetworkStatus> = annotation
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or_default();
+        let annotated = interfaces.into_iter().filter_map(|one| one.ips).flatten();
+        let annotated = annotated.filter_map(|text| Some(parse::address(&text).ok()?.to_string()));
+        PodAddresses {
+            annotated: annotated
+                .filter(|one| !status.contains(one))
+                .take(ANNOTATED_ADDRESSES_MAX)
+                .collect(),
+            status,
+            is_terminating: self.metadata.deletion_timestamp.is_some(),
+        }
+    }
+
     fn needs_no_address(&self) -> bool {
         self.spec.host_network || matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
     }
@@ -147,6 +191,7 @@ impl Object for Pod {
         Report::Pod(PodFact {
             owner: self.owner(),
             no_address: self.needs_no_address(),
+            addresses: Some(self.addresses()),
             ports: self.named_ports(),
             unconfined: self.unconfined().unwrap_or_default(),
             socket_opt_out: self.socket_opt_out().unwrap_or_default(),

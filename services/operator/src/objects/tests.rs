@@ -259,3 +259,20 @@ fn who_opts_out_of_socket_services() {
         );
     }
 }
+
+/// Promise: a pod's fact keeps the kubelet's addresses apart from those that only an annotation names, and survives a broken annotation.
+#[test]
+fn a_pods_addresses_are_told_by_their_source() {
+    let listed = r#"[{"ips": ["10.0.0.7"]}, {"name": "l2"}, {"ips": ["fd00::7", "nonsense"]}]"#;
+    for (annotation, annotated) in [(listed, &["fd00::7"][..]), ("{", &[])] {
+        let metadata = json!({"name": "web-0", "annotations": {"k8s.v1.cni.cncf.io/network-status": annotation}});
+        let Report::Pod(fact) =
+            told::<Pod>(json!({"metadata": metadata, "status": {"podIPs": [{"ip": "10.0.0.7"}]}}))
+        else {
+            panic!("no pod");
+        };
+        let addresses = fact.addresses.expect("addresses");
+        assert_eq!(addresses.status, ["10.0.0.7"]);
+        assert_eq!(addresses.annotated, annotated);
+    }
+}

@@ -188,6 +188,7 @@ impl Above {
     /// The way in, once raft runs.
     pub fn gate(&self, handle: Handle, history: history::Reader, disk: Disk) -> AdmissionGate {
         AdmissionGate::new(Parts {
+            auditor: crate::gate::Auditor::default(),
             definitions: crate::gate::Definitions::default(),
             router: self.router.clone(),
             handle,

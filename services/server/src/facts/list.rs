@@ -1,5 +1,6 @@
 //! One source's list of one cluster's pods, nodes, namespaces, workloads and NetworkPolicies.
 
+use super::addresses::Addresses;
 use super::store::{FENCED, Lookup, PodFact, invalid};
 use super::vms::{self, Vms};
 use crate::annotations;
@@ -24,6 +25,7 @@ pub(super) struct List {
     pub(super) version: u64,
     pub(super) heard_at_ms: u64,
     pub(super) pods: HashMap<(Namespace, PodName), Arc<PodFact>>,
+    pub(super) addresses: Addresses,
     /// Those that need an address, by their node.
     pub(super) scheduled: HashMap<String, BTreeSet<(Namespace, PodName)>>,
     pub(super) nodes: HashMap<String, v1::NodeFact>,
@@ -211,6 +213,7 @@ impl List {
             .map_err(|error| invalid("pod.namespace", error.to_string()))?;
         let name =
             PodName::new(&pod.name).map_err(|error| invalid("pod.name", error.to_string()))?;
+        self.addresses.note((namespace.clone(), name.clone()), &pod);
         let fact = PodFact {
             uid: pod.uid,
             node: said(&pod.node),

@@ -195,6 +195,7 @@ impl AdmissionGate {
         let Some(create) = create.await?? else {
             return Ok(());
         };
+        self.wait_for_other_nodes(request).await;
         let command = Command::CreateVSwitch(create);
         let mut proposal = proposal(&request.principal, request.trace_id, None, command);
         let reason = format!(

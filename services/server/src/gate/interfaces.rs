@@ -11,7 +11,16 @@ use tracing::Span;
 impl AdmissionGate {
     /// The ADDs of interfaces of one pod, at least one, on one node: all of them are bound, or none is. Answered in their order, before the
     /// shortest of their deadlines.
-    pub async fn allocate_all(&self, requests: Vec<Allocate>) -> Result<Vec<Allocated>, Failure> {
+    pub async fn allocate_all(
+        &self,
+        mut requests: Vec<Allocate>,
+    ) -> Result<Vec<Allocated>, Failure> {
+        for request in requests
+            .iter_mut()
+            .filter(|request| self.needs_audit(request))
+        {
+            self.audit_before(request).await;
+        }
         let deadlines = requests.iter().map(|request| request.deadline_ms);
         let deadline_ms = deadlines.min().unwrap_or_default();
         // Each of them is as much work as if it came alone.

@@ -88,6 +88,7 @@ impl AdmissionGate {
         let node = self
             .read(move |ledger| registered(ledger, &node, None))
             .await??;
+        self.withhold_returned(node, &addresses, seen).await?;
         let lend = Lend {
             node,
             session,

@@ -75,10 +75,11 @@ impl AdmissionGate {
         })
     }
 
-    /// Says to an agent what an administrator waits for.
+    /// Says to an agent what an administrator or the audit waits for.
     pub(super) fn mark_wanted(&self, node: &NodeName, lent: &mut Lent) {
         for set in &mut lent.sets {
             set.is_wanted_back |= self.parts.sessions.wants_back(node, set.vswitch.id);
+            set.is_wanted_back |= self.audit_state().bars(&set.addresses);
         }
     }
 }

@@ -125,6 +125,10 @@ impl AdmissionGate {
         self.find_policies(&mut report.live).await;
         let (principal, trace_id) = (report.principal.clone(), report.trace_id);
         let cluster = self.parts.facts.policy_cluster_of(report.node.as_str());
+        let (name, unrecorded) = (
+            report.node.clone(),
+            Vec::from_iter(report.unrecorded.addresses.clone()),
+        );
         let read = self.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
             let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref());
@@ -132,6 +136,7 @@ impl AdmissionGate {
             Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }))
         });
         let (endpoint, confirm) = read.await??;
+        self.withhold_unrecorded(name, unrecorded).await;
         // First, so that the other nodes never learn of pods on a node that they cannot reach.
         if let Some(command) = endpoint {
             self.propose(proposal(&principal, None, None, command))

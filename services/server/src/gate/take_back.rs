@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 const TAKEN_BACK_MAX: usize = 4;
 
 /// Kept from everybody else while this lives, so that it is still there for the request's next try.
-pub(super) struct TakenBack {
+pub(crate) struct TakenBack {
     router: Address<Router>,
     vswitch: VSwitchId,
     address: IpAddr,
@@ -101,7 +101,16 @@ impl AdmissionGate {
                 return Ok(answer);
             };
             self.take_lent(address).await?;
-            match self.take_back(address, end).await {
+            let taken = match (self.take_back(address, end).await, &proposal.command) {
+                (None, Command::CreateClaim(claim)) if self.audit_state().is_running => {
+                    self.take_withheld(address, end, |audit, now_ms| {
+                        audit.allow_claim(address, &claim.name, now_ms)
+                    })
+                    .await
+                }
+                (taken, _) => taken,
+            };
+            match taken {
                 Some(taken) => kept.push(taken),
                 None => return Ok(answer),
             }

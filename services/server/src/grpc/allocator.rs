@@ -53,9 +53,18 @@ impl AllocatorService {
         caller: &Caller,
         request: AllocateRequest,
     ) -> impl Future<Output = Result<AllocateResponse, Status>> + use<> {
+        // An agent names its session, and a plugin without one sends host-local's files.
+        let is_import = request.session_epoch == 0
+            && request.host_local.is_none()
+            && request.main_plugin.is_none()
+            && !request.requested_addresses.is_empty();
         let request = self.checked(caller, request).map_err(Status::from);
         async move {
             let request = request?;
+            let _kept = match is_import {
+                true => Box::pin(self.gate.free_for_import(&request)).await,
+                false => Vec::new(),
+            };
             let failure = match self.gate.allocate(Arc::clone(&request)).await {
                 Ok(allocated) => return Ok(encode::allocated(&allocated)),
                 Err(failure) => failure,
@@ -71,11 +80,19 @@ impl AllocatorService {
     fn checked(
         &self,
         caller: &Caller,
-        request: AllocateRequest,
+        mut request: AllocateRequest,
     ) -> Result<Arc<request::Allocate>, Failure> {
+        let leases = request.host_local.take();
         let request = Arc::new(allocate(caller, request)?);
         own_node(caller, &request.node)?;
         pod_of_node(caller, &request, self.gate.facts())?;
+        if let Some(leases) = leases {
+            let addresses = leases
+                .addresses
+                .iter()
+                .filter_map(|text| decode::address("host_local", text).ok());
+            self.gate.report_leases(&request, addresses.collect());
+        }
         Ok(request)
     }
 

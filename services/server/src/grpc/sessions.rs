@@ -1,6 +1,7 @@
 //! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
 
 pub(super) mod network;
+mod scan;
 
 use super::allocator::{self, assigned, fencing, own_node};
 use super::decode::{self, Decoded, name, optional_name};
@@ -74,6 +75,7 @@ impl Sessions for SessionsService {
     ) -> Result<Response<RenewSessionResponse>, Status> {
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
+        let scan = request.scan.take().map(scan::decode);
         let missing = missing(&request.missing_enis);
         let problems = network::problems(&request.network_problems);
         let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
@@ -99,6 +101,9 @@ impl Sessions for SessionsService {
             format!("this node's endpoint is invalid and is not announced to the other nodes ({refusal}); correct the agent's --node-ip and --vxlan-port")
         }));
         self.gate.report_network_problems(epoch, problems);
+        if let Some(scan) = scan {
+            self.gate.report_scan(node.clone(), scan).await;
+        }
         self.gate.agent_misses(&node, missing);
         self.gate.agent_sees(node, epoch, seen).await;
         Ok(Response::new(RenewSessionResponse {

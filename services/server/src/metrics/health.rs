@@ -4,6 +4,7 @@ use super::backups::{BackupGauges, LastBackup};
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::history::blocking;
+use crate::network_policy::NetworkPolicies;
 use crate::troubles;
 use crate::usage::forecaster::Forecaster;
 use crate::usage::warnings::{OwnCertificates, leaked};
@@ -24,6 +25,8 @@ pub struct Health {
     full_in: GaugeFamily,
     active: GaugeFamily,
     troubles: GaugeFamily,
+    findings: GaugeFamily,
+    policies: NetworkPolicies,
     certificate: GaugeFamily,
     leaked: Gauge,
     disk: Gauge,
@@ -40,6 +43,7 @@ impl Health {
         certificates: OwnCertificates,
         last_backup: Option<LastBackup>,
         forecaster: Forecaster,
+        policies: NetworkPolicies,
     ) -> Self {
         let family = |name, help, labels| registry.gauge_family(name, Unit::None, help, labels);
         let subnet = &["vswitch", "family"][..];
@@ -70,6 +74,12 @@ impl Health {
                 "On the leader: number of pods that lack the address they should have, by reason",
                 &["reason"],
             ),
+            findings: family(
+                "findings",
+                "On the leader: number of findings about pods, nodes, addresses and NetworkPolicies, by the reason of their events; `berthctl check` lists them",
+                &["reason"],
+            ),
+            policies,
             certificate: registry.gauge_family(
                 "certificate_left",
                 Unit::Seconds,
@@ -157,6 +167,11 @@ impl Health {
     async fn count_pods(&self, gate: &AdmissionGate) -> Result<(), Failure> {
         // A follower refuses, and has nothing to show.
         let troubles = troubles::all(gate).await;
+        let of_policies = self.policies.troubles(None).await;
+        self.findings.clear();
+        for trouble in troubles.iter().chain(&of_policies).flatten() {
+            self.findings.with(&[&trouble.reason]).add(1.0);
+        }
         self.troubles.clear();
         for trouble in troubles.iter().flatten().filter(|one| one.kind == "Pod") {
             self.troubles.with(&[&trouble.reason]).add(1.0);

@@ -159,6 +159,8 @@ impl Running {
             .push(tokio::spawn(async move { raiser.supervise().await }));
         self.helpers
             .push(tokio::spawn(lapse::supervise(self.engine.gate())));
+        self.helpers
+            .push(tokio::spawn(self.engine.gate().run_audit()));
         let refusals = self.engine.gate().refusals().clone();
         let note = self.note.beside(refusals::FILE);
         refusals.load(&note);
@@ -246,6 +248,7 @@ impl Running {
                 own.clone(),
                 self.last_backup.clone(),
                 forecaster.clone(),
+                self.policies.clone(),
             ),
         );
         let admin = AdminService::new(

@@ -54,7 +54,7 @@ pub async fn list(
 pub fn capped(all: impl Iterator<Item = Trouble>) -> (Vec<Trouble>, Vec<String>) {
     let named_max = |reason: &str| match reason {
         // Many of these have one cause.
-        "AddressLeaked" | "ClaimLost" | "NodeSilent" | "ReservationEnding" => 50,
+        "AddressLeaked" | "ClaimLost" | "NodeSilent" | "NotCompared" | "ReservationEnding" => 50,
         _ => 1_000,
     };
     let (mut kept, mut counts) = (Vec::new(), BTreeMap::<String, (usize, usize)>::new());

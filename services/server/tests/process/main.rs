@@ -3,6 +3,7 @@
 mod admin;
 mod allocation;
 mod any_message;
+mod audit;
 mod backups;
 mod backups_s3;
 mod bad_input;

@@ -111,3 +111,30 @@ fn the_uplink_is_followed() {
         talk(&far, &near, (near.addresses[0], PORT));
     });
 }
+
+/// Promise: a rule that overrides the route to a pod reaches `berthctl check`, on the pod's node and on another, and leaves it with the rule.
+#[test]
+fn an_address_without_a_route_is_reported() {
+    with_vxlan(|| {
+        let world = World::overlay(2, Underlay::Ipv4, &[]);
+        let pods = two_pods(&world);
+        let address = pods[0].addresses[0].to_string();
+        let rule = |verb| {
+            for node in &world.nodes {
+                node.namespace
+                    .ip(&["rule", verb, "priority", "1", "to", &address, "blackhole"]);
+            }
+        };
+        rule("add");
+        for words in [
+            ["node-1: NoRoute", "its pod", &address],
+            ["node-2: NoRoute", "another node", &address],
+        ] {
+            until("the missing route is reported", || {
+                is_reported(&world, &words)
+            });
+        }
+        rule("del");
+        until("the routes work", || !is_reported(&world, &["NoRoute"]));
+    });
+}

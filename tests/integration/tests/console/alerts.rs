@@ -87,6 +87,8 @@ impl Recording {
             ("policy_errors", 1, 1.0, &["PolicyRulesFailing"]),
             ("bpf_map_errors_total", 1, 0.0, &[]),
             ("bpf_map_errors_total", 1, 3.0, &["BpfMapFull"]),
+            ("resource_age_seconds", 1, 3.0, &[]),
+            ("resource_age_seconds", 1, 90.0, &["NodeStateStale"]),
             // A cluster with v1 has no fallback.
             ("datapath_v2", 1, 0.0, &[]),
             ("datapath_v2", 2, 1.0, &["DataPathFallback"]),
@@ -94,6 +96,23 @@ impl Recording {
             let series =
                 format!(r#"berth_agent_{metric}{{job="agents",instance="worker-{worker}"}}"#);
             scrape.insert(series, value);
+            self.scrapes.push((scrape.clone(), alerts));
+        }
+    }
+
+    /// These need pods, so their series are written into copies of the healthy first scrape. The server's tests see it export the gauge.
+    fn add_findings(&mut self) {
+        let (mut scrape, _) = self.scrapes.first().expect("a scrape").clone();
+        for (reason, alerts) in [
+            ("AddressesWithheld", &[][..]),
+            ("DuplicateAddress", &["AddressConflict"]),
+            ("RulesNotInstalled", &["PolicyNotEnforced"]),
+            ("NotCompared", &["AuditIncomplete"]),
+        ] {
+            scrape.insert(
+                format!(r#"berth_findings{{job="berth",instance="berth-1",reason="{reason}"}}"#),
+                1.0,
+            );
             self.scrapes.push((scrape.clone(), alerts));
         }
     }
@@ -402,6 +421,7 @@ fn each_trouble_raises_its_alert() {
     troubles_of_members(&mut world, &mut recording);
     recording.add_failing_agent();
     recording.add_growing_subnet();
+    recording.add_findings();
     let test = json!({"interval": "1m", "input_series": recording.series(), "promql_expr_test": recording.expectations()});
     fs::write(
         &file,

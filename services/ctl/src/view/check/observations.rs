@@ -293,6 +293,7 @@ impl Observations {
             histories: Vec::new(),
             findings,
             notes: self.notes,
+            not_compared: Vec::new(),
             warnings: Vec::new(),
             left_out: Vec::new(),
             standing: self.standing,

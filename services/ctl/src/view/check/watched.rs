@@ -23,6 +23,8 @@ pub struct Look {
     pub revision: u64,
     /// One sentence per finding.
     pub findings: Vec<String>,
+    /// An agent or the operator does not report.
+    pub is_incomplete: bool,
 }
 
 /// All looks so far.
@@ -42,7 +44,7 @@ pub struct Watched {
 impl Watched {
     /// One look more. R6: a member's term never falls; what a leader has applied is never gone.
     pub fn after(&mut self, report: CheckReport) -> Look {
-        let mut findings = report.findings;
+        let mut findings = report.findings.clone();
         for (endpoint, standing) in &report.standing {
             let reached = self.reached.entry(standing.member).or_default();
             if standing.term < reached.0 {
@@ -69,6 +71,7 @@ impl Watched {
         Look {
             time: Moment::now().rfc3339(),
             holds: findings.is_empty(),
+            is_incomplete: report.is_incomplete(),
             answered: answered.clone().count(),
             replicas: report.replicas.len(),
             revision: answered
@@ -111,6 +114,9 @@ impl Document for Look {
         let time = zone::shown(time);
         let mut text = format!("{time}  {answered} of {replicas} replicas, revision {revision}: ");
         match self.findings.is_empty() {
+            true if self.is_incomplete => {
+                text.push_str("INCOMPLETE; `berthctl check` says what could not be compared")
+            }
             true => text.push_str("all checks passed"),
             false => {
                 let findings = self.findings.iter();

@@ -22,6 +22,7 @@ pub(super) async fn list(
     troubles.extend(of_policies.into_iter().take(POLICY_TROUBLES_MAX));
     Ok(v1::ListTroublesResponse {
         troubles: troubles.into_iter().map(encode).collect(),
+        not_compared: troubles::not_compared(gate).await?,
     })
 }
 

@@ -199,6 +199,13 @@ pub fn job_command() -> impl Strategy<Value = Command> {
                 report,
             })
         ),
+        (addresses(), any::<[u64; 2]>()).prop_map(|(addresses, [node, revision])| {
+            Command::Withhold(Withhold {
+                addresses,
+                returned_by: NodeId(node),
+                returned_at: Revision(revision),
+            })
+        }),
         (any::<u64>(), addresses(), addresses()).prop_map(|(vswitch, come, gone)| {
             Command::NoteForeign(NoteForeign {
                 vswitch: VSwitchId(vswitch),

@@ -1,0 +1,101 @@
+//! Finds bound addresses to which this node has no working route, although it repairs its routes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use berth_datapath::Problem;
+
+use crate::agent::Agent;
+use crate::clock::boot_time_ms;
+use crate::cluster::Cluster;
+
+/// Two repairs have had their chance by then.
+const LASTS_MS: u64 = 12_000;
+/// Every remote address is looked up once in so many rounds, or more often in a small cluster.
+const ROUNDS: usize = 5;
+const ROUND_MIN: usize = 1_000;
+/// An update of the routes waits for so many lookups at most.
+const LOOKUPS_PER_LOCK: usize = 256;
+
+#[derive(Default)]
+pub(super) struct Unrouted {
+    since_ms: BTreeMap<IpAddr, u64>,
+    /// How many remote addresses the current pass has behind it.
+    passed: usize,
+}
+
+impl Unrouted {
+    pub(super) fn check(&mut self, agent: &Agent) -> Option<Problem> {
+        let local = agent.kernel.links.unrouted.borrow().clone();
+        let found = self
+            .remote(&agent.cluster)
+            .into_iter()
+            .chain(local.iter().map(|(address, _)| *address));
+        let now_ms = boot_time_ms();
+        self.since_ms = found
+            .map(|address| {
+                (
+                    address,
+                    self.since_ms.get(&address).copied().unwrap_or(now_ms),
+                )
+            })
+            .collect();
+        let mut lasting = self
+            .since_ms
+            .iter()
+            .filter(|(_, since_ms)| now_ms >= **since_ms + LASTS_MS);
+        let (address, _) = lasting.next()?;
+        let whose = match local.iter().find(|(own, _)| own == address) {
+            Some((_, pod)) => format!("its pod {pod}"),
+            None => "a pod on another node".into(),
+        };
+        let others = match lasting.count() {
+            0 => String::new(),
+            more => format!(" (and {more} more)"),
+        };
+        let message = format!(
+            "this node has no working route to {address} of {whose}{others}. Run `ip route get {address}` and `ip rule` there, and remove the \
+             route or rule that overrides Berth's; if there is none, see the agent's log"
+        );
+        Some(Problem::new("NoRoute", message))
+    }
+
+    /// Looks at the next part of the cluster's addresses, and at those that failed before.
+    fn remote(&mut self, cluster: &Cluster) -> Vec<IpAddr> {
+        let mirror = cluster.mirror();
+        // With an outdated state the kernel may know better.
+        if !mirror.is_current || cluster.settings.overlay.is_none() {
+            return Vec::new();
+        }
+        let count = (mirror.state.locations().len() / ROUNDS + 1).max(ROUND_MIN);
+        let mut due: Vec<IpAddr> = mirror
+            .state
+            .locations()
+            .skip(self.passed)
+            .take(count)
+            .map(|(address, _)| address)
+            .collect();
+        drop(mirror);
+        self.passed = if due.len() < count {
+            0
+        } else {
+            self.passed + count
+        };
+        due.extend(self.since_ms.keys().take(ROUND_MIN));
+        let mut unrouted: Vec<IpAddr> = Vec::new();
+        for part in due.chunks(LOOKUPS_PER_LOCK) {
+            let (mut routes, mirror) = (cluster.routes(), cluster.mirror());
+            if let Some(overlay) = &mut routes.overlay {
+                unrouted.extend(
+                    part.iter()
+                        .filter(|address| overlay.is_unrouted(&mirror.state, **address)),
+                );
+            }
+        }
+        // A route that is only missing is restored by the next repair. Doing that again for one that is overridden would not help.
+        cluster.routes().has_gaps |= unrouted
+            .iter()
+            .any(|address| !self.since_ms.contains_key(address));
+        unrouted
+    }
+}

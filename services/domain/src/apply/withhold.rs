@@ -1,0 +1,45 @@
+//! Addresses with a user that the ledger does not know become foreign. In a cloud, the comparison with the cloud decides that.
+
+use super::{Context, Decided, Decision, given};
+use crate::command::Withhold;
+use crate::outcome::Outcome;
+use crate::row::{AddressState, Change, Phase, VSwitch};
+use crate::version::AUDIT;
+use std::net::IpAddr;
+
+pub(super) fn decide(context: &Context, command: &Withhold) -> Decided {
+    given::distinct(&command.addresses)?;
+    let addresses = command.addresses.iter();
+    let changes: Vec<Change> = addresses
+        .filter_map(|address| withhold(context, command, *address))
+        .collect();
+    let outcome = Outcome::Rows(changes.len() as u32);
+    Ok(Decision { changes, outcome })
+}
+
+/// Whether an import may give the address to the pod that uses it.
+pub(super) fn is_withheld(context: &Context, vswitch: &VSwitch, address: IpAddr) -> bool {
+    context.ledger.version() >= AUDIT
+        && vswitch.cloud.is_none()
+        && context.ledger.address_state(address) == Some(AddressState::Foreign)
+}
+
+fn withhold(context: &Context, command: &Withhold, address: IpAddr) -> Option<Change> {
+    let vswitch = context.ledger.vswitch_containing(address)?;
+    if vswitch.cloud.is_some() || vswitch.excludes(address) {
+        return None;
+    }
+    let before = context.ledger.address_state(address);
+    let is_available = match &before {
+        // Until its agent returns it, a pod may get it there without the servers.
+        Some(AddressState::Lent { node, since, .. }) => {
+            *node == command.returned_by && *since <= command.returned_at
+        }
+        Some(AddressState::Answered { .. }) => true,
+        state => matches!(
+            Phase::of(state.as_ref()),
+            Phase::NeverUsed | Phase::Free | Phase::Idle | Phase::Cooling
+        ),
+    };
+    is_available.then(|| Change::address(vswitch.id, address, before, Some(AddressState::Foreign)))
+}

@@ -1,0 +1,266 @@
+//! All reports by address, and the addresses that the next round must judge.
+
+use super::reports::{Kind, PodKey, PodReport, Sighting};
+use berth_domain::id::{ClaimName, NodeName};
+use berth_domain::row::VSwitch;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// Every address is judged once in so many rounds: well before a wrongly released one has cooled.
+const SWEEP_ROUNDS: usize = 10;
+/// A smaller cluster is swept in every round.
+const SWEEP_MIN: usize = 2_000;
+/// More than a renewal has room for. Partial reports must not pile up.
+const NODE_SIGHTINGS_MAX: usize = 8_192;
+
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    uses: BTreeMap<IpAddr, Vec<Use>>,
+    /// Each list is sorted.
+    nodes: BTreeMap<NodeName, Vec<Arc<OnNode>>>,
+    pods: BTreeMap<PodKey, Arc<Pod>>,
+    due: BTreeSet<IpAddr>,
+    swept_to: Option<IpAddr>,
+}
+
+#[derive(Debug)]
+pub(super) struct OnNode {
+    pub node: NodeName,
+    pub sighting: Sighting,
+}
+
+#[derive(Debug)]
+pub(super) struct Pod {
+    pub key: PodKey,
+    pub report: PodReport,
+}
+
+/// Who says that an address is in use.
+#[derive(Clone, Debug)]
+pub(super) enum Source {
+    Node(Arc<OnNode>),
+    Status(Arc<Pod>),
+    Annotation(Arc<Pod>),
+}
+
+/// One report of one address, and how it has compared with the ledger.
+#[derive(Debug)]
+pub(super) struct Use {
+    pub source: Source,
+    /// The ledger had it once. So a difference may only mean that the report is older than a DEL.
+    pub was_recorded: bool,
+    pub differs_since_ms: Option<u64>,
+}
+
+impl Source {
+    pub fn node(&self) -> &NodeName {
+        match self {
+            Self::Node(one) => &one.node,
+            Self::Status(pod) | Self::Annotation(pod) => &pod.report.node,
+        }
+    }
+
+    pub fn sighting(&self) -> Option<&Sighting> {
+        match self {
+            Self::Node(one) => Some(&one.sighting),
+            _ => None,
+        }
+    }
+
+    pub fn kind(&self) -> Option<Kind> {
+        Some(self.sighting()?.kind)
+    }
+
+    pub fn pod(&self) -> Option<&Pod> {
+        match self {
+            Self::Node(_) => None,
+            Self::Status(pod) | Self::Annotation(pod) => Some(pod),
+        }
+    }
+
+    pub fn is_annotation(&self) -> bool {
+        matches!(self, Self::Annotation(_))
+    }
+
+    /// By the kubelet's word: an annotation must not win a claim on another pod's address.
+    pub fn is_pod_of(&self, claim: &ClaimName) -> bool {
+        matches!(self, Self::Status(pod)
+            if claim.pod() == Some(&pod.key.name) && claim.namespace == pod.key.namespace && claim.cluster == pod.key.cluster)
+    }
+
+    /// Whether one witness means the same user in both.
+    fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Node(one), Self::Node(other)) => {
+                one.node == other.node && one.sighting.sandbox == other.sighting.sandbox
+            }
+            _ => self.pod().map(|pod| &pod.key) == other.pod().map(|pod| &pod.key),
+        }
+    }
+}
+
+impl Pod {
+    /// The status comes last, so that it replaces an annotation of the same address.
+    fn sources(self: &Arc<Self>) -> Vec<(IpAddr, Source)> {
+        let annotated = self
+            .report
+            .annotated
+            .iter()
+            .map(|at| (*at, Source::Annotation(Arc::clone(self))));
+        let status = self
+            .report
+            .status
+            .iter()
+            .map(|at| (*at, Source::Status(Arc::clone(self))));
+        annotated.chain(status).collect()
+    }
+}
+
+impl Index {
+    pub fn is_empty(&self) -> bool {
+        self.uses.is_empty() && self.due.is_empty()
+    }
+
+    pub fn uses(&self, address: IpAddr) -> &[Use] {
+        self.uses.get(&address).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn uses_mut(&mut self, address: IpAddr) -> &mut [Use] {
+        self.uses
+            .get_mut(&address)
+            .map_or(&mut [], Vec::as_mut_slice)
+    }
+
+    /// Replaces a node's sightings, except for those that `stays`. An unchanged one costs only a comparison.
+    pub fn set_node(
+        &mut self,
+        node: NodeName,
+        mut sightings: Vec<Sighting>,
+        stays: impl Fn(&Sighting) -> bool,
+    ) {
+        let place = |one: &Sighting| (one.address, one.sandbox);
+        let before = self.nodes.remove(&node).unwrap_or_default();
+        sightings.extend(
+            before
+                .iter()
+                .map(|one| &one.sighting)
+                .filter(|one| stays(one))
+                .cloned(),
+        );
+        sightings.truncate(NODE_SIGHTINGS_MAX);
+        sightings.sort_by_key(place);
+        sightings.dedup_by_key(|one| place(one));
+        let mut before = before.into_iter().peekable();
+        let mut after = Vec::with_capacity(sightings.len());
+        for sighting in sightings {
+            while let Some(gone) = before.next_if(|one| place(&one.sighting) < place(&sighting)) {
+                self.remove(gone.sighting.address, &Source::Node(gone));
+            }
+            let earlier = before.next_if(|one| place(&one.sighting) == place(&sighting));
+            after.push(
+                earlier
+                    .filter(|one| one.sighting == sighting)
+                    .unwrap_or_else(|| {
+                        let new = Arc::new(OnNode {
+                            node: node.clone(),
+                            sighting,
+                        });
+                        self.put(new.sighting.address, Source::Node(Arc::clone(&new)));
+                        new
+                    }),
+            );
+        }
+        before.for_each(|gone| self.remove(gone.sighting.address, &Source::Node(gone)));
+        if !after.is_empty() {
+            self.nodes.insert(node, after);
+        }
+    }
+
+    pub fn set_pod(&mut self, key: PodKey, report: Option<PodReport>) {
+        if self.pods.get(&key).map(|pod| &pod.report) == report.as_ref() {
+            return;
+        }
+        let before = self.pods.remove(&key).map(|pod| pod.sources());
+        let pod = report.map(|report| Arc::new(Pod { key, report }));
+        let after = pod.as_ref().map(Pod::sources).unwrap_or_default();
+        for (address, source) in before.unwrap_or_default() {
+            if !after.iter().any(|(kept, _)| *kept == address) {
+                self.remove(address, &source);
+            }
+        }
+        after
+            .into_iter()
+            .for_each(|(address, source)| self.put(address, source));
+        self.pods.extend(pod.map(|pod| (pod.key.clone(), pod)));
+    }
+
+    pub fn retain_pods(&mut self, exists: impl Fn(&PodKey) -> bool) {
+        let gone: Vec<PodKey> = self
+            .pods
+            .keys()
+            .filter(|key| !exists(key))
+            .cloned()
+            .collect();
+        gone.into_iter().for_each(|key| self.set_pod(key, None));
+    }
+
+    /// The next round judges it.
+    pub fn mark(&mut self, address: IpAddr) {
+        self.due.insert(address);
+    }
+
+    pub fn mark_vswitch(&mut self, vswitch: &VSwitch) {
+        for subnet in vswitch.subnets() {
+            let inside = self
+                .uses
+                .range(subnet.cidr.network()..=subnet.cidr.broadcast());
+            self.due.extend(inside.map(|(address, _)| *address));
+        }
+    }
+
+    /// The marked addresses, and the sweep's next part.
+    pub fn take_due(&mut self) -> Vec<IpAddr> {
+        let count = (self.uses.len() / SWEEP_ROUNDS + 1).max(SWEEP_MIN);
+        let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
+        let part = self.uses.range((from, Bound::Unbounded)).take(count);
+        let mut due: Vec<IpAddr> = part.map(|(address, _)| *address).collect();
+        self.swept_to = due.last().copied().filter(|_| due.len() == count);
+        due.extend(std::mem::take(&mut self.due));
+        due.sort();
+        due.dedup();
+        due
+    }
+
+    fn put(&mut self, address: IpAddr, source: Source) {
+        // Nearly every address has two: its node's, and Kubernetes'.
+        let uses = self
+            .uses
+            .entry(address)
+            .or_insert_with(|| Vec::with_capacity(2));
+        let was_recorded = matches!(source.kind(), Some(Kind::Assigned | Kind::Released));
+        match uses.iter_mut().find(|one| one.source.is_same(&source)) {
+            Some(known) => {
+                known.source = source;
+                known.was_recorded |= was_recorded;
+            }
+            None => uses.push(Use {
+                source,
+                was_recorded,
+                differs_since_ms: None,
+            }),
+        }
+        self.mark(address);
+    }
+
+    fn remove(&mut self, address: IpAddr, source: &Source) {
+        if let Some(uses) = self.uses.get_mut(&address) {
+            uses.retain(|one| !one.source.is_same(source));
+            if uses.is_empty() {
+                self.uses.remove(&address);
+            }
+        }
+        self.mark(address);
+    }
+}

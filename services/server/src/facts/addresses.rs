@@ -1,0 +1,116 @@
+//! Passes the pods' addresses on to the audit. A list keeps only what the audit has not taken yet.
+
+use super::store::{FENCED, Facts};
+use crate::audit::{Audit, Kubernetes, PodKey, PodReport};
+use berth_domain::address::parse;
+use berth_domain::id::{Namespace, NodeName, PodName};
+use berth_proto::v1;
+use std::collections::{BTreeMap, HashMap};
+
+/// Sixteen interfaces of two families.
+const POD_ADDRESSES_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct Addresses {
+    /// None = the pod has no addresses any more.
+    changes: HashMap<(Namespace, PodName), Option<PodReport>>,
+    /// Until the audit has taken them once, `changes` has all pods.
+    is_followed: bool,
+    is_unreported: bool,
+}
+
+impl Addresses {
+    pub(super) fn note(&mut self, key: (Namespace, PodName), pod: &v1::PodFact) {
+        self.is_unreported |= !pod.gone && pod.addresses.is_none();
+        match report(pod) {
+            None if !self.is_followed => self.changes.remove(&key),
+            report => self.changes.insert(key, report),
+        };
+    }
+}
+
+fn report(pod: &v1::PodFact) -> Option<PodReport> {
+    let said = pod
+        .addresses
+        .as_ref()
+        .filter(|_| !pod.gone && !pod.no_address)?;
+    let parsed = |texts: &[String]| {
+        texts
+            .iter()
+            .take(POD_ADDRESSES_MAX)
+            .filter_map(|text| parse::address(text).ok())
+            .collect()
+    };
+    Some(PodReport {
+        node: NodeName::said(&pod.node).ok()?,
+        status: parsed(&said.status),
+        annotated: parsed(&said.annotated),
+        is_terminating: said.is_terminating,
+    })
+}
+
+impl Facts {
+    /// Tells the audit what has changed since the last call. The facts are not locked while it takes that in.
+    pub fn tell(&self, audit: &mut Audit) {
+        let now_ms = self.now_ms();
+        let (mut sources, mut lists) = (BTreeMap::new(), Vec::new());
+        for (name, cluster) in &mut self.state().clusters {
+            let is_awaited = cluster.usable(now_ms).is_err();
+            let Some(list) = &mut cluster.current else {
+                sources.extend(is_awaited.then(|| {
+                    (
+                        name.clone(),
+                        Kubernetes {
+                            is_expected: true,
+                            ..Kubernetes::default()
+                        },
+                    )
+                }));
+                continue;
+            };
+            let lacks_addresses = list.addresses.is_unreported && list.epoch >= FENCED;
+            sources.insert(
+                name.clone(),
+                Kubernetes {
+                    heard_ms: cluster
+                        .age
+                        .ms(now_ms)
+                        .map(|age_ms| now_ms.saturating_sub(age_ms)),
+                    is_expected: list.epoch >= FENCED,
+                    lacks_addresses,
+                },
+            );
+            let is_whole = !std::mem::replace(&mut list.addresses.is_followed, true);
+            let changes = std::mem::take(&mut list.addresses.changes);
+            // An older operator's list would free what a newer one has reported.
+            lists.extend((!lacks_addresses).then(|| (name.clone(), is_whole, changes)));
+        }
+        audit.report_sources(sources);
+        for (cluster, is_whole, changes) in lists {
+            if is_whole {
+                audit.retain_pods(&cluster, |key| {
+                    changes.contains_key(&(key.namespace.clone(), key.name.clone()))
+                });
+            }
+            for ((namespace, name), report) in changes {
+                audit.report_pod(
+                    PodKey {
+                        cluster: cluster.clone(),
+                        namespace,
+                        name,
+                    },
+                    report,
+                );
+            }
+        }
+    }
+
+    /// Whether a cluster's first list is expected, or under way.
+    pub fn is_loading(&self) -> bool {
+        let now_ms = self.now_ms();
+        self.state()
+            .clusters
+            .values()
+            .any(|cluster| cluster.current.is_none() && cluster.usable(now_ms).is_err())
+    }
+}
