@@ -443,7 +443,7 @@ stored! {
 }
 
 /// Every name of [`Command::name`].
-pub const NAMES: [&str; 44] = [
+pub const NAMES: [&str; 45] = [
     "create-vswitch",
     "delete-vswitch",
     "register-node",
@@ -488,6 +488,7 @@ pub const NAMES: [&str; 44] = [
     "set-revoked",
     "set-node-certificate",
     "switch-sandbox",
+    "withhold",
 ];
 
 /// The static text of a command's name, for whoever reads one back.
