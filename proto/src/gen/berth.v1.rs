@@ -3388,6 +3388,32 @@ pub struct WatchPoliciesRequest {
     /// The caller's node.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Absent = the caller has no rules, or does not understand `PolicyUpdate.revoked`.
+    #[prost(message, optional, tag = "330")]
+    pub held: ::core::option::Option<HeldPeers>,
+    /// The caller reports `PolicyReport.applied_serial`. For other callers an update counts as applied when it is sent.
+    #[prost(bool, tag = "331")]
+    pub acknowledges: bool,
+}
+/// The members of all peer sets that a node has from an earlier stream.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldPeers {
+    /// `PolicyUpdate.revision` of these sets.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(message, optional, tag = "2")]
+    pub addresses: ::core::option::Option<PeerAddresses>,
+}
+/// In ascending order, each as its distance from the one before, or from 0. So 150,000 pods fit one request.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PeerAddresses {
+    #[prost(uint32, repeated, tag = "1")]
+    pub ipv4_gaps: ::prost::alloc::vec::Vec<u32>,
+    /// Two numbers per address: the upper and the lower half of the distance.
+    #[prost(uint64, repeated, tag = "2")]
+    pub ipv6_gaps: ::prost::alloc::vec::Vec<u64>,
 }
 /// The caller applies all updates up to a `synced` one together. Then every set that a rule names exists.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3412,6 +3438,34 @@ pub struct PolicyUpdate {
     pub sets: ::prost::alloc::vec::Vec<PeerSetChange>,
     #[prost(uint64, repeated, tag = "8")]
     pub removed_sets: ::prost::alloc::vec::Vec<u64>,
+    /// From a leader that cannot send a snapshot yet: the ledger has released these, so they leave all sets. All else stays as old as
+    /// it was, also the revision.
+    #[prost(message, optional, tag = "330")]
+    pub revoked: ::core::option::Option<PeerAddresses>,
+    /// To be reported once the kernel has this update; 0 = no need.
+    #[prost(uint64, tag = "331")]
+    pub serial: u64,
+    /// Of a snapshot from a restored ledger that still lacks pods: sets also keep the members that they had.
+    #[prost(bool, tag = "332")]
+    pub is_partial: bool,
+    /// On a `synced` update: since the API server last confirmed the policies and labels. The largest number = unknown; absent = 0.
+    #[prost(uint64, optional, tag = "333")]
+    pub age_ms: ::core::option::Option<u64>,
+}
+/// What `berth-operator node` reads from the API server for the agent beside it. The agent sends a `PolicyPod` to the unix socket
+/// "pods.sock" in the folder of its own socket, and shuts its side down. It gets this message, with its length in front.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PodLookup {
+    /// All of the pod's namespace.
+    #[prost(message, repeated, tag = "1")]
+    pub policies: ::prost::alloc::vec::Vec<NetworkPolicyFact>,
+    /// Absent = there are no policies, or the node has no pod of this name.
+    #[prost(message, optional, tag = "2")]
+    pub pod: ::core::option::Option<PodFact>,
+    /// Why there is no answer; empty = there is one.
+    #[prost(string, tag = "3")]
+    pub error: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3537,6 +3591,9 @@ pub struct PolicyReport {
     /// Why the node could not install its rules; empty = it could.
     #[prost(string, tag = "5")]
     pub error: ::prost::alloc::string::String,
+    /// The newest `PolicyUpdate.serial` that the kernel has.
+    #[prost(uint64, tag = "330")]
+    pub applied_serial: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3751,7 +3808,8 @@ pub mod network_policies_client {
             self
         }
         /// What one node must enforce: a snapshot, then changes, and an update without changes at least every 15 s.
-        /// The snapshot waits until the leader has complete facts of the cluster; until then only updates without `synced` come.
+        /// The snapshot waits until the leader has complete facts of the cluster; until then only updates without `synced` come,
+        /// and those with `revoked`.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoRequest<super::WatchPoliciesRequest>,
@@ -3870,7 +3928,8 @@ pub mod network_policies_server {
             + std::marker::Send
             + 'static;
         /// What one node must enforce: a snapshot, then changes, and an update without changes at least every 15 s.
-        /// The snapshot waits until the leader has complete facts of the cluster; until then only updates without `synced` come.
+        /// The snapshot waits until the leader has complete facts of the cluster; until then only updates without `synced` come,
+        /// and those with `revoked`.
         async fn watch(
             &self,
             request: tonic::Request<super::WatchPoliciesRequest>,

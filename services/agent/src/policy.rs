@@ -1,84 +1,101 @@
 //! NetworkPolicies on this node: the state that the servers send, and how it reaches the kernel before a pod starts.
 
+pub mod local;
+mod lookup;
+mod new_pod;
 pub mod report;
 pub mod stream;
+pub mod upkeep;
+
+pub use new_pod::wait_for_rules;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use std::{fs, io};
 
-use berth_datapath::{Error, Node, PolicyMode};
+use berth_datapath::{Error, Node, PolicyMode, Problem};
 use berth_policy::NodeState;
-use berth_proto::v1::{PodIdentity, PolicyPod, PolicyUpdate};
+use berth_proto::v1::{PodIdentity, PolicyPod, PolicyUpdate, WatchPoliciesRequest};
 use prost::Message;
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::agent::Agent;
+use crate::clock::boot_time_ms;
 use crate::journal;
 use crate::kernel::links;
+use lookup::Lookup;
 
-/// The stream normally takes a few milliseconds.
-const RULES_WITHIN: Duration = Duration::from_secs(1);
+/// The servers take requests of up to 512 KiB, which is enough for 150,000 peers with two addresses each.
+const HELD_BYTES_MAX: usize = 500 << 10;
+/// If only the revision has changed. With an old one, a restart would cost the peers their rights that were bound anew since.
+const SAVE_EVERY_MS: u64 = 10_000;
 
 /// The agent's part for NetworkPolicies.
 pub struct Policy {
     /// None = they are off.
     pub mode: Option<PolicyMode>,
     file: PathBuf,
+    saved_at_ms: AtomicU64,
+    saved_revision: AtomicU64,
+    /// Has the rules that the node has worked out by itself.
+    local_file: PathBuf,
+    lookup: Lookup,
     /// Sent after each change has reached the kernel. None = the node has no state yet.
     applied: watch::Sender<Option<NodeState>>,
     /// The stream is open, and has sent its snapshot. Else the state may be of long ago.
     is_current: AtomicBool,
+    /// An ADD has waited for the stream in vain, and no pod has come since.
+    is_late: AtomicBool,
+    /// The last `PolicyUpdate.serial` that has come, and the last one that the kernel has.
+    received_serial: AtomicU64,
+    applied_serial: AtomicU64,
+    problems: watch::Sender<Vec<Problem>>,
     /// Why the kernel lacks the newest rules.
     error: Mutex<Option<String>>,
 }
 
 impl Policy {
     /// With the state that an earlier run saved. It changes nothing in the kernel.
-    pub fn open(state_dir: &Path, mode: Option<PolicyMode>) -> Self {
+    pub fn open(state_dir: &Path, socket: &Path, mode: Option<PolicyMode>) -> Self {
         let file = state_dir.join("policies");
+        let local_file = state_dir.join("local-policies");
         if mode.is_none() {
-            // It would be outdated when policies are switched on again.
+            // They would be outdated when policies are switched on again.
             drop(fs::remove_file(&file));
+            drop(fs::remove_file(&local_file));
         }
         Self {
             mode,
             applied: watch::Sender::new(load(&file)),
             file,
+            saved_at_ms: AtomicU64::new(0),
+            saved_revision: AtomicU64::new(0),
+            local_file,
+            lookup: Lookup::beside(socket),
+            is_late: AtomicBool::new(false),
+            received_serial: AtomicU64::new(0),
+            applied_serial: AtomicU64::new(0),
+            problems: watch::Sender::default(),
             is_current: AtomicBool::new(false),
             error: Mutex::default(),
         }
     }
 
-    /// Before a pod gets its link: waits until the kernel has its rules, and its addresses in this node's peer sets. If they do not come,
-    /// the pod starts closed.
-    pub async fn wait_for_rules(&self, pod: &PolicyPod, generation: u64) {
-        let is_ready = |state: &Option<NodeState>| {
-            let current = state
-                .as_ref()
-                .filter(|_| self.is_current.load(Ordering::Relaxed));
-            current.is_some_and(|state| {
-                !state.has_policies()
-                    || state.revision >= generation && state.rules_of(pod).is_some()
-            })
-        };
-        if self.mode.is_none() {
-            return;
+    /// For a new stream.
+    fn watch_request(&self, node: &str) -> WatchPoliciesRequest {
+        let held = self.applied.borrow().as_ref().map(NodeState::held);
+        WatchPoliciesRequest {
+            node: node.to_owned(),
+            held: held.filter(|held| held.encoded_len() <= HELD_BYTES_MAX),
+            acknowledges: true,
         }
-        let mut applied = self.applied.subscribe();
-        if timeout(RULES_WITHIN, applied.wait_for(is_ready))
-            .await
-            .is_err()
-        {
-            info!(
-                "pod {}/{} starts before its NetworkPolicy rules have reached this node; until they do, its traffic may be denied",
-                pod.namespace, pod.name
-            );
-        }
+    }
+
+    /// Pods that are closed, or lack their filter.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.problems.borrow().clone()
     }
 
     pub fn error(&self) -> Option<String> {
@@ -100,9 +117,37 @@ impl Policy {
         *known = error;
     }
 
+    fn save_revision(&self, state: &NodeState) {
+        let is_due = boot_time_ms() >= self.saved_at_ms.load(Ordering::Relaxed) + SAVE_EVERY_MS;
+        if is_due && state.revision != self.saved_revision.load(Ordering::Relaxed) {
+            self.save(state);
+        }
+    }
+
+    /// Call it when the kernel has got these updates, or has refused them.
+    fn received(&self, updates: &[PolicyUpdate], is_installed: bool) {
+        for update in updates {
+            self.is_current
+                .store(update.revoked.is_none(), Ordering::Relaxed);
+            self.is_late
+                .fetch_and(update.pods.is_empty(), Ordering::Relaxed);
+            if update.serial > 0 {
+                self.received_serial.store(update.serial, Ordering::Relaxed);
+            }
+        }
+        if is_installed {
+            self.applied_serial.store(
+                self.received_serial.load(Ordering::Relaxed),
+                Ordering::Relaxed,
+            );
+        }
+    }
+
     /// Before the kernel gets the state, so that a restart never goes back to older rules.
     fn save(&self, state: &NodeState) {
-        if let Err(reason) = save(&self.file, state) {
+        self.saved_at_ms.store(boot_time_ms(), Ordering::Relaxed);
+        self.saved_revision.store(state.revision, Ordering::Relaxed);
+        if let Err(reason) = save(&self.file, &state.snapshot()) {
             warn!(%reason, file = %self.file.display(), "cannot save the NetworkPolicy rules; if the agent restarts, new pods must wait \
                 until it reaches the servers");
             drop(fs::remove_file(&self.file));
@@ -122,6 +167,7 @@ pub fn pod(identity: Option<&PodIdentity>) -> Option<PolicyPod> {
 
 /// Gives the data path the saved state, before the first ADD.
 pub async fn restore(agent: &Arc<Agent>) {
+    local::restore(agent).await;
     let saved = agent.policy.applied.borrow().clone();
     if let Some(state) = saved {
         change(agent, |node| node.set_policies(state)).await;
@@ -138,11 +184,16 @@ async fn apply(agent: &Arc<Agent>, updates: Vec<PolicyUpdate>) {
         let mut outcome = Ok(());
         if !known.is_some_and(|known| known.has_rules_of(&state)) {
             policy.save(&state);
+            let local_before = node.local_rules().len();
             outcome = node.set_policies(state.clone());
+            if node.local_rules().len() != local_before {
+                local::save(policy, node);
+            }
         } else if policy.error().is_some() {
             outcome = node.keep_up_filters();
         }
-        policy.is_current.store(true, Ordering::Relaxed);
+        policy.save_revision(&state);
+        policy.received(&updates, outcome.is_ok());
         policy.applied.send_replace(Some(state));
         outcome
     })
@@ -176,15 +227,19 @@ fn tell_bound_pods(agent: &Agent, node: &mut Node) {
 }
 
 pub(crate) fn load(file: &Path) -> Option<NodeState> {
-    let records = journal::read(&fs::read(file).ok()?).records;
     let mut state = NodeState::default();
-    state.apply(&PolicyUpdate::decode(&records.first()?[..]).ok()?);
+    state.apply(&read_update(file)?);
     Some(state)
 }
 
+fn read_update(file: &Path) -> Option<PolicyUpdate> {
+    let records = journal::read(&fs::read(file).ok()?).records;
+    PolicyUpdate::decode(&records.first()?[..]).ok()
+}
+
 /// Not synced: after a crash of the machine its pods are gone, and a torn file only makes new ones start closed.
-fn save(file: &Path, state: &NodeState) -> io::Result<()> {
+fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
     let fresh = file.with_extension("new");
-    fs::write(&fresh, journal::frame(&state.snapshot().encode_to_vec())?)?;
+    fs::write(&fresh, journal::frame(&update.encode_to_vec())?)?;
     fs::rename(fresh, file)
 }

@@ -132,7 +132,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let agent = Arc::new(Agent {
         cluster: Cluster::open(state_dir, &identity.node, settings.clone())
             .map_err(io::Error::other)?,
-        policy: Policy::open(state_dir, settings.policy),
+        policy: Policy::open(state_dir, &arguments.socket, settings.policy),
         services: Services::open(&settings, &arguments.cgroup, &identity.node),
         kernel: Kernel::open(arguments, settings, eni_config(arguments)?, &pods)?,
         identity,
@@ -198,6 +198,7 @@ fn spawn_tasks(
         let client = client(arguments)?;
         certificates.extend(client.certificates());
         tokio::spawn(policy::stream::run(Arc::clone(agent), client));
+        tokio::spawn(policy::local::run(Arc::clone(agent)));
         tokio::spawn(policy::report::run(Arc::clone(agent), mode));
     }
     if agent.services.is_on() {
@@ -205,7 +206,7 @@ fn spawn_tasks(
         certificates.extend(client.certificates());
         services::spawn(agent, client);
     }
-    tokio::spawn(policy::report::keep_up(Arc::clone(agent)));
+    tokio::spawn(policy::upkeep::run(Arc::clone(agent)));
     let mut hangup = signal(SignalKind::hangup())?;
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(certificates, hangups));

@@ -13,6 +13,7 @@ use std::hash::RandomState;
 use std::sync::Arc;
 
 use berth_policy::{NodeState, PeerSet};
+use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{PodRules, PolicyPod, RuleList};
 
 use crate::Attachment;
@@ -41,6 +42,8 @@ pub struct Policies {
     state: Option<NodeState>,
     /// Running pods that Kubernetes has deleted, and whether they were isolated for ingress and for egress.
     deleted: HashMap<PolicyPod, (bool, bool)>,
+    /// What the node has worked out by itself, for pods of which `state` knows less.
+    local: HashMap<PolicyPod, PodRules>,
     /// For IPv4 and for IPv6.
     sets: BTreeMap<u64, [Set; 2]>,
     /// Chains and sets are named by a hash of their content. A random key keeps one tenant from aiming at another's name.
@@ -129,17 +132,64 @@ impl Policies {
             let sets = kept.unwrap_or_else(|| rules::peer_sets(*id, set));
             self.sets.insert(*id, sets);
         }
+        self.local.retain(|_, local| !state.supersedes(local));
         self.state = Some(state);
+    }
+
+    pub fn local(&self) -> &HashMap<PolicyPod, PodRules> {
+        &self.local
+    }
+
+    /// Keeps only those that the state does not supersede.
+    pub fn set_local(&mut self, mut local: HashMap<PolicyPod, PodRules>) {
+        if let Some(state) = &self.state {
+            local.retain(|_, local| !state.supersedes(local));
+        }
+        self.local = local;
+    }
+
+    /// Whether the servers have yet to send this pod's rules.
+    pub fn awaits_rules(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
+        let is_unknown = self.state.as_ref().map_or(starts_closed, |state| {
+            !state.settings.exempt
+                && state.rules_of(pod).is_none()
+                && !self.deleted.contains_key(pod)
+        });
+        is_unknown || self.local.contains_key(pod)
+    }
+
+    /// Whether the pod has no rule at all in a direction, or one whose peers the node lacks.
+    pub fn is_closed(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
+        let Isolation { ingress, egress } = self.isolation(pod, starts_closed);
+        let is_missing = |peer: &Peer| matches!(peer, Peer::Set(id) if !self.sets.contains_key(id));
+        ingress.into_iter().chain(egress).any(|list| {
+            list.rules.is_empty()
+                || list
+                    .rules
+                    .iter()
+                    .flat_map(|rule| &rule.peer)
+                    .any(is_missing)
+        })
+    }
+
+    /// The servers' first.
+    fn rules_of(&self, pod: &PolicyPod) -> impl Iterator<Item = &PodRules> + use<'_> {
+        let sent = self.state.as_ref().and_then(|state| state.rules_of(pod));
+        sent.into_iter().chain(self.local.get(pod))
     }
 
     /// Whether any pod of the cluster may be isolated, so that others rely on source addresses.
     pub fn exist(&self) -> bool {
         self.state.as_ref().is_none_or(NodeState::has_policies)
+            || self
+                .local
+                .values()
+                .any(|one| one.ingress.is_some() || one.egress.is_some())
     }
 
     /// Why a filter inside this pod would not bind it.
     pub fn unconfined(&self, pod: &PolicyPod) -> Option<&str> {
-        let PodRules { unconfined, .. } = self.state.as_ref()?.rules_of(pod)?;
+        let PodRules { unconfined, .. } = self.rules_of(pod).next()?;
         Some(unconfined.as_str()).filter(|reason| !reason.is_empty())
     }
 
@@ -162,24 +212,24 @@ impl Policies {
 
     /// `starts_closed` decides while there is no state: switching policies on must not cut off the pods that already run.
     pub fn isolation(&self, pod: &PolicyPod, starts_closed: bool) -> Isolation<'_> {
-        let Some(state) = &self.state else {
+        let settings = self.state.as_ref().map(|state| &state.settings);
+        if settings.is_some_and(|settings| settings.exempt) {
+            return Isolation::default();
+        }
+        if self.rules_of(pod).next().is_some() {
+            return Isolation {
+                ingress: self.rules_of(pod).find_map(|rules| rules.ingress.as_ref()),
+                egress: self.rules_of(pod).find_map(|rules| rules.egress.as_ref()),
+            };
+        }
+        let Some(settings) = settings else {
             return Isolation::closed(starts_closed, starts_closed);
         };
-        let settings = &state.settings;
-        match state.rules_of(pod) {
-            _ if settings.exempt => Isolation::default(),
-            Some(rules) => Isolation {
-                ingress: rules.ingress.as_ref(),
-                egress: rules.egress.as_ref(),
-            },
-            // A pod that no policy selected may finish its shutdown.
-            None => {
-                let (ingress, egress) = self.deleted.get(pod).copied().unwrap_or((true, true));
-                Isolation::closed(
-                    ingress && settings.ingress_namespaces.contains(&pod.namespace),
-                    egress && settings.egress_namespaces.contains(&pod.namespace),
-                )
-            }
-        }
+        // A pod that no policy selected may finish its shutdown.
+        let (ingress, egress) = self.deleted.get(pod).copied().unwrap_or((true, true));
+        Isolation::closed(
+            ingress && settings.ingress_namespaces.contains(&pod.namespace),
+            egress && settings.egress_namespaces.contains(&pod.namespace),
+        )
     }
 }

@@ -1,10 +1,12 @@
-//! `berth-operator node`: beside an agent on its node. Gets and renews the node's certificate, and installs the plugin.
+//! `berth-operator node`: beside an agent on its node. Gets and renews the node's certificate, installs the plugin, and
+//! looks pods up for the agent.
 
 mod certificate;
 mod clock;
 mod conflist;
 mod foreign;
 mod install;
+mod pod_lookup;
 
 use std::path::PathBuf;
 
@@ -80,6 +82,7 @@ pub async fn run(arguments: &Arguments, node: &Node) -> Result<(), Error> {
         never = certificate.keep(&node.socket) => match never {},
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None) => match never {},
+        never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
         never = installation.keep(foreign) => match never {},
         () = stopped => Ok(()),
     }

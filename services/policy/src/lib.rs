@@ -4,8 +4,10 @@
 
 mod blocks;
 mod cluster;
+mod local;
 mod model;
 mod node;
+pub mod peer_addresses;
 mod pod;
 mod policy;
 mod rules;
@@ -14,7 +16,8 @@ mod sets;
 mod trace;
 mod watcher;
 
-pub use model::Model;
+pub use local::local_rules;
+pub use model::{Model, Removal};
 pub use node::{Member, NodeState, PeerSet};
 pub use pod::{Binding, Labels, Pod, PodKey};
 pub use policy::{Direction, ENTRIES_MAX, Policy};

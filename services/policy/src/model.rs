@@ -26,6 +26,18 @@ pub struct Model {
     /// Since the last `take_due`.
     edits: Edits,
     urgent: BTreeSet<WatcherId>,
+    removals: Vec<Removal>,
+}
+
+/// An address has left a peer set. A node admits it until the update reaches its kernel.
+#[derive(Clone, Debug)]
+pub struct Removal {
+    /// The set's id.
+    pub set: u64,
+    /// The former member.
+    pub address: IpAddr,
+    /// For whom it was in the set.
+    pub holder: Binding,
 }
 
 /// Changes. Each costs next to nothing if it repeats what the model has.
@@ -38,6 +50,7 @@ impl Model {
                 .edit(name, |one| std::mem::replace(&mut one.labels, labels));
             self.sets
                 .namespace_changed(&self.cluster, name, before.as_ref());
+            self.note_removals(None);
         }
     }
 
@@ -118,7 +131,9 @@ impl Model {
         let known = self.cluster.bindings.get(&address);
         if let Some(known) = known.filter(|known| known.generation == generation) {
             let key = (known.namespace.clone(), known.name.clone());
+            let ended = known.clone();
             self.change_pod(&key, |cluster| cluster.unbind(address));
+            self.note_removals(Some(&ended));
         }
     }
 
@@ -147,6 +162,7 @@ impl Model {
             });
         }
         self.change_pod(key, |cluster| cluster.set_pod(key, pod));
+        self.note_removals(None);
     }
 
     fn change_pod(&mut self, key: &PodKey, change: impl FnOnce(&mut Cluster)) {
@@ -286,6 +302,50 @@ impl Model {
         for id in self.by_node.get(node).into_iter().flatten() {
             self.watchers.entry(*id).and_modify(&note);
             self.urgent.insert(*id);
+        }
+    }
+}
+
+/// What nodes still admit that have missed updates.
+impl Model {
+    /// A model that notes each [`Removal`], also from sets whose watchers have gone. The caller must call
+    /// [`Self::take_removals`] and [`Self::retain_unwatched_sets`] now and then.
+    pub fn tracking_removals() -> Self {
+        let mut model = Self::default();
+        model.sets.is_tracking = true;
+        model
+    }
+
+    /// Those since the last call.
+    pub fn take_removals(&mut self) -> Vec<Removal> {
+        std::mem::take(&mut self.removals)
+    }
+
+    /// Ends the sets without a watcher that are not needed.
+    pub fn retain_unwatched_sets(&mut self, is_needed: impl Fn(u64) -> bool) {
+        self.sets.retain_unwatched(is_needed);
+    }
+
+    /// Starts the sets that a node would have if it watched, and returns their ids.
+    pub fn track_sets_of(&mut self, node: &str) -> Vec<u64> {
+        Watcher::new(WatcherId(u64::MAX), node, &self.cluster)
+            .into_set_ids(&self.cluster, &mut self.sets)
+    }
+
+    /// For whom the ledger has bound this address.
+    pub fn holder(&self, address: IpAddr) -> Option<&Binding> {
+        self.cluster.bindings.get(&address)
+    }
+
+    fn note_removals(&mut self, ended: Option<&Binding>) {
+        for (set, address) in std::mem::take(&mut self.sets.removed) {
+            if let Some(holder) = ended.or(self.holder(address)).cloned() {
+                self.removals.push(Removal {
+                    set,
+                    address,
+                    holder,
+                });
+            }
         }
     }
 }

@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{
-    NodePolicySettings, PeerRule, PeerSetChange, PodRules, PolicyPod, PolicyUpdate, RuleList,
+    HeldPeers, NodePolicySettings, PeerRule, PeerSetChange, PodRules, PolicyPod, PolicyUpdate,
+    RuleList,
 };
 use ipnet::IpNet;
+
+use crate::peer_addresses;
 
 /// A clone shares the sets with the original until they change.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,6 +24,8 @@ pub struct NodeState {
     pub pods: BTreeMap<(String, String), PodRules>,
     /// The peer sets, by the ids that rules refer to.
     pub sets: BTreeMap<u64, Arc<PeerSet>>,
+    /// The sets from before a partial snapshot. A reset goes back to these.
+    inherited: BTreeMap<u64, Arc<PeerSet>>,
 }
 
 /// The pods that one selector matches.
@@ -44,8 +49,14 @@ pub struct Member {
 impl NodeState {
     /// The state is consistent only after an update that is `synced`.
     pub fn apply(&mut self, update: &PolicyUpdate) {
+        if let Some(revoked) = &update.revoked {
+            return self.revoke(&Vec::from_iter(peer_addresses::decode(revoked)));
+        }
         if update.begins_snapshot {
-            *self = Self::default();
+            let before = std::mem::take(self);
+            if update.is_partial {
+                self.inherited = before.sets;
+            }
         }
         if update.synced {
             self.revision = update.revision;
@@ -65,8 +76,51 @@ impl NodeState {
             self.sets.remove(id);
         }
         for change in &update.sets {
-            Arc::make_mut(self.sets.entry(change.id).or_default()).apply(change);
+            let set = self.sets.entry(change.id).or_default();
+            if change.reset {
+                *set = self.inherited.get(&change.id).cloned().unwrap_or_default();
+            }
+            Arc::make_mut(set).apply(change);
         }
+    }
+
+    /// What a leader needs to say which members have lost their rights.
+    pub fn held(&self) -> HeldPeers {
+        let members = self.sets.values().flat_map(|set| &set.members);
+        HeldPeers {
+            revision: self.revision,
+            addresses: Some(peer_addresses::encode(members.map(|one| one.address))),
+        }
+    }
+
+    /// Takes these addresses out of all sets.
+    pub fn revoke(&mut self, addresses: &[IpAddr]) {
+        for set in self.sets.values_mut() {
+            for &address in addresses {
+                let [first, last] = [0, u16::MAX].map(|port| Member { address, port });
+                while let Some(&member) = set.members.range(first..=last).next() {
+                    Arc::make_mut(set).members.remove(&member);
+                }
+            }
+        }
+    }
+
+    /// Whether the namespace has a policy, for either direction.
+    pub fn restricts(&self, namespace: &str) -> bool {
+        let ingress = self.settings.ingress_namespaces.iter();
+        ingress
+            .chain(&self.settings.egress_namespaces)
+            .any(|one| one == namespace)
+    }
+
+    /// Whether this state has the pod, and isolates it wherever its [`local_rules`](crate::local_rules) do.
+    pub fn supersedes(&self, local: &PodRules) -> bool {
+        let rules = local.pod.as_ref().and_then(|pod| self.rules_of(pod));
+        self.settings.exempt
+            || rules.is_some_and(|rules| {
+                (rules.ingress.is_some() || local.ingress.is_none())
+                    && (rules.egress.is_some() || local.egress.is_none())
+            })
     }
 
     /// One update that gives this state.
@@ -137,9 +191,6 @@ impl NodeState {
 
 impl PeerSet {
     fn apply(&mut self, change: &PeerSetChange) {
-        if change.reset {
-            self.members.clear();
-        }
         self.has_ports = change.has_ports;
         for member in decode(&change.removed_ipv4, &change.removed_ipv6, self.has_ports) {
             self.members.remove(&member);

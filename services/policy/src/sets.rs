@@ -1,6 +1,8 @@
-//! The peer sets that watchers use. A set keeps no list of its members: only one encoded snapshot, and its newest changes.
+//! The peer sets that watchers use.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+mod set;
+
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,12 +15,7 @@ use crate::node::Member;
 use crate::pod::{Labels, Pod};
 use crate::selector::Selector;
 use crate::watcher::WatcherId;
-
-/// A set remembers as many changes as it has members, within these bounds. Beyond that a snapshot is no more work.
-const LOG_MIN: usize = 64;
-const LOG_MAX: usize = 4_096;
-/// At most 36 KiB, so that a watcher that does not read holds little memory.
-const MEMBERS_PER_CHANGE: usize = 2_048;
+use set::Set;
 
 /// Which addresses a set has.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,21 +47,10 @@ pub struct Sets {
     by_namespace: HashMap<Option<String>, BTreeSet<u64>>,
     /// Since the last `take_due`.
     changed: BTreeSet<u64>,
-}
-
-#[derive(Debug)]
-struct Set {
-    key: SetKey,
-    watchers: BTreeSet<WatcherId>,
-    /// Counts its changes.
-    version: u64,
-    members: usize,
-    /// The newest changes: true = added.
-    log: VecDeque<(Member, bool)>,
-    /// With its version, which the log reaches back to. Clones share the bytes.
-    snapshot: Option<(u64, Vec<PeerSetChange>)>,
-    /// From a version to the newest. Most watchers ask for the same.
-    last_delta: Option<(u64, Vec<PeerSetChange>)>,
+    /// Sets outlive their watchers, and `removed` is kept.
+    pub is_tracking: bool,
+    /// Addresses that have left a set, with its id.
+    pub removed: Vec<(u64, IpAddr)>,
 }
 
 impl SetDefinition {
@@ -132,6 +118,11 @@ impl SetKey {
         Self(hash, Arc::new(definition))
     }
 
+    /// The set's id, unless another definition has the same hash.
+    pub fn usual_id(&self) -> u64 {
+        self.0
+    }
+
     pub fn definition(&self) -> &SetDefinition {
         &self.1
     }
@@ -159,14 +150,28 @@ impl Sets {
         id
     }
 
-    /// The set ends with its last watcher.
+    /// The set ends with its last watcher, unless removals are tracked.
     pub fn release(&mut self, id: u64, watcher: WatcherId) {
         if let Some(set) = self.by_id.get_mut(&id)
             && set.watchers.remove(&watcher)
             && set.watchers.is_empty()
+            && !self.is_tracking
         {
+            self.remove(id);
+        }
+    }
+
+    pub fn retain_unwatched(&mut self, is_needed: impl Fn(u64) -> bool) {
+        let unwatched = self.by_id.iter().filter(|(_, set)| set.watchers.is_empty());
+        let unused = unwatched.map(|(id, _)| *id).filter(|id| !is_needed(*id));
+        for id in Vec::from_iter(unused) {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id: u64) {
+        if let Some(set) = self.by_id.remove(&id) {
             let namespace = set.key.1.namespace();
-            self.by_id.remove(&id);
             self.changed.remove(&id);
             if let Some(ids) = self.by_namespace.get_mut(&namespace)
                 && ids.remove(&id)
@@ -209,9 +214,12 @@ impl Sets {
                 None => BTreeSet::new(),
             });
             if before != after {
-                before
-                    .difference(&after)
-                    .for_each(|member| set.record(*member, false));
+                for member in before.difference(&after) {
+                    set.record(*member, false);
+                    if self.is_tracking {
+                        self.removed.push((*id, member.address));
+                    }
+                }
                 after
                     .difference(&before)
                     .for_each(|member| set.record(*member, true));
@@ -230,6 +238,9 @@ impl Sets {
             if is_covered != set.key.1.covers(name, before) {
                 for member in set.key.1.members_in(cluster, name) {
                     set.record(member, is_covered);
+                    if self.is_tracking && !is_covered {
+                        self.removed.push((*id, member.address));
+                    }
                     self.changed.insert(*id);
                 }
             }
@@ -271,100 +282,6 @@ impl Sets {
                 changes.extend(set.delta(id, known));
                 changes
             }
-        }
-    }
-}
-
-impl Set {
-    fn new(key: SetKey) -> Self {
-        Self {
-            key,
-            watchers: BTreeSet::new(),
-            version: 0,
-            members: 0,
-            log: VecDeque::new(),
-            snapshot: None,
-            last_delta: None,
-        }
-    }
-
-    /// The log has every change after this version.
-    fn oldest(&self) -> u64 {
-        self.version - self.log.len() as u64
-    }
-
-    fn record(&mut self, member: Member, is_added: bool) {
-        self.version += 1;
-        self.members = self
-            .members
-            .saturating_add_signed(if is_added { 1 } else { -1 });
-        self.log.push_back((member, is_added));
-        let excess = self
-            .log
-            .len()
-            .saturating_sub(self.members.clamp(LOG_MIN, LOG_MAX));
-        self.log.drain(..excess);
-        let oldest = self.oldest();
-        self.snapshot.take_if(|(version, _)| *version < oldest);
-        self.last_delta = None;
-    }
-
-    fn snapshot(&mut self, cluster: &Cluster, id: u64) -> (u64, Vec<PeerSetChange>) {
-        if let Some(snapshot) = &self.snapshot {
-            return snapshot.clone();
-        }
-        let members = self.key.1.scan(cluster).into_iter();
-        let members: Vec<_> = members.map(|member| (member, true)).collect();
-        self.members = members.len();
-        let mut changes = self.encode(id, &members);
-        if changes.is_empty() {
-            changes.push(self.encode_one(id, &[]));
-        }
-        changes[0].reset = true;
-        self.snapshot.insert((self.version, changes)).clone()
-    }
-
-    fn delta(&mut self, id: u64, known: u64) -> Vec<PeerSetChange> {
-        if known == self.version {
-            return Vec::new();
-        }
-        if let Some((_, changes)) = self.last_delta.as_ref().filter(|(from, _)| *from == known) {
-            return changes.clone();
-        }
-        // A member's changes alternate, so two of them cancel out.
-        let mut net = BTreeMap::new();
-        for (member, is_added) in self.log.range((known - self.oldest()) as usize..) {
-            if net.remove(member).is_none() {
-                net.insert(*member, *is_added);
-            }
-        }
-        let changes = self.encode(id, &Vec::from_iter(net));
-        self.last_delta = Some((known, changes.clone()));
-        changes
-    }
-
-    fn encode(&self, id: u64, members: &[(Member, bool)]) -> Vec<PeerSetChange> {
-        let chunks = members.chunks(MEMBERS_PER_CHANGE);
-        chunks.map(|some| self.encode_one(id, some)).collect()
-    }
-
-    fn encode_one(&self, id: u64, members: &[(Member, bool)]) -> PeerSetChange {
-        let has_ports = self.key.1.port.is_some();
-        let [removed, added] = [false, true].map(|wanted| {
-            let (mut ipv4, mut ipv6) = (Vec::new(), Vec::new());
-            for (member, _) in members.iter().filter(|(_, is_added)| *is_added == wanted) {
-                member.encode(has_ports, &mut ipv4, &mut ipv6);
-            }
-            (ipv4, ipv6)
-        });
-        PeerSetChange {
-            id,
-            has_ports,
-            reset: false,
-            removed_ipv4: removed.0.into(),
-            removed_ipv6: removed.1.into(),
-            added_ipv4: added.0.into(),
-            added_ipv6: added.1.into(),
         }
     }
 }

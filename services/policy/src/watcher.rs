@@ -59,6 +59,18 @@ impl Watcher {
             .for_each(|id| sets.release(id, self.id));
     }
 
+    /// The sets that its first update would have.
+    pub fn into_set_ids(mut self, cluster: &Cluster, sets: &mut Sets) -> Vec<u64> {
+        for (namespace, name) in std::mem::take(&mut self.stale) {
+            if let Some(pod) = cluster.pod(&namespace, &name) {
+                self.compile(cluster, sets, pod);
+            }
+        }
+        let ids = self.sets.keys().copied().collect();
+        self.end(sets);
+        ids
+    }
+
     /// Marks the pods that the edited policies select, or did.
     pub fn note_edits(&mut self, cluster: &Cluster, edits: &Edits) {
         if edits.is_empty() {

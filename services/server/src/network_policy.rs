@@ -1,6 +1,6 @@
 //! NetworkPolicies on the leader: each node's stream of rules, the nodes' reports, and answers for administrators.
 //!
-//! `berth-policy` has the logic. Its models exist only while a node watches, and live on a thread of their own (`feed`). Questions
+//! `berth-policy` has the logic. Its models exist only while nodes filter, and live on a thread of their own (`feed`). Questions
 //! never touch them: they read the facts and the ledger.
 
 mod addresses;
@@ -10,31 +10,32 @@ mod explain;
 mod feed;
 mod hub;
 mod nodes;
+mod revocation;
+mod stale_peers;
 mod trace;
 mod troubles;
 
+pub use revocation::{released, revoked};
 pub use trace::{Target, TraceQuery};
 
+use crate::facts::AGE_EVERY;
 use crate::failure::Failure;
 use crate::gate::AdmissionGate;
 use crate::network::{Applied, Thread};
 use berth_domain::Ledger;
-use berth_domain::id::NodeName;
 use berth_policy::WatcherId;
 use berth_proto::v1;
 use denials::Denials;
 use hub::Hub;
 use nodes::Nodes;
+use stale_peers::Reuse;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
-
-/// network_policy.proto promises an update every 15 s.
-const HEARTBEAT: Duration = Duration::from_secs(10);
 
 /// One per process; clones share it.
 #[derive(Clone)]
@@ -46,6 +47,7 @@ struct Shared {
     hub: Mutex<Hub>,
     nodes: Mutex<Nodes>,
     denials: Mutex<Denials>,
+    reuses: Mutex<BTreeSet<Reuse>>,
     /// Wakes the feed: facts have changed, or a stream has begun or ended.
     wake: Arc<Notify>,
     thread: Thread,
@@ -70,6 +72,7 @@ impl NetworkPolicies {
             hub: Mutex::default(),
             nodes: Mutex::default(),
             denials: Mutex::default(),
+            reuses: Mutex::default(),
             wake: Arc::default(),
             thread: Thread::start("policies")?,
         });
@@ -86,15 +89,16 @@ impl NetworkPolicies {
     }
 
     /// Begins a stream. Its snapshot will have every bind that was answered before this call.
-    pub async fn watch(&self, node: &NodeName) -> Result<Watcher, Failure> {
+    pub async fn watch(&self, request: v1::WatchPoliciesRequest) -> Result<Watcher, Failure> {
+        let node = request.node.clone();
         let revision = self.0.gate.read(Ledger::revision).await?;
-        let (id, has_news) = lock(&self.0.hub).open(node.as_str(), revision);
-        lock(&self.0.nodes).opened(node.as_str());
+        let (id, has_news) = lock(&self.0.hub).open(request, revision);
+        lock(&self.0.nodes).opened(&node);
         self.0.wake.notify_one();
         Ok(Watcher {
             shared: Arc::clone(&self.0),
             id,
-            node: node.to_string(),
+            node,
             has_news,
         })
     }
@@ -105,6 +109,11 @@ impl NetworkPolicies {
         if !gate.role().leads() {
             return Err(gate.not_leader());
         }
+        lock(&self.0.hub).stale_peers.acknowledged(
+            &report.node,
+            report.applied_serial,
+            Instant::now(),
+        );
         let denials = std::mem::take(&mut report.denials);
         if !denials.is_empty() {
             let ledger = gate.read_stale(|ledger, _| ledger.clone()).await?;
@@ -131,7 +140,7 @@ impl NetworkPolicies {
 impl Watcher {
     /// Waits for the next updates. Fails when this replica stops leading.
     pub async fn next(&mut self) -> Result<Vec<v1::PolicyUpdate>, Failure> {
-        let heartbeat_at = Instant::now() + HEARTBEAT;
+        let heartbeat_at = Instant::now() + AGE_EVERY;
         loop {
             let is_silent = tokio::select! {
                 biased;
@@ -139,12 +148,19 @@ impl Watcher {
                 news = timeout_at(heartbeat_at, self.has_news.notified()) => news.is_err(),
             };
             let mut hub = lock(&self.shared.hub);
-            let updates = hub.updates(self.id);
+            if hub.must_restart(self.id) {
+                return Err(Failure::Unavailable {
+                    reason:
+                        "the node's rules must be compared with the ledger again; restart the watch"
+                            .into(),
+                });
+            }
+            let updates = hub.updates(self.id, Instant::now());
             if !updates.is_empty() {
                 return Ok(updates);
             }
             if is_silent || Instant::now() >= heartbeat_at {
-                return Ok(vec![hub.heartbeat(self.id)]);
+                return Ok(vec![hub.heartbeat(self.id, Instant::now())]);
             }
         }
     }

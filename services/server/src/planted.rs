@@ -45,6 +45,8 @@ pub enum Planted {
     BearSlowDisk,
     /// After a recovery the ledger gives out before the nodes have said what lives there.
     GrantsAfterRestore,
+    /// A leader without facts does not tell nodes which of their peers' addresses the ledger has released.
+    ReleasedKeepsRights,
     /// A node does not hear of addresses that rest on its ENIs.
     RestsUnheard,
     /// A leader acknowledges the renewal of a session without asking a quorum whether it still leads.

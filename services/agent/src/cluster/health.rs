@@ -112,6 +112,7 @@ impl Checker {
     fn check(&mut self, agent: &Agent) -> Report {
         let (cluster, pods) = (&agent.cluster, agent.kernel.links.summary());
         let mut report = Report::default();
+        report.problems.extend(agent.policy.problems());
         report
             .problems
             .extend(self.check_old_overlay(cluster, &pods));

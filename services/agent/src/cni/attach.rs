@@ -57,11 +57,8 @@ pub(super) async fn run(
     if asked.options.vlan_only && response.vlan_id == 0 {
         return Ok(response);
     }
-    if let Some(pod) = pod.filter(|_| !call.agent.session.is_alone()) {
-        call.agent
-            .policy
-            .wait_for_rules(&pod, response.generation)
-            .await;
+    if let Some(pod) = pod {
+        policy::wait_for_rules(&call.agent, &pod, response.generation).await;
     }
     let attached = match asked.request(&call.agent.kernel.links.defaults, &response) {
         Ok(request) => attach(&call, &asked.key, request).await,

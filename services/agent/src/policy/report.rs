@@ -1,9 +1,10 @@
-//! Looks after the filters, and tells the servers what they have denied and what they cannot enforce.
+//! Tells the servers which update the filters have, what they have denied, and what they cannot enforce.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_datapath::{Denials, Node, PolicyMode};
+use berth_datapath::{Denials, PolicyMode};
 use berth_proto::v1::{NetworkPolicyMode, PolicyReport};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
@@ -16,17 +17,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const REPORT_EVERY: Duration = Duration::from_secs(20);
 const LISTED_MAX: usize = 200;
 
-/// Restores what another program has removed, for ever.
-pub async fn keep_up(agent: Arc<Agent>) {
-    loop {
-        super::change(&agent, Node::keep_up_filters).await;
-        if agent.policy.mode.is_none() && agent.policy.error().is_none() {
-            return;
-        }
-        sleep(crate::kernel::links::UPKEEP_EVERY).await;
-    }
-}
-
 /// For ever. Denials that the servers do not take are only counted.
 pub async fn run(agent: Arc<Agent>, mode: PolicyMode) {
     let client = agent.session.client.within(LOOK_EVERY);
@@ -34,12 +24,16 @@ pub async fn run(agent: Arc<Agent>, mode: PolicyMode) {
     loop {
         sleep(LOOK_EVERY).await;
         let report = look(&agent, mode).await;
-        let problems = Some((report.unenforced.clone(), report.error.clone()));
-        if report.denials.is_empty() && problems == told && told_at.elapsed() < REPORT_EVERY {
+        let news = Some((
+            report.unenforced.clone(),
+            report.error.clone(),
+            report.applied_serial,
+        ));
+        if report.denials.is_empty() && news == told && told_at.elapsed() < REPORT_EVERY {
             continue;
         }
         match client.report_policies(report).await {
-            Ok(_) => (told, told_at) = (problems, Instant::now()),
+            Ok(_) => (told, told_at) = (news, Instant::now()),
             Err(reason) => debug!(%reason, "cannot send the NetworkPolicy report to the servers"),
         }
     }
@@ -70,6 +64,7 @@ async fn look(agent: &Arc<Agent>, mode: PolicyMode) -> PolicyReport {
         mode: mode.into(),
         denials,
         unenforced,
+        applied_serial: agent.policy.applied_serial.load(Ordering::Relaxed),
         error: agent.policy.error().unwrap_or_default(),
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use berth_client::{Client, Error};
-use berth_proto::v1::{PolicyUpdate, WatchPoliciesRequest};
+use berth_proto::v1::PolicyUpdate;
 use tokio::task::JoinError;
 use tonic::Streaming;
 
@@ -23,12 +23,16 @@ impl Handler for PolicyHandler {
     const RESOURCE: Resource = Resource::Policies;
 
     async fn open(&self, client: &Client) -> Result<Streaming<PolicyUpdate>, Error> {
-        let node = self.0.identity.node.clone();
-        client.watch_policies(WatchPoliciesRequest { node }).await
+        let request = self.0.policy.watch_request(&self.0.identity.node);
+        client.watch_policies(request).await
     }
 
     fn is_synced(update: &PolicyUpdate) -> bool {
         update.synced
+    }
+
+    fn age_ms(update: &PolicyUpdate) -> Option<u64> {
+        update.age_ms
     }
 
     async fn apply(&self, updates: Vec<PolicyUpdate>) -> Result<(), JoinError> {

@@ -1,12 +1,13 @@
 //! Keeps the policy tables of the node and of its pods as the attachments and the policy state need them.
 
 mod filter;
+mod gaps;
 mod sandbox;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use berth_policy::NodeState;
-use berth_proto::v1::{PolicyPod, UnenforcedPod};
+use berth_proto::v1::{PodRules, PolicyPod, UnenforcedPod};
 use tracing::warn;
 
 use super::Node;
@@ -27,6 +28,8 @@ pub struct Filters {
     /// Kept open, because closing it waits for the kernel. One in a pod would keep the pod's namespace alive.
     nftables: Option<Nftables>,
     node: Filter,
+    /// The isolated pods whose table the last upkeep did not find as it was written.
+    unfiltered: Vec<PolicyPod>,
     /// By container id.
     pods: BTreeMap<String, SandboxFilter>,
 }
@@ -37,6 +40,16 @@ impl Node {
         let running = self.requests().filter_map(Request::policy_pod).collect();
         self.filters.policies.set(state, running);
         self.write_filters().and(self.forget_closed_starts())
+    }
+
+    /// The rules that the node has worked out by itself, and that the servers' state has not superseded yet.
+    pub fn local_rules(&self) -> &HashMap<PolicyPod, PodRules> {
+        self.filters.policies.local()
+    }
+
+    /// Replaces them. They reach the kernel with the next ADD, state or upkeep.
+    pub fn set_local_rules(&mut self, rules: HashMap<PolicyPod, PodRules>) {
+        self.filters.policies.set_local(rules);
     }
 
     /// Else these pods would be closed again whenever the node has no state, as when policies are switched off and on.
@@ -71,6 +84,7 @@ impl Node {
         for pod in self.filters.pods.values_mut() {
             pod.forget_if_changed()?;
         }
+        self.filters.unfiltered = self.find_unfiltered();
         self.write_filters()
     }
 
@@ -165,7 +179,11 @@ impl Node {
 
     /// While the agent knows less than the kernel may have, the last rules stay.
     pub(super) fn write_filters(&mut self) -> Result<(), Error> {
-        let mode = self.settings.policy.filter(|_| self.knows_all_rules());
+        let is_own = self.filters.node.is_taken_over() && !self.has_unrecorded;
+        let mode = self
+            .settings
+            .policy
+            .filter(|_| self.knows_all_rules() || is_own);
         let written = mode.map_or(Ok(()), |mode| self.write_all(mode, None));
         // Last: a request that the fast path no longer allows goes to nftables, and would stay there if that still passed it.
         written.and(self.write_fast_path())

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod naive;
+mod outage;
 mod random;
 mod rig;
 mod seeded;

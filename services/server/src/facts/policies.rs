@@ -7,6 +7,7 @@ use berth_policy::{Labels, Pod};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NetworkPolicyFact, NetworkPolicyMode};
 use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -17,6 +18,8 @@ type PolicyKey = (String, String);
 pub(super) struct Journal {
     wake: Arc<Notify>,
     clusters: HashMap<ClusterName, Names>,
+    /// The reader's result for the actors. It ends with the journal, because nobody would update it.
+    stale_peers: Option<Arc<HashSet<IpAddr>>>,
 }
 
 #[derive(Default)]
@@ -34,6 +37,8 @@ pub struct PolicyChanges {
     pub cluster: ClusterName,
     /// What it does not name does not exist.
     pub is_complete: bool,
+    /// The cluster has chosen not to enforce NetworkPolicies.
+    pub is_switched_off: bool,
     /// Also those without an address.
     pub pods: Vec<(PodKey, Option<Arc<PodFact>>)>,
     /// Each changed namespace's name and labels.
@@ -111,12 +116,41 @@ impl Facts {
             .keys()
             .map(|name| (name.clone(), whole()))
             .collect();
-        state.policy_journal = Some(Journal { wake, clusters });
+        state.policy_journal = Some(Journal {
+            wake,
+            clusters,
+            stale_peers: None,
+        });
     }
 
     /// From now on changes cost nothing.
     pub fn stop_policy_journal(&self) {
         self.state().policy_journal = None;
+    }
+
+    /// The addresses that some node still admits for a pod that has lost its rights, if there are any. They are handed out last.
+    pub fn stale_peers(&self) -> Option<Arc<HashSet<IpAddr>>> {
+        self.state().policy_journal.as_ref()?.stale_peers.clone()
+    }
+
+    /// Replaces [`Self::stale_peers`].
+    pub fn set_stale_peers(&self, addresses: HashSet<IpAddr>) {
+        if let Some(journal) = &mut self.state().policy_journal {
+            journal.stale_peers = (!addresses.is_empty()).then(|| Arc::new(addresses));
+        }
+    }
+
+    /// The age of each list that has its cluster's NetworkPolicies.
+    pub fn policy_ages_ms(&self) -> Vec<(ClusterName, u64)> {
+        let state = self.state();
+        let names = state
+            .clusters
+            .keys()
+            .filter(|name| state.policy_list(name).is_some());
+        let names = Vec::from_iter(names.cloned());
+        drop(state);
+        let with_age = |name| self.age_ms(&name).map(|age_ms| (name, age_ms));
+        names.into_iter().filter_map(with_age).collect()
     }
 
     /// What has changed since the last call. A source that does not report NetworkPolicies changes nothing.
@@ -226,6 +260,7 @@ impl List {
         PolicyChanges {
             cluster,
             is_complete,
+            is_switched_off: self.policy_mode == NetworkPolicyMode::Off,
             pods: select(&self.pods, names.pods, is_complete),
             namespaces: labelled.collect(),
             policies: select(&self.policies, names.policies, is_complete),

@@ -42,7 +42,11 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         let (caller, request) = taken(request)?;
         let node = name("node", &request.node, NodeName::said).map_err(Failure::from)?;
         own_node(&caller, &node)?;
-        let watcher = self.0.watch(&node).await?;
+        let node = node.to_string();
+        let watcher = self
+            .0
+            .watch(WatchPoliciesRequest { node, ..request })
+            .await?;
         let batches = stream::try_unfold((watcher, closing), |(mut watcher, mut closing)| async {
             let updates = tokio::select! {
                 updates = watcher.next() => updates,
@@ -110,6 +114,7 @@ fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
     PolicyReport {
         node: node.to_string(),
         mode: report.mode,
+        applied_serial: report.applied_serial,
         denials: report
             .denials
             .into_iter()

@@ -10,7 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A restored ledger lacks the pods that started after its backup, and a snapshot from it would end their connections. So nodes keep
-/// their rules while the nodes report, but no longer than this: a dead node must not freeze all policies.
+/// their rules while the nodes report, but no longer than this: a dead node must not freeze all policies. After that they
+/// get partial snapshots.
 const RECOVERY_HOLD_MS: u64 = 60_000;
 
 /// Changes cannot say what happened: the ledger must be read again.
@@ -30,6 +31,7 @@ pub(super) struct Models {
 pub(super) struct Addresses {
     revision: Revision,
     names: HashMap<NodeId, String>,
+    registered: HashSet<String>,
     /// By the node's name.
     pools: HashMap<String, NodePoolId>,
     exempt_pools: HashSet<NodePoolId>,
@@ -40,7 +42,9 @@ pub(super) struct Addresses {
 
 impl Models {
     pub fn of(&mut self, cluster: &ClusterName) -> &mut Model {
-        self.by_cluster.entry(cluster.clone()).or_default()
+        self.by_cluster
+            .entry(cluster.clone())
+            .or_insert_with(Model::tracking_removals)
     }
 
     pub fn announce_revision(&mut self, node: &str) {
@@ -104,6 +108,14 @@ impl Addresses {
     /// Whether the models are fit for a snapshot that must have this revision.
     pub fn is_complete(&self, revision: Revision, now: Instant) -> bool {
         self.revision >= revision && self.held_until.is_none_or(|until| now >= until)
+    }
+
+    pub fn is_recovering(&self) -> bool {
+        self.held_until.is_some()
+    }
+
+    pub fn has_node(&self, node: &str) -> bool {
+        self.registered.contains(node)
     }
 
     pub fn is_exempt(&self, node: &str) -> bool {
@@ -176,13 +188,14 @@ impl Addresses {
 
     /// Returns whether the node was or is in an exempt pool.
     fn set_node(&mut self, id: NodeId, row: Option<&Node>) -> bool {
-        let before = self
-            .names
-            .remove(&id)
-            .and_then(|name| self.pools.remove(&name));
+        let before = self.names.remove(&id).and_then(|name| {
+            self.registered.remove(&name);
+            self.pools.remove(&name)
+        });
         if let Some(row) = row {
             let name = row.name.small().to_string();
             self.pools.extend(row.pool.map(|pool| (name.clone(), pool)));
+            self.registered.insert(name.clone());
             self.names.insert(id, name);
         }
         let mut pools = before.into_iter().chain(row.and_then(|row| row.pool));

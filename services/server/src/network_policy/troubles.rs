@@ -1,8 +1,8 @@
 //! Says on each NetworkPolicy where it does not hold, and why.
 
-use super::NetworkPolicies;
 use super::enforcement::{Enforcement, Gap, NOT_ENFORCED, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
+use super::{NetworkPolicies, lock};
 use crate::facts::Facts;
 use crate::failure::Failure;
 use crate::troubles::Trouble;
@@ -20,6 +20,31 @@ const NO_NODE: &str = "no node enforces NetworkPolicies. Berth cannot enforce th
 impl NetworkPolicies {
     /// As of now, of this cluster; none = of all.
     pub async fn troubles(&self, cluster: Option<&ClusterName>) -> Result<Vec<Trouble>, Failure> {
+        let mut troubles = self.node_troubles();
+        troubles.extend(self.policy_troubles(cluster).await?);
+        Ok(troubles)
+    }
+
+    /// One for each node that admits a stranger, with the first such address.
+    fn node_troubles(&self) -> Vec<Trouble> {
+        let reuses = lock(&self.0.reuses);
+        let mut firsts = Vec::from_iter(reuses.iter());
+        firsts.dedup_by(|next, kept| next.node == kept.node);
+        let troubles = firsts.into_iter().map(|reuse| Trouble {
+            cluster: None,
+            kind: "Node".into(),
+            namespace: String::new(),
+            name: reuse.node.clone(),
+            reason: "StalePolicyPeer".into(),
+            message: reuse.to_string(),
+        });
+        troubles.collect()
+    }
+
+    async fn policy_troubles(
+        &self,
+        cluster: Option<&ClusterName>,
+    ) -> Result<Vec<Trouble>, Failure> {
         let facts = self.0.gate.facts().clone();
         let mut lists = facts.policy_lists();
         lists.retain(|list| {

@@ -1,5 +1,6 @@
 //! A node's warm addresses. ADDs use them first, and the actor refills them ahead of need.
 
+use crate::facts::Facts;
 use crate::term::LedgerView;
 use berth_domain::address::Family;
 use berth_domain::apply::ADDRESSES_MAX;
@@ -37,23 +38,45 @@ impl Warm {
         }
     }
 
-    /// A warm set, promised to the caller; none if there is no complete one.
+    /// A warm set, promised to the caller; none if there is no complete one. A stale peer comes last.
     pub fn take(
         &mut self,
         vswitch: VSwitchId,
         families: Families,
+        barred: Barred<'_>,
+        facts: &Facts,
     ) -> Option<(Option<EniId>, Vec<IpAddr>)> {
-        self.stock.take(vswitch, families)
+        self.take_unless_stale(vswitch, families, barred, facts)
+            .or_else(|| self.stock.take_beside(vswitch, families, barred))
     }
 
-    /// The same, but none of these.
-    pub fn take_beside(
+    /// The same, but none of [`Facts::stale_peers`].
+    pub fn take_unless_stale(
         &mut self,
         vswitch: VSwitchId,
         families: Families,
         barred: Barred<'_>,
+        facts: &Facts,
     ) -> Option<(Option<EniId>, Vec<IpAddr>)> {
-        self.stock.take_beside(vswitch, families, barred)
+        let mut passed = Vec::new();
+        let mut found = None;
+        while let Some((eni, set)) = self.stock.take_beside(vswitch, families, barred) {
+            let stale_peers = facts.stale_peers();
+            let is_stale = |address: &IpAddr| {
+                stale_peers
+                    .as_ref()
+                    .is_some_and(|all| all.contains(address))
+            };
+            if !set.iter().any(is_stale) {
+                found = Some((eni, set));
+                break;
+            }
+            let (stale, others): (Vec<_>, Vec<_>) = set.into_iter().partition(is_stale);
+            passed.extend(stale);
+            self.stock.give_back(&others);
+        }
+        self.stock.give_back(&passed);
+        found
     }
 
     /// What stands on the node's ENIs.

@@ -69,6 +69,7 @@ impl VSwitchActor {
         work: impl FnOnce(&mut VSwitchState, u64, &mut Vec<Out>),
     ) {
         let mut out = Vec::new();
+        self.state.set_stale_peers(self.term.facts.stale_peers());
         work(&mut self.state, context.now_ms(), &mut out);
         if let Some(free) = self.state.free_sets() {
             self.term.free.borrow_mut().insert(self.id, free);

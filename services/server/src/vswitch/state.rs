@@ -2,6 +2,7 @@
 //!
 //! Pure: time comes in with each call, and what is to be done goes out through [`Out`].
 
+mod deferred;
 mod ranges;
 mod serve;
 
@@ -19,6 +20,7 @@ use berth_domain::command::{Command, Proposal, Reclaim};
 use berth_domain::id::{NodeId, Revision};
 use berth_domain::outcome::{Answer, Refusal};
 use berth_domain::row::{AddressState, Change, NO_NODE, VSwitch};
+use deferred::Deferred;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -79,6 +81,7 @@ pub enum Tag {
 pub struct VSwitchState {
     row: Arc<VSwitch>,
     pool: Pool,
+    deferred: Deferred,
     /// What each node was promised and has neither taken nor given back.
     promised: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     clock: LedgerClock,
@@ -156,6 +159,7 @@ impl VSwitchState {
         Self {
             row,
             pool: Pool::Loading(Vec::new()),
+            deferred: Deferred::default(),
             promised: BTreeMap::new(),
             clock,
             queue: VecDeque::new(),
@@ -312,7 +316,7 @@ impl VSwitchState {
             Pool::Loading(kept) => kept.extend(changes),
             Pool::Ready(pool, seen) => feed::later(changes, *seen)
                 .iter()
-                .for_each(|change| pool.observe(change)),
+                .for_each(|change| self.deferred.observe(pool, change)),
         }
         for address in taken_back {
             self.keep_taken_back(address);
@@ -348,6 +352,7 @@ impl VSwitchState {
         let is_ready = matches!(self.pool, Pool::Ready(..));
         if is_ready {
             self.pool = Pool::Loading(Vec::new());
+            self.deferred.clear();
         }
         is_ready
     }
@@ -454,7 +459,7 @@ impl VSwitchState {
         let Pool::Ready(pool, _) = &self.pool else {
             return None;
         };
-        let sets = pool.available_sets(Families::of(&self.row));
+        let sets = self.deferred.free_sets(pool, Families::of(&self.row));
         Some(u64::try_from(sets).unwrap_or(u64::MAX))
     }
 

@@ -612,3 +612,24 @@ fn a_node_that_ended_waits_no_more() {
     let next = world.ask(OTHER, 1, Purpose::Pods, 10_000);
     assert_eq!(sets(next), all[..1]);
 }
+
+/// Promise: a stale peer never becomes warm. A pod gets one only after other nodes' warm addresses, and one that is no longer stale is
+/// ordinary again (control).
+#[test]
+fn stale_peers_come_after_warm_addresses() {
+    let mut world = World::new();
+    let stale = ["10.0.0.1", "10.0.0.2"].map(ip);
+    world
+        .state
+        .set_stale_peers(Some(std::sync::Arc::new(stale.into())));
+    world.stock(OTHER, &["10.0.0.6"]);
+    let warm = sets(world.ask(ONE, 6, Purpose::Later, 5_000));
+    assert_eq!(warm, ["10.0.0.3", "10.0.0.4", "10.0.0.5"].map(ip));
+    assert_eq!(world.state.free_sets(), Some(2));
+    let first = world.ask(ONE, 1, Purpose::Pods, 5_000);
+    world.settle();
+    assert_eq!(sets(first), [ip("10.0.0.6")]);
+    assert_eq!(sets(world.ask(ONE, 1, Purpose::Pods, 5_000)), stale[..1]);
+    world.state.set_stale_peers(None);
+    assert_eq!(sets(world.ask(ONE, 6, Purpose::Later, 5_000)), stale[1..]);
+}

@@ -23,6 +23,7 @@ mod metrics;
 mod multus;
 mod network;
 mod network_policy;
+mod network_policy_outage;
 mod network_policy_reports;
 mod network_problems;
 mod policies;

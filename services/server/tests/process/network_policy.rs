@@ -20,10 +20,28 @@ pub struct Node {
 
 impl Node {
     pub async fn watch(client: &Client, node: &str) -> Self {
-        let request = v1::WatchPoliciesRequest { node: node.into() };
+        let request = v1::WatchPoliciesRequest {
+            node: node.into(),
+            ..Default::default()
+        };
         Self {
             stream: client.watch_policies(request).await.expect("a stream"),
             state: NodeState::default(),
+            snapshots: 0,
+        }
+    }
+
+    /// A new stream of a node that has rules, and that never acknowledges.
+    pub async fn resume(client: &Client, node: &str, state: NodeState) -> Self {
+        let request = v1::WatchPoliciesRequest {
+            node: node.into(),
+            held: Some(state.held()),
+            acknowledges: true,
+        };
+        let stream = client.watch_policies(request).await.expect("a stream");
+        Self {
+            stream,
+            state,
             snapshots: 0,
         }
     }
@@ -44,7 +62,7 @@ impl Node {
         assert!(timeout(PATIENCE, reached).await.is_ok(), "{:?}", self.state);
     }
 
-    /// The first heartbeat comes after ten seconds.
+    /// The first heartbeat comes after a few seconds.
     async fn gets_nothing(&mut self) {
         assert_eq!(self.next().await, v1::PolicyUpdate::default());
     }

@@ -1,6 +1,7 @@
 //! NetworkPolicies, by real packets.
 
 mod life;
+mod outage;
 mod reports;
 pub mod verdicts;
 

@@ -1,9 +1,14 @@
 //! NetworkPolicies and the cluster's choice about them, from the API server to the servers.
 
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
 use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
+use prost::Message;
 
 use crate::world::{Api, releases};
 
@@ -190,4 +195,63 @@ async fn an_upgrade_waits_for_a_choice() {
     let _next = self::operator(&api, &sink);
     begun(&sink, true, NetworkPolicyMode::Audit).await;
     assert_eq!(recorded_mode(&api), "audit");
+}
+
+/// Promise: with the chart's rights and no operator, a node learns its own pods and their namespace's policies. It tells its agent
+/// nothing of other pods, and a failure never reads as "no policies".
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_looks_up_its_own_pods() {
+    let api = Api::start(&releases().pop().expect("one")).await;
+    let own = POD.replace("{name: db-0}", "{name: db-1, labels: {app: db}}");
+    api.apply(&format!("{POLICY}---{POD}---{own}  nodeName: worker-1"))
+        .expect("accepted");
+    let folder = tempfile::tempdir().expect("a folder");
+    let paths = [
+        "socket",
+        "tls-ca",
+        "tls-cert",
+        "tls-key",
+        "cni-bin-dir",
+        "cni-conf-dir",
+    ]
+    .map(|flag| format!("--{flag}={}", folder.path().join(flag).display()));
+    let mut flags = vec!["node", "--node=worker-1"];
+    flags.extend(paths.iter().map(String::as_str));
+    let (kubeconfig, sink) = (
+        api.kubeconfig_of("berth", "berth-agent"),
+        Sink::start().await,
+    );
+    let _node = Operator::start_with("node", &kubeconfig, sink.endpoint(), &flags);
+    let look_up = async |namespace: &str, name: &str| {
+        let connect = async || UnixStream::connect(folder.path().join("pods.sock")).ok();
+        let mut stream = until("it listens", connect).await;
+        let pod = PolicyPod {
+            namespace: namespace.into(),
+            name: name.into(),
+            uid: String::new(),
+        };
+        stream.write_all(&pod.encode_to_vec()).expect("sent");
+        stream.shutdown(Shutdown::Write).expect("connected");
+        let mut answer = Vec::new();
+        stream.read_to_end(&mut answer).expect("an answer");
+        PodLookup::decode_length_delimited(&answer[..]).expect("a lookup")
+    };
+    let found = look_up("shop", "db-1").await;
+    assert_eq!(found.policies, [expected_policy()], "{}", found.error);
+    assert_eq!(found.pod.expect("its own").labels["app"], "db");
+    for name in ["db-0", "absent"] {
+        let found = look_up("shop", name).await;
+        assert_eq!((found.policies.len(), found.pod), (1, None));
+    }
+    assert_eq!(look_up("default", "any").await, PodLookup::default());
+    assert!(look_up("shop", "no name").await.error.contains("not valid"));
+    api.kubectl("delete clusterrolebinding/berth-agent");
+    until("it is refused", async || {
+        look_up("shop", "db-1")
+            .await
+            .error
+            .contains("403")
+            .then_some(())
+    })
+    .await;
 }

@@ -6,7 +6,7 @@ use netlink_packet_core::NLM_F_DUMP;
 
 use super::rule::data;
 use super::transaction::SUBSYSTEM;
-use super::{Family, Nftables, TableId};
+use super::{Family, Nftables, Set, SetKind, Table, TableId};
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
 };
@@ -16,6 +16,9 @@ const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
 const GET_ELEMENTS: u16 = 13;
 const FORWARD_HOOK: [u8; 4] = 2u32.to_be_bytes();
+const DORMANT: u32 = 1;
+/// The kernel's time to list a set grows with the square of its size.
+const COUNTED_MAX: usize = 1_024;
 const DROP: [u8; 4] = [0; 4];
 
 /// A chain that sees forwarded packets.
@@ -50,6 +53,40 @@ impl Nftables {
             |_, found| (find_text(found, &[1])? == table.name).then_some(()),
         );
         Ok(!named?.is_empty())
+    }
+
+    /// Whether the kernel's table is active, and has as many rules, and as many elements in its maps and small sets.
+    pub fn is_intact(&mut self, table: &Table) -> bool {
+        let is_counted = |set: &&Set| {
+            set.kind == SetKind::Jumps
+                || set.kind == SetKind::Plain && set.elements.len() <= COUNTED_MAX
+        };
+        self.rule_count(&table.id) == table.rule_count()
+            && !self.is_dormant(&table.id)
+            && table.sets.iter().filter(is_counted).all(|set| {
+                self.element_count(&table.id, &set.name)
+                    .is_ok_and(|count| count == set.elements.len())
+            })
+    }
+
+    fn is_dormant(&mut self, table: &TableId) -> bool {
+        let flags = self.list(
+            (GET_TABLE, table.family as u8),
+            Attributes::new(),
+            |_, found| {
+                find_text(found, &[1]).filter(|name| *name == table.name)?;
+                Some(u32::from_be_bytes(find(found, &[2])?.try_into().ok()?))
+            },
+        );
+        flags.is_ok_and(|all| all.iter().any(|flags| flags & DORMANT != 0))
+    }
+
+    fn element_count(&mut self, table: &TableId, set: &str) -> io::Result<usize> {
+        let filter = Attributes::new().text(1, &table.name).text(2, set);
+        let counts = self.list((GET_ELEMENTS, table.family as u8), filter, |_, list| {
+            Some(attributes(find(list, &[3])?).count())
+        });
+        Ok(counts?.iter().sum())
     }
 
     /// Those of one chain, or of the whole table. Empty if it does not exist.

@@ -9,12 +9,23 @@ use crate::policy::denials::{Counters, Denials};
 pub struct Filter {
     /// None = an earlier run may have written it.
     written: Option<Table>,
+    is_taken_over: bool,
     counters: Counters,
 }
 
 impl Filter {
     pub fn is_written(&self) -> bool {
         self.written.is_some()
+    }
+
+    /// This run has written the table, or tried to. So it has no rules of an earlier run that must stay.
+    pub fn is_taken_over(&self) -> bool {
+        self.is_taken_over
+    }
+
+    /// Another program has changed the table, or the last write has failed.
+    pub fn is_lost(&self) -> bool {
+        self.is_taken_over && !self.is_written()
     }
 
     pub fn is(&self, table: &Table) -> bool {
@@ -28,6 +39,7 @@ impl Filter {
     }
 
     pub fn write(&mut self, nftables: &mut Nftables, wanted: Table) -> Result<(), Error> {
+        self.is_taken_over = true;
         if !self.has_rules() {
             self.counters = Counters::default();
         }
@@ -39,10 +51,9 @@ impl Filter {
         Ok(())
     }
 
-    /// After another program's flush, the next write replaces the table.
+    /// After another program's change, the next write replaces the table.
     pub fn forget_if_changed(&mut self, nftables: &mut Nftables) {
-        self.written
-            .take_if(|table| nftables.rule_count(&table.id) != table.rule_count());
+        self.written.take_if(|table| !nftables.is_intact(table));
     }
 
     pub fn read(&mut self, nftables: &mut Nftables, into: &mut Denials) -> Result<(), Error> {

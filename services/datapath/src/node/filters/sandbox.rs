@@ -39,6 +39,10 @@ impl SandboxFilter {
         self.attachment.netns_inode == attachment.netns_inode
     }
 
+    pub fn is_lost(&self) -> bool {
+        self.rules.is_lost()
+    }
+
     pub fn detour_link(&self) -> Option<String> {
         self.detour_link.clone()
     }

@@ -298,7 +298,7 @@ impl NodeState {
         };
         match (next, &asked.dry) {
             (Some(next), _) => {
-                let add = self.find(add, plan, next, out);
+                let add = self.find(add, plan, next, world, out);
                 self.put_front(key, add);
             }
             (None, dry) => {

@@ -86,7 +86,7 @@ impl NodeState {
         // What a pod had for itself on a trunk goes with its ENI.
         let mut closed = self.barred(world);
         closed.extend(self.unfit(None));
-        let addresses = self.take_warm(missing, vswitches, &closed);
+        let addresses = self.take_warm(missing, vswitches, &closed, world);
         if addresses.is_empty() {
             return;
         }
@@ -111,6 +111,7 @@ impl NodeState {
         mut missing: u32,
         vswitches: Vec<(VSwitchId, Families)>,
         enis: &[EniId],
+        world: World<'_>,
     ) -> Vec<IpAddr> {
         let barred = Barred {
             enis,
@@ -119,7 +120,9 @@ impl NodeState {
         let mut addresses = Vec::new();
         for (vswitch, families) in vswitches {
             while missing > 0
-                && let Some((_, set)) = self.warm.take_beside(vswitch, families, barred)
+                && let Some((_, set)) =
+                    self.warm
+                        .take_unless_stale(vswitch, families, barred, world.facts)
             {
                 addresses.extend(set);
                 missing -= 1;

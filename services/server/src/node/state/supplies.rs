@@ -42,7 +42,7 @@ impl NodeState {
         };
         for vswitch in &plan.candidates {
             let families = Families::of(vswitch);
-            if let Some((eni, set)) = self.warm.take_beside(vswitch.id, families, barred) {
+            if let Some((eni, set)) = self.warm.take(vswitch.id, families, barred, world.facts) {
                 let choice = chosen(&plan, vswitch, eni, set.clone(), Found::Warm(set));
                 return Some(self.propose_bind(add, choice, out));
             }

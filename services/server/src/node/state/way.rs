@@ -9,7 +9,7 @@ use crate::node::work::*;
 use crate::request;
 use crate::spans;
 use crate::term::message::without;
-use berth_domain::choose::Families;
+use berth_domain::choose::{Barred, Families};
 use berth_domain::command::{self, BindLent, Command, FactsVersion, Proof, Proposal};
 use berth_domain::id::{AttachmentKey, Reason};
 use std::sync::Arc;
@@ -81,7 +81,7 @@ impl NodeState {
             Decision::Find(plan) if self.node.pool.is_some() => {
                 self.find_on_enis(add, plan, world, out)
             }
-            Decision::Find(plan) => Some(self.find(add, plan, 0, out)),
+            Decision::Find(plan) => Some(self.find(add, plan, 0, world, out)),
             Decision::TakeOver(claim, at, generation) => {
                 self.take_over(add, (claim, at, generation), world, out)
             }
@@ -121,6 +121,7 @@ impl NodeState {
         mut add: Box<Add>,
         plan: Plan,
         candidate: usize,
+        world: World<'_>,
         out: &mut Vec<Out>,
     ) -> Box<Add> {
         let vswitch = Arc::clone(&plan.candidates[candidate]);
@@ -131,7 +132,9 @@ impl NodeState {
         }
         let ranges = add.ranges().cloned();
         if ranges.is_none()
-            && let Some((eni, set)) = self.warm.take(vswitch.id, families)
+            && let Some((eni, set)) =
+                self.warm
+                    .take(vswitch.id, families, Barred::default(), world.facts)
         {
             let choice = chosen(&plan, &vswitch, eni, set.clone(), Found::Warm(set));
             return self.propose_bind(add, choice, out);

@@ -7,8 +7,9 @@ use crate::term::message::{Grant, Purpose, sets};
 use berth_domain::choose::Families;
 use berth_domain::command::{Command, Expire};
 use berth_domain::id::{NodeId, Principal};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Whether waiting makes sense.
 pub(super) enum Relief {
@@ -19,6 +20,15 @@ pub(super) enum Relief {
 // === impl VSwitchState ===
 
 impl VSwitchState {
+    /// From now on these addresses go only to waiting pods, and only if no other one can be had at once.
+    pub fn set_stale_peers(&mut self, stale_peers: Option<Arc<HashSet<IpAddr>>>) {
+        let pool = match &mut self.pool {
+            Pool::Ready(pool, _) => Some(&mut **pool),
+            Pool::Loading(_) => None,
+        };
+        self.deferred.set_stale_peers(stale_peers, pool);
+    }
+
     /// Serves whoever can be served, in order; asks for relief for those who cannot; refuses the hopeless.
     pub(super) fn serve(&mut self, now_ms: u64, out: &mut Vec<Out>) {
         if matches!(self.pool, Pool::Loading(_)) {
@@ -65,6 +75,16 @@ impl VSwitchState {
             None => self.relieve(&waiting, pods, now_ms, out),
             Some(ranges) => self.relieve_within(ranges, waiting.give_up_at_ms, now_ms, out),
         };
+        // Cooled and warm addresses are one log entry away. No pod waits longer than that to avoid a stale peer.
+        let is_relief_near =
+            matches!(relief, Relief::Waits) && (self.expiring || !self.reclaiming.is_empty());
+        if !is_relief_near && let Pool::Ready(pool, _) = &mut self.pool {
+            let sets = self.deferred.take_any(pool, &waiting, now_ms);
+            if !sets.is_empty() {
+                self.grant(waiting, sets, out);
+                return None;
+            }
+        }
         match relief {
             Relief::Waits => Some(waiting),
             Relief::None(failure) => {
@@ -78,16 +98,12 @@ impl VSwitchState {
         let Pool::Ready(pool, _) = &mut self.pool else {
             return Vec::new();
         };
-        let ranges = waiting.ranges.as_deref();
-        let sets = pool.take_within(waiting.count, waiting.families, ranges, now_ms);
-        if !sets.is_empty() {
-            let promised = self.promised.entry(waiting.node()).or_default();
-            promised.extend(sets.iter().flatten());
-        }
-        sets
+        self.deferred.take_others(pool, waiting, now_ms)
     }
 
     fn grant(&mut self, waiting: Waiting, mut sets: Vec<Vec<IpAddr>>, out: &mut Vec<Out>) {
+        let promised = self.promised.entry(waiting.node()).or_default();
+        promised.extend(sets.iter().flatten());
         match waiting.who {
             Who::Node { reply, .. } => reply.answer(Grant { sets, dry: None }),
             Who::Claim(mut claiming) => {

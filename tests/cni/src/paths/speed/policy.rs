@@ -215,7 +215,12 @@ fn watch_as_other_nodes(kubernetes: &Kubernetes) -> ChangedAt {
         let (client, changed_at) = (kubernetes.client.clone(), Arc::clone(&changed_at));
         kubernetes.runtime.spawn(async move {
             let node = format!("node-{}", at + REAL_NODES + 1);
-            let updates = client.watch_policies(WatchPoliciesRequest { node }).await;
+            let updates = client
+                .watch_policies(WatchPoliciesRequest {
+                    node,
+                    ..Default::default()
+                })
+                .await;
             let (mut updates, mut has_rules) = (updates.expect("a stream"), false);
             while let Ok(Some(update)) = updates.message().await {
                 has_rules |= !update.pods.is_empty();

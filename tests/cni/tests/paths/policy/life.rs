@@ -13,7 +13,7 @@ use super::{guarded, reaches, until_cut_off};
 
 const STARTS_CLOSED: &str = "starts before its NetworkPolicy rules";
 
-fn assert_cut_off(from: &Running, to: &Running) {
+pub fn assert_cut_off(from: &Running, to: &Running) {
     let names = (&from.pod.name, &to.pod.name);
     assert!(is_cut_off(from, to, to.addresses[0]), "{names:?}");
 }

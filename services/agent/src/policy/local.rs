@@ -1,0 +1,101 @@
+//! Keeps the rules that the node has worked out by itself, until the servers send theirs.
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_datapath::Node;
+use berth_policy::local_rules;
+use berth_proto::v1::{PodRules, PolicyPod, PolicyUpdate};
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::Policy;
+use crate::agent::Agent;
+
+/// For closed pods that have had no answer yet.
+const RETRY_EVERY: Duration = Duration::from_secs(2);
+/// The others are looked up in one of so many rounds, because their labels and policies may change.
+const ROUNDS_PER_REFRESH: usize = 8;
+
+/// Never returns. It asks the API server nothing while the servers know all pods.
+pub async fn run(agent: Arc<Agent>) {
+    for round in (0..ROUNDS_PER_REFRESH).cycle() {
+        sleep(RETRY_EVERY).await;
+        let found = look_up(&agent, round == 0).await;
+        if (round == 0 || !found.is_empty()) && update(&agent, found).await {
+            super::change(&agent, Node::keep_up_filters).await;
+        }
+    }
+}
+
+async fn look_up(agent: &Agent, is_refresh: bool) -> HashMap<PolicyPod, PodRules> {
+    let pods = agent.kernel.links.with(move |node| {
+        if is_refresh {
+            return Ok(node.pods_awaiting_rules());
+        }
+        let mut closed = node.closed_pods();
+        closed.retain(|pod| !node.local_rules().contains_key(pod));
+        Ok(closed)
+    });
+    let mut found = HashMap::new();
+    for pod in pods.await.unwrap_or_default() {
+        let answer = agent.policy.lookup.ask(&pod).await;
+        // A deleted pod ends with the rules that it has.
+        if let Some(answer) = answer.filter(|one| one.pod.is_some() || one.policies.is_empty()) {
+            let rules = local_rules(&pod, answer);
+            found.insert(pod, rules);
+        }
+    }
+    found
+}
+
+/// For a pod whose ADD will write the filters.
+pub(super) async fn add(agent: &Arc<Agent>, pod: PolicyPod, rules: PodRules) {
+    update(agent, HashMap::from([(pod, rules)])).await;
+}
+
+/// Also drops the rules of pods that have ended. Returns whether anything has changed.
+async fn update(agent: &Arc<Agent>, found: HashMap<PolicyPod, PodRules>) -> bool {
+    let shared = Arc::clone(agent);
+    let changed = agent.kernel.links.with(move |node| {
+        let mut living: HashSet<_> = node.pods_awaiting_rules().into_iter().collect();
+        living.extend(
+            shared
+                .pods
+                .attachments()
+                .iter()
+                .filter_map(|(_, one)| super::pod(one.pod.as_ref())),
+        );
+        let mut all = node.local_rules().clone();
+        all.retain(|pod, _| living.contains(pod));
+        all.extend(found);
+        let is_changed = all != *node.local_rules();
+        if is_changed {
+            node.set_local_rules(all);
+            save(&shared.policy, node);
+        }
+        Ok(is_changed)
+    });
+    changed.await.unwrap_or(true)
+}
+
+pub(super) async fn restore(agent: &Arc<Agent>) {
+    if let Some(saved) = super::read_update(&agent.policy.local_file) {
+        let with_pod = |rules: PodRules| Some((rules.pod.clone()?, rules));
+        update(agent, saved.pods.into_iter().filter_map(with_pod).collect()).await;
+    }
+}
+
+pub(super) fn save(policy: &Policy, node: &Node) {
+    let update = PolicyUpdate {
+        pods: node.local_rules().values().cloned().collect(),
+        ..PolicyUpdate::default()
+    };
+    if let Err(reason) = super::save(&policy.local_file, &update) {
+        warn!(%reason, file = %policy.local_file.display(), "cannot save the NetworkPolicy rules of new pods; if the agent restarts, \
+            it must look them up again. Check the disk that holds --state-dir");
+        drop(fs::remove_file(&policy.local_file));
+    }
+}

@@ -1,0 +1,87 @@
+//! Gets a pod's rules before it gets its link: from the servers, or else from the API server.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use berth_policy::{NodeState, local_rules};
+use berth_proto::v1::{PodRules, PolicyPod};
+use tokio::time::timeout;
+use tracing::info;
+
+use super::{Policy, local};
+use crate::agent::Agent;
+
+/// The stream normally takes a few milliseconds.
+const RULES_WITHIN: Duration = Duration::from_secs(1);
+
+/// Returns when the data path has the best rules that there are. Without any, the pod starts closed if its namespace has a policy.
+pub async fn wait_for_rules(agent: &Arc<Agent>, pod: &PolicyPod, generation: u64) {
+    let policy = &agent.policy;
+    if policy.mode.is_none() || policy.state_is(|state| state.settings.exempt) {
+        return;
+    }
+    // The operator watches pods and policies separately, so only the API server can say that a namespace has no policy yet.
+    let local = match policy
+        .state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some())
+    {
+        true => None,
+        false => policy
+            .lookup
+            .ask(pod)
+            .await
+            .map(|answer| local_rules(pod, answer)),
+    };
+    let is_open = local
+        .as_ref()
+        .is_some_and(|rules| rules.ingress.is_none() && rules.egress.is_none());
+    let has_no_policies = policy.state_is(|state| !state.has_policies());
+    if is_open && has_no_policies {
+        return;
+    }
+    let can_do_without = local.is_some() || has_no_policies;
+    let skips_wait =
+        agent.session.is_alone() || can_do_without && policy.is_late.load(Ordering::Relaxed);
+    if !skips_wait
+        && policy
+            .wait_for_stream(pod, generation, local.as_ref())
+            .await
+    {
+        return;
+    }
+    if !is_open && (local.is_some() || !has_no_policies) {
+        info!(
+            "pod {}/{} starts before its NetworkPolicy rules have reached this node; until they do, its traffic may be denied",
+            pod.namespace, pod.name
+        );
+    }
+    if let Some(rules) = local {
+        local::add(agent, pod.clone(), rules).await;
+    }
+}
+
+impl Policy {
+    fn state_is(&self, holds: impl FnOnce(&NodeState) -> bool) -> bool {
+        self.applied.borrow().as_ref().is_some_and(holds)
+    }
+
+    /// Whether the kernel gets the pod's rules in time, and its addresses in this node's peer sets.
+    async fn wait_for_stream(
+        &self,
+        pod: &PolicyPod,
+        generation: u64,
+        local: Option<&PodRules>,
+    ) -> bool {
+        let is_ready = |state: &NodeState| {
+            self.is_current.load(Ordering::Relaxed)
+                && state.rules_of(pod).is_some()
+                && local.is_none_or(|local| state.supersedes(local))
+                && (state.revision >= generation || !state.has_policies())
+        };
+        let mut applied = self.applied.subscribe();
+        let ready = applied.wait_for(|state| state.as_ref().is_some_and(is_ready));
+        let is_in_time = timeout(RULES_WITHIN, ready).await.is_ok();
+        self.is_late.store(!is_in_time, Ordering::Relaxed);
+        is_in_time
+    }
+}

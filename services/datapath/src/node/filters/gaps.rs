@@ -1,0 +1,47 @@
+//! The pods that the node does not filter as their policies say.
+
+use berth_proto::v1::PolicyPod;
+
+use super::sandbox::SandboxFilter;
+use crate::{Attachment, Node};
+
+impl Node {
+    /// The running pods whose rules the servers have yet to send.
+    pub fn pods_awaiting_rules(&self) -> Vec<PolicyPod> {
+        self.pods_where(|pod, one| self.filters.policies.awaits_rules(pod, one.starts_closed))
+    }
+
+    /// Those of them that may be denied what their policies allow.
+    pub fn closed_pods(&self) -> Vec<PolicyPod> {
+        let policies = &self.filters.policies;
+        self.pods_where(|pod, one| {
+            policies.awaits_rules(pod, one.starts_closed)
+                && policies.is_closed(pod, one.starts_closed)
+        })
+    }
+
+    /// The isolated pods whose filter [`Self::keep_up_filters`] last found missing or changed, before it wrote the filter again.
+    pub fn unfiltered_pods(&self) -> &[PolicyPod] {
+        &self.filters.unfiltered
+    }
+
+    pub(super) fn find_unfiltered(&self) -> Vec<PolicyPod> {
+        let filters = &self.filters;
+        self.pods_where(|pod, one| {
+            let sandbox = filters.pods.get(&one.request.owner.container_id);
+            let is_lost = filters.node.is_lost() || sandbox.is_some_and(SandboxFilter::is_lost);
+            is_lost && !filters.policies.isolation(pod, one.starts_closed).is_open()
+        })
+    }
+
+    /// By namespace and name, and each once.
+    fn pods_where(&self, holds: impl Fn(&PolicyPod, &Attachment) -> bool) -> Vec<PolicyPod> {
+        let pod_of = |one: &Attachment| one.request.policy_pod().filter(|pod| holds(pod, one));
+        let mut pods = Vec::from_iter(self.attachments().filter_map(pod_of));
+        pods.sort_by(|one, other| {
+            (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name))
+        });
+        pods.dedup();
+        pods
+    }
+}

@@ -1,0 +1,142 @@
+//! Tells the agent a pod's labels and its namespace's NetworkPolicies, so that a new pod does not depend on the operator.
+//!
+//! Each answer is a consistent read. A watch could be late, and would need the right to list all pods.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use berth_proto::v1::facts_report::Report;
+use berth_proto::v1::{NetworkPolicyFact, PodFact, PodLookup, PolicyPod};
+use kube::Client;
+use kube::api::{GetParams, ListParams};
+use kube::core::Request;
+use prost::Message;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::Node;
+use crate::failure::{Failure, NOT_FOUND, within};
+use crate::objects::{NetworkPolicy, Object, Pod};
+use crate::pauses::Pauses;
+use crate::{chain, cluster};
+
+/// See `PodLookup` in network_policy.proto.
+const SOCKET: &str = "pods.sock";
+const OWNER_ONLY: u32 = 0o600;
+const REQUEST_BYTES_MAX: u64 = 4_096;
+
+#[derive(Deserialize)]
+struct PolicyList {
+    /// Go writes an empty list as null.
+    items: Option<Vec<NetworkPolicy>>,
+}
+
+pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
+    let mut pauses = Pauses::new();
+    loop {
+        let began = Instant::now();
+        let Err(failure) = listen(node, kubeconfig)
+            .await
+            .map_err(|error| chain(&*error));
+        warn!(
+            failure,
+            "cannot look pods up for berth-agent; check that the folder of --socket is writable. Trying again"
+        );
+        sleep(pauses.after(began.elapsed())).await;
+    }
+}
+
+async fn listen(node: &Node, kubeconfig: Option<&Path>) -> Result<Infallible, Box<dyn Error>> {
+    let kubernetes = cluster::client(kubeconfig).await?;
+    let path = node.socket.with_file_name(SOCKET);
+    // An earlier run's. If it stays, the bind fails and says why.
+    drop(fs::remove_file(&path));
+    let listener = UnixListener::bind(&path)?;
+    fs::set_permissions(&path, Permissions::from_mode(OWNER_ONLY))?;
+    loop {
+        let (stream, _) = listener.accept().await?;
+        tokio::spawn(answer(stream, kubernetes.clone(), node.name.clone()));
+    }
+}
+
+/// The agent logs what fails.
+async fn answer(mut stream: UnixStream, kubernetes: Client, node: String) -> std::io::Result<()> {
+    let mut request = Vec::new();
+    (&mut stream)
+        .take(REQUEST_BYTES_MAX)
+        .read_to_end(&mut request)
+        .await?;
+    let pod = PolicyPod::decode(&request[..]).ok();
+    let found = match pod.filter(|pod| is_name(&pod.namespace) && is_name(&pod.name)) {
+        Some(pod) => look_up(&kubernetes, &pod, &node)
+            .await
+            .map_err(|failure| chain(&failure)),
+        None => Err("the pod's namespace or name is not valid in Kubernetes".to_owned()),
+    };
+    let answer = found.unwrap_or_else(|error| PodLookup {
+        error,
+        ..PodLookup::default()
+    });
+    stream
+        .write_all(&answer.encode_length_delimited_to_vec())
+        .await
+}
+
+/// It becomes part of a URL.
+fn is_name(text: &str) -> bool {
+    text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|one| one.is_ascii_alphanumeric() || "-.".contains(one))
+}
+
+async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<PodLookup, Failure> {
+    let mut found = PodLookup {
+        policies: list_policies(kubernetes, &pod.namespace).await?,
+        ..PodLookup::default()
+    };
+    if !found.policies.is_empty() {
+        found.pod = get_pod(kubernetes, pod)
+            .await?
+            .filter(|fact| fact.node == node);
+    }
+    Ok(found)
+}
+
+async fn list_policies(
+    kubernetes: &Client,
+    namespace: &str,
+) -> Result<Vec<NetworkPolicyFact>, Failure> {
+    let path = format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies");
+    let request = Request::new(path)
+        .list(&ListParams::default())
+        .map_err(kube::Error::BuildRequest)?;
+    let list: PolicyList = within(kubernetes.request(request)).await?;
+    let facts = list
+        .items
+        .into_iter()
+        .flatten()
+        .filter_map(|policy| match policy.fact() {
+            Report::NetworkPolicy(fact) => Some(fact),
+            _ => None,
+        });
+    Ok(facts.collect())
+}
+
+async fn get_pod(kubernetes: &Client, pod: &PolicyPod) -> Result<Option<PodFact>, Failure> {
+    let path = format!("/api/v1/namespaces/{}/pods", pod.namespace);
+    let request = Request::new(path)
+        .get(&pod.name, &GetParams::default())
+        .map_err(kube::Error::BuildRequest)?;
+    match within(kubernetes.request(request)).await.map(Pod::fact) {
+        Ok(Report::Pod(fact)) => Ok(Some(fact)),
+        Err(failure) if !failure.is(NOT_FOUND) => Err(failure),
+        _ => Ok(None),
+    }
+}

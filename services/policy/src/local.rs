@@ -1,0 +1,40 @@
+//! The rules that a node works out by itself, for a pod that the leader does not know yet.
+
+use std::sync::Arc;
+
+use berth_proto::v1::{PodFact, PodLookup, PodRules, PolicyPod};
+
+use crate::pod::Pod;
+use crate::policy::{Direction, Policy};
+use crate::rules::Selection;
+use crate::sets::SetKey;
+
+/// The rules that the leader would send. They may name sets that the node lacks, which match nothing.
+///
+/// If the lookup has not found this very pod, it is closed in each direction for which its namespace has a policy.
+pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodRules {
+    let policies = Vec::from_iter(lookup.policies.iter().map(Policy::new));
+    let is_same = |fact: &PodFact| pod.uid.is_empty() || fact.uid == pod.uid;
+    let found = lookup.pod.filter(is_same).map(|fact| Pod {
+        namespace: fact.namespace,
+        name: fact.name,
+        uid: fact.uid,
+        node: fact.node,
+        labels: Arc::new(fact.labels.into_iter().collect()),
+        ports: fact.ports,
+        unconfined: fact.unconfined,
+    });
+    let [ingress, egress] = Direction::ALL.map(|direction| match &found {
+        Some(found) => Selection::new(&policies, found, direction).compile(SetKey::usual_id),
+        None => {
+            let is_restricted = policies.iter().any(|one| one.restricts(direction));
+            is_restricted.then(Default::default)
+        }
+    });
+    PodRules {
+        pod: Some(pod.clone()),
+        ingress,
+        egress,
+        unconfined: found.map(|one| one.unconfined).unwrap_or_default(),
+    }
+}

@@ -1,0 +1,221 @@
+//! Addresses that have lost their rights, but that some node still admits, because it is cut off or its agent does not run. Pure.
+//!
+//! Removals and updates take their serials from one counter. A node admits a removed address until it acknowledges a later update.
+
+mod takeover;
+mod view;
+
+use berth_domain::id::ClusterName;
+use berth_policy::{Binding, Removal, WatcherId};
+use berth_proto::v1::{HeldPeers, PolicyUpdate};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::time::Duration;
+use tokio::time::Instant;
+use view::View;
+
+/// An agent reports every two seconds if it has news.
+const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(4);
+
+#[derive(Default)]
+pub(super) struct StalePeers {
+    /// 0 until [`Self::take_over`].
+    serial: u64,
+    nodes: BTreeMap<String, View>,
+    /// Those whose cluster is not known.
+    unplaced: BTreeSet<String>,
+    entries: Vec<Entry>,
+    is_changed: bool,
+}
+
+struct Entry {
+    address: IpAddr,
+    /// None = any set that an earlier leader has sent.
+    set: Option<(ClusterName, u64)>,
+    /// Whose rights the address had; the default = unknown.
+    holder: Binding,
+    serial: u64,
+    removed_at: Instant,
+    /// A node that admitted it at the last review. Asking that one first spares a search.
+    node: String,
+}
+
+/// A pod has an address that a node still admits for its former holder.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Reuse {
+    pub node: String,
+    pub address: IpAddr,
+    /// "NAMESPACE/NAME"
+    pub pod: String,
+}
+
+impl StalePeers {
+    /// A node's newest stream speaks for it. `revision` is the ledger's.
+    pub fn opened(&mut self, node: &str, id: WatcherId, held: Option<&HeldPeers>, revision: u64) {
+        let view = self.view(node);
+        view.stream = Some(id);
+        if let Some(held) = held {
+            view.set_held(held, revision);
+        }
+    }
+
+    pub fn closed(&mut self, node: &str, id: WatcherId) {
+        if let Some(view) = self.nodes.get_mut(node) {
+            view.stream.take_if(|stream| *stream == id);
+        }
+    }
+
+    /// With these updates the stream has all removals so far. Returns the serial that the node is to acknowledge, or 0.
+    pub fn sent(
+        &mut self,
+        node: &str,
+        id: WatcherId,
+        updates: &[PolicyUpdate],
+        now: Instant,
+    ) -> u64 {
+        let view = self.nodes.get_mut(node).filter(|_| self.serial > 0);
+        let Some(view) = view.filter(|view| view.stream == Some(id)) else {
+            return 0;
+        };
+        self.serial += 1;
+        view.sent(self.serial, updates, now)
+    }
+
+    pub fn acknowledged(&mut self, node: &str, serial: u64, now: Instant) {
+        if let Some(view) = self.nodes.get_mut(node) {
+            view.acknowledged(serial, now);
+        }
+    }
+
+    pub fn set_cluster(&mut self, node: &str, cluster: &ClusterName) {
+        self.view(node).cluster = Some(cluster.clone());
+        self.unplaced.remove(node);
+    }
+
+    pub fn removed(&mut self, cluster: &ClusterName, removal: Removal, now: Instant) {
+        let set = Some((cluster.clone(), removal.set));
+        self.add(removal.address, set, removal.holder, now);
+    }
+
+    /// For the nodes whose sets are an earlier leader's.
+    pub fn released(&mut self, address: IpAddr, holder: Binding, now: Instant) {
+        self.add(address, None, holder, now);
+    }
+
+    /// False if the node certainly does not have this address from an earlier stream.
+    pub fn may_hold(&self, node: &str, address: IpAddr) -> bool {
+        self.nodes
+            .get(node)
+            .is_none_or(|view| view.may_hold(address))
+    }
+
+    pub fn has_set(&self, cluster: &ClusterName, id: u64) -> bool {
+        self.nodes.values().any(|view| view.has_set(cluster, id))
+    }
+
+    pub fn has_nodes(&self) -> bool {
+        !self.nodes.is_empty()
+    }
+
+    pub fn entries_len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Forgets the nodes without a stream that have no peers, or do not filter any more.
+    pub fn retain_nodes(&mut self, filters: impl Fn(&str, Option<&ClusterName>) -> bool) {
+        self.nodes.retain(|node, view| {
+            view.stream.is_some() || view.has_peers() && filters(node, view.cluster.as_ref())
+        });
+        self.unplaced.retain(|node| self.nodes.contains_key(node));
+    }
+
+    /// Forgets what no node admits any more. Returns the remaining addresses, if they may have changed.
+    pub fn review(&mut self) -> Option<HashSet<IpAddr>> {
+        let with_peers = Vec::from_iter(self.nodes.iter().filter(|(_, view)| view.has_peers()));
+        let with_older_sets = with_peers.iter().filter(|(_, view)| view.has_older_sets());
+        let with_older_sets = Vec::from_iter(with_older_sets.copied());
+        let before = self.entries.len();
+        self.entries.retain_mut(|entry| {
+            if self
+                .nodes
+                .get(&entry.node)
+                .is_some_and(|view| view.admits(entry))
+            {
+                return true;
+            }
+            let candidates = match entry.set {
+                Some(_) => &with_peers,
+                None => &with_older_sets,
+            };
+            let Some((node, _)) = candidates.iter().find(|(_, view)| view.admits(entry)) else {
+                return false;
+            };
+            entry.node.clone_from(node);
+            true
+        });
+        let is_changed = std::mem::take(&mut self.is_changed) || self.entries.len() != before;
+        is_changed.then(|| self.entries.iter().map(|entry| entry.address).collect())
+    }
+
+    /// As of the last review. A connected node gets time to acknowledge, and a pod that has its own address again is no stranger.
+    pub fn reuses<'a>(
+        &self,
+        holder_of: impl Fn(IpAddr) -> Option<&'a Binding>,
+        now: Instant,
+    ) -> impl Iterator<Item = Reuse> {
+        self.entries.iter().filter_map(move |entry| {
+            let (former, holder) = (&entry.holder, holder_of(entry.address)?);
+            let is_stranger = holder.name != former.name || holder.namespace != former.namespace;
+            let is_cut_off = entry.set.is_some() && self.nodes.get(&entry.node)?.stream.is_none();
+            let is_late = is_cut_off || now >= entry.removed_at + ACKNOWLEDGED_WITHIN;
+            (is_stranger && is_late).then(|| Reuse {
+                node: entry.node.clone(),
+                address: entry.address,
+                pod: format!("{}/{}", holder.namespace, holder.name),
+            })
+        })
+    }
+
+    fn view(&mut self, node: &str) -> &mut View {
+        let new = || {
+            self.unplaced.insert(node.to_owned());
+            View::new(self.serial)
+        };
+        self.nodes.entry(node.to_owned()).or_insert_with(new)
+    }
+
+    fn add(
+        &mut self,
+        address: IpAddr,
+        set: Option<(ClusterName, u64)>,
+        holder: Binding,
+        now: Instant,
+    ) {
+        if !self.has_taken_over() {
+            return;
+        }
+        self.serial += 1;
+        self.is_changed = true;
+        self.entries.push(Entry {
+            address,
+            set,
+            holder,
+            serial: self.serial,
+            removed_at: now,
+            node: String::new(),
+        });
+    }
+}
+
+impl fmt::Display for Reuse {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, address, pod } = self;
+        write!(
+            formatter,
+            "address {address} went to pod {pod}, but node {node} may still admit it with the NetworkPolicy rights of its former \
+             holder, because that node is not taking updates. Reconnect or restart berth-agent there, or remove the node if it is \
+             gone; a larger subnet avoids such reuse"
+        )
+    }
+}

@@ -1,0 +1,135 @@
+//! Free addresses that are handed out last, because a node still admits them with their former holders' NetworkPolicy rights.
+//!
+//! They are set aside as promises when their turn comes. So each is passed over once, however many ADDs follow.
+
+use super::Waiting;
+use berth_domain::address::Family;
+use berth_domain::choose::{Families, VSwitchPool};
+use berth_domain::row::Change;
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct Deferred {
+    stale_peers: Option<Arc<HashSet<IpAddr>>>,
+    /// For each family, by place: the longest free first.
+    queues: [BTreeMap<u64, IpAddr>; 2],
+    places: BTreeMap<IpAddr, u64>,
+    last_place: u64,
+}
+
+impl Deferred {
+    /// Gives the pool back what is not among them.
+    pub fn set_stale_peers(
+        &mut self,
+        stale_peers: Option<Arc<HashSet<IpAddr>>>,
+        pool: Option<&mut VSwitchPool>,
+    ) {
+        if stale_peers.as_ref().map(Arc::as_ptr) == self.stale_peers.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        self.stale_peers = stale_peers;
+        let cleared = Vec::from_iter(
+            self.places
+                .keys()
+                .copied()
+                .filter(|one| !self.is_stale(one)),
+        );
+        cleared.iter().for_each(|address| self.forget(*address));
+        if let Some(pool) = pool {
+            pool.give_back(&cleared);
+        }
+    }
+
+    /// Gives the pool an applied change. A pod may have asked for a deferred address by name.
+    pub fn observe(&mut self, pool: &mut VSwitchPool, change: &Change) {
+        pool.observe(change);
+        if let Change::Address { address, .. } = change {
+            self.forget(*address);
+        }
+    }
+
+    fn forget(&mut self, address: IpAddr) {
+        if let Some(place) = self.places.remove(&address) {
+            self.queues[Family::counted(address) as usize].remove(&place);
+        }
+    }
+
+    /// The pool is gone, with its promises.
+    pub fn clear(&mut self) {
+        (self.queues, self.places) = Default::default();
+    }
+
+    /// The pool's, together with the deferred ones.
+    pub fn free_sets(&self, pool: &VSwitchPool, families: Families) -> u128 {
+        let free = |family| pool.available(family) + self.queues[family as usize].len() as u128;
+        families.iter().map(free).min().unwrap_or(0)
+    }
+
+    /// Address sets without a stale peer.
+    pub fn take_others(
+        &mut self,
+        pool: &mut VSwitchPool,
+        waiting: &Waiting,
+        now_ms: u64,
+    ) -> Vec<Vec<IpAddr>> {
+        if self.stale_peers.is_none() {
+            return pool.take_within(
+                waiting.count,
+                waiting.families,
+                waiting.ranges.as_deref(),
+                now_ms,
+            );
+        }
+        let mut take = |pool: &mut VSwitchPool| loop {
+            let set = pool
+                .take_within(1, waiting.families, waiting.ranges.as_deref(), now_ms)
+                .pop()?;
+            if !set.iter().any(|address| self.is_stale(address)) {
+                return Some(set);
+            }
+            for address in set {
+                match self.is_stale(&address) {
+                    true => self.set_aside(address),
+                    false => pool.give_back(&[address]),
+                }
+            }
+        };
+        (0..waiting.count).map_while(|_| take(pool)).collect()
+    }
+
+    /// Address sets that have a stale peer in each family that has nothing else.
+    pub fn take_any(
+        &mut self,
+        pool: &mut VSwitchPool,
+        waiting: &Waiting,
+        now_ms: u64,
+    ) -> Vec<Vec<IpAddr>> {
+        let ranges = waiting.ranges.as_deref();
+        let fits = |address: &IpAddr| {
+            ranges.is_none_or(|all| all.iter().any(|one| one.contains(*address)))
+        };
+        for family in waiting.families.iter() {
+            if ranges.is_some() || pool.available(family) == 0 {
+                let fitting = self.queues[family as usize].values().copied().filter(fits);
+                let oldest = Vec::from_iter(fitting.take(waiting.count as usize));
+                oldest.iter().for_each(|address| self.forget(*address));
+                pool.give_back(&oldest);
+            }
+        }
+        pool.take_within(waiting.count, waiting.families, ranges, now_ms)
+    }
+
+    fn is_stale(&self, address: &IpAddr) -> bool {
+        self.stale_peers
+            .as_ref()
+            .is_some_and(|all| all.contains(address))
+    }
+
+    fn set_aside(&mut self, address: IpAddr) {
+        self.last_place += 1;
+        self.places.insert(address, self.last_place);
+        self.queues[Family::counted(address) as usize].insert(self.last_place, address);
+    }
+}
