@@ -8,7 +8,7 @@ use std::time::Duration;
 use berth_proto::v1::{AddressScan, SeenAddress, SeenAddressKind as Kind};
 use prost::Message;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::inventory::{self, Inventory};
 use super::{namespaces, record};
@@ -23,7 +23,7 @@ const AGE_MAX_MS: u64 = 2_500;
 /// The servers refuse a renewal of more than 64 KiB, and the session would end.
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
 /// After that, a network's first ADD goes on without the comparison.
-const COMPARED_WITHIN: Duration = Duration::from_secs(3);
+const COMPARED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Renewals and ordinary ADDs never wait for a scan.
 #[derive(Debug, Default)]
@@ -85,26 +85,34 @@ pub async fn run(agent: Arc<Agent>) {
 
 /// Before a network's first ADD: another IPAM may have served it until just now, so the leader must know what is here.
 pub async fn before_add(agent: &Arc<Agent>, network: &str, deadline: Instant) {
+    if lock(&agent.pods.scanner.networks).contains(network) {
+        return;
+    }
+    // On an overloaded node the scan itself can take longer than the ADD has. It then ends in the background.
+    let patience = COMPARED_WITHIN.min(deadline.duration_since(Instant::now()) / 3);
+    let compared = tokio::spawn(compare_now(Arc::clone(agent), network.to_owned()));
+    drop(timeout(patience, compared).await);
+}
+
+async fn compare_now(agent: Arc<Agent>, network: String) {
     let scanner = &agent.pods.scanner;
-    let is_known = || lock(&scanner.networks).contains(network);
-    if is_known() {
-        return;
-    }
     let _turn = scanner.first_add.lock().await;
-    if is_known() || agent.session.is_alone() {
+    let is_known = lock(&scanner.networks).contains(&network);
+    if is_known || agent.session.is_alone() {
         return;
     }
-    let shared = Arc::clone(agent);
-    if spawn_blocking(move || unrecorded(&shared).is_some_and(|found| !found.is_empty()))
-        .await
-        .unwrap_or(false)
-    {
+    let shared = Arc::clone(&agent);
+    let has_foreign =
+        spawn_blocking(move || unrecorded(&shared).is_some_and(|found| !found.is_empty()));
+    if has_foreign.await.unwrap_or(false) {
         lock(&scanner.latest).scan.is_urgent = true;
-        let patience = COMPARED_WITHIN.min(deadline.duration_since(Instant::now()) / 3);
-        agent.session.renewed_by(Instant::now() + patience).await;
+        agent
+            .session
+            .renewed_by(Instant::now() + COMPARED_WITHIN)
+            .await;
         lock(&scanner.latest).scan.is_urgent = false;
     }
-    lock(&scanner.networks).insert(network.to_owned());
+    lock(&scanner.networks).insert(network);
 }
 
 /// The addresses in the node's containers that the agent has no allocation for, read now; none = it cannot tell. Blocks.
