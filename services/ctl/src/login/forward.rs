@@ -14,6 +14,8 @@ use crate::kubectl::Kubectl;
 const PORT: &str = ":7400";
 /// A server whose node does not answer must not hold up the others.
 const OPEN_WITHIN: Duration = Duration::from_secs(5);
+/// On a busy machine, even the first tunnel can take longer than that.
+const FIRST_OPEN_WITHIN: Duration = Duration::from_secs(30);
 
 /// Open for as long as the value lives.
 #[derive(Debug)]
@@ -59,13 +61,14 @@ impl Forwards {
             });
         }
         drop(tell);
-        let until = Instant::now() + OPEN_WITHIN;
+        let mut until = Instant::now() + FIRST_OPEN_WITHIN;
         while forwards.tunnels.len() < servers.len() {
             let left = until.saturating_duration_since(Instant::now());
             match told.recv_timeout(left) {
                 Ok((endpoint, here)) => forwards.tunnels.insert(endpoint, here),
                 Err(_) => break,
             };
+            until = until.min(Instant::now() + OPEN_WITHIN);
         }
         if forwards.tunnels.is_empty() {
             return Err(Error::NothingFound {

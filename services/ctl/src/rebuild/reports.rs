@@ -32,28 +32,24 @@ pub async fn wait(
         lives: LOGIN_FOR,
     };
     login.run().await?;
-    let forwards = Forwards::through(&servers.kubectl, &servers.namespace)?;
-    let connection = Connection {
-        endpoints: forwards.tunnels.keys().cloned().collect(),
-        tunnels: forwards.tunnels.clone(),
-        tls_ca: None,
-        tls_cert: None,
-        tls_key: None,
-        ..connection.clone()
-    };
-    let session = Session::open(&connection, Format::Table)?;
-    let client = session.client();
+    let mut tunnelled = connect(servers, connection)?;
     note("waiting for the nodes to report their pods");
     let began = Instant::now();
     let (mut state, is_more_to_come) = loop {
         let is_late = began.elapsed() > servers.timeout;
-        match look(servers, client).await {
+        match look(servers, tunnelled.session.client()).await {
             Ok((state, is_more_to_come)) if is_late || !is_more_to_come => {
                 break (state, is_more_to_come);
             }
             Ok(_) => {}
             Err(error) if is_late => return Err(error),
-            Err(error) => error.unless_passing()?,
+            Err(error) => {
+                error.unless_passing()?;
+                // The leader may have no tunnel: one ends with its server, and a slow one is left out.
+                if let Ok(reopened) = connect(servers, connection) {
+                    tunnelled = reopened;
+                }
+            }
         }
         tokio::time::sleep(POLL_EVERY).await;
     };
@@ -70,10 +66,34 @@ pub async fn wait(
             node: String::new(),
             unknown_nodes: true,
         };
+        let client = tunnelled.session.client();
         client.confirm_node(request).await?;
         state.status = client.get_recovery(Default::default()).await?;
     }
     Ok(state)
+}
+
+/// A session, and the tunnels that it needs.
+struct Tunnelled {
+    session: Session,
+    _forwards: Forwards,
+}
+
+fn connect(servers: &Servers, connection: &Connection) -> Result<Tunnelled, Error> {
+    let forwards = Forwards::through(&servers.kubectl, &servers.namespace)?;
+    let connection = Connection {
+        endpoints: forwards.tunnels.keys().cloned().collect(),
+        tunnels: forwards.tunnels.clone(),
+        tls_ca: None,
+        tls_cert: None,
+        tls_key: None,
+        ..connection.clone()
+    };
+    let session = Session::open(&connection, Format::Table)?;
+    Ok(Tunnelled {
+        session,
+        _forwards: forwards,
+    })
 }
 
 /// With whether a node that answers has not reported yet.
