@@ -341,6 +341,7 @@ impl Node {
                 .remove(owner)
                 .during("remove the saved record of the pod's interface")?;
             self.attachments.remove(owner);
+            self.note_detached(owner);
         } else {
             self.remember(attachment.clone())?;
         }

@@ -4,7 +4,7 @@ mod filter;
 mod gaps;
 mod sandbox;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use berth_policy::NodeState;
 use berth_proto::v1::{PodRules, PolicyPod, UnenforcedPod};
@@ -25,6 +25,8 @@ pub struct Filters {
     pub policies: Policies,
     /// What the ledger has bound on this node, also without a link of Berth's. None = the servers have not said it.
     bound: Option<Vec<(Owner, PolicyPod)>>,
+    /// Those of them whose link a DEL has removed. They stay bound until the servers have answered it.
+    detached: BTreeSet<Owner>,
     /// Kept open, because closing it waits for the kernel. One in a pod would keep the pod's namespace alive.
     nftables: Option<Nftables>,
     node: Filter,
@@ -67,7 +69,15 @@ impl Node {
 
     /// The pods that have an address on this node, whoever made their links.
     pub fn set_bound_pods(&mut self, pods: Vec<(Owner, PolicyPod)>) {
+        let is_bound = |owner: &Owner| pods.iter().any(|(bound, _)| bound == owner);
+        self.filters.detached.retain(is_bound);
         self.filters.bound = Some(pods);
+    }
+
+    pub(super) fn note_detached(&mut self, owner: &Owner) {
+        if self.filters.bound.is_some() {
+            self.filters.detached.insert(owner.clone());
+        }
     }
 
     /// Restores tables that another program has removed. With policies off, it removes those of an earlier run.
@@ -119,6 +129,9 @@ impl Node {
 
     fn why_unenforced(&self, owner: &Owner, pod: &PolicyPod) -> Option<String> {
         let link = self.attachments.get(owner).map(|one| &one.request);
+        if link.is_none() && self.filters.detached.contains(owner) {
+            return None;
+        }
         if owner.is_first() && !self.has_unrecorded && link.is_none_or(|link| link.vlan_only) {
             return Some("Berth is only the IPAM plugin of the pod's network, so it cannot enforce policies there. Use the main plugin's \
                 policy engine and set the Helm value network.policy=off, or make berth-cni the main plugin and re-create the pod".into());
