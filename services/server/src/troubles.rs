@@ -103,8 +103,28 @@ fn nodes(ledger: &Ledger, gate: &AdmissionGate, network_troubles_max: usize) -> 
         let problems = by_reason(&gate.network_problems(ledger, node.id)).into_iter();
         problems.map(|(reason, message)| of_node(node.name.as_str(), &reason, message))
     });
-    let broken = broken.take(network_troubles_max);
+    // Only a node with an endpoint has routes and rules of Berth's, which can be outdated.
+    let silent = ledger.nodes().filter(|node| {
+        node.endpoint.is_some()
+            && ledger.node_allocations(node.id).next().is_some()
+            && gate.is_agent_silent(ledger, node.id)
+    });
+    let silent = silent.map(|node| {
+        of_node(
+            node.name.as_str(),
+            "AgentSilent",
+            silent_agent(node.name.as_str()),
+        )
+    });
+    let broken = broken.chain(silent).take(network_troubles_max);
     refused.chain(moved).chain(missing).chain(broken).collect()
+}
+
+fn silent_agent(node: &str) -> String {
+    format!(
+        "the servers do not hear the berth-agent of node {node}, so its pods may not reach new pods, and their NetworkPolicies may be \
+         outdated; check that the node and its agent run and reach the servers, or delete the node if it is gone"
+    )
 }
 
 /// Those that have no addresses, because their pods were refused.

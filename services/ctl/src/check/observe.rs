@@ -159,7 +159,8 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
 }
 
 /// The troubles that fail the check. What only waits is no broken rule.
-const FAILURES: [&str; 7] = [
+const FAILURES: [&str; 8] = [
+    "AgentSilent",
     "StalePolicyPeer",
     "DuplicateAddress",
     "AddressNotRecorded",

@@ -44,6 +44,14 @@ impl AdmissionGate {
             .report_network_problems(session, problems);
     }
 
+    /// Whether the node has had an agent, and this leader misses its renewals.
+    pub fn is_agent_silent(&self, ledger: &Ledger, node: NodeId) -> bool {
+        let Some(session) = ledger.open_session(node) else {
+            return ledger.last_session(node).is_some();
+        };
+        self.parts.sessions.misses_renewals(session.epoch)
+    }
+
     /// A node's problems, on the leader. Those that concern a silent peer are left out: that node may just be off.
     pub fn network_problems(&self, ledger: &Ledger, node: NodeId) -> Vec<Arc<NetworkProblem>> {
         let sessions = &self.parts.sessions;

@@ -34,6 +34,12 @@ impl Sessions {
             .unwrap_or_default()
     }
 
+    /// Whether renewals are missing. A new leader waits one interval and some slack for the first.
+    pub fn misses_renewals(&self, session: SessionEpoch) -> bool {
+        let silent_ms = self.left(session).map_or(0, |left| left.heard_ms_ago);
+        !self.is_renewing(session) && silent_ms > self.times.ttl_ms / 3
+    }
+
     /// Whether this leader has received one of the agent's last two renewals.
     pub fn is_renewing(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
