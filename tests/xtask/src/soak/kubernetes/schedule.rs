@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 
 use super::workload::{
     BUSY_SLOTS, CHURNING_SLOTS, Change, Node, Pod, PodId, Policy, Role, SERVICES, SLOTS,
+    SPARED_SLOTS,
 };
 
 /// About how long a round's faults and the calm after them take.
 const ROUND_MINUTES: u64 = 5;
 /// Longer than the minute that `check` may take to notice.
 const NAMED_FAULT_SECONDS: u64 = 90;
+/// The steps of the churn until all faults of a round have begun.
+const EARLY_STEPS: u64 = 9;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 pub enum Kind {
@@ -174,6 +177,7 @@ pub struct Changes {
     random: Random,
     pods: PodId,
     steps: u64,
+    steps_in_round: u64,
 }
 
 impl Changes {
@@ -182,6 +186,7 @@ impl Changes {
             random: Random(!seed),
             pods: 0,
             steps: 0,
+            steps_in_round: 0,
         }
     }
 
@@ -216,11 +221,7 @@ impl Changes {
     /// A pod, and now and then a policy or a Service.
     pub fn step(&mut self, during_faults: bool) -> Vec<Change> {
         self.steps += 1;
-        let slot = self.random.among(if during_faults {
-            CHURNING_SLOTS
-        } else {
-            BUSY_SLOTS
-        });
+        let slot = self.next_slot(during_faults);
         let node = self.random.pick(&Node::ALL);
         let role = self.random.pick(&[
             Role::Web,
@@ -247,6 +248,19 @@ impl Changes {
             changes.push(Change::Service { service, slot });
         }
         changes
+    }
+
+    fn next_slot(&mut self, during_faults: bool) -> u8 {
+        if !during_faults {
+            self.steps_in_round = 0;
+            return self.random.among(BUSY_SLOTS);
+        }
+        self.steps_in_round += 1;
+        let is_early = self.steps_in_round <= EARLY_STEPS;
+        let mut slots: Vec<u8> = CHURNING_SLOTS
+            .filter(|slot| is_early || !SPARED_SLOTS.contains(slot))
+            .collect();
+        self.random.take(&mut slots)
     }
 
     fn pod(&mut self, slot: u8, node: Node, role: Role) -> Change {

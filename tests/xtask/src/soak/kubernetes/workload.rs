@@ -13,6 +13,8 @@ pub const HOSTS: RangeInclusive<u8> = 2..=25;
 pub const SLOTS: Range<u8> = 0..11;
 pub const STATIC_SLOTS: Range<u8> = 3..5;
 pub const CHURNING_SLOTS: Range<u8> = 3..11;
+/// These keep the pods that they get early in a round, so that a broken path lasts long enough to test `check`.
+pub const SPARED_SLOTS: Range<u8> = 4..8;
 /// Only these churn between faults. The other pods must live long enough to show lasting damage.
 pub const BUSY_SLOTS: Range<u8> = 9..11;
 pub const SERVICES: Range<u8> = 0..4;
