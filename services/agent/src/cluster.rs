@@ -1,6 +1,7 @@
 //! What the node knows about its cluster, the routes that follow from it, and whether they work.
 
 pub mod health;
+#[allow(missing_docs, reason = "public only for the simulation")]
 pub mod mirror;
 pub mod routes;
 pub mod stream;

@@ -13,6 +13,12 @@ pub use arguments::Arguments;
 mod start;
 pub use start::{Error, run};
 
+// The pure parts that the simulation runs.
+pub use cluster::mirror::Mirror;
+pub use pods::attachments::Attachments;
+pub use pods::record::{Allocation, Key};
+pub use session::report::Survey;
+
 mod agent;
 
 mod cni;
@@ -38,3 +44,6 @@ mod refusal;
 mod metrics;
 
 mod clock;
+
+#[cfg(feature = "planted")]
+pub mod planted;

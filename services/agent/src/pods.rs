@@ -1,11 +1,13 @@
 //! The node's pods: the store of their attachments, their sandboxes, and the audits that compare the two.
 
+#[allow(missing_docs, reason = "public only for the simulation")]
 pub mod attachments;
 pub mod drift;
 mod in_flight;
 mod inventory;
 mod namespaces;
 pub mod orphans;
+#[allow(missing_docs, reason = "public only for the simulation")]
 pub mod record;
 pub mod sandbox;
 pub mod scan;

@@ -18,6 +18,10 @@ pub mod run;
 mod error;
 pub use error::{Error, chain};
 
+// The pure parts that the simulation runs.
+pub use known::Known;
+pub use objects::{NetworkPolicy, Object, Pod};
+
 mod certificates;
 mod election;
 mod events;

@@ -12,6 +12,7 @@ pub use findings::{Finding, Object, Reason};
 pub use reports::{Kind, PodKey, PodReport, Sighting};
 pub use witnesses::{Gap, Kubernetes};
 
+use crate::planted::{self, Planted};
 use berth_domain::Ledger;
 use berth_domain::command::Command;
 use berth_domain::id::{ClaimName, ClusterName, NodeName, VSwitchId};
@@ -183,7 +184,10 @@ impl Audit {
         for node in self.witnesses.take_removed(ledger) {
             self.index.set_node(node, Vec::new(), |_| false);
         }
-        if self.withheld.has_inherited() && self.witnesses.have_all_spoken(ledger, now_ms) {
+        if self.withheld.has_inherited()
+            && (self.witnesses.have_all_spoken(ledger, now_ms)
+                || planted::has(Planted::WithheldForgotten))
+        {
             self.withheld
                 .take_inherited()
                 .into_iter()

@@ -6,6 +6,8 @@
 mod backlog;
 mod changes;
 mod feed;
+#[cfg(feature = "planted")]
+pub mod stepped;
 mod strays;
 #[cfg(test)]
 mod tests;

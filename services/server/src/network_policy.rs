@@ -12,6 +12,8 @@ mod hub;
 mod nodes;
 mod revocation;
 mod stale_peers;
+#[cfg(feature = "planted")]
+pub mod stepped;
 mod trace;
 mod troubles;
 

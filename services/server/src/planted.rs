@@ -55,6 +55,8 @@ pub enum Planted {
     MigrationUnproven,
     /// A migration's address stays with the sandbox that the guest has left.
     GuestNotFollowed,
+    /// A new leader frees withheld addresses before it has heard from their nodes.
+    WithheldForgotten,
     /// No defect: the server of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

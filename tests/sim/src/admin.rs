@@ -476,7 +476,7 @@ fn release(fleet: &Fleet, oracle: &Oracle, random: &mut Random) -> Option<Comman
     }))
 }
 
-fn proposal(request: &str, command: Command) -> Proposal {
+pub fn proposal(request: &str, command: Command) -> Proposal {
     Proposal {
         principal: make::principal("admin"),
         request_id: RequestId::new(request).expect("graphic"), // a word and a number

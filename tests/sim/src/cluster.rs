@@ -2,14 +2,17 @@
 
 mod disaster;
 mod load;
+mod nodes;
 mod script;
 mod time;
 
 pub use disaster::Backup;
 
 use crate::admin::{Admin, Task};
+use crate::audit::Auditor;
 use crate::call::CallId;
 use crate::cloud::Cloud;
+use crate::dataplane::Dataplane;
 use crate::desk::Desk;
 use crate::facts::Source;
 use crate::fleet::{Fleet, Purpose, Stage};
@@ -62,6 +65,8 @@ pub struct Cluster {
     pub fleet: Fleet,
     admin: Admin,
     source: Source,
+    auditor: Auditor,
+    dataplane: Dataplane,
     cloud: Option<Cloud>,
     /// What must be true.
     pub oracle: Oracle,
@@ -124,6 +129,8 @@ impl Cluster {
                 .as_ref()
                 .map(|cloud| Cloud::new(seed, cloud, fleet.nodes, plan.moment_ms)),
             source: Source::new(),
+            auditor: Auditor::default(),
+            dataplane: Dataplane::new(fleet.nodes),
             oracle: Oracle::new(server::cluster(), fleet.cooling_ms)
                 .with_shared_from(fleet.pods - fleet.shared_pods),
             fleet: Fleet::new(&plan),
@@ -244,6 +251,8 @@ impl Cluster {
             self.heal();
         }
         self.callers(moment)?;
+        self.packets(moment)?;
+        self.audit(moment)?;
         self.arrivals(moment)?;
         self.beside(moment)?;
         self.cloud_moment()?;
@@ -302,6 +311,9 @@ impl Cluster {
             }
         }
         let is_news = self.oracle.applied(index, &effect.groups, &self.fleet)?;
+        if is_news {
+            self.dataplane.groups.extend(effect.groups.iter().cloned());
+        }
         match self.entries.get(&index).filter(|_| is_news) {
             Some(entry) => self.oracle.entry(entry, &effect.groups),
             None => Ok(()),

@@ -1,8 +1,9 @@
-//! The source of facts: dies, comes back with a new epoch, and follows whoever leads.
+//! The operator: turns objects into facts with the shipped code, dies, comes back with a new epoch, and follows whoever leads.
 
-use crate::fleet::{Fleet, annotation, pod_text, uid_text};
-use crate::make;
+use crate::fleet::Fleet;
 use crate::world::random::Random;
+use crate::{make, objects};
+use berth_operator::{Known, Object};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd::facts::Session;
@@ -26,6 +27,7 @@ struct Stream {
     member: u64,
     session: Session,
     version: u64,
+    known: Known,
     told: BTreeMap<usize, Fact>,
     told_of_vm: Vec<v1::WorkloadFact>,
 }
@@ -102,6 +104,8 @@ impl Stream {
             cluster: make::cluster().as_str().to_owned(),
             source: "simulated".to_owned(),
             epoch,
+            reports_network_policies: true,
+            network_policy_mode: v1::NetworkPolicyMode::Enforce.into(),
             ..v1::FactsBegin::default()
         };
         let session = gate.facts().begin(&begin).ok()?;
@@ -109,10 +113,13 @@ impl Stream {
             member,
             session,
             version: 0,
+            known: Known::default(),
             told: BTreeMap::new(),
             told_of_vm: Vec::new(),
         };
-        let is_told = stream.follow(fleet, false) && stream.say(Report::Synced(v1::FactsSynced {}));
+        let is_told = stream.say(objects::policy().fact())
+            && stream.follow(fleet, false)
+            && stream.say(Report::Synced(v1::FactsSynced {}));
         is_told.then_some(stream)
     }
 
@@ -134,23 +141,12 @@ impl Stream {
                 continue;
             }
             let (uid, node) = fact.or(told).unwrap_or_default();
-            let annotations = pod
-                .policy
-                .map(|policy| ("berth.io/static-address".to_owned(), annotation(policy)));
-            let report = v1::PodFact {
-                namespace: make::namespace().as_str().to_owned(),
-                name: pod_text(number),
-                uid: uid_text(uid),
-                node: make::node_name(node).as_str().to_owned(),
-                annotations: annotations.into_iter().collect(),
-                owner: match pod.is_shared {
-                    true => make::WORKLOAD.to_owned(),
-                    false => fleet.vm_owner(number).unwrap_or_default(),
-                },
-                gone: fact.is_none(),
-                ..v1::PodFact::default()
+            let object = objects::pod(fleet, number, uid, node);
+            let reports = match fact {
+                Some(_) => self.known.there(object),
+                None => Vec::from_iter(self.known.deleted(&object)),
             };
-            if !self.say(Report::Pod(report)) {
+            if !reports.into_iter().all(|report| self.say(report)) {
                 return false;
             }
         }

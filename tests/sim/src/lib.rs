@@ -25,7 +25,13 @@ mod server;
 
 mod history;
 
+mod audit;
+
+mod dataplane;
+
 mod facts;
+
+mod objects;
 
 mod fleet;
 

@@ -75,6 +75,8 @@ pub struct Oracle {
     pub floor: Revision,
     /// Claims that an administrator ends.
     pub given_up: BTreeSet<ClaimId>,
+    /// Claims that ended after the backup from which they came back.
+    ended_unknown: BTreeSet<ClaimId>,
     /// How much was checked.
     pub counts: Counts,
     cooling_ms: u64,
@@ -128,6 +130,7 @@ impl Oracle {
             requests: BTreeMap::new(),
             floor: Revision(0),
             given_up: BTreeSet::new(),
+            ended_unknown: BTreeSet::new(),
             counts: Counts::default(),
             cooling_ms,
             shared_from: usize::MAX,
@@ -166,7 +169,13 @@ impl Oracle {
         fleet: &Fleet,
     ) -> Result<(), Violation> {
         let (deleted, counts) = (std::mem::take(&mut self.deleted), self.counts);
+        let ended = backup
+            .claims
+            .keys()
+            .filter(|id| !self.claims.contains_key(id));
+        let ended_unknown = ended.chain(&backup.ended_unknown).copied().collect();
         *self = Self {
+            ended_unknown,
             deleted,
             counts,
             applied: BOOTSTRAP_INDEX,

@@ -32,10 +32,14 @@ pub struct Plan {
     pub fleet: Fleet,
     /// All members are lost for good, and an old backup is restored.
     pub disaster: Option<Disaster>,
+    /// The restored cluster is lost too.
+    pub second_disaster: Option<Disaster>,
     /// All nodes are in a pool, and their pods take addresses of ENIs; none = a routed network.
     pub cloud: Option<Cloud>,
     /// Nodes have agents whose sessions live so long, and all networks have fencing `lease`.
     pub sessions: Option<Times>,
+    /// A container that is not Berth's takes an address of its subnets, and the leader audits.
+    pub has_foreign_container: bool,
 }
 
 /// The cloud, and what goes wrong with its calls.
@@ -172,8 +176,10 @@ impl Plan {
                 ttl_ms: 3_000,
             },
             disaster: None,
+            second_disaster: None,
             cloud: None,
             sessions: None,
+            has_foreign_container: false,
         }
     }
 
@@ -194,16 +200,21 @@ impl Plan {
             saved_at: random.between(60, 500),
             lost_after: random.between(5, 300),
         });
+        plan.second_disaster = (plan.disaster.is_some() && random.chance(300)).then(|| Disaster {
+            saved_at: random.between(100, 200),
+            lost_after: random.between(5, 100),
+        });
         let mut random = Random::new(seed ^ 0x0065_6e69_2121);
         if plan.disaster.is_none() && random.chance(250) {
             plan.draw_cloud(&mut random);
         }
         let mut random = Random::new(seed ^ 0x6167_656e_7421);
-        if plan.disaster.is_none() && plan.cloud.is_none() && random.chance(350) {
+        if plan.cloud.is_none() && random.chance(350) {
             // Leaders look for silent agents every second.
             plan.moment_ms = plan.moment_ms.max(10);
             let ttl_ms = plan.moment_ms * random.between(60, 300);
             plan.sessions = Some(Times::of_ttl(ttl_ms.max(2_000)));
+            plan.has_foreign_container = true;
         }
         let mut random = Random::new(seed ^ 0x736c_6f74_2121);
         if plan.disaster.is_none() && plan.cloud.is_none() && random.chance(300) {

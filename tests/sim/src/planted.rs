@@ -3,6 +3,7 @@
 use crate::plan::Plan;
 use crate::run::Ground;
 use crate::swarm;
+use berth_agent::planted::SILENT_BESIDE_FOREIGN;
 use berth_domain::planted::{self as ledger, Planted as Ledger};
 use berth_raft::options::Mutant;
 use berthd::planted::{self as server, Planted as Server};
@@ -16,6 +17,8 @@ pub enum Bug {
     Ledger(Ledger),
     /// In the server.
     Server(Server),
+    /// In the agent's report.
+    Report,
 }
 
 /// One row of the table.
@@ -176,6 +179,26 @@ pub const ROWS: &[Row] = &[
         Bug::Server(Server::RestsUnheard),
         "a node does not count the cooling addresses on its ENIs",
     ),
+    row(
+        "strays-forgotten",
+        Bug::Ledger(Ledger::StraysForgotten),
+        "after a restore, a pod whose address has changed nodes is never adopted or routed",
+    ),
+    row(
+        "released-keeps-rights",
+        Bug::Server(Server::ReleasedKeepsRights),
+        "under a leader without an operator, a released address stays in the nodes' policies",
+    ),
+    row(
+        "silent-beside-foreign",
+        Bug::Report,
+        "after a restore, an agent beside a foreign container names none of its pods",
+    ),
+    row(
+        "withheld-forgotten",
+        Bug::Server(Server::WithheldForgotten),
+        "a new leader frees a foreign container's address before it has heard from its node",
+    ),
 ];
 
 // === impl Bug ===
@@ -187,6 +210,7 @@ impl Bug {
             Self::Replica(mutant) => plan.replicas.options.mutant = Some(mutant),
             Self::Ledger(planted) => ledger::plant(Some(planted)),
             Self::Server(planted) => server::plant(Some(planted)),
+            Self::Report => SILENT_BESIDE_FOREIGN.set(true),
         }
     }
 }
@@ -195,6 +219,7 @@ impl Bug {
 pub fn clear() {
     ledger::plant(None);
     server::plant(None);
+    SILENT_BESIDE_FOREIGN.set(false);
 }
 
 /// Runs a seed with a bug; how it was found, if it was.

@@ -81,13 +81,16 @@ impl Ground {
             violation,
             moment: past.moments + now,
         };
-        if let Some(disaster) = &plan.disaster {
+        for disaster in plan.disaster.iter().chain(&plan.second_disaster) {
             let lost = lose(&mut world, disaster, plan.moments);
             let backup = lost.map_err(|violation| broken(violation, &past, world.now()))?;
             if let Some(backup) = backup {
                 past.add(&world);
-                left = left.saturating_sub(past.moments).max(plan.moments / 3);
-                world = anew(seed, plan, world, backup)
+                left = plan
+                    .moments
+                    .saturating_sub(past.moments)
+                    .max(plan.moments / 3);
+                world = anew(seed ^ past.moments, plan, world, backup)
                     .map_err(|violation| broken(violation, &past, 0))?;
             }
         }
@@ -137,6 +140,9 @@ fn lose(world: &mut World, disaster: &Disaster, moments: u64) -> Result<Option<B
             continue;
         };
         world.run(moments * disaster.lost_after / 1_000)?;
+        if let Some(leader) = world.leader() {
+            world.cluster.update_nodes(leader)?;
+        }
         return Ok(Some(backup));
     }
     Ok(None)

@@ -209,6 +209,13 @@ impl Wire {
         arrived.into_values().collect()
     }
 
+    /// Whether no stream between a machine and a member can last.
+    pub fn is_cut(&self, place: usize, member: u64) -> bool {
+        [true, false]
+            .iter()
+            .any(|to_server| self.cut.contains_key(&(place, member, *to_server)))
+    }
+
     fn passes(&self, place: Place, member: u64, to_server: bool, random: &mut Random) -> bool {
         let is_cut = place.is_some_and(|place| self.cut.contains_key(&(place, member, to_server)));
         !is_cut && !random.chance(self.plan.loss_per_mille)

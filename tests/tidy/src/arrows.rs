@@ -91,8 +91,12 @@ const ARROWS: &[(&str, &[&str])] = &[
         "berth-sim",
         &[
             "berth-actors",
+            "berth-agent",
             "berth-cloud",
+            "berth-datapath",
             "berth-domain",
+            "berth-operator",
+            "berth-policy",
             "berth-proto",
             "berth-raft",
             "berth-store",

@@ -34,7 +34,7 @@ impl Cluster {
     /// Of a member that has applied everything that anybody has.
     pub fn backup(&self, machine: &LedgerMachine) -> Option<Backup> {
         let is_newest = machine.ledger().revision().0 == self.oracle.revision();
-        is_newest.then(|| Backup {
+        (is_newest && !machine.ledger().is_recovering()).then(|| Backup {
             ledger: machine.ledger().clone(),
             with_facts: machine.with_facts().clone(),
             oracle: self.oracle.clone(),
@@ -47,11 +47,13 @@ impl Cluster {
         self.before = self.now;
         self.entries.clear();
         self.shelves.clear();
+        self.dataplane.lose_servers(self.oracle.ledger().revision());
+        self.auditor.lose_servers();
         self.wire.lost();
         self.desk.lost(self.now);
         let wall = self.wall(1).load(Ordering::Relaxed);
         let order = Order {
-            cluster: Some(ClusterId::new("simulated-anew").expect("plain")), // fixed text within the limit
+            cluster: Some(ClusterId::new(&format!("restored-{}", self.now)).expect("plain")), // a word and a number
             principal: Principal::new("offline/anna").expect("plain"), // fixed text within the limit
             reason: Reason::new("all members are lost").expect("plain"), // fixed text within the limit
             unknown_nodes: true,

@@ -9,6 +9,7 @@ use crate::oracle::Oracle;
 use crate::world::Violation;
 use crate::world::random::Random;
 use berth_domain::id::{AttachmentKey, Revision, SessionEpoch};
+use berth_domain::row::{Allocation, UNKNOWN_PARAMETERS};
 use berthd::gate::{Opened, Opening, Renewal};
 use berthd::sessions::Former;
 use std::collections::BTreeSet;
@@ -144,6 +145,7 @@ impl Fleet {
         if let Some(Answer::Opened(Ok(opened))) = answer {
             let opened_at_ms = sent * self.moment_ms + 1;
             self.machines[machine].former = Former::Boot(self.boot_id(machine), opened_at_ms);
+            self.take_generations(opened);
             self.give_up_lost(machine, opened.revision, random, &mut wishes);
         }
         if self.is_silent(machine) {
@@ -169,6 +171,19 @@ impl Fleet {
             self.kill(id, true, random, wishes);
         } else if let Some(sandbox) = self.sandboxes.get_mut(&id) {
             sandbox.is_silent = is_silent;
+        }
+    }
+
+    /// A restored cluster has other numbers for the sandboxes that it learnt of from the report.
+    fn take_generations(&mut self, opened: &Opened) {
+        for row in listed(opened).filter(|row| row.parameters == UNKNOWN_PARAMETERS) {
+            let sandbox = self
+                .by_key
+                .get(&*row.key)
+                .and_then(|id| self.sandboxes.get_mut(id));
+            if let Some(sandbox) = sandbox.filter(|s| s.invoked_at_ms == row.invoked_at_ms) {
+                sandbox.generation = row.generation.0;
+            }
         }
     }
 
@@ -258,8 +273,7 @@ impl Fleet {
 impl Agent {
     /// First it hears of everything and fences it, then it says so.
     fn opened(&mut self, opened: &Opened) {
-        let told = opened.allocations.iter();
-        let told = told.map(|(row, _, _)| ((*row.key).clone(), row.generation.0));
+        let told = listed(opened).map(|row| ((*row.key).clone(), row.generation.0));
         self.told = told.collect();
         self.session = Some(opened.epoch);
         self.fences = true;
@@ -268,4 +282,9 @@ impl Agent {
             self.fenced = opened.revision;
         }
     }
+}
+
+fn listed(opened: &Opened) -> impl Iterator<Item = Allocation> {
+    let bound = opened.allocations.iter().map(|(row, _, _)| (**row).clone());
+    bound.chain(opened.strays.iter().map(|row| row.allocation()))
 }

@@ -1,12 +1,21 @@
-//! After a restore: a machine says what lives on it, as its kernel shows it.
+//! After a restore: the agent's shipped code says what lives on a machine, from its records and its kernel.
 
-use super::{Fleet, Purpose, Stage, Wish, sandbox};
+use super::{Fleet, Purpose, Sandbox, Stage, Wish, pod_text, uid_text};
 use crate::call::Body;
 use crate::make;
 use crate::world::random::Random;
-use berth_domain::command::Live;
+use berth_agent::{Allocation, Attachments, Key, Survey};
+use berth_datapath::{Owner, PodLink};
 use berth_domain::id::{AttachmentKey, NodeIdentity};
-use berthd::gate::Report;
+use berth_proto::v1::{LiveSandbox, NodeReportRequest, PodIdentity};
+use berthd::grpc::decode_report;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+/// A container of Docker's has it on every other machine.
+const FOREIGN: IpAddr = IpAddr::V4(Ipv4Addr::new(172, 17, 0, 2));
+/// Of reports: the agent has lost its state folder.
+const STATE_LOST_PER_MILLE: u64 = 150;
 
 // === impl Fleet ===
 
@@ -17,35 +26,43 @@ impl Fleet {
             return None;
         }
         self.machines[machine].agent.hand.give_up();
-        let (now, boot) = (self.now, self.boot_id(machine));
-        let here = self.sandboxes.values();
-        let here = here.filter(|s| s.node == machine && s.boot == boot && s.uses(now));
-        // Of an attachment that was used again only the newest is there: the older one had gone by then.
-        let newest = here.filter(|s| self.by_key.get(&s.key) == Some(&s.id));
-        let live = newest.map(|s| Live {
-            key: s.key.clone(),
-            boot: s.boot.clone(),
-            invoked_at_ms: s.invoked_at_ms,
-            pod: sandbox::identity(s.pod, s.uid),
-            eni: None,
-            addresses: s.addresses.clone(),
-            bind: None,
-        });
-        let report = Report {
-            principal: make::principal("local"),
-            trace_id: None,
-            node: make::node_name(machine),
-            identity: Some(self.identity(machine)),
-            live: live.collect(),
-            unrecorded: Default::default(),
+        // The simulated fences do not outlive their agent's records.
+        let has_state = self.sessions.is_some() || !random.chance(STATE_LOST_PER_MILLE);
+        let request = NodeReportRequest {
+            node: make::node_name(machine).to_string(),
+            identity: self.identity(machine).to_string(),
+            boot_id: self.boot_id(machine).to_string(),
+            live: self.survey(machine, has_state),
             endpoint: None,
         };
+        let report =
+            decode_report(make::principal("local"), request).expect("an agent's report is valid");
         Some(Wish {
             body: Body::Report(Box::new(report)),
             node: machine,
-            moments: random.between(60, 400).max(3_000 / self.moment_ms),
+            moments: random.between(60, 400).max(5_000 / self.moment_ms),
             purpose: Purpose::Report(machine),
         })
+    }
+
+    fn survey(&self, machine: usize, has_state: bool) -> Vec<LiveSandbox> {
+        let boot = self.boot_id(machine);
+        let here = self
+            .sandboxes
+            .values()
+            .filter(|s| s.node == machine && s.boot == boot && s.uses_or_would(self.now));
+        let (mut attachments, mut survey) = (Attachments::default(), Survey::default());
+        let mut addresses = BTreeSet::from_iter(machine.is_multiple_of(2).then_some(FOREIGN));
+        // Of an attachment that was used again only the newest is there: the older one had gone by then.
+        for sandbox in here.filter(|s| self.by_key.get(&s.key) == Some(&s.id)) {
+            addresses.extend(&sandbox.addresses);
+            survey.links.push(link(sandbox));
+            if has_state {
+                attachments.insert(key(&sandbox.key), record(sandbox));
+            }
+        }
+        survey.addresses = Some(addresses);
+        survey.report(&attachments)
     }
 
     /// A word was taken, or given up.
@@ -84,5 +101,53 @@ impl Fleet {
             _ => {}
         }
         wishes
+    }
+}
+
+fn key(key: &AttachmentKey) -> Key {
+    Key {
+        cluster: key.cluster.to_string(),
+        network: key.network.to_string(),
+        container_id: key.container.to_string(),
+        interface: key.interface.to_string(),
+    }
+}
+
+fn record(sandbox: &Sandbox) -> Allocation {
+    let claim = sandbox
+        .is_claimed
+        .then(|| make::claim_name(sandbox.pod).to_string());
+    Allocation {
+        generation: sandbox.generation,
+        addresses: sandbox.addresses.clone(),
+        claim: claim.unwrap_or_default(),
+        pod: Some(PodIdentity {
+            namespace: make::namespace().to_string(),
+            name: pod_text(sandbox.pod),
+            uid: uid_text(sandbox.uid),
+        }),
+        invoked_at_ms: sandbox.invoked_at_ms,
+        ..Allocation::default()
+    }
+}
+
+fn link(sandbox: &Sandbox) -> PodLink {
+    let Key {
+        network,
+        container_id,
+        interface,
+        ..
+    } = key(&sandbox.key);
+    PodLink {
+        owner: Owner {
+            container_id,
+            interface,
+        },
+        network,
+        pod: format!("{}/{}", make::namespace(), pod_text(sandbox.pod)),
+        pod_uid: uid_text(sandbox.uid),
+        invoked_at_ms: sandbox.invoked_at_ms,
+        eni: String::new(),
+        addresses: sandbox.addresses.iter().copied().collect(),
     }
 }

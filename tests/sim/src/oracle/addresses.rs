@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// A node's word, by which what lives on it gets its bind back.
-const ADOPTS: &str = "confirm-node";
+pub(super) const ADOPTS: &str = "confirm-node";
 
 /// What an agent gave to a pod by itself; how the reason begins.
 const GIVEN: &str = "given by the node's agent";

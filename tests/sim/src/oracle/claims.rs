@@ -1,5 +1,6 @@
 //! A3 over time: a claim ends by its policy or by an administrator, and in no other way.
 
+use super::addresses::ADOPTS;
 use super::{Kept, Oracle, broken};
 use crate::fleet::Fleet;
 use crate::world::Violation;
@@ -46,7 +47,8 @@ impl Oracle {
             addresses: claim.addresses.clone(),
             policy: claim.policy,
             free_since_ms: free_since(claim, group),
-            began_at: fleet.now,
+            // One that a report brings back began at some time before.
+            began_at: if group.cause == ADOPTS { 0 } else { fleet.now },
         };
         self.claims.insert(id, kept);
         Ok(())
@@ -83,7 +85,8 @@ impl Oracle {
         let Some(kept) = self.claims.remove(&id) else {
             return broken("H1", format!("claim {id} ends and was never made"));
         };
-        if self.given_up.contains(&id) {
+        if self.given_up.contains(&id) || group.cause == ADOPTS && self.ended_unknown.contains(&id)
+        {
             return Ok(());
         }
         let pod = { kept.name.pod() }.and_then(|pod| fleet.pod_named(pod.as_str()));
