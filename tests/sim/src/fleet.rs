@@ -131,6 +131,8 @@ pub struct Fleet {
     pub wired: Option<BTreeMap<IpAddr, usize>>,
     /// Everybody is to have an address, and nothing else happens.
     pub is_calm: bool,
+    /// Most running pods are left alone until this moment. At their usual rate none would live through a recovery.
+    pub steady_until: u64,
     /// What happened, for those who count.
     pub counts: Counts,
 }
@@ -196,6 +198,7 @@ impl Fleet {
             reporting: BTreeSet::new(),
             wired: None,
             is_calm: false,
+            steady_until: 0,
             counts: Counts::default(),
         }
     }

@@ -1,6 +1,6 @@
 //! Kubernetes' objects, as the API server gives them to the operator.
 
-use crate::fleet::{Fleet, annotation, pod_text, uid_text};
+use crate::fleet::{Fleet, pod_text, uid_text};
 use crate::make;
 use berth_operator::{NetworkPolicy, Pod};
 use serde_json::json;
@@ -31,9 +31,7 @@ pub fn pod(fleet: &Fleet, number: usize, uid: u64, node: usize) -> Pod {
     let mut metadata = json!({
         "namespace": make::namespace().as_str(), "name": pod_text(number), "uid": uid_text(uid), "labels": {"app": app(number)},
     });
-    if let Some(policy) = pod.policy {
-        metadata["annotations"] = json!({"berth.io/static-address": annotation(policy)});
-    }
+    metadata["annotations"] = json!(fleet.annotations(number));
     let owner = pod
         .is_shared
         .then(|| make::WORKLOAD.to_owned())

@@ -8,6 +8,7 @@ use berthd::engine::above::Limits;
 use berthd::journal;
 use berthd::router::Mailboxes;
 use berthd::sessions::Times;
+use std::ops::Range;
 
 /// One run.
 #[derive(Clone, Debug)]
@@ -129,6 +130,8 @@ pub struct Fleet {
     pub read_per_mille: u64,
     /// A claim's TTL, ms of ledger time.
     pub ttl_ms: u64,
+    /// No operator runs in these moments. In such a run the runtimes pass annotations, so that ADDs go on, and the databases stay.
+    pub operator_outage: Option<Range<u64>>,
 }
 
 // === impl Plan ===
@@ -174,6 +177,7 @@ impl Plan {
                 forgotten_per_mille: 0,
                 read_per_mille: 20,
                 ttl_ms: 3_000,
+                operator_outage: None,
             },
             disaster: None,
             second_disaster: None,
@@ -353,6 +357,9 @@ impl Plan {
             forgotten_per_mille: some(random, 200),
             read_per_mille: random.between(10, 80),
             ttl_ms: random.between(1_000, 30_000),
+            operator_outage: random
+                .chance(250)
+                .then(|| random.between(400, 1_000)..random.between(1_500, 3_000)),
         };
     }
 }

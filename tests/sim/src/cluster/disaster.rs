@@ -21,6 +21,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+/// In moments: long enough for the nodes to get the restored routes and rules.
+const STEADY_AFTER_RECOVERY: u64 = 150;
+
 /// A cluster as it was at a moment, and what was true of it then.
 pub struct Backup {
     ledger: Ledger,
@@ -79,6 +82,7 @@ impl Cluster {
     pub(super) fn words(&mut self) -> Vec<Wish> {
         let mut wishes = Vec::new();
         if let Some(recovery) = self.open_recovery() {
+            self.fleet.steady_until = self.now + STEADY_AFTER_RECOVERY;
             for machine in 0..self.fleet.machines.len() {
                 let owes = self
                     .known(machine)

@@ -101,6 +101,10 @@ impl Cluster {
         if !self.is_healed && self.random.chance(lag.facts_die_per_mille) {
             self.source.die(self.now + self.random.between(10, 600));
         }
+        let outage = self.plan.fleet.operator_outage.as_ref();
+        if !self.is_healed && outage.is_some_and(|moments| moments.contains(&self.now)) {
+            self.source.die(self.now + 1);
+        }
         let awake = |member: &u64| moment.running.contains(&(*member, false));
         let leader = self
             .servers

@@ -1,7 +1,10 @@
 //! Pods come, go, restart and move.
 
-use super::{Fleet, SandboxId, Stage, Wish};
+use super::{Fleet, SandboxId, Stage, Wish, annotation};
+use crate::objects::{DATABASE, app};
 use crate::world::random::Random;
+use berthd::annotations::STATIC_ANNOTATION;
+use std::collections::BTreeMap;
 
 // === impl Fleet ===
 
@@ -32,12 +35,25 @@ impl Fleet {
                     .sandboxes
                     .get(&id)
                     .is_some_and(|s| s.stage == Stage::Live);
-                if is_live {
+                if is_live && !self.stays(pod) {
                     self.disturb(pod, id, random, wishes);
                 }
             }
             _ => {}
         }
+    }
+
+    fn stays(&self, pod: usize) -> bool {
+        self.now < self.steady_until && pod % 5 != 4
+            || self.plan.operator_outage.is_some() && app(pod) == DATABASE
+    }
+
+    /// Those of a pod's object.
+    pub fn annotations(&self, pod: usize) -> BTreeMap<String, String> {
+        let policy = self.pods[pod].policy.iter();
+        policy
+            .map(|policy| (STATIC_ANNOTATION.to_owned(), annotation(*policy)))
+            .collect()
     }
 
     fn make_object(&mut self, pod: usize, random: &mut Random) {

@@ -166,7 +166,11 @@ impl Fleet {
             deadline_ms: 0,
             session: sandbox.session,
             offered: sandbox.offered.clone(),
-            annotations: None,
+            annotations: self
+                .plan
+                .operator_outage
+                .is_some()
+                .then(|| self.annotations(sandbox.pod)),
             plugin: None,
             definition: None,
         };
