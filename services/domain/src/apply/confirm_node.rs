@@ -14,7 +14,7 @@ use crate::command::{ConfirmNode, Live, Word};
 use crate::id::{AttachmentKey, ClaimId, NodeId, Revision};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, StrayCause, UNKNOWN_NODES};
-use crate::version::MACHINES;
+use crate::version::{AUDIT, MACHINES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -150,7 +150,9 @@ impl<'a, 'b> Work<'a, 'b> {
                 continue;
             }
             match self.place(live) {
-                Ok(fit) if fit.must_wait(live) => unfit.push((live, StrayCause::Undecided)),
+                Ok(fit) if self.context.ledger.version() >= AUDIT && fit.must_wait(live) => {
+                    unfit.push((live, StrayCause::Undecided))
+                }
                 Ok(fit) => self.adopt(live, fit, self.next_generation()),
                 Err(cause) => unfit.push((live, cause)),
             }

@@ -80,7 +80,7 @@ impl Ledger {
                     Some(holder) => rank(holder) > rank(stray),
                     None => self
                         .holder(*address)
-                        .is_some_and(|row| row.generation > bind.generation),
+                        .is_some_and(|row| row.claim.is_some() && row.generation > bind.generation),
                 }
         })
     }

@@ -22,12 +22,11 @@ impl Fit {
     /// A static address can pass on while its old sandbox exists, so only all reports together say who holds it. On an ENI the cloud
     /// has decided that.
     pub(super) fn must_wait(&self, live: &Live) -> bool {
-        live.bind.as_ref().is_some_and(|bind| {
-            let claim = self.claim.as_ref().map(|claim| &claim.name);
-            bind.generation == ReportedBind::OLDEST
-                || claim != bind.claim.as_ref()
-                || claim.is_some() && live.eni.is_none()
-        })
+        let claim = self.claim.as_ref().map(|claim| &claim.name);
+        let is_doubtful = |bind: &ReportedBind| {
+            bind.generation == ReportedBind::OLDEST || claim != bind.claim.as_ref()
+        };
+        claim.is_some() && live.eni.is_none() || live.bind.as_ref().is_some_and(is_doubtful)
     }
 }
 

@@ -55,7 +55,11 @@ impl Work<'_, '_> {
         for address in &live.addresses {
             self.contest(*address);
         }
-        self.strays += 1;
+        match cause {
+            // It fits, and only waits for the last report.
+            StrayCause::Undecided => self.adopted += 1,
+            _ => self.strays += 1,
+        }
     }
 
     /// Whoever has it keeps it; nobody gets it.

@@ -212,3 +212,39 @@ fn rivals_are_both_remembered() {
     assert_eq!(holder(&world, ADDRESS), Some("two"));
     assert!(!world.ledger.has_rival(ip(ADDRESS)));
 }
+
+/// Promise: a fenced sandbox does not win because its agent is of an older release and reports first.
+#[test]
+fn an_older_agent_waits_too() {
+    let fenced = [Live {
+        bind: None,
+        ..claimed("between", ADDRESS, 0)
+    }];
+    for order in ORDERS {
+        let mut world = restored(AUDIT, with_static_pod);
+        report(
+            &mut world,
+            order,
+            [&fenced, &[claimed("new", ADDRESS, 100)]],
+        );
+        assert_eq!(holder(&world, ADDRESS), Some("new"));
+    }
+}
+
+/// Promise: a static pod that is reported late is not forgotten because an unrelated pod has got its address.
+#[test]
+fn a_late_static_pod_stays_known() {
+    let mut world = restored(AUDIT, |_| {});
+    say(&mut world, 0, Word::Admin, &[]);
+    say(&mut world, 1, Word::Admin, &[]);
+    world.bind(world.add("unrelated", ADDRESS));
+    say(
+        &mut world,
+        1,
+        Word::Report,
+        &[claimed("late", ADDRESS, 100)],
+    );
+    assert!(world.ledger.has_rival(ip(ADDRESS)));
+    world.release(world.del("unrelated"));
+    assert_eq!(holder(&world, ADDRESS), Some("late"));
+}
