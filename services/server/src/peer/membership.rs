@@ -153,6 +153,8 @@ impl Membership {
             let Ok((status, revision)) = seen.await else {
                 continue;
             };
+            self.registry
+                .forget_replaced(|id| takes_part(&status.membership, id.0));
             if status.role.leads() && status.role.ready {
                 self.give_votes(&status).await;
                 self.forget(&status.membership).await;

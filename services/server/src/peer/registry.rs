@@ -82,7 +82,26 @@ impl Registry {
         self.told.notify_one();
     }
 
-    /// Until there are addresses by the leader's word that were not there before. For one caller.
+    /// Drops the initial members that raft no longer has, and whose name a registered member has. The ledger cannot remove
+    /// one that never registered, so it would be dialled for ever, at its successor's endpoint.
+    pub fn forget_replaced(&self, takes_part: impl Fn(MemberId) -> bool) {
+        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let Known {
+            registered, listed, ..
+        } = &mut *known;
+        let has_successor = |name: &str| {
+            registered
+                .values()
+                .any(|row| row.name.as_str() == name && takes_part(row.id))
+        };
+        let before = listed.len();
+        listed.retain(|id, (address, _)| takes_part(*id) || !has_successor(&address.name));
+        if listed.len() < before {
+            self.told.notify_one();
+        }
+    }
+
+    /// Until the addresses have changed other than by the ledger. For one caller.
     pub async fn is_told(&self) {
         self.told.notified().await;
     }
@@ -232,6 +251,24 @@ mod tests {
         registry.tell(by_leader(8, &[(4, 4)]));
         let late = registry.admit(MemberId(4), [4; 16]);
         assert_eq!(late, unknown, "the ledger is further than that leader was");
+    }
+
+    /// Promise: an initial member that never registered is forgotten once its successor has taken its place, and not before.
+    #[test]
+    fn a_replaced_initial_member_is_forgotten() {
+        let replaced = Address {
+            name: "registered-9".into(),
+            ..listed(3)
+        };
+        let registry = Registry::new(&[listed(2), replaced]);
+        registry.update(&by_ledger(5, &[registered(9, 9)]));
+        let known_with = |taking_part: &[u64]| {
+            registry.forget_replaced(|id| taking_part.contains(&id.0));
+            Vec::from_iter(registry.addresses().iter().map(|address| address.member.0))
+        };
+        assert_eq!(known_with(&[]), [2, 3, 9]);
+        assert_eq!(known_with(&[2, 3, 9]), [2, 3, 9]);
+        assert_eq!(known_with(&[9]), [2, 9]);
     }
 
     /// Promise: a registered member is admitted with its store only; with another it is told to --rejoin.
