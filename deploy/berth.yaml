@@ -1304,7 +1304,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.3.0"
+          image: "localhost/berth:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1343,7 +1343,7 @@ spec:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
       containers:
         - name: agent
-          image: "localhost/berth:0.3.0"
+          image: "localhost/berth:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [berth-agent]
           env:
@@ -1396,7 +1396,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.3.0"
+          image: "localhost/berth:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -1488,7 +1488,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.3.0"
+          image: "localhost/berth:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -1603,7 +1603,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.3.0"
+          image: "localhost/berth:0.4.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:
