@@ -7,7 +7,7 @@ pub mod report;
 pub mod stream;
 pub mod upkeep;
 
-pub use new_pod::wait_for_rules;
+pub use new_pod::{look_up_rules, wait_for_rules};
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -49,7 +49,8 @@ pub(super) async fn run(
         invoked_at_ms: request.invoked_at_ms,
         options: *options,
     };
-    let mut response = allocate::run(call.clone(), key, request).await?;
+    let rules = async { Ok(policy::look_up_rules(&call.agent.policy, pod.as_ref()).await) };
+    let (mut response, rules) = tokio::try_join!(allocate::run(call.clone(), key, request), rules)?;
     if let Some(refusal) = migration::obstacle(&call.agent, &asked, &response) {
         give_back(&call, asked.key).await;
         return Err(refusal);
@@ -58,7 +59,7 @@ pub(super) async fn run(
         return Ok(response);
     }
     if let Some(pod) = pod {
-        policy::wait_for_rules(&call.agent, &pod, response.generation).await;
+        policy::wait_for_rules(&call.agent, &pod, response.generation, rules).await;
     }
     let attached = match asked.request(&call.agent.kernel.links.defaults, &response) {
         Ok(request) => attach(&call, &asked.key, request).await,

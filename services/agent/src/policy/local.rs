@@ -14,7 +14,7 @@ use tracing::warn;
 use super::Policy;
 use crate::agent::Agent;
 
-/// For closed pods that have had no answer yet.
+/// For pods that have had no answer yet.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
 /// The others are looked up in one of so many rounds, because their labels and policies may change.
 const ROUNDS_PER_REFRESH: usize = 8;
@@ -32,12 +32,9 @@ pub async fn run(agent: Arc<Agent>) {
 
 async fn look_up(agent: &Agent, is_refresh: bool) -> HashMap<PolicyPod, PodRules> {
     let pods = agent.kernel.links.with(move |node| {
-        if is_refresh {
-            return Ok(node.pods_awaiting_rules());
-        }
-        let mut closed = node.closed_pods();
-        closed.retain(|pod| !node.local_rules().contains_key(pod));
-        Ok(closed)
+        let mut pods = node.pods_awaiting_rules();
+        pods.retain(|pod| is_refresh || !node.local_rules().contains_key(pod));
+        Ok(pods)
     });
     let mut found = HashMap::new();
     for pod in pods.await.unwrap_or_default() {

@@ -15,23 +15,27 @@ use crate::agent::Agent;
 /// The stream normally takes a few milliseconds.
 const RULES_WITHIN: Duration = Duration::from_secs(1);
 
+/// The pod's rules by the API server's word, unless the node has them already. It runs beside the allocation.
+pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodRules> {
+    let pod = pod.filter(|_| policy.is_on())?;
+    // The operator watches pods and policies separately, so only the API server can say that a namespace has no policy yet.
+    if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
+        return None;
+    }
+    Some(local_rules(pod, policy.lookup.ask(pod).await?))
+}
+
 /// Returns when the data path has the best rules that there are. Without any, the pod starts closed if its namespace has a policy.
-pub async fn wait_for_rules(agent: &Arc<Agent>, pod: &PolicyPod, generation: u64) {
+pub async fn wait_for_rules(
+    agent: &Arc<Agent>,
+    pod: &PolicyPod,
+    generation: u64,
+    local: Option<PodRules>,
+) {
     let policy = &agent.policy;
-    if policy.mode.is_none() || policy.state_is(|state| state.settings.exempt) {
+    if !policy.is_on() {
         return;
     }
-    // The operator watches pods and policies separately, so only the API server can say that a namespace has no policy yet.
-    let local = match policy
-        .state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some())
-    {
-        true => None,
-        false => policy
-            .lookup
-            .ask(pod)
-            .await
-            .map(|answer| local_rules(pod, answer)),
-    };
     let is_open = local
         .as_ref()
         .is_some_and(|rules| rules.ingress.is_none() && rules.egress.is_none());
@@ -61,6 +65,10 @@ pub async fn wait_for_rules(agent: &Arc<Agent>, pod: &PolicyPod, generation: u64
 }
 
 impl Policy {
+    fn is_on(&self) -> bool {
+        self.mode.is_some() && !self.state_is(|state| state.settings.exempt)
+    }
+
     fn state_is(&self, holds: impl FnOnce(&NodeState) -> bool) -> bool {
         self.applied.borrow().as_ref().is_some_and(holds)
     }
