@@ -33,6 +33,7 @@ pub struct Audit {
     /// As they were when all their addresses were last compared.
     vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
     findings: BTreeMap<IpAddr, Vec<Finding>>,
+    last_round_ms: u64,
 }
 
 /// The result of one round.
@@ -134,6 +135,7 @@ impl Audit {
             self.witnesses.began_ms = Some(now_ms);
             self.withheld.inherit(ledger);
         }
+        self.last_round_ms = now_ms;
         self.follow(ledger, now_ms);
         let mut round = withheld::Round::new(ledger, now_ms);
         for address in self.index.take_due() {
@@ -160,6 +162,11 @@ impl Audit {
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
         let mut all: Vec<Finding> = self.findings.values().flatten().cloned().collect();
         all.extend(self.withheld.findings(ledger));
+        if let Some(address) = self.withheld.without_user(ledger).next()
+            && let Some(node) = self.witnesses.overdue_node(ledger, self.last_round_ms)
+        {
+            all.push(findings::awaits_node(address, node));
+        }
         all.sort_by_key(|one| one.reason);
         all
     }

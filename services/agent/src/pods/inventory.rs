@@ -97,7 +97,9 @@ impl Inventory {
     }
 
     fn list(&mut self, mut records: Records, now_ms: u64) -> io::Result<()> {
-        if now_ms >= self.search_at_ms {
+        // A namespace outlives the process by which it was found, if it has others.
+        let is_lost = |one: &Entry| !one.is_container && !one.sandbox.is_at_its_path();
+        if now_ms >= self.search_at_ms || self.entries.values().any(is_lost) {
             (self.others, self.search_at_ms) = (namespaces::all()?, now_ms + READ_EVERY_MS);
         }
         let (mounted, hidden): (Vec<_>, Vec<_>) =

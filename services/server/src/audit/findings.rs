@@ -184,3 +184,15 @@ pub(super) fn withheld(vswitch: &VSwitch, address: IpAddr, user: &Source, count:
         ),
     }
 }
+
+pub(super) fn awaits_node(address: IpAddr, node: NodeName) -> Finding {
+    let message = format!(
+        "addresses that a former leader withheld, such as {address}, stay withheld, because node {node} has not reported whether it \
+         uses them. Start or upgrade its berth-agent, start a pod there if it has no agent, or run `berthctl node remove {node}`"
+    );
+    Finding {
+        reason: Reason::AddressesWithheld,
+        object: Object::Node(node),
+        message,
+    }
+}

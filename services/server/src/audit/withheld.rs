@@ -53,6 +53,8 @@ pub(super) struct Round<'a> {
     lent: BTreeSet<IpAddr>,
     /// Counted when the first annotation needs it.
     claimed: Option<BTreeMap<Claimant, u128>>,
+    /// Counts of [`Withheld::without_user`], by vSwitch and whether they are IPv6.
+    without_user: BTreeMap<(VSwitchId, bool), u128>,
 }
 
 impl Claimant {
@@ -90,6 +92,14 @@ impl Withheld {
 
     pub fn has_inherited(&self) -> bool {
         !self.inherited.is_empty()
+    }
+
+    /// The addresses that a former leader withheld, and for which this one knows no user.
+    pub fn without_user(&self, ledger: &Ledger) -> impl Iterator<Item = IpAddr> {
+        self.inherited.iter().copied().filter(move |address| {
+            !self.entries.contains_key(address)
+                && ledger.address_state(*address) == Some(AddressState::Foreign)
+        })
     }
 
     pub fn take_inherited(&mut self) -> BTreeSet<IpAddr> {
@@ -191,6 +201,13 @@ impl Withheld {
             return true;
         };
         let left = round.available(vswitch, address);
+        // They may be this namespace's too, or it could take another half under each new leader.
+        let (ledger, subnet) = (round.ledger, (vswitch.id, address.is_ipv6()));
+        let inherited = *round.without_user.entry(subnet).or_insert_with(|| {
+            let subnet_of = |at: &IpAddr| Some((ledger.vswitch_containing(*at)?.id, at.is_ipv6()));
+            let all = self.without_user(ledger);
+            all.filter(|at| subnet_of(at) == Some(subnet)).count() as u128
+        });
         let claimed = round.claimed.get_or_insert_with(|| {
             let mut claimed = BTreeMap::new();
             for one in self
@@ -203,7 +220,7 @@ impl Withheld {
             claimed
         });
         let count = claimed.entry(claimant).or_default();
-        let is_within = *count + 1 < left;
+        let is_within = *count + inherited + 1 < left;
         *count += u128::from(is_within);
         is_within
     }
@@ -269,6 +286,7 @@ impl<'a> Round<'a> {
             free: BTreeMap::new(),
             lent: BTreeSet::new(),
             claimed: None,
+            without_user: BTreeMap::new(),
         }
     }
 

@@ -99,6 +99,13 @@ impl Witnesses {
 
     /// Whether everybody on whose word a former leader may have withheld an address has reported to this one.
     pub fn have_all_spoken(&self, ledger: &Ledger, now_ms: u64) -> bool {
+        self.age_ms(None, now_ms) > SILENT_AFTER_MS
+            && self.kubernetes_gaps(ledger, now_ms).is_empty()
+            && self.overdue_node(ledger, now_ms).is_none()
+    }
+
+    /// A node that should have reported to this leader by now. One without allocations may still run another IPAM's pods.
+    pub fn overdue_node(&self, ledger: &Ledger, now_ms: u64) -> Option<NodeName> {
         let has_kubernetes = self
             .clusters
             .values()
@@ -108,11 +115,10 @@ impl Witnesses {
                 .agents
                 .get(&node.name)
                 .is_some_and(|agent| agent.complete_ms.is_some()),
-            None => has_kubernetes || self.plugins.contains(&node.name) || !has_pods(ledger, node),
+            None => has_kubernetes || self.plugins.contains(&node.name),
         };
-        self.age_ms(None, now_ms) > SILENT_AFTER_MS
-            && self.kubernetes_gaps(ledger, now_ms).is_empty()
-            && ledger.nodes().all(|node| has_spoken(node))
+        let silent = ledger.nodes().find(|node| !has_spoken(node))?;
+        (self.age_ms(None, now_ms) > SILENT_AFTER_MS).then(|| silent.name.clone())
     }
 
     pub fn gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {

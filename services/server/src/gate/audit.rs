@@ -67,7 +67,9 @@ pub(super) struct Shared {
 impl Shared {
     /// Whether `host-local`'s files have been reported since the last round began.
     pub fn has_new_leases(&self) -> bool {
-        !self.changed_leases.is_empty()
+        let changed = self.changed_leases.iter();
+        let mut lists = changed.filter_map(|place| self.leases.get(place));
+        lists.any(|addresses| !addresses.is_empty())
     }
 
     /// Whether one of these lent addresses has an unknown user.
@@ -268,6 +270,10 @@ impl AdmissionGate {
         }
         // Frozen after the reports were taken, so it has every bind that they show.
         let ledger = self.read_stale(|ledger, _| ledger.clone()).await.ok()?;
+        // The audit forgets a node that is not registered, so that node's next list must count as new.
+        self.audit_state()
+            .leases
+            .retain(|(node, _), _| ledger.node_named(node).is_some());
         let now_ms = self.parts.facts.now_ms();
         let (verdict, term) = spawn_blocking(move || (term.audit.compare(&ledger, now_ms), term))
             .await

@@ -47,6 +47,9 @@ impl AdmissionGate {
 
     async fn first_round(self, network: NetworkName, facts_within: Duration) {
         let is_compared = || self.audit_state().compared.contains(&network);
+        if is_compared() {
+            return;
+        }
         let look = self.read_stale(|ledger, _| {
             (!ledger.is_recovering()).then(|| ledger.allocations_len() == 0)
         });
@@ -85,6 +88,10 @@ impl AdmissionGate {
         );
         if !adds_addresses || !self.audit_state().is_running {
             return None;
+        }
+        // Just after an election, the operator's list is still on its way.
+        if matches!(command, Command::CreateVSwitch(_) | Command::Import(_)) {
+            self.wait_for_facts(REPORTED_WITHIN).await;
         }
         let term = self.lock_audit().await;
         self.audit_state().compared.clear();

@@ -222,6 +222,30 @@ fn annotations_cannot_drain_a_subnet() {
     assert!(world.ledger.holder(ip(7)).is_some());
 }
 
+/// Promise: while a silent node keeps a former leader's addresses withheld, other annotations get no second half. Control: they
+/// get theirs once those addresses are free.
+#[test]
+fn an_election_does_not_renew_the_limit() {
+    let mut world = world();
+    for range in [2..128, 128..250] {
+        world.audit = Audit::default();
+        for last in range {
+            let report = PodReport {
+                status: Vec::new(),
+                annotated: vec![ip(last)],
+                ..status(1, ip(last))
+            };
+            let key = pod(&format!("liar-{last}"));
+            world.audit.report_pod(key, Some(report));
+        }
+        world.run(60, &[&[]]);
+    }
+    let later = |world: &World| (128..250).filter(|at| world.is_withheld(ip(*at))).count();
+    assert!(later(&world) <= 1);
+    world.run(60, &[&[], &[]]);
+    assert_eq!(later(&world), 122);
+}
+
 /// Promise: a new leader frees nothing before every witness has spoken, and names those that have not.
 #[test]
 fn a_new_leader_waits_for_all_witnesses() {
@@ -240,6 +264,8 @@ fn a_new_leader_waits_for_all_witnesses() {
     };
     assert_eq!(world.run(61, &[&[]]), 0);
     assert_eq!(gaps(&world), [(Some(node(2)), 60_000)]);
+    let findings = world.audit.findings(&world.ledger);
+    assert!(findings[0].message.contains("has not reported"));
     let operator = |heard_ms| {
         [(
             pod("any").cluster,
