@@ -98,7 +98,7 @@ impl Check {
         if self.watch {
             return watch::watch(session, &replicas, self.every, self.looks).await;
         }
-        let mut report = observe::look(session, &replicas).await?;
+        let mut report = observe::look_when_reported(session, &replicas).await?;
         if self.history {
             report.add(history::verify(session, &replicas.endpoints).await?);
         }

@@ -12,6 +12,7 @@ use crate::sessions::NetworkProblem;
 use crate::unmet::{self, Unmet};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
+use berth_domain::row::Node;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -103,12 +104,7 @@ fn nodes(ledger: &Ledger, gate: &AdmissionGate, network_troubles_max: usize) -> 
         let problems = by_reason(&gate.network_problems(ledger, node.id)).into_iter();
         problems.map(|(reason, message)| of_node(node.name.as_str(), &reason, message))
     });
-    // Only a node with an endpoint has routes and rules of Berth's, which can be outdated.
-    let silent = ledger.nodes().filter(|node| {
-        node.endpoint.is_some()
-            && ledger.node_allocations(node.id).next().is_some()
-            && gate.is_agent_silent(ledger, node.id)
-    });
+    let silent = carrying_nodes(ledger).filter(|node| gate.is_agent_silent(ledger, node.id));
     let silent = silent.map(|node| {
         of_node(
             node.name.as_str(),
@@ -118,6 +114,32 @@ fn nodes(ledger: &Ledger, gate: &AdmissionGate, network_troubles_max: usize) -> 
     });
     let broken = broken.chain(silent).take(network_troubles_max);
     refused.chain(moved).chain(missing).chain(broken).collect()
+}
+
+/// The nodes whose pods depend on routes and rules of Berth's. None during a recovery, which refuses all sessions.
+fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
+    ledger.nodes().map(|node| &**node).filter(|node| {
+        node.endpoint.is_some()
+            && !ledger.is_recovering()
+            && ledger.node_allocations(node.id).next().is_some()
+    })
+}
+
+/// Some while a new leader cannot know yet whether the network works, so that `berthctl check` waits instead of passing.
+pub async fn reports_pending(gate: &AdmissionGate) -> Result<Option<Trouble>, Failure> {
+    let ledger = gate.read_stale(|ledger, _| ledger.clone()).await?;
+    let awaits_operator = gate.awaits_operator();
+    let is_pending =
+        carrying_nodes(&ledger).any(|node| awaits_operator || gate.awaits_agent(&ledger, node.id));
+    Ok(is_pending.then(|| Trouble {
+        cluster: None,
+        kind: "Cluster".into(),
+        namespace: String::new(),
+        name: ledger.cluster().to_string(),
+        reason: "ReportsPending".into(),
+        message: "the leader has not heard all agents and the operator yet; ask again in a minute"
+            .into(),
+    }))
 }
 
 fn silent_agent(node: &str) -> String {

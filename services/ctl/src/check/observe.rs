@@ -1,6 +1,6 @@
 //! One look at all replicas.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use berth_client::Client;
 use berth_proto::v1;
@@ -14,6 +14,34 @@ use crate::view::check::{CheckReport, Observations};
 const ROUNDS_MAX: u32 = 40;
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_millis(100);
+
+const REPORTS_PENDING: &str =
+    "could not compare all nodes, because the leader is new; run the check again";
+/// The leader gives up on a report after a minute.
+const REPORTS_WITHIN: Duration = Duration::from_secs(70);
+const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// A new leader knows none of the nodes' problems. So a check that has found nothing waits for their reports.
+pub(super) async fn look_when_reported(
+    session: &Session,
+    replicas: &Replicas,
+) -> Result<CheckReport, Error> {
+    let is_early = |report: &CheckReport| {
+        report.holds && report.not_compared.iter().any(|one| one == REPORTS_PENDING)
+    };
+    let end = Instant::now() + REPORTS_WITHIN;
+    let mut report = look(session, replicas).await?;
+    if is_early(&report) {
+        berth_client::output::note(
+            "the leader is new; waiting up to a minute for the agents' and the operator's reports",
+        );
+    }
+    while is_early(&report) && Instant::now() < end {
+        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+        report = look(session, replicas).await?;
+    }
+    Ok(report)
+}
 
 /// Asks every replica how it stands and for its digest, again and again until they can be compared; then for one hash of
 /// the history that all have.
@@ -33,9 +61,10 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     let mut not_compared = Vec::new();
     if see_freshly(session, &mut seen).await {
         see_gateways(session, &mut seen).await;
+        // First, so that the agents' problems are complete if no report is pending.
+        not_compared = look_at_troubles(session, &mut seen).await;
         hear_agents(session, &mut seen).await;
         look_at_pods(session, &mut seen).await;
-        not_compared = look_at_troubles(session, &mut seen).await;
         health = warnings(session).await;
     }
     for round in 0..ROUNDS_MAX {
@@ -196,7 +225,13 @@ async fn look_at_troubles(session: &Session, seen: &mut Observations) -> Vec<Str
     // Each user of a duplicate has the same one.
     sentences.dedup();
     sentences.iter().for_each(|sentence| seen.warned(sentence));
-    answer.not_compared
+    let is_pending = answer
+        .troubles
+        .iter()
+        .any(|one| one.reason == "ReportsPending");
+    let mut not_compared = answer.not_compared;
+    not_compared.extend(is_pending.then(|| REPORTS_PENDING.to_owned()));
+    not_compared
 }
 
 /// At the newest revision that all have, all histories have one hash.

@@ -10,6 +10,9 @@ use berth_domain::row::NodeEndpoint;
 use berth_domain::version::OVERLAY;
 use std::sync::Arc;
 
+/// By then agents have reported that their policies or Services are too old.
+const OPERATOR_AWAITED_MS: u64 = 60_000;
+
 /// The command that stores a reported endpoint; none if the ledger has it, or cannot have it yet.
 pub(super) fn endpoint_change(
     ledger: &Ledger,
@@ -50,6 +53,19 @@ impl AdmissionGate {
             return ledger.last_session(node).is_some();
         };
         self.parts.sessions.misses_renewals(session.epoch)
+    }
+
+    /// Whether this leader has had no renewal from the node's agent, and does not miss one yet.
+    pub fn awaits_agent(&self, ledger: &Ledger, node: NodeId) -> bool {
+        let sessions = &self.parts.sessions;
+        ledger.open_session(node).is_some_and(|row| {
+            !sessions.is_renewing(row.epoch) && !sessions.misses_renewals(row.epoch)
+        })
+    }
+
+    /// Whether this leader is new, and still expects the operator's first list.
+    pub fn awaits_operator(&self) -> bool {
+        self.parts.sessions.served_ms() < Some(OPERATOR_AWAITED_MS) && self.parts.facts.is_loading()
     }
 
     /// A node's problems, on the leader. Those that concern a silent peer are left out: that node may just be off.

@@ -20,6 +20,10 @@ pub(super) async fn list(
     let mut troubles = troubles::list(gate, cluster.as_ref()).await?;
     let of_policies = policies.troubles(cluster.as_ref()).await?;
     troubles.extend(of_policies.into_iter().take(POLICY_TROUBLES_MAX));
+    // The operator names its cluster, and has no object for this event.
+    if cluster.is_none() {
+        troubles.extend(troubles::reports_pending(gate).await?);
+    }
     Ok(v1::ListTroublesResponse {
         troubles: troubles.into_iter().map(encode).collect(),
         not_compared: troubles::not_compared(gate).await?,

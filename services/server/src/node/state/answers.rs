@@ -1,5 +1,6 @@
 //! Handles the journal's outcomes and the VSwitchActors' grants.
 
+use super::way::Search;
 use super::{Asked, NodeState, Out, REFUSED_MAX, Tag, World, chosen, lane_full};
 use crate::failure::Failure;
 use crate::journal::Committed;
@@ -298,7 +299,15 @@ impl NodeState {
         };
         match (next, &asked.dry) {
             (Some(next), _) => {
-                let add = self.find(add, plan, next, world, out);
+                let add = self.find(
+                    add,
+                    Search {
+                        plan,
+                        candidate: next,
+                    },
+                    world,
+                    out,
+                );
                 self.put_front(key, add);
             }
             (None, dry) => {

@@ -15,6 +15,12 @@ use berth_domain::id::{AttachmentKey, Reason};
 use std::sync::Arc;
 use tracing::Span;
 
+/// A plan, and the index of the vSwitch among its candidates that is tried next.
+pub(super) struct Search {
+    pub plan: Plan,
+    pub candidate: usize,
+}
+
 // === impl NodeState ===
 
 impl NodeState {
@@ -81,7 +87,7 @@ impl NodeState {
             Decision::Find(plan) if self.node.pool.is_some() => {
                 self.find_on_enis(add, plan, world, out)
             }
-            Decision::Find(plan) => Some(self.find(add, plan, 0, world, out)),
+            Decision::Find(plan) => Some(self.find(add, Search { plan, candidate: 0 }, world, out)),
             Decision::TakeOver(claim, at, generation) => {
                 self.take_over(add, (claim, at, generation), world, out)
             }
@@ -119,8 +125,7 @@ impl NodeState {
     pub(super) fn find(
         &mut self,
         mut add: Box<Add>,
-        plan: Plan,
-        candidate: usize,
+        Search { plan, candidate }: Search,
         world: World<'_>,
         out: &mut Vec<Out>,
     ) -> Box<Add> {
