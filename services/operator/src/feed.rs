@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::Error;
+use crate::arguments::Arguments;
 use crate::events::Events;
 use crate::follower::{Follower, Told};
 use crate::health::Health;
@@ -85,8 +86,7 @@ impl Feed {
         health: &Health,
         mode: watch::Receiver<NetworkPolicyMode>,
         restores: watch::Receiver<()>,
-        follows_services: bool,
-        with_vms: bool,
+        arguments: &Arguments,
     ) -> Self {
         let (tell, told) = mpsc::channel(AHEAD);
         let mut feed = Self {
@@ -106,11 +106,11 @@ impl Feed {
         feed.follow::<Deployment>(kubernetes, &tell);
         feed.follow::<Pod>(kubernetes, &tell);
         feed.follow::<NetworkPolicy>(kubernetes, &tell);
-        if follows_services {
+        if arguments.services {
             feed.follow::<Service>(kubernetes, &tell);
             feed.follow::<EndpointSlice>(kubernetes, &tell);
         }
-        if with_vms {
+        if arguments.objects.enabled || arguments.chart.subnets.is_some() {
             feed.follow::<VirtualMachine>(kubernetes, &tell);
             feed.follow::<Instance>(kubernetes, &tell);
             feed.follow::<Migration>(kubernetes, &tell);

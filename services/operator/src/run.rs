@@ -65,15 +65,7 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     info!(token, "acquired the Lease; this operator now leads");
     health.leads();
     let source = FactsSource::new(&arguments.cluster, SOURCE).fenced(token);
-    let with_vms = arguments.objects.enabled || arguments.chart.subnets.is_some();
-    let mut feed = Feed::start(
-        &kubernetes,
-        &health,
-        mode,
-        candidate.restores(),
-        arguments.services,
-        with_vms,
-    );
+    let mut feed = Feed::start(&kubernetes, &health, mode, candidate.restores(), arguments);
     let ended = tokio::select! {
         lost = candidate.hold(token) => Err(lost),
         blind = lead(arguments, way, async |berth| tokio::select! {
