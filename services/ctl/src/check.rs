@@ -38,8 +38,9 @@ What is checked, with the rule ids that appear in findings:
   - the nodes' labels still match how the nodes are registered
   - with --history: each server's history has no gaps, has valid hashes (H1, H3), and replays to its ledger (H2)
 
-Health problems, such as a subnet that is nearly full or will be full within a week, are warnings and leave the exit status 0. So does an
-agent or operator that does not report: the check then says what it could not compare, and since when.";
+Health problems, such as a subnet that is nearly full or will be full within a week, are warnings and leave the exit status 0. If an
+agent or the operator does not report, the check says what it could not compare, and since when. It fails if a node's routes, policies or
+Services are outdated by that.";
 
 /// Check that all servers' ledgers agree and are consistent, and optionally repair them
 ///

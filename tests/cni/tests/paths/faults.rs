@@ -138,3 +138,28 @@ fn an_address_without_a_route_is_reported() {
         until("the routes work", || !is_reported(&world, &["NoRoute"]));
     });
 }
+
+/// Promise: the first check under a new leader does not pass while a node's agent is dead. Control: the other node is not named.
+#[test]
+fn a_new_leader_does_not_hide_a_dead_agent() {
+    with_vxlan(|| {
+        let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+        let _pods = two_pods(&world);
+        world.nodes[1].agent.kill();
+        let server = &mut world.cluster.members()[0];
+        server.kill().expect("it is ours");
+        world
+            .outside
+            .inside(|| server.restart())
+            .expect("it starts");
+        world.berthctl("vswitch list");
+        let found = world
+            .outside
+            .inside(|| findings(&world.cluster.endpoints()));
+        assert!(!found.is_empty());
+        until("only the dead agent is named", || {
+            is_reported(&world, &["do not hear", "node-2"])
+                && !is_reported(&world, &["do not hear", "node-1"])
+        });
+    });
+}
