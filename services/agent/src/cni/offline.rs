@@ -48,6 +48,9 @@ pub(super) async fn bind(
                 the address from its vSwitch");
             continue;
         }
+        if given.is_void() {
+            continue;
+        }
         enqueue(call, offline_add(request, &response)).await?;
         given.settle();
         let allocation = Allocation {

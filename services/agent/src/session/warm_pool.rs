@@ -10,6 +10,7 @@ mod terms;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use berth_proto::v1::{AssignedAddress, Lending, LentSet};
@@ -27,6 +28,8 @@ pub use terms::VSWITCH_ANNOTATION;
 pub struct WarmPool {
     journal: Mutex<Journal>,
     inventory: Mutex<Inventory>,
+    /// How often all addresses were given up, as after a restore.
+    resets: AtomicU64,
 }
 
 /// Its bytes are on the disk: numbers of fields are never used again.
@@ -43,6 +46,8 @@ struct Record {
 pub struct Offer<'a> {
     lent: &'a WarmPool,
     set: Option<LentSet>,
+    /// The pool's, when the set was taken.
+    resets: u64,
 }
 
 /// The addresses of a set, as texts.
@@ -66,6 +71,7 @@ impl WarmPool {
         Ok(Self {
             journal: Mutex::new(journal),
             inventory: Mutex::new(inventory),
+            resets: AtomicU64::new(0),
         })
     }
 
@@ -77,7 +83,9 @@ impl WarmPool {
     /// Their list. Whether they are to hear of returns soon. Blocks for as long as the disk does.
     pub fn listed(&self, list: List, is_used: impl Fn(&str) -> bool) -> bool {
         let mut journal = self.journal();
+        let is_reset = list.lending.is_none();
         let (is_new, returns) = self.inventory().listed(list, boot_time_ms(), is_used);
+        self.resets.fetch_add(is_reset.into(), Ordering::SeqCst);
         if is_new && let Err(reason) = self.save(&mut journal) {
             warn!(%reason, "cannot save the list of warm addresses; check the disk that holds --state-dir");
             // What is returned has to be struck off first.
@@ -89,8 +97,10 @@ impl WarmPool {
 
     /// One for an ADD that goes to the servers; none = there is none, or more have to be taken off the file first: see [`Self::unlock`].
     pub fn offer(&self) -> Option<Offer<'_>> {
+        let resets = self.resets.load(Ordering::SeqCst);
         let set = self.inventory().offer()?;
         Some(Offer {
+            resets,
             lent: self,
             set: Some(set),
         })
@@ -114,8 +124,10 @@ impl WarmPool {
 
     /// One for a pod that gets it from the agent itself, and that can have it.
     pub fn give(&self, fits: impl Fn(&LentSet) -> bool) -> Option<Offer<'_>> {
+        let resets = self.resets.load(Ordering::SeqCst);
         let set = self.inventory().give(fits)?;
         Some(Offer {
+            resets,
             lent: self,
             set: Some(set),
         })
@@ -192,6 +204,11 @@ impl Offer<'_> {
             wanted_back: false,
         };
         self.set.as_ref().unwrap_or(&NONE)
+    }
+
+    /// Whether the node has given up its addresses since. A restored cluster takes this set for free, so no pod may get it.
+    pub fn is_void(&self) -> bool {
+        self.resets != self.lent.resets.load(Ordering::SeqCst)
     }
 
     /// The attachment has addresses: these or others. A later call of it gets the same, so nobody binds these by it any more.

@@ -26,6 +26,9 @@ impl Fleet {
             return None;
         }
         self.machines[machine].agent.hand.give_up();
+        for sandbox in self.sandboxes.values_mut().filter(|s| s.node == machine) {
+            sandbox.offered.clear();
+        }
         // The simulated fences do not outlive their agent's records.
         let has_state = self.sessions.is_some() || !random.chance(STATE_LOST_PER_MILLE);
         let request = NodeReportRequest {

@@ -247,3 +247,23 @@ fn only_certainly_ordinary_pods_are_served() {
         assert!(said.contains(word), "{said}");
     }
 }
+
+/// Promise: a set that an ADD has taken is void once the node gives up its addresses. An ordinary list leaves it valid (the control).
+#[test]
+fn a_restore_voids_offers() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let pool = WarmPool::open(&folder.path().join("lent"), "boot", &[]).expect("it opens");
+    let one_set = || List {
+        lending: Some(Lending {
+            sets: vec![LentSet::default()],
+            ..Lending::default()
+        }),
+        revision: 1,
+    };
+    pool.listed(one_set(), |_| false);
+    let offer = pool.give(|_| true).expect("one");
+    pool.listed(one_set(), |_| false);
+    assert!(!offer.is_void());
+    pool.listed(List::default(), |_| false);
+    assert!(offer.is_void());
+}
