@@ -8,7 +8,6 @@ pub use verdict::running;
 
 use crate::fleet::Fleet;
 use crate::make;
-use crate::wire::Wire;
 use crate::world::Violation;
 use berth_agent::Mirror;
 use berth_datapath::Changes;
@@ -70,13 +69,12 @@ impl Dataplane {
         }
     }
 
-    /// Updates the nodes that reach the leader `member`, and judges them.
+    /// Updates the nodes that reach the leader, and judges them.
     pub fn turn(
         &mut self,
-        member: u64,
         gate: &AdmissionGate,
         ledger: &Ledger,
-        wire: &Wire,
+        reaches_leader: impl Fn(usize) -> bool,
         fleet: &Fleet,
     ) -> Result<(), Violation> {
         let term = gate.role().term;
@@ -93,13 +91,8 @@ impl Dataplane {
             return Ok(());
         }
         for (machine, node) in self.nodes.iter_mut().enumerate() {
-            node.keep_stream(
-                machine,
-                fleet.boot_id(machine),
-                !wire.is_cut(machine, member),
-                feeds,
-                ledger,
-            );
+            node.follow_boot(fleet.boot_id(machine), feeds);
+            node.keep_stream(machine, reaches_leader(machine), feeds, ledger);
         }
         let groups = std::mem::take(&mut self.groups);
         feeds.routes.follow(&groups, ledger);
@@ -115,23 +108,28 @@ impl Dataplane {
 }
 
 impl Node {
+    fn follow_boot(&mut self, boot: BootId, feeds: &mut Feeds) {
+        if self.boot.as_ref() == Some(&boot) {
+            return;
+        }
+        if let Some(id) = self.stream {
+            feeds.policies.close(id);
+        }
+        *self = Self {
+            boot: Some(boot),
+            ..Self::default()
+        };
+    }
+
     fn keep_stream(
         &mut self,
         machine: usize,
-        boot: BootId,
         reaches_leader: bool,
         feeds: &mut Feeds,
         ledger: &Ledger,
     ) {
-        let has_rebooted = self.boot.as_ref() != Some(&boot);
-        if let Some(id) = self.stream.take_if(|_| has_rebooted || !reaches_leader) {
+        if let Some(id) = self.stream.take_if(|_| !reaches_leader) {
             feeds.policies.close(id);
-        }
-        if has_rebooted {
-            *self = Self {
-                boot: Some(boot),
-                ..Self::default()
-            };
         }
         if self.stream.is_none() && reaches_leader {
             let request = WatchPoliciesRequest {

@@ -27,10 +27,9 @@ impl Cluster {
         // The servers' clock is the runtime's.
         let _runtime = self.runtime.enter();
         self.dataplane.turn(
-            member,
             server.gate(),
             self.oracle.ledger(),
-            &self.wire,
+            |machine| !self.wire.is_cut(machine, member),
             &self.fleet,
         )
     }

@@ -1,7 +1,7 @@
 //! Switching DataPath V2 on and off, restarts, fallbacks and full maps.
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, TcpStream};
+use std::net::TcpStream;
 
 use berth_cni_tests::admin::{PATIENCE, until, until_within};
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
