@@ -10,12 +10,12 @@ use berth_proto::v1::{
     GetVSwitchRequest, ListAllocationsRequest, ListHistoryRequest, ListSessionsRequest,
     RegisterNodeRequest, ReleaseClaimRequest, RemoveNodeRequest, Session,
 };
+use berth_testkit::polling;
 
 /// Every test has so few rows that one page holds them.
 const PAGE_SIZE: u32 = 500;
 /// How long something that will happen may take on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(20);
 
 /// The administrator of one server, or of several of one cluster.
 #[derive(Clone, Debug)]
@@ -251,9 +251,13 @@ pub fn until(what: &str, holds: impl FnMut() -> bool) {
 
 /// The same for what takes its time.
 pub fn until_within(patience: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    let give_up = Instant::now() + patience;
-    while !holds() {
-        assert!(Instant::now() < give_up, "still not so: {what}");
-        std::thread::sleep(PAUSE);
+    let begun = Instant::now();
+    loop {
+        let checked = Instant::now();
+        if holds() {
+            return;
+        }
+        assert!(begun.elapsed() < patience, "still not so: {what}");
+        std::thread::sleep(polling::pause(begun.elapsed(), checked.elapsed()));
     }
 }

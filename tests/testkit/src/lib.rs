@@ -5,6 +5,7 @@
 pub mod certificates;
 #[cfg(feature = "root-tests")]
 pub mod namespace;
+pub mod polling;
 pub mod process;
 #[cfg(feature = "root-tests")]
 pub mod shell;

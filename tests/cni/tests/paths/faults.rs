@@ -152,7 +152,10 @@ fn a_new_leader_does_not_hide_a_dead_agent() {
             .outside
             .inside(|| server.restart())
             .expect("it starts");
-        world.berthctl("vswitch list");
+        world
+            .outside
+            .inside(|| world.cluster.wait_until_ready())
+            .expect("it leads");
         let found = world
             .outside
             .inside(|| findings(&world.cluster.endpoints()));

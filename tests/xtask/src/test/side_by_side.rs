@@ -119,6 +119,8 @@ impl Program {
             .env("CARGO_MANIFEST_DIR", &self.folder)
             .env("BERTH_BIN_DIR", programs)
             .env("RUST_TEST_THREADS", threads.to_string())
+            // The tests start Kubernetes' programs hundreds of times, and Go collects garbage most while a heap is small.
+            .env("GOGC", "400")
             .stdin(Stdio::null());
         command
     }

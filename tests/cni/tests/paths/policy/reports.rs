@@ -10,13 +10,7 @@ use berth_proto::v1::facts_report::Report;
 use serde_json::json;
 
 use super::{guarded, reaches};
-
-/// Whether `berthctl check` has a warning with all these words.
-fn is_reported(world: &World, words: &[&str]) -> bool {
-    let report = world.berthctl("check");
-    let mut warnings = report["warnings"].as_array().into_iter().flatten();
-    warnings.any(|one| words.iter().all(|word| one.to_string().contains(word)))
-}
+use crate::faults::is_reported;
 
 /// Tries until the server lists the connection, in both families.
 fn until_listed(kubernetes: &Kubernetes, (from, to): (&Running, &Running), audited: bool) {
