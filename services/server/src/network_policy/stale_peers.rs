@@ -159,6 +159,7 @@ impl StalePeers {
     }
 
     /// As of the last review. A connected node gets time to acknowledge, and a pod that has its own address again is no stranger.
+    /// A later pod of the same name is one, because it may have other labels.
     pub fn reuses<'a>(
         &self,
         holder_of: impl Fn(IpAddr) -> Option<&'a Binding>,
@@ -166,7 +167,9 @@ impl StalePeers {
     ) -> impl Iterator<Item = Reuse> {
         self.entries.iter().filter_map(move |entry| {
             let (former, holder) = (&entry.holder, holder_of(entry.address)?);
-            let is_stranger = holder.name != former.name || holder.namespace != former.namespace;
+            let is_stranger = holder.uid != former.uid
+                || holder.name != former.name
+                || holder.namespace != former.namespace;
             let is_cut_off = entry.set.is_some() && self.nodes.get(&entry.node)?.stream.is_none();
             let is_late = is_cut_off || now >= entry.removed_at + ACKNOWLEDGED_WITHIN;
             (is_stranger && is_late).then(|| Reuse {
@@ -217,5 +220,30 @@ impl fmt::Display for Reuse {
              holder, because that node is not taking updates. Reconnect or restart berth-agent there, or remove the node if it is \
              gone; a larger subnet avoids such reuse"
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{ACKNOWLEDGED_WITHIN, Binding, Instant, StalePeers};
+
+    /// Promise: a static address that passes to the next pod of its name is reported. A new sandbox of the same pod is not (control).
+    #[test]
+    fn a_later_pod_of_the_same_name_is_reported() {
+        let pod = |uid: &str| Binding {
+            name: "db-0".into(),
+            uid: uid.into(),
+            ..Binding::default()
+        };
+        let mut peers = StalePeers {
+            serial: 1,
+            ..StalePeers::default()
+        };
+        let now = Instant::now();
+        peers.released([10, 0, 0, 7].into(), pod("first"), now);
+        for (holder, expected) in [(pod("second"), 1), (pod("first"), 0)] {
+            let reuses = peers.reuses(|_| Some(&holder), now + ACKNOWLEDGED_WITHIN);
+            assert_eq!(reuses.count(), expected);
+        }
     }
 }
