@@ -66,6 +66,14 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
         hear_agents(session, &mut seen).await;
         look_at_pods(session, &mut seen).await;
         health = warnings(session).await;
+        // Until a recovery ends, no pod gets an address, and nodes' routes and rules may be incomplete.
+        let recovery = health
+            .warnings
+            .iter()
+            .find(|one| one.reason == "Recovering");
+        if let Some(recovery) = recovery {
+            seen.warned(&recovery.message);
+        }
     }
     for round in 0..ROUNDS_MAX {
         if round > 0 {

@@ -15,6 +15,8 @@ use berth_testkit::process::binary;
 use berth_testkit::shell::run;
 use serde_json::{Value, json};
 
+use crate::faults::is_reported;
+
 fn back_up(world: &World) -> String {
     let file = world.cluster.folder().join("backup").display().to_string();
     world.berthctl(&format!("snapshot save {file}"));
@@ -61,7 +63,7 @@ fn reaches(from: &Running, all: &[&Running]) {
 }
 
 /// Promise: a static pod that has moved, one with a new claim and one of a new subnet are reached during and after two restores, in
-/// both orders of the reports. The second time their node is confirmed before it can report.
+/// both orders of the reports. The second time their node is confirmed before it can report. Meanwhile `check` fails.
 #[test]
 fn pods_from_after_the_backup_keep_their_routes() {
     with_vxlan(|| {
@@ -86,6 +88,7 @@ fn pods_from_after_the_backup_keep_their_routes() {
             restore(&mut world, &backup, round);
             start_until(&mut world, first, "reported this node's pods");
             reaches(&client, &pods);
+            assert!(is_reported(&world, &["a recovery is in progress"]));
             if last == 1 {
                 world.berthctl("recover confirm --node node-2 --reason mistaken");
             }
