@@ -70,7 +70,7 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
         let recovery = health
             .warnings
             .iter()
-            .find(|one| one.reason == "Recovering");
+            .find(|one| one.kind == "Cluster" && one.reason == "Recovering");
         if let Some(recovery) = recovery {
             seen.warned(&recovery.message);
         }

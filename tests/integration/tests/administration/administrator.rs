@@ -66,7 +66,7 @@ impl Answer {
     /// Its JSON; panics if it was not done.
     #[track_caller]
     pub fn good(self) -> Value {
-        assert!(self.done, "{}", self.said);
+        assert!(self.done, "{}{}", self.said, self.text);
         self.json
     }
 
