@@ -190,7 +190,8 @@ async fn keep_their_addresses(pods: usize, mode: &str) {
         let mut life = Life::first(&format!("db-{pod}"), 1 + pod % 3);
         let first = shown(&life.begin(&client).await);
         for round in 1..4 {
-            life.end(&client).await;
+            // The next pod gets the address only if this has worked.
+            life.release(&client).await;
             life = life.next(1 + (pod + round) % 3);
             assert_eq!(shown(&life.begin(&client).await), first, "{life:?}");
         }

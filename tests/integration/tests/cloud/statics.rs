@@ -97,12 +97,14 @@ impl Life {
     }
 
     pub async fn end(&self, client: &Client) {
+        assert!(self.release(client).await, "{self:?}");
+    }
+
+    /// Whether the DEL found its address. One that was repeated after a leader's death may find it released already.
+    pub async fn release(&self, client: &Client) -> bool {
         let mut del = World::del(self.node, &self.pod);
         del.attachment = Some(self.key());
-        assert!(
-            client.release(del).await.expect("released").released,
-            "{self:?}"
-        );
+        client.release(del).await.expect("released").released
     }
 }
 
