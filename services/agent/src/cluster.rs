@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use berth_address::parse;
 use berth_datapath::{ClusterSubnets, Error, Overlay, Problem, Settings};
 use berth_proto::v1::{NetworkProblem, NodeEndpoint};
 use ipnet::IpNet;
@@ -30,6 +31,8 @@ pub struct Cluster {
     mirror: RwLock<Mirror>,
     routes: Mutex<Routes>,
     file: PathBuf,
+    /// `berth-operator node` keeps the conflist's `node_cidrs` there, one per line.
+    node_cidrs_file: PathBuf,
     /// The overlay's subnets. Sent after each change has reached the kernel.
     applied: watch::Sender<Vec<IpNet>>,
     pub check_now: Notify,
@@ -49,7 +52,12 @@ pub struct Report {
 
 impl Cluster {
     /// With the state that an earlier run saved. It changes nothing in the kernel.
-    pub fn open(state_dir: &Path, node: &str, settings: Settings) -> Result<Self, Error> {
+    pub fn open(
+        state_dir: &Path,
+        socket: &Path,
+        node: &str,
+        settings: Settings,
+    ) -> Result<Self, Error> {
         let file = state_dir.join("cluster");
         let overlay = settings.overlay.as_ref();
         let overlay = overlay.map(|_| Overlay::open(settings.clone()));
@@ -60,13 +68,14 @@ impl Cluster {
             mirror: RwLock::new(Mirror::load(&file, node)),
             settings,
             file,
+            node_cidrs_file: socket.with_file_name("node-cidrs"),
             applied: watch::Sender::default(),
             check_now: Notify::new(),
             report: watch::Sender::default(),
         })
     }
 
-    /// Whether this node carries packets to other nodes' pods itself. Only then does it follow the stream.
+    /// Whether this node carries packets to other nodes' pods itself.
     pub fn is_needed(&self) -> bool {
         self.settings.overlay.is_some() || !self.settings.pod_cidrs.is_empty()
     }
@@ -131,7 +140,9 @@ impl Cluster {
             .borrow()
             .as_ref()
             .map(|report| report.off_link.clone());
+        let node_cidrs = std::fs::read_to_string(&self.node_cidrs_file).unwrap_or_default();
         ClusterSubnets {
+            services: node_cidrs.lines().flat_map(parse::network).collect(),
             overlay: self.overlay_subnets(),
             off_link: off_link.unwrap_or_default(),
             networks: self.mirror().state.subnets.clone(),

@@ -194,7 +194,8 @@ impl Agent {
         let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
         let pods = leak(pods.map_err(at(state_dir))?);
         pods.update(|attachments| session.outbox.replay(boot_id, attachments));
-        let cluster = Cluster::open(state_dir, node, settings.clone()).map_err(io::Error::other)?;
+        let cluster = Cluster::open(state_dir, &arguments.socket, node, settings.clone())
+            .map_err(io::Error::other)?;
         let services = Services::open(&settings, &arguments.cgroup, node, streams);
         let (mode, config) = (settings.policy, eni_config(arguments)?);
         let kernel = leak(Kernel::open(arguments, settings, config, pods)?);
@@ -235,10 +236,16 @@ impl Agent {
         let mut certificates = Vec::from_iter(session.client.certificates());
         let mut connect =
             || client(arguments).inspect(|new| certificates.extend(new.certificates()));
-        if cluster.is_needed() {
-            let handler = RouteHandler { cluster, links };
-            tokio::spawn(watch::run(handler, connect()?, session, streams));
-            tokio::spawn(routes::run(cluster));
+        if cluster.is_needed() || policy.mode.is_some() {
+            let (handler, client) = (RouteHandler { cluster, links }, connect()?);
+            tokio::spawn(async move {
+                // Routed pods keep their addresses through Services only towards subnets that the node knows.
+                if !cluster.is_needed() {
+                    links.wait_for_routed_pod().await;
+                }
+                tokio::spawn(routes::run(cluster));
+                watch::run(handler, client, session, streams).await;
+            });
         }
         if let Some(mode) = policy.mode {
             tokio::spawn(watch::run(policy, connect()?, session, streams));

@@ -8,14 +8,16 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 
 use crate::Request;
+use crate::fast_path::ports::PORT_TAKEN_MARK;
+use crate::kernel::MARK;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
-use crate::netfilter::{POD_LINKS, SIDE_LINKS, veth_names};
+use crate::netfilter::{DNAT, POD_LINKS, SIDE_LINKS, veth_names};
 
 /// kube-proxy's default mark for the first packet of a connection that it will masquerade.
 const KUBE_PROXY_MARK: u32 = 0x4000;
 
 /// For routed and overlay pods. Only backends in their own subnets or in `pod_cidrs` are known to have a route back.
-pub fn to_pods(callers: &[&Request], pod_cidrs: &[IpNet]) -> Vec<Chain> {
+pub fn to_pods(callers: &[&Request], pod_cidrs: &[IpNet], service_cidrs: &[IpNet]) -> Vec<Chain> {
     let own = callers.iter().flat_map(|one| &one.addresses);
     let mut subnets = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
     subnets.extend(pod_cidrs);
@@ -23,35 +25,50 @@ pub fn to_pods(callers: &[&Request], pod_cidrs: &[IpNet]) -> Vec<Chain> {
     let mut remote = Vec::new();
     for subnet in subnets {
         let is_ipv6 = subnet.addr().is_ipv6();
-        for mut call in calls(callers, is_ipv6) {
+        for mut call in calls(callers, service_cidrs, is_ipv6) {
             call.push(Step::destination(subnet));
             remote.push(keep_source(&call, is_ipv6));
             all.push(call);
         }
     }
-    if all.is_empty() {
-        return Vec::new();
-    }
-    // IPVS chooses the backend after prerouting, and kube-proxy may have another mark. So this comes just before its masquerading.
-    let late = Chain::nat("service_source_late", Hook::Postrouting, 99, remote);
-    vec![unmark(all), late]
+    chains(all, remote)
 }
 
 /// For pods on shared ENIs, whose node does not know the other vSwitches. The VPC routes every answer.
-pub fn to_anywhere(callers: &[&Request]) -> Option<Chain> {
-    let all = [false, true]
-        .map(|is_ipv6| calls(callers, is_ipv6))
-        .concat();
-    (!all.is_empty()).then(|| unmark(all))
+pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> {
+    let (mut all, mut remote) = (Vec::new(), Vec::new());
+    for is_ipv6 in [false, true] {
+        for mut call in calls(callers, service_cidrs, is_ipv6) {
+            all.push(call.clone());
+            // Unmarked packets are left to `ipMasq` and other masquerading. Those with Berth's mark have missed the pod's ENI.
+            call.extend([
+                Field::ConnectionStatus.has_any(DNAT),
+                Field::Mark.has_any(!(MARK | PORT_TAKEN_MARK)),
+                !Field::Mark.has_any(MARK),
+            ]);
+            remote.push(keep_source(&call, is_ipv6));
+        }
+    }
+    chains(all, remote)
+}
+
+fn chains(calls: Vec<Vec<Step>>, late_rules: Vec<Rule>) -> Vec<Chain> {
+    if calls.is_empty() {
+        return Vec::new();
+    }
+    // IPVS chooses the backend after prerouting, and kube-proxy may have another mark. So this comes just before its masquerading.
+    let late = Chain::nat("service_source_late", Hook::Postrouting, 99, late_rules);
+    vec![unmark(calls), late]
 }
 
 /// The matches for calls to cluster IPs. If the Service CIDRs are not known, they match every destination.
-fn calls(callers: &[&Request], is_ipv6: bool) -> Vec<Vec<Step>> {
+fn calls(callers: &[&Request], service_cidrs: &[IpNet], is_ipv6: bool) -> Vec<Vec<Step>> {
     if callers.is_empty() {
         return Vec::new();
     }
     let routes = callers.iter().flat_map(|one| &one.routes);
     let cidrs = routes.filter(|route| route.via_node).map(|route| route.to);
+    let cidrs = cidrs.chain(service_cidrs.iter().map(IpNet::trunc));
     // A single address is that of a node-local DNS cache.
     let cidrs =
         cidrs.filter(|to| to.addr().is_ipv6() == is_ipv6 && to.prefix_len() < to.max_prefix_len());

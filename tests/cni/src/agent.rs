@@ -148,6 +148,13 @@ impl Agent {
         self.options.push(prefix + value);
     }
 
+    /// From its next start on, it lacks this option and the value that follows it.
+    pub fn remove_option(&mut self, name: &str) {
+        let at = self.options.iter().position(|word| word == name);
+        let at = at.expect("it has the option");
+        self.options.drain(at..at + 2);
+    }
+
     /// From its next start on, it may not change the kernel's network, so it cannot fence.
     pub fn run_without_net_admin(&mut self) {
         self.run_through(&["setpriv", "--bounding-set=-net_admin"]);

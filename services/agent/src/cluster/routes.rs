@@ -55,6 +55,7 @@ impl Routes {
 pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let mut changes = Changes::default();
     let mut routes = cluster.routes();
+    let subnets_before = cluster.mirror().state.subnets.clone();
     for together in updates.split_inclusive(|update| update.synced) {
         // A new snapshot replaces one that was not finished.
         let first = together.iter().rposition(|update| update.begins_snapshot);
@@ -68,13 +69,14 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     routes.is_unsaved = true;
     let mirror = cluster.mirror();
     let is_current = mirror.is_current;
+    let subnets_changed = mirror.state.subnets != subnets_before;
     routes.change(cluster, |overlay| match is_current {
         true => overlay.apply(&mirror.state, &changes),
         false => overlay.reconcile(&mirror.state, false),
     });
     drop(mirror);
     let statics = links.summary().static_addresses;
-    if changes.everything || !statics.is_disjoint(&changes.addresses) {
+    if changes.everything || subnets_changed || !statics.is_disjoint(&changes.addresses) {
         links.keep_up_now();
     }
     if changes.everything {

@@ -32,7 +32,7 @@ pub struct Links {
     /// For what a conflist leaves out.
     pub defaults: LinkOptions,
     /// As of the last change, for those who must not wait for the node's lock.
-    summary: Arc<Mutex<Summary>>,
+    summary: watch::Sender<Summary>,
     keep_up_now: Notify,
     pub arrivals: migration::Arrivals,
     /// As of the last upkeep: the addresses whose packets miss their pods, with the pods' names.
@@ -100,7 +100,7 @@ fn detach(node: &mut Node, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
 impl Links {
     pub fn new(node: Node, defaults: LinkOptions) -> Self {
         Self {
-            summary: Arc::new(Mutex::new(Summary::of(&node))),
+            summary: watch::Sender::new(Summary::of(&node)),
             keep_up_now: Notify::new(),
             arrivals: migration::Arrivals::default(),
             node: Arc::new(tokio::sync::Mutex::new(node)),
@@ -115,10 +115,10 @@ impl Links {
         work: impl FnOnce(&mut Node) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let mut node = Arc::clone(&self.node).lock_owned().await;
-        let summary = Arc::clone(&self.summary);
+        let summary = self.summary.clone();
         let done = spawn_blocking(move || {
             let done = work(&mut node);
-            *summary.lock() = Summary::of(&node);
+            summary.send_replace(Summary::of(&node));
             done
         })
         .await;
@@ -131,7 +131,12 @@ impl Links {
     }
 
     pub fn summary(&self) -> Summary {
-        self.summary.lock().clone()
+        self.summary.borrow().clone()
+    }
+
+    pub async fn wait_for_routed_pod(&self) {
+        let mut summary = self.summary.subscribe();
+        drop(summary.wait_for(|links| links.mtu.is_some()).await);
     }
 
     /// Starts the next round of the upkeep early.

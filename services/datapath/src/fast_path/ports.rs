@@ -9,7 +9,7 @@ use crate::netfilter::{DNAT, LOCAL};
 /// Those that a fast connection's client may have. The higher ones are spare, and Linux does not choose them by default.
 pub const FAST_PORTS: Range<u16> = 1024..61_000;
 const PORT_SHARED_MARK: u32 = 0x4;
-const PORT_TAKEN_MARK: u32 = 0x6;
+pub const PORT_TAKEN_MARK: u32 = 0x6;
 /// Another program's mark may have these two bits among others. kube-proxy's and Berth's own may join them.
 const MARK_MASK: u32 = 0xf7f;
 
@@ -38,12 +38,11 @@ fn to_spare_port(steps: &[Step]) -> [Rule; 2] {
     ]
 }
 
-/// Adds to the chains of the pods' table. Only a connection's first packet passes these rules.
-pub fn add_to(chains: &mut Vec<Chain>) {
-    for chain in chains.iter_mut() {
+/// After a rule that keeps the source, no other chain can change the port.
+pub fn add_before_kept_sources(chains: &mut [Chain]) {
+    for chain in chains {
         let mut rules: Vec<Rule> = Vec::new();
         for known in chain.rules.iter() {
-            // After this rule no other chain can change the port.
             if let Some((Step::KeepSource { .. }, steps)) = known.steps.split_last() {
                 rules.extend(to_spare_port(steps));
             }
@@ -51,6 +50,11 @@ pub fn add_to(chains: &mut Vec<Chain>) {
         }
         chain.rules = rules.into();
     }
+}
+
+/// Adds to the chains of the pods' table. Only a connection's first packet passes these rules.
+pub fn add_to(chains: &mut Vec<Chain>) {
+    add_before_kept_sources(chains);
     // IPVS sets no status, but its Services' addresses are local.
     let is_local = Field::DestinationType.is(&LOCAL.to_ne_bytes());
     let local = rule(PORT_SHARED_MARK, [is_local, Step::AddMark(PORT_TAKEN_MARK)]);

@@ -247,9 +247,12 @@ impl Node {
             let shared = self
                 .requests()
                 .filter(|one| matches!(one.mode, Mode::Shared(_)));
-            table
-                .chains
-                .extend(service_source::to_anywhere(&Vec::from_iter(shared)));
+            let mut chains =
+                service_source::to_anywhere(&Vec::from_iter(shared), &self.cluster.services);
+            if self.has_fast_path() {
+                crate::fast_path::ports::add_before_kept_sources(&mut chains);
+            }
+            table.chains.extend(chains);
         }
         let sandboxes = self.filters.pods.values();
         if mode == PolicyMode::Enforce && sandboxes.len() > 0 {

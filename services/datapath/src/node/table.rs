@@ -82,7 +82,7 @@ impl Node {
                 subnets.push(*subnet);
             }
         }
-        service_source::to_pods(&callers, &subnets)
+        service_source::to_pods(&callers, &subnets, &self.cluster.services)
     }
 
     /// The rules turn connection tracking on, which plain routed pods can do without.

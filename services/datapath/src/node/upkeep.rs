@@ -23,6 +23,8 @@ pub struct ClusterSubnets {
     pub off_link: BTreeSet<IpNet>,
     /// Every subnet, with the CNI networks that have pods in it.
     pub networks: BTreeMap<IpNet, Vec<String>>,
+    /// The Service CIDRs of today. A pod's request has those of its start.
+    pub services: Vec<IpNet>,
 }
 
 impl Node {

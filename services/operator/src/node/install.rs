@@ -159,7 +159,19 @@ impl Installation {
                 None => {}
             }
         }
-        put(&copy, &content, FILE_MODE)
+        put(&copy, &content, FILE_MODE)?;
+        self.install_node_cidrs(&ours)
+    }
+
+    /// Otherwise the agent would learn of a new Service CIDR only from the next ADD.
+    fn install_node_cidrs(&self, network: &Value) -> Result<(), String> {
+        let listed = network["plugins"][0]["node_cidrs"].as_array();
+        let cidrs = Vec::from_iter(listed.into_iter().flatten().filter_map(Value::as_str));
+        let file = self.node.socket.with_file_name("node-cidrs");
+        match cidrs.is_empty() && !file.exists() {
+            true => Ok(()),
+            false => put(&file, cidrs.join("\n").as_bytes(), FILE_MODE),
+        }
     }
 
     /// In a rolling update the configuration reaches a node before its new agent does.
@@ -266,6 +278,20 @@ mod tests {
         assert_eq!(installation.install().await, Ok(()));
         let plugin = fs::read_to_string(path("bin/berth-cni"));
         assert_eq!(plugin.expect("there"), "a program");
+    }
+
+    /// Promise: the agent gets the Service CIDRs without waiting for an ADD.
+    #[tokio::test]
+    async fn node_cidrs_reach_the_agent() {
+        let conflist =
+            r#"{"plugins":[{"type":"berth-cni","node_cidrs":["10.96.0.0/12","fd00:96::/112"]}]}"#;
+        let (folder, installation) = installation(conflist);
+        let path = |name: &str| folder.path().join(name);
+        fs::create_dir(path("conf")).expect("made");
+        fs::write(path("conf/10-berth.conflist"), conflist).expect("written");
+        assert_eq!(installation.install().await, Ok(()));
+        let cidrs = fs::read_to_string(path("node-cidrs")).expect("there");
+        assert_eq!(cidrs, "10.96.0.0/12\nfd00:96::/112");
     }
 
     /// Promise: for secondary networks a node gets the plugin and its cluster's name, and nothing that the main plugin owns.

@@ -3,17 +3,19 @@
 use std::net::SocketAddr;
 
 use berth_cni_tests::admin::until;
+use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kube_proxy::{Frontend, ProxyMode};
-use berth_cni_tests::paths::kubernetes::{app, only, policy};
+use berth_cni_tests::paths::kubernetes::{app, only, pod, policy};
 use berth_cni_tests::paths::node::service_rules;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::talk;
-use berth_cni_tests::paths::{World, addresses};
+use berth_cni_tests::paths::{World, addresses, ip};
+use berth_cni_tests::site::cloud::ZONE;
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::PolicyPeer;
 use serde_json::json;
 
-use super::{is_answered, services};
+use super::{is_answered, services, until_cut_off};
 
 /// Promise: kube-proxy's cluster CIDR changes no verdict. Hairpins, outside backends and node ports are still masqueraded (control).
 #[test]
@@ -76,5 +78,51 @@ pub fn callers_keep_their_addresses(mode: ProxyMode) {
                 .replace("0x4000", "0x8000"),
         );
         assert_eq!(talk(&web, &far, service(family, 5)), web.addresses[family]);
+    }
+}
+
+/// Promise: a routed pod keeps its address towards a subnet that `--pod-cidr` does not name, also through a Service CIDR that is newer
+/// than the pod. Before the node knows that CIDR, the backend sees the node (control).
+#[test]
+fn later_subnets_and_service_cidrs_change_no_verdict() {
+    let mut world = World::routed(2);
+    world.nodes[0].agent.remove_option("--pod-cidr");
+    let kubernetes = world.enforce();
+    kubernetes.report([pod(0, "web", &[]), pod(1, "db", &[])]);
+    let node = &world.nodes[0];
+    let web = node.run_with(Pod::new("web"), &json!({"node_cidrs": ["172.17.0.0/16"]}));
+    world.berthctl(&format!(
+        "vswitch create more --zone {ZONE} --cidr 10.91.0.0/24"
+    ));
+    ip(&node.namespace, "route add 10.91.0.0/24 dev eth0");
+    let db = world.nodes[1].run_with(Pod::new("db"), &json!({"ipam": {"vswitch": "more"}}));
+    let service = services()[0];
+    node.serve(service, db.addresses[0], true);
+    assert_eq!(talk(&web, &db, service), addresses(&node.namespace)[0]);
+    let file = node.agent.socket().with_file_name("node-cidrs");
+    std::fs::write(file, "172.16.0.0/16\n172.17.0.0/16").expect("written");
+    until("the backend sees the pod", || {
+        talk(&web, &db, service) == web.addresses[0]
+    });
+}
+
+/// Promise: a pod on a shared ENI keeps its address if kube-proxy has another `masqueradeBit`. Another pod is denied (control).
+#[test]
+fn the_masquerade_bit_changes_no_verdict_on_a_shared_eni() {
+    let mut world = World::in_vpc(&["--mode shared", "--mode shared"]);
+    let kubernetes = world.enforce();
+    let [db, web, other] = [(1, "db"), (0, "web"), (0, "other")]
+        .map(|(at, name)| kubernetes.run(&world, at, name, name));
+    kubernetes.report([
+        policy("db", "db", only([app("web")]), None),
+        policy("web", "web", only([]), None),
+    ]);
+    until_cut_off(&other, &db);
+    until_cut_off(&other, &web);
+    for (family, service) in services().into_iter().enumerate() {
+        let rules = service_rules(service, db.addresses[family], true);
+        world.nodes[0].nft(&rules.replace("0x4000", "0x8000"));
+        assert_eq!(talk(&web, &db, service), web.addresses[family]);
+        assert!(!is_answered(&other, &db, service));
     }
 }
