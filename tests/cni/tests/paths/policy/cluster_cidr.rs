@@ -10,7 +10,6 @@ use berth_cni_tests::paths::node::service_rules;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::talk;
 use berth_cni_tests::paths::{World, addresses, ip};
-use berth_cni_tests::site::cloud::ZONE;
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::PolicyPeer;
 use serde_json::json;
@@ -91,9 +90,7 @@ fn later_subnets_and_service_cidrs_change_no_verdict() {
     kubernetes.report([pod(0, "web", &[]), pod(1, "db", &[])]);
     let node = &world.nodes[0];
     let web = node.run_with(Pod::new("web"), &json!({"node_cidrs": ["172.17.0.0/16"]}));
-    world.berthctl(&format!(
-        "vswitch create more --zone {ZONE} --cidr 10.91.0.0/24"
-    ));
+    world.berthctl("vswitch create more --zone cn-hangzhou-i --cidr 10.91.0.0/24");
     ip(&node.namespace, "route add 10.91.0.0/24 dev eth0");
     let db = world.nodes[1].run_with(Pod::new("db"), &json!({"ipam": {"vswitch": "more"}}));
     let service = services()[0];
