@@ -629,6 +629,9 @@ pub struct AllocateResponse {
     /// route them here yet.
     #[prost(bool, tag = "220")]
     pub standby: bool,
+    /// The vSwitch has settings for masquerading or announcing, which Network.Watch has by `revision`.
+    #[prost(bool, tag = "480")]
+    pub has_outside: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseRequest {
@@ -1094,6 +1097,9 @@ pub struct NetworkUpdate {
 pub struct PodSubnets {
     #[prost(message, repeated, tag = "1")]
     pub subnets: ::prost::alloc::vec::Vec<PodSubnet>,
+    /// All of them, with their passwords.
+    #[prost(message, repeated, tag = "2")]
+    pub bgp_peers: ::prost::alloc::vec::Vec<BgpPeer>,
 }
 /// One CIDR of a routed vSwitch.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1105,6 +1111,12 @@ pub struct PodSubnet {
     /// The CNI networks that have an allocation in the vSwitch.
     #[prost(string, repeated, tag = "2")]
     pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent = its vSwitch has no such settings.
+    #[prost(message, optional, tag = "3")]
+    pub outside: ::core::option::Option<Outside>,
+    /// Its vSwitch's name; empty = the ledger has none for it.
+    #[prost(string, tag = "4")]
+    pub vswitch: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1144,6 +1156,9 @@ pub struct AddressLocations {
     /// 16 bytes each.
     #[prost(bytes = "bytes", tag = "4")]
     pub ipv6: ::prost::bytes::Bytes,
+    /// Of static addresses that BGP announces: it grows with each hand-over, also across a restore, and stays below 2^32 - 2. Otherwise 0.
+    #[prost(uint32, tag = "5")]
+    pub handover: u32,
 }
 /// Something that keeps a node from carrying its pods' packets.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1159,6 +1174,121 @@ pub struct NetworkProblem {
     #[prost(string, tag = "3")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub peer: ::prost::alloc::string::String,
+}
+/// How a routed vSwitch's pods meet hosts outside the cluster.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Outside {
+    /// Whether those hosts see the pod's node. Absent = no if the vSwitch is announced, and else as the conflist's `ipMasq` says.
+    #[prost(bool, optional, tag = "1")]
+    pub masquerade: ::core::option::Option<bool>,
+    /// Destinations that see the pod's own address in any case, as CIDRs.
+    #[prost(string, repeated, tag = "2")]
+    pub masquerade_exempt: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "link" (ARP and ND), "bgp", or "none". Empty = "none".
+    #[prost(string, tag = "3")]
+    pub announce: ::prost::alloc::string::String,
+    /// For "link": the nodes' interface. Empty = the one whose network holds the subnet, or else the uplink.
+    #[prost(string, tag = "4")]
+    pub interface: ::prost::alloc::string::String,
+}
+/// A router to which nodes announce addresses.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BgpPeer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub my_asn: u32,
+    #[prost(uint32, tag = "3")]
+    pub peer_asn: u32,
+    #[prost(string, tag = "4")]
+    pub peer_address: ::prost::alloc::string::String,
+    /// 0 = 179.
+    #[prost(uint32, tag = "5")]
+    pub peer_port: u32,
+    /// Empty = the kernel chooses.
+    #[prost(string, tag = "6")]
+    pub source_address: ::prost::alloc::string::String,
+    /// 0 = 90.
+    #[prost(uint32, tag = "7")]
+    pub hold_time_s: u32,
+    /// 0 = a third of the hold time.
+    #[prost(uint32, tag = "8")]
+    pub keepalive_time_s: u32,
+    /// For TCP MD5. Only nodes can read it.
+    #[prost(string, tag = "9")]
+    pub password: ::prost::alloc::string::String,
+    /// Only in answers.
+    #[prost(bool, tag = "10")]
+    pub has_password: bool,
+    #[prost(bool, tag = "11")]
+    pub ebgp_multi_hop: bool,
+    /// The nodes that connect to it. Absent = all.
+    #[prost(message, optional, tag = "12")]
+    pub nodes: ::core::option::Option<NodeNames>,
+    /// "65000:100", "large:65000:1:2", or a well-known name such as "no-export". Answers have numbers.
+    #[prost(string, repeated, tag = "13")]
+    pub communities: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only for iBGP. Absent = 100.
+    #[prost(uint32, optional, tag = "14")]
+    pub local_pref: ::core::option::Option<u32>,
+    /// Empty = each node derives its own from its address.
+    #[prost(string, tag = "15")]
+    pub router_id: ::prost::alloc::string::String,
+    /// Absent = true.
+    #[prost(bool, optional, tag = "16")]
+    pub graceful_restart: ::core::option::Option<bool>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeNames {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// One node's connection to one BgpPeer.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BgpSession {
+    /// The servers fill it in.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub peer: ::prost::alloc::string::String,
+    /// "Idle", "Connect", "OpenSent", "OpenConfirm" or "Established"; "Unknown" if the node's agent has not reported it.
+    #[prost(string, tag = "3")]
+    pub state: ::prost::alloc::string::String,
+    /// When it was established or lost, in ms since 1970 by the node's clock.
+    #[prost(uint64, tag = "4")]
+    pub since_wall_ms: u64,
+    /// The number of prefixes that the peer was sent.
+    #[prost(uint32, tag = "5")]
+    pub routes: u32,
+    /// The peer keeps the routes while the agent restarts.
+    #[prost(bool, tag = "6")]
+    pub graceful_restart: bool,
+    /// Why it is down, or cannot carry all routes, and what to do.
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
+}
+/// What a node does for hosts outside the cluster.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OutsideReport {
+    /// The subnets of its pods that it masquerades.
+    #[prost(string, repeated, tag = "1")]
+    pub masqueraded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The addresses for which it answers ARP and ND because their vSwitch says "link".
+    #[prost(string, repeated, tag = "2")]
+    pub on_link: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The prefixes that it offers to its BGP peers, and writes into `route_table`.
+    #[prost(string, repeated, tag = "3")]
+    pub bgp_prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub bgp_sessions: ::prost::alloc::vec::Vec<BgpSession>,
+    /// The kernel table that a routing daemon reads; 0 = none.
+    #[prost(uint32, tag = "5")]
+    pub route_table: u32,
 }
 pub mod network_client {
     use crate::rpc;
@@ -1463,6 +1593,9 @@ pub struct RenewSessionRequest {
     /// Absent = the last one stands.
     #[prost(message, optional, tag = "300")]
     pub scan: ::core::option::Option<AddressScan>,
+    /// Complete each time. Absent = the agent is too old to announce addresses.
+    #[prost(message, optional, tag = "480")]
+    pub outside: ::core::option::Option<OutsideReport>,
 }
 /// The addresses in a node's network namespaces, whoever assigned them. The leader compares them with the ledger.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3368,6 +3501,9 @@ pub struct CreateVSwitchRequest {
     /// "manual" (default) or "lease", see VSwitch; of a routed one only. Empty or "cloud" for a VPC.
     #[prost(string, tag = "12")]
     pub fencing: ::prost::alloc::string::String,
+    /// Of a routed one only.
+    #[prost(message, optional, tag = "480")]
+    pub outside: ::core::option::Option<Outside>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteVSwitchRequest {
@@ -3474,6 +3610,9 @@ pub struct VSwitch {
     /// The free addresses that pods can get, in decimal: those of the scarcer family, within the ranges of the networks that use it.
     #[prost(string, tag = "460")]
     pub available: ::prost::alloc::string::String,
+    /// Absent = it has no such settings.
+    #[prost(message, optional, tag = "480")]
+    pub outside: ::core::option::Option<Outside>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3651,6 +3790,9 @@ pub struct SetVSwitchRequest {
     pub add_exclusions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "142")]
     pub remove_exclusions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Without update_mask, absent = as it is. The mask may name "outside", or single fields such as "outside.announce".
+    #[prost(message, optional, tag = "480")]
+    pub outside: ::core::option::Option<Outside>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetNodePoolRequest {
@@ -4407,6 +4549,9 @@ pub struct ExplainPodResponse {
     pub ingress_policies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "172")]
     pub egress_policies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For each address, sentences that say what hosts outside the cluster see, and who announces it.
+    #[prost(string, repeated, tag = "480")]
+    pub outside: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHistoryRequest {
@@ -4752,6 +4897,42 @@ pub struct LedgerDigestResponse {
     #[prost(string, repeated, tag = "5")]
     pub violations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBgpPeerRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(message, optional, tag = "2")]
+    pub peer: ::core::option::Option<BgpPeer>,
+    /// A known peer's password stays as it is.
+    #[prost(bool, tag = "3")]
+    pub keep_password: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteBgpPeerRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListBgpPeersRequest {
+    #[prost(bool, tag = "1")]
+    pub stale: bool,
+    /// Only the leader knows their states.
+    #[prost(bool, tag = "2")]
+    pub with_sessions: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListBgpPeersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub peers: ::prost::alloc::vec::Vec<BgpPeer>,
+    /// One for each peer and node that should have one.
+    #[prost(message, repeated, tag = "2")]
+    pub sessions: ::prost::alloc::vec::Vec<BgpSession>,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
 pub mod admin_client {
     use crate::rpc;
     #[derive(Clone, Debug)]
@@ -4813,6 +4994,46 @@ pub mod admin_client {
                 rpc::call_unary(
                         &mut self.0,
                         "/berth.v1.Admin/ListVSwitches",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        /// Makes a BGP peer, or replaces a known one.
+        pub async fn set_bgp_peer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetBgpPeerRequest>,
+        ) -> rpc::Reply<super::BgpPeer> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Admin/SetBgpPeer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        pub async fn delete_bgp_peer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteBgpPeerRequest>,
+        ) -> rpc::Reply<super::DeleteResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteBgpPeer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        pub async fn list_bgp_peers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListBgpPeersRequest>,
+        ) -> rpc::Reply<super::ListBgpPeersResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Admin/ListBgpPeers",
                         request.into_request().map(rpc::encode),
                     )
                     .await?,
@@ -5321,6 +5542,18 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListVSwitchesRequest>,
         ) -> rpc::Reply<super::ListVSwitchesResponse>;
+        async fn set_bgp_peer(
+            &self,
+            request: tonic::Request<super::SetBgpPeerRequest>,
+        ) -> rpc::Reply<super::BgpPeer>;
+        async fn delete_bgp_peer(
+            &self,
+            request: tonic::Request<super::DeleteBgpPeerRequest>,
+        ) -> rpc::Reply<super::DeleteResponse>;
+        async fn list_bgp_peers(
+            &self,
+            request: tonic::Request<super::ListBgpPeersRequest>,
+        ) -> rpc::Reply<super::ListBgpPeersResponse>;
         async fn register_node(
             &self,
             request: tonic::Request<super::RegisterNodeRequest>,
@@ -5568,6 +5801,63 @@ pub mod admin_server {
                                     Ok(
                                         service
                                             .list_v_switches(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/SetBgpPeer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_bgp_peer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteBgpPeer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_bgp_peer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/ListBgpPeers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_bgp_peers(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )
