@@ -123,6 +123,7 @@ impl Allocator for Services {
             }
         });
         Ok(Response::new(AllocateResponse {
+            has_outside: false,
             link: None,
             standby: false,
             addresses: assigned.collect(),
