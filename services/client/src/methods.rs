@@ -156,6 +156,12 @@ calls! { Admin:
     get_vswitch = GetVSwitch(GetVSwitchRequest) -> VSwitch, REPEATABLE;
     /// A page of vSwitches.
     list_vswitches = ListVSwitches(ListVSwitchesRequest) -> ListVSwitchesResponse, REPEATABLE;
+    /// Makes a BGP peer, or replaces one.
+    set_bgp_peer = SetBgpPeer(SetBgpPeerRequest, change) -> BgpPeer, REPEATABLE;
+    /// Deletes a BGP peer.
+    delete_bgp_peer = DeleteBgpPeer(DeleteBgpPeerRequest, change) -> DeleteResponse, REPEATABLE;
+    /// All BGP peers, and on request the nodes' sessions with them.
+    list_bgp_peers = ListBgpPeers(ListBgpPeersRequest) -> ListBgpPeersResponse, REPEATABLE;
     /// Makes a node known, or changes its attributes.
     register_node = RegisterNode(RegisterNodeRequest, change) -> Node, REPEATABLE;
     /// Forgets a node.

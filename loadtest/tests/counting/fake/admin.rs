@@ -54,6 +54,21 @@ impl Admin for Fake {
         }))
     }
 
+    async fn set_bgp_peer(&self, _: Request<SetBgpPeerRequest>) -> Answer<BgpPeer> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn delete_bgp_peer(&self, _: Request<DeleteBgpPeerRequest>) -> Answer<DeleteResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn list_bgp_peers(
+        &self,
+        _: Request<ListBgpPeersRequest>,
+    ) -> Answer<ListBgpPeersResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn set_v_switch(&self, _: Request<SetVSwitchRequest>) -> Answer<VSwitch> {
         Err(Status::unimplemented("not here"))
     }

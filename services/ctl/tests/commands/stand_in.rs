@@ -221,6 +221,9 @@ impl Admin for StandIn {
         delete_v_switch(DeleteVSwitchRequest) -> DeleteResponse;
         get_v_switch(GetVSwitchRequest) -> VSwitch;
         list_v_switches(ListVSwitchesRequest) -> ListVSwitchesResponse;
+        set_bgp_peer(SetBgpPeerRequest) -> BgpPeer;
+        delete_bgp_peer(DeleteBgpPeerRequest) -> DeleteResponse;
+        list_bgp_peers(ListBgpPeersRequest) -> ListBgpPeersResponse;
         remove_node(RemoveNodeRequest) -> DeleteResponse;
         get_node(GetNodeRequest) -> Node;
         set_node_pool(SetNodePoolRequest) -> NodePool;

@@ -31,6 +31,21 @@ impl Admin for Heart {
         .await
     }
 
+    async fn set_bgp_peer(&self, _: Request<SetBgpPeerRequest>) -> Refused<BgpPeer> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn delete_bgp_peer(&self, _: Request<DeleteBgpPeerRequest>) -> Refused<DeleteResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn list_bgp_peers(
+        &self,
+        _: Request<ListBgpPeersRequest>,
+    ) -> Refused<ListBgpPeersResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn set_v_switch(&self, _: Request<SetVSwitchRequest>) -> Refused<VSwitch> {
         Err(Status::unimplemented("not here"))
     }
