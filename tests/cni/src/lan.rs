@@ -71,7 +71,11 @@ impl Lan {
         node
     }
 
-    fn plug(&self, label: &str, number: u8) -> Namespace {
+    pub(crate) fn switch(&self) -> &Namespace {
+        &self.switch
+    }
+
+    pub(crate) fn plug(&self, label: &str, number: u8) -> Namespace {
         let (host, port) = (Namespace::new(label), format!("port{number}"));
         let (switch, name) = (&self.switch, host.name());
         switch.ip(&[

@@ -6,6 +6,7 @@ pub mod kube_proxy;
 pub mod kubernetes;
 mod mounts;
 pub mod node;
+pub mod office;
 pub mod overlay;
 pub mod packets;
 pub mod services;
@@ -52,6 +53,10 @@ enum Ground {
     },
     Lan {
         _lan: Lan,
+    },
+    Office {
+        lan: Lan,
+        far: Namespace,
     },
     /// The outside host is the router.
     Router,

@@ -11,6 +11,7 @@ mod kube_proxy;
 mod life;
 mod migration;
 mod other_routing;
+mod outside;
 mod overlay;
 mod policy;
 mod reach;

@@ -17,13 +17,13 @@ use serde_json::{Value, json};
 
 use crate::faults::is_reported;
 
-fn back_up(world: &World) -> String {
+pub fn back_up(world: &World) -> String {
     let file = world.cluster.folder().join("backup").display().to_string();
     world.berthctl(&format!("snapshot save {file}"));
     file
 }
 
-fn restore(world: &mut World, backup: &str, cluster_id: &str) {
+pub fn restore(world: &mut World, backup: &str, cluster_id: &str) {
     let text = |path: &Path| path.display().to_string();
     let server = &mut world.cluster.members()[0];
     server.kill().expect("it ends");

@@ -1,0 +1,5 @@
+//! What hosts outside the cluster see of pods, by real packets.
+
+mod bgp;
+mod link;
+mod routes;

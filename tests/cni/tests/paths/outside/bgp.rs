@@ -1,0 +1,1 @@
+//! Addresses that nodes announce to real routers by BGP.

@@ -1,0 +1,1 @@
+//! Addresses that nodes announce by ARP and ND.

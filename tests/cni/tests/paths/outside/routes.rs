@@ -1,0 +1,1 @@
+//! Masquerading, and plain routes through any node.
