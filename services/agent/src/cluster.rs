@@ -17,6 +17,7 @@ use ipnet::IpNet;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+use crate::kernel::links::Links;
 use crate::mutex::Mutex;
 use mirror::Mirror;
 use routes::Routes;
@@ -35,6 +36,9 @@ pub struct Cluster {
     node_cidrs_file: PathBuf,
     /// The overlay's subnets. Sent after each change has reached the kernel.
     applied: watch::Sender<Vec<IpNet>>,
+    changed: watch::Sender<()>,
+    /// An ADD waits for the stream.
+    is_demanded: Notify,
     pub check_now: Notify,
     /// None until the first check is over.
     pub report: watch::Sender<Option<Report>>,
@@ -70,6 +74,8 @@ impl Cluster {
             file,
             node_cidrs_file: socket.with_file_name("node-cidrs"),
             applied: watch::Sender::default(),
+            changed: watch::Sender::default(),
+            is_demanded: Notify::new(),
             check_now: Notify::new(),
             report: watch::Sender::default(),
         })
@@ -78,6 +84,29 @@ impl Cluster {
     /// Whether this node carries packets to other nodes' pods itself.
     pub fn is_needed(&self) -> bool {
         self.settings.overlay.is_some() || !self.settings.pod_cidrs.is_empty()
+    }
+
+    /// Signals each update from the servers, after it has reached the mirror and the overlay.
+    pub fn changed(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// Waits until the node has a reason to follow the servers' stream.
+    pub async fn wait_until_needed(&self, links: &Links) {
+        if !self.is_needed() {
+            tokio::select! {
+                () = links.wait_for_routed_pod() => {}
+                () = self.is_demanded.notified() => {}
+            }
+        }
+    }
+
+    /// Starts the stream if the node does not follow it yet, and waits until the mirror meets the condition. False after `limit`.
+    pub async fn wait_for(&self, limit: Duration, is_met: impl Fn(&Mirror) -> bool) -> bool {
+        self.is_demanded.notify_one();
+        let mut changed = self.changed();
+        let met = changed.wait_for(|()| is_met(&self.mirror()));
+        timeout(limit, met).await.is_ok()
     }
 
     pub fn overlay_subnets(&self) -> Vec<IpNet> {
@@ -141,11 +170,14 @@ impl Cluster {
             .as_ref()
             .map(|report| report.off_link.clone());
         let node_cidrs = std::fs::read_to_string(&self.node_cidrs_file).unwrap_or_default();
+        let overlay = self.overlay_subnets();
+        let mirror = self.mirror();
         ClusterSubnets {
             services: node_cidrs.lines().flat_map(parse::network).collect(),
-            overlay: self.overlay_subnets(),
+            overlay,
             off_link: off_link.unwrap_or_default(),
-            networks: self.mirror().state.subnets.clone(),
+            networks: mirror.state.subnets.clone(),
+            outside: mirror.state.outside.clone(),
         }
     }
 

@@ -3,11 +3,13 @@
 //! A record is its length and its checksum, four bytes each, little endian, then its bytes. A crash leaves a torn record at the end, which
 //! nobody was promised: it is cut off at the next start. Knows nothing of what the records mean.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const HEADER_BYTES: usize = 8;
+const OWNER_ONLY: u32 = 0o600;
 
 /// An open file of records. One process has it.
 #[derive(Debug)]
@@ -106,7 +108,14 @@ impl Journal {
     /// These records instead of all: a crash leaves the old ones or the new ones.
     pub fn replace(&mut self, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
         let fresh = self.path.with_extension("new");
-        let mut file = File::create(&fresh)?;
+        // The cluster's state has the BGP passwords. A crash may have left the file with another mode.
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(OWNER_ONLY)
+            .open(&fresh)?;
+        file.set_permissions(Permissions::from_mode(OWNER_ONLY))?;
         let mut length = 0;
         for record in records {
             let bytes = frame(&record)?;

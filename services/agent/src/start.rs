@@ -236,17 +236,12 @@ impl Agent {
         let mut certificates = Vec::from_iter(session.client.certificates());
         let mut connect =
             || client(arguments).inspect(|new| certificates.extend(new.certificates()));
-        if cluster.is_needed() || policy.mode.is_some() {
-            let (handler, client) = (RouteHandler { cluster, links }, connect()?);
-            tokio::spawn(async move {
-                // Routed pods keep their addresses through Services only towards subnets that the node knows.
-                if !cluster.is_needed() {
-                    links.wait_for_routed_pod().await;
-                }
-                tokio::spawn(routes::run(cluster));
-                watch::run(handler, client, session, streams).await;
-            });
-        }
+        let (handler, client) = (RouteHandler { cluster, links }, connect()?);
+        tokio::spawn(async move {
+            cluster.wait_until_needed(links).await;
+            tokio::spawn(routes::run(cluster));
+            watch::run(handler, client, session, streams).await;
+        });
         if let Some(mode) = policy.mode {
             tokio::spawn(watch::run(policy, connect()?, session, streams));
             tokio::spawn(policy::local::run(policy));

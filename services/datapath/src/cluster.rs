@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+use crate::Outside;
+
 pub type NodeId = u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub struct Location {
     pub node: NodeId,
     /// It can move while its old sandbox still exists.
     pub is_static: bool,
+    /// Grows with each hand-over of a static address that BGP announces. Otherwise 0.
+    pub handover: u32,
 }
 
 /// The input of the overlay's plan.
@@ -33,6 +37,8 @@ pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, Peer>,
     /// Each with the CNI networks that have pods in it.
     pub subnets: BTreeMap<IpNet, Vec<String>>,
+    /// Of the subnets that have such settings.
+    pub outside: BTreeMap<IpNet, Outside>,
     locations: BTreeMap<IpAddr, Location>,
     /// So that a change does not have to search all locations.
     statics: BTreeSet<IpAddr>,

@@ -15,6 +15,7 @@ mod kernel;
 mod links;
 mod netfilter;
 mod node;
+mod outside;
 mod overlay;
 mod plan;
 mod policy;
@@ -42,6 +43,7 @@ pub use kernel::{DEVICE, Namespace, RoutingMonitor, Wiring};
 pub use node::{
     ClusterSubnets, Held, Node, PodLink, pod_links, remove_terways_rules, terway_veths,
 };
+pub use outside::{Announce, Outside};
 pub use overlay::{Overlay, Path};
 pub use policy::PolicyMode;
 pub use policy::denials::Denials;

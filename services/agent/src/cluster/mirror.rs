@@ -1,14 +1,16 @@
 //! The node's copy of the cluster's state: built from the servers' updates, and saved as one snapshot in the same format.
 
+mod outside;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 use std::{fs, io};
 
 use berth_address::parse;
-use berth_datapath::{Changes, ClusterState, Location, Peer};
+use berth_datapath::{Announce, Changes, ClusterState, Location, Peer};
 use berth_proto::v1::{
-    AddressLocations, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
+    AddressLocations, BgpPeer, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
 };
 use prost::Message;
 
@@ -17,6 +19,8 @@ use crate::journal::{self, Journal};
 #[derive(Debug, Default)]
 pub struct Mirror {
     pub state: ClusterState,
+    /// All of the cluster, with their passwords.
+    pub bgp_peers: Vec<BgpPeer>,
     origin: String,
     /// 0 = the node knows nothing yet.
     pub revision: u64,
@@ -80,6 +84,7 @@ impl Mirror {
                 let old = std::mem::take(&mut self.state);
                 self.state = ClusterState::new(old.own_name);
                 self.state.subnets = old.subnets;
+                self.state.outside = old.outside;
             } else if self.origin != last.origin {
                 self.state.renumber();
             }
@@ -114,6 +119,7 @@ impl Mirror {
                 }
             }
             self.state.subnets = subnets;
+            self.apply_outside(listed, update.partial);
             changes.topology = true;
         }
         for node in &update.nodes {
@@ -124,6 +130,29 @@ impl Mirror {
         }
     }
 
+    /// A restored ledger may lack settings and peers by which running pods are reached, so they stay until it is complete.
+    fn apply_outside(&mut self, listed: &PodSubnets, is_partial: bool) {
+        let mut kept = std::mem::take(&mut self.state.outside);
+        for one in &listed.subnets {
+            let Ok(subnet) = parse::network(&one.cidr).map(|cidr| cidr.trunc()) else {
+                continue;
+            };
+            if let Some(outside) = outside::decode(one) {
+                self.state.outside.insert(subnet, outside);
+                kept.remove(&subnet);
+            } else if !is_partial {
+                kept.remove(&subnet);
+            }
+        }
+        kept.retain(|subnet, _| self.state.subnets.contains_key(subnet));
+        let mut known = std::mem::replace(&mut self.bgp_peers, listed.bgp_peers.clone());
+        if is_partial || kept.values().any(|one| one.announce == Announce::Bgp) {
+            known.retain(|peer| listed.bgp_peers.iter().all(|new| new.name != peer.name));
+            self.bgp_peers.extend(known);
+        }
+        self.state.outside.extend(kept);
+    }
+
     fn apply_locations(
         &mut self,
         list: &AddressLocations,
@@ -131,7 +160,6 @@ impl Mirror {
         is_partial: bool,
     ) {
         let (node, is_static) = (list.node, list.is_static);
-        let location = (node != 0).then_some(Location { node, is_static });
         let ipv4 = list.ipv4.as_chunks::<4>().0.iter().copied();
         let ipv6 = list.ipv6.as_chunks::<16>().0.iter().copied();
         for address in ipv4.map(IpAddr::from).chain(ipv6.map(IpAddr::from)) {
@@ -139,6 +167,13 @@ impl Mirror {
             if is_partial && self.is_on_another_node(address, node) {
                 continue;
             }
+            let known = self.state.location(address).filter(|_| is_partial);
+            let handover = list.handover.max(known.map_or(0, |known| known.handover));
+            let location = (node != 0).then_some(Location {
+                node,
+                is_static,
+                handover,
+            });
             let before = self.state.locate(address, location);
             if before != location && !changes.everything {
                 changes.addresses.insert(address);
@@ -162,9 +197,14 @@ impl Mirror {
     }
 
     fn snapshot(&self) -> NetworkUpdate {
-        let subnet = |(cidr, networks): (&ipnet::IpNet, &Vec<String>)| PodSubnet {
-            cidr: cidr.to_string(),
-            networks: networks.clone(),
+        let subnet = |(cidr, networks): (&ipnet::IpNet, &Vec<String>)| {
+            let settings = self.state.outside.get(cidr);
+            PodSubnet {
+                cidr: cidr.to_string(),
+                networks: networks.clone(),
+                outside: settings.map(outside::encode),
+                vswitch: settings.map(|it| it.vswitch.clone()).unwrap_or_default(),
+            }
         };
         let node = |(id, peer): (&u64, &Peer)| PeerNode {
             id: *id,
@@ -178,7 +218,10 @@ impl Mirror {
             begins_snapshot: true,
             synced: true,
             partial: self.is_merged,
-            subnets: Some(PodSubnets { subnets }),
+            subnets: Some(PodSubnets {
+                subnets,
+                bgp_peers: self.bgp_peers.clone(),
+            }),
             nodes: self.state.nodes.iter().map(node).collect(),
             locations: self.location_lists(),
             removed_nodes: Vec::new(),
@@ -186,21 +229,26 @@ impl Mirror {
     }
 
     fn location_lists(&self) -> Vec<AddressLocations> {
-        let mut lists: BTreeMap<(u64, bool), (Vec<u8>, Vec<u8>)> = BTreeMap::new();
+        let mut lists: BTreeMap<_, (Vec<u8>, Vec<u8>)> = BTreeMap::new();
         for (address, at) in self.state.locations() {
-            let (ipv4, ipv6) = lists.entry((at.node, at.is_static)).or_default();
+            let (ipv4, ipv6) = lists
+                .entry((at.node, at.is_static, at.handover))
+                .or_default();
             match address {
                 IpAddr::V4(address) => ipv4.extend(address.octets()),
                 IpAddr::V6(address) => ipv6.extend(address.octets()),
             }
         }
         let lists = lists.into_iter();
-        let lists = lists.map(|((node, is_static), (ipv4, ipv6))| AddressLocations {
-            node,
-            is_static,
-            ipv4: ipv4.into(),
-            ipv6: ipv6.into(),
-        });
+        let lists = lists.map(
+            |((node, is_static, handover), (ipv4, ipv6))| AddressLocations {
+                node,
+                is_static,
+                handover,
+                ipv4: ipv4.into(),
+                ipv6: ipv6.into(),
+            },
+        );
         lists.collect()
     }
 }

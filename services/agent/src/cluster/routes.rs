@@ -55,7 +55,16 @@ impl Routes {
 pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let mut changes = Changes::default();
     let mut routes = cluster.routes();
-    let subnets_before = cluster.mirror().state.subnets.clone();
+    let settings = || {
+        let mirror = cluster.mirror();
+        let state = &mirror.state;
+        (
+            state.subnets.clone(),
+            state.outside.clone(),
+            mirror.bgp_peers.clone(),
+        )
+    };
+    let settings_before = settings();
     for together in updates.split_inclusive(|update| update.synced) {
         // A new snapshot replaces one that was not finished.
         let first = together.iter().rposition(|update| update.begins_snapshot);
@@ -64,22 +73,32 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
             .apply(&together[first.unwrap_or(0)..], &mut changes);
     }
     if changes == Changes::default() {
+        cluster.changed.send_replace(());
         return;
     }
     routes.is_unsaved = true;
     let mirror = cluster.mirror();
     let is_current = mirror.is_current;
-    let subnets_changed = mirror.state.subnets != subnets_before;
+    let is_handed_here = changes.addresses.iter().any(|address| {
+        let state = &mirror.state;
+        state.location(*address).is_some_and(|at| at.handover > 0)
+            && state.is_local(*address) == Some(true)
+    });
     routes.change(cluster, |overlay| match is_current {
         true => overlay.apply(&mirror.state, &changes),
         false => overlay.reconcile(&mirror.state, false),
     });
     drop(mirror);
+    cluster.changed.send_replace(());
     let statics = links.summary().static_addresses;
-    if changes.everything || subnets_changed || !statics.is_disjoint(&changes.addresses) {
+    let concerns_pods = changes.everything
+        || settings() != settings_before
+        || !statics.is_disjoint(&changes.addresses);
+    if concerns_pods {
         links.keep_up_now();
     }
-    if changes.everything {
+    // After a restart without servers, the node masquerades and announces by what it has saved.
+    if concerns_pods || is_handed_here {
         routes.save(cluster);
     }
 }

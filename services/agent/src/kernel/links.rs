@@ -48,6 +48,8 @@ pub struct Summary {
     pub static_addresses: BTreeSet<IpAddr>,
     /// Of the pods whose packets the node forwards.
     pub subnets: BTreeSet<IpNet>,
+    /// The subnets of its pods that the node masquerades.
+    pub masqueraded: BTreeSet<IpNet>,
     pub has_overlay_pods: bool,
     /// The largest of the routed and overlay pods.
     pub mtu: Option<u32>,
@@ -71,6 +73,7 @@ impl Summary {
             static_addresses: statics.clone().flat_map(Request::ips).collect(),
             statics: statics.map(|one| one.owner.clone()).collect(),
             subnets: forwarded.map(|one| one.address.trunc()).collect(),
+            masqueraded: node.masqueraded(),
             has_overlay_pods: node.requests().any(|one| one.mode == Mode::Overlay),
             mtu: by_uplink.map(|one| one.mtu).max(),
             has_fast_path: node.has_fast_path(),

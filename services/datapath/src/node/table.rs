@@ -62,6 +62,19 @@ impl Node {
         Ok(())
     }
 
+    /// The subnets of this node's pods that it masquerades.
+    pub fn masqueraded(&self) -> BTreeSet<IpNet> {
+        let mut masqueraded = BTreeSet::new();
+        for request in self.requests() {
+            let subnets = request.addresses.iter().map(|one| one.address.trunc());
+            masqueraded.extend(subnets.filter(|subnet| {
+                let outside = self.cluster.outside.get(subnet);
+                outside.map_or(request.masquerade, |it| it.masquerades(request.masquerade))
+            }));
+        }
+        masqueraded
+    }
+
     /// The same, also if another program has flushed it.
     pub(super) fn restore_table(&mut self) -> Result<(), Error> {
         if !self.table.is_intact() {

@@ -9,7 +9,7 @@ use super::Node;
 use crate::attachment::{Attachment, Mac, Mode, Owner, Request};
 use crate::kernel::{IPVS_LINK, Item, Kernel, Link, host};
 use crate::plan::{self, Items, NodeLinks};
-use crate::{Error, Uplink, survey};
+use crate::{Error, Outside, Uplink, survey};
 
 /// What the ledger has bound on this node, and whether each may send.
 pub type Held = BTreeMap<Owner, bool>;
@@ -23,6 +23,8 @@ pub struct ClusterSubnets {
     pub off_link: BTreeSet<IpNet>,
     /// Every subnet, with the CNI networks that have pods in it.
     pub networks: BTreeMap<IpNet, Vec<String>>,
+    /// Of the subnets that have such settings.
+    pub outside: BTreeMap<IpNet, Outside>,
     /// The Service CIDRs of today. A pod's request has those of its start.
     pub services: Vec<IpNet>,
 }

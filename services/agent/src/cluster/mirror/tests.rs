@@ -98,9 +98,11 @@ fn a_subnet_outlives_its_pods() {
         let subnet = |networks: &[&str]| PodSubnet {
             cidr: "10.88.0.0/16".into(),
             networks: networks.iter().map(|name| (*name).into()).collect(),
+            ..PodSubnet::default()
         };
         let subnets = Some(PodSubnets {
             subnets: listed.map(subnet).into_iter().collect(),
+            ..PodSubnets::default()
         });
         apply(
             &mut mirror,

@@ -142,7 +142,13 @@ fn a_static_address_is_tied_to_its_node() {
         let set = sets.find(|set| set.name == "static_senders4");
         Vec::from_iter(set.expect("it is there").elements.iter().cloned())
     };
-    let at = |node, is_static| Some(Location { node, is_static });
+    let at = |node, is_static| {
+        Some(Location {
+            node,
+            is_static,
+            handover: 0,
+        })
+    };
     assert_eq!(
         senders(at(2, true)),
         [vec![10, 88, 0, 7, 2, 98, 192, 0, 2, 2, 0, 0].into()]
@@ -160,7 +166,14 @@ fn the_filter_is_golden() {
     let [before, after] = [2, 3].map(|node| {
         let (mut state, is_static) = (cluster(), true);
         for address in ["10.88.0.7", "fd00:88::7"] {
-            state.locate(ip(address), Some(Location { node, is_static }));
+            state.locate(
+                ip(address),
+                Some(Location {
+                    node,
+                    is_static,
+                    handover: 0,
+                }),
+            );
         }
         filter::table(&state, &[net("10.88.0.0/16"), net("fd00:88::/64")], 4789)
     });

@@ -1,0 +1,37 @@
+//! Converts a subnet's settings for masquerading and announcing from and to the stream's format.
+
+use berth_address::parse;
+use berth_datapath::{Announce, Outside};
+use berth_proto::v1::{self, PodSubnet};
+use ipnet::IpNet;
+
+pub fn decode(subnet: &PodSubnet) -> Option<Outside> {
+    let outside = subnet.outside.as_ref()?;
+    let exempt = outside.masquerade_exempt.iter();
+    let exempt = exempt.filter_map(|cidr| Some(parse::network(cidr).ok()?.trunc()));
+    Some(Outside {
+        vswitch: subnet.vswitch.clone(),
+        masquerade: outside.masquerade,
+        exempt: exempt.collect(),
+        announce: match outside.announce.as_str() {
+            "link" => Announce::Link,
+            "bgp" => Announce::Bgp,
+            _ => Announce::None,
+        },
+        interface: Some(outside.interface.clone()).filter(|name| !name.is_empty()),
+    })
+}
+
+pub fn encode(outside: &Outside) -> v1::Outside {
+    let announce = match outside.announce {
+        Announce::None => "",
+        Announce::Link => "link",
+        Announce::Bgp => "bgp",
+    };
+    v1::Outside {
+        masquerade: outside.masquerade,
+        masquerade_exempt: outside.exempt.iter().map(IpNet::to_string).collect(),
+        announce: announce.into(),
+        interface: outside.interface.clone().unwrap_or_default(),
+    }
+}
