@@ -1289,6 +1289,9 @@ pub struct OutsideReport {
     /// The kernel table that a routing daemon reads; 0 = none.
     #[prost(uint32, tag = "5")]
     pub route_table: u32,
+    /// The subnets of the pods whose packets it forwards. For its other pods, Berth is only the IPAM plugin, or they have an ENI.
+    #[prost(string, repeated, tag = "6")]
+    pub forwarded: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 pub mod network_client {
     use crate::rpc;
