@@ -9,7 +9,7 @@ use crate::error::{During, Error};
 use crate::kernel::nftables::{ListedRule, Nftables, Table, TableId, Transaction};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::plan::{self, POD_TABLE};
-use crate::{Overlay, ProxyFence, firewall, netfilter, policy};
+use crate::{Overlay, ProxyFence, announce, firewall, netfilter, policy};
 
 /// The chart's name for the bridge of `network.mode=bridge`.
 const BRIDGE: &str = "berth0";
@@ -37,8 +37,17 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
             overlay_pods.push(to);
         }
     }
+    remove_announcements(&announce::routed_addresses()?)?;
     narrow_rules(&overlay_pods)?;
     close_host_ports(ended)
+}
+
+/// The node stops answering ARP and ND for all but these addresses.
+fn remove_announcements(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    let mut kernel = Kernel::open_as(Protocol::Announce)?;
+    let mut entries = kernel.proxies()?;
+    entries.retain(|entry| !kept.iter().any(|address| entry.is_for(*address)));
+    entries.iter().try_for_each(|entry| kernel.remove(entry))
 }
 
 /// Only these pods go on reaching other nodes through the tunnel.
@@ -108,6 +117,7 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
 /// All but DataPath V2, which has [its own way](crate::remove_fast_path). Sysctls stay, because others may rely on them by now.
 pub fn remove_all() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
+    remove_announcements(&BTreeSet::new())?;
     Overlay::remove()?;
     remove_items(&mut kernel)?;
     let links = kernel.links()?;

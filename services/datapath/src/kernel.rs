@@ -8,6 +8,7 @@ pub mod foreign;
 pub mod host;
 mod item;
 mod link;
+mod link_monitor;
 mod list;
 pub mod listeners;
 mod marks;
@@ -23,6 +24,7 @@ pub mod xfrm;
 
 pub use item::{Item, MAIN, POD_TABLE, Protocol, Selector, set, setting};
 pub use link::{DEVICE, IPVS_LINK, Link, Stacked, Vxlan};
+pub use link_monitor::LinkMonitor;
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
 pub use monitor::RoutingMonitor;
 pub use namespace::Namespace;

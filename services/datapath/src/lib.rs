@@ -2,6 +2,7 @@
 //!
 //! Knows nothing of CNI, gRPC or who may have which address. Read `OVERVIEW.md` first.
 
+pub mod announce;
 mod attachment;
 pub mod cleanup;
 mod cluster;

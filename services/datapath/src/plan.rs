@@ -170,25 +170,27 @@ fn shared(items: &mut Items, address: &Address, links: &NodeLinks) {
 }
 
 fn routed(items: &mut Items, address: &Address, uplink: &Link) {
-    let ip = address.address.addr();
-    items.extend([
-        subnet(address.address, uplink),
-        Item::Proxy {
-            link: uplink.index,
-            address: ip,
-        },
-    ]);
-    forwarding(items, ip.is_ipv6(), uplink);
+    items.insert(subnet(address.address, uplink));
+    proxy(items, address.address.addr(), uplink);
+}
+
+/// The node answers ARP or ND for the address on this link.
+pub fn proxy(items: &mut Items, ip: IpAddr, link: &Link) {
+    items.insert(Item::Proxy {
+        link: link.index,
+        address: ip,
+    });
+    forwarding(items, ip.is_ipv6(), link);
     // By default the kernel delays a proxy's answer by up to 0.8 s.
     if ip.is_ipv6() {
         items.extend([
-            set("ipv6/neigh", &uplink.name, "proxy_delay", "0"),
-            set("ipv6/conf", &uplink.name, "proxy_ndp", "1"),
+            set("ipv6/neigh", &link.name, "proxy_delay", "0"),
+            set("ipv6/conf", &link.name, "proxy_ndp", "1"),
         ]);
         // Neighbours confirm an entry by unicast, which the kernel would forward without this.
         items.insert(set("ipv6/conf", "all", "proxy_ndp", "1"));
     } else {
-        items.insert(set("ipv4/neigh", &uplink.name, "proxy_delay", "0"));
+        items.insert(set("ipv4/neigh", &link.name, "proxy_delay", "0"));
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! It uses the two sides of a pod's fence. Each renewal writes all addresses again, so an ended pod leaves nothing behind.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
@@ -75,6 +76,26 @@ impl ProxyFence {
     pub fn confirm(&mut self) -> io::Result<()> {
         let changes = self.pending.take().unwrap_or_default();
         self.commit(changes)
+    }
+
+    /// The fenced addresses, and whether the lease of each still runs. The kernel knows that also after the agent's restart.
+    pub fn leases(&mut self) -> io::Result<BTreeMap<IpAddr, bool>> {
+        let mut leases = BTreeMap::new();
+        for is_ipv6 in [false, true] {
+            let id = id(is_ipv6);
+            let Some(side) = named_side(&self.nftables.rules(&id, None)?) else {
+                continue;
+            };
+            let armed = self.nftables.element_keys(&id, side.set(is_ipv6))?;
+            for key in self.nftables.element_keys(&id, FENCED)? {
+                let address = match is_ipv6 {
+                    true => key.first_chunk::<16>().copied().map(IpAddr::from),
+                    false => key.first_chunk::<4>().copied().map(IpAddr::from),
+                };
+                leases.extend(address.map(|address| (address, armed.contains(&key))));
+            }
+        }
+        Ok(leases)
     }
 
     fn commit(&mut self, changes: Transaction) -> io::Result<()> {

@@ -39,15 +39,9 @@ impl Kernel {
 
     /// The same without routes.
     pub fn small_items(&mut self) -> Result<BTreeSet<Item>, Error> {
-        let (own, mut items) = (self.protocol, BTreeSet::new());
-        let mut proxies = NeighbourMessage::default();
-        proxies.header.flags = NeighbourFlags::Proxy;
-        for question in [
-            Message::GetRule(RuleMessage::default()),
-            Message::GetNeighbour(proxies),
-        ] {
-            items.extend(self.dump(question, |message| read(message, own))?);
-        }
+        let (own, mut items) = (self.protocol, self.proxies()?);
+        let rules = Message::GetRule(RuleMessage::default());
+        items.extend(self.dump(rules, |message| read(message, own))?);
         let addresses = self.all_addresses()?.into_iter();
         items.extend(addresses.map(|(link, network, _)| Item::Address {
             link,
@@ -56,6 +50,14 @@ impl Kernel {
         let up = self.links()?.into_iter().filter(|link| link.is_up);
         items.extend(up.map(|link| Item::Up { link: link.index }));
         Ok(items)
+    }
+
+    /// The proxy entries of this socket's protocol.
+    pub fn proxies(&mut self) -> Result<BTreeSet<Item>, Error> {
+        let (own, mut question) = (self.protocol, NeighbourMessage::default());
+        question.header.flags = NeighbourFlags::Proxy;
+        let found = self.dump(Message::GetNeighbour(question), |one| read(one, own))?;
+        Ok(BTreeSet::from_iter(found))
     }
 
     /// Those that `keep` accepts. It may see a route twice, if the list has to be read again.
@@ -118,12 +120,16 @@ impl Kernel {
 
     /// None = there is no route. It sends no packet.
     pub fn way_to(&mut self, address: IpAddr) -> Option<Way> {
+        way(self.route_to(address)?)
+    }
+
+    fn route_to(&mut self, address: IpAddr) -> Option<RouteMessage> {
         let mut question = RouteMessage::default();
         question.header.address_family = family(address.is_ipv6());
         question.header.destination_prefix_length = IpNet::from(address).prefix_len();
         question.attributes = vec![RouteAttribute::Destination(address.into())];
         match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
-            Message::NewRoute(route) => way(route),
+            Message::NewRoute(route) => Some(route),
             _ => None,
         }
     }
@@ -131,6 +137,17 @@ impl Kernel {
     /// For IPv4 and for IPv6.
     pub fn has_default_routes(&mut self) -> [bool; 2] {
         FAR_AWAY.map(|address| self.way_to(address).is_some())
+    }
+
+    /// At most one of each family.
+    pub fn default_gateways(&mut self) -> Vec<IpAddr> {
+        let routes = FAR_AWAY.into_iter().filter_map(|far| self.route_to(far));
+        let gateway = |attribute| match attribute {
+            RouteAttribute::Gateway(address) => ip(address),
+            _ => None,
+        };
+        let attributes = routes.flat_map(|route| route.attributes);
+        attributes.filter_map(gateway).collect()
     }
 
     /// The link of the best default route, of IPv4 if there is one.

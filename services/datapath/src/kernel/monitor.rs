@@ -66,7 +66,7 @@ impl RoutingMonitor {
     }
 }
 
-fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
+pub(super) fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     groups

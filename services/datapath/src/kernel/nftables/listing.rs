@@ -133,6 +133,16 @@ impl Nftables {
         })
     }
 
+    /// The keys of a set's elements that have not expired.
+    pub fn element_keys(&mut self, table: &TableId, set: &str) -> io::Result<Vec<Vec<u8>>> {
+        let filter = Attributes::new().text(1, &table.name).text(2, set);
+        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
+            let keys = attributes(find(list, &[3])?).filter_map(|(_, one)| find(one, &[1, 1]));
+            Some(Vec::from_iter(keys.map(<[u8]>::to_vec)))
+        });
+        Ok(lists?.concat())
+    }
+
     /// The key and the packets of each element that has a counter.
     pub fn counted_elements(
         &mut self,
