@@ -1,6 +1,7 @@
 //! The grammar of the command line: options of every command, then a noun and a verb.
 
 mod allocation;
+mod bgp;
 mod capacity;
 mod check;
 mod claim;
@@ -126,6 +127,9 @@ pub enum Noun {
     /// Manage the subnets that pods get addresses from
     #[command(subcommand, visible_alias = "subnet")]
     Vswitch(vswitch::Command),
+    /// Manage the routers to which nodes announce pod addresses, and list the BGP sessions
+    #[command(subcommand)]
+    Bgp(bgp::Command),
     /// Manage the nodes that pods run on
     #[command(subcommand)]
     Node(node::Command),
@@ -234,6 +238,7 @@ impl Noun {
         match self {
             Self::Status(command) => command.run(session).await,
             Self::Vswitch(command) => command.run(session).await,
+            Self::Bgp(command) => command.run(session).await,
             Self::Node(command) => command.run(session).await,
             Self::Pool(command) => command.run(session).await,
             Self::Policy(command) => command.run(session).await,

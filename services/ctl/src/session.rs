@@ -97,6 +97,16 @@ impl Session {
 
     /// Refuses a leader of release 0.1.0, and says what it would do wrong.
     pub async fn check_release(&self, mistake: &str) -> Result<(), Error> {
+        self.check_version(5, mistake).await
+    }
+
+    /// Servers before cluster version 7 do not know a vSwitch's `outside`.
+    pub async fn check_outside(&self) -> Result<(), Error> {
+        self.check_version(7, "ignore the settings for masquerading and announcing")
+            .await
+    }
+
+    async fn check_version(&self, needed: u32, mistake: &str) -> Result<(), Error> {
         let first = self.client.cluster_status(Default::default()).await?;
         let leads = |member: &&v1::Member| member.id == first.leader_id;
         let leader = first.members.iter().find(leads);
@@ -105,7 +115,7 @@ impl Session {
             Some(endpoint) => self.cluster_status_of(&endpoint).await?.highest_version,
             None => first.highest_version,
         };
-        match highest < 5 {
+        match highest < needed {
             false => Ok(()),
             true => Err(Error::NothingFound {
                 what: format!("the leader runs an older Berth release, which would {mistake}"),

@@ -266,7 +266,7 @@ fn is_about_input(code: RefusalCode) -> bool {
 /// A field as a flag would be named: "ipv4.cidr" is "cidr", and "until_wall_ms" is "until".
 fn plain(field: &str) -> String {
     let name = field.replace(['_', '.'], "-");
-    let name = ["change-", "attachment-", "default-", "ipv4-"]
+    let name = ["change-", "attachment-", "default-", "ipv4-", "outside-"]
         .iter()
         .fold(name.as_str(), |name, start| name.trim_start_matches(start));
     name.trim_end_matches("-ms")

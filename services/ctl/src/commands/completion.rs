@@ -15,7 +15,8 @@ use crate::output::{Document, Format, render};
 use crate::session::Session;
 
 const VARIABLE: &str = "BERTH_COMPLETE";
-const NOUNS: [&str; 11] = [
+const NOUNS: [&str; 12] = [
+    "bgp",
     "vswitch",
     "node",
     "pool",

@@ -1,6 +1,8 @@
 //! Options that several commands share.
 
+pub mod boolean;
 pub mod change;
 pub mod description;
 pub mod field_mask;
 pub mod freshness;
+pub mod resettable;

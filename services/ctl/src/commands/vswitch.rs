@@ -5,6 +5,7 @@ mod create;
 mod delete;
 pub mod list;
 mod namespaces;
+mod outside;
 mod set;
 mod show;
 mod tag;

@@ -13,6 +13,8 @@ use crate::kubernetes::kubectl::Kubectl;
 const CHANGES: &[(&str, &str)] = &[
     ("vswitch set", "VSwitch"),
     ("vswitch delete", "VSwitch"),
+    ("bgp set", "BGPPeer"),
+    ("bgp delete", "BGPPeer"),
     ("pool set", "NodePool"),
     ("pool delete", "NodePool"),
     ("policy set", "PodNetworking"),
@@ -38,6 +40,10 @@ const VSWITCH_FIELDS: &[(&str, &str)] = &[
     ("cooling", "cooling"),
     ("fencing", "fencing"),
     ("namespaces", "namespaces"),
+    ("masquerade", "masquerade"),
+    ("masquerade_exempt", "masqueradeExempt"),
+    ("announce", "announce"),
+    ("interface", "interface"),
 ];
 
 /// A command that changes what an object may declare.

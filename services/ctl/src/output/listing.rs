@@ -12,7 +12,7 @@ pub use filter::Filter;
 pub use sheet::Rows;
 use sheet::Sheet;
 
-const LISTS: [&str; 5] = ["list", "forecast", "top", "denials", "refusals"];
+const LISTS: [&str; 6] = ["list", "sessions", "forecast", "top", "denials", "refusals"];
 const LOOKS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
 
 /// Which part of a list is shown, and how.

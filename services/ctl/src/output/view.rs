@@ -2,6 +2,7 @@
 //! `proto/tests/generated/json.rs`; where more is to be said, the struct here has the message and what comes beside it.
 
 pub mod allocation;
+pub mod bgp;
 pub mod capacity;
 pub mod check;
 pub mod claim;

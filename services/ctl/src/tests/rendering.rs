@@ -30,6 +30,20 @@ fn a_vswitch() {
     compare("vswitch", &makers::vswitch());
 }
 
+/// Promise: an announced vSwitch shows how, and that it is not masqueraded.
+#[test]
+fn an_announced_vswitch() {
+    compare("vswitch_announced", &makers::announced_vswitch());
+}
+
+/// Promise: a peer for all nodes differs from one for none, and a session that is down says why.
+#[test]
+fn bgp_peers_and_sessions() {
+    compare("bgp_peer", &makers::bgp_peer());
+    compare("bgp_peers", &makers::bgp_peers());
+    compare("bgp_sessions", &makers::bgp_sessions());
+}
+
 /// Promise: a list has a line per vSwitch and family.
 #[test]
 fn a_list_of_vswitches() {

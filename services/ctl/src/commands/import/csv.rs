@@ -138,6 +138,10 @@ impl Csv {
             let what = format!("{} rows are too many for one import", all.rows.len());
             return Err(Error::with_remedy(what, SPLIT));
         }
+        let mut settings = request.subnets.iter().flat_map(|one| &one.settings);
+        if settings.any(|one| one.outside.is_some()) {
+            session.check_outside().await?;
+        }
         let response = session.patient_client().import_rows(request).await?;
         for result in response.results {
             if let Some(row) = all.rows.get_mut(result.row as usize) {

@@ -15,3 +15,8 @@ pub fn listed(texts: Vec<String>) -> Vec<String> {
     texts.retain(|text| !text.trim().is_empty());
     texts
 }
+
+/// The same without the spaces that people put after commas.
+pub fn trimmed(texts: &[String]) -> Vec<String> {
+    listed(texts.iter().map(|text| text.trim().to_owned()).collect())
+}

@@ -7,6 +7,7 @@ use clap::Args;
 
 use super::cooling;
 use super::namespaces::Namespaces;
+use super::outside::Outside;
 use crate::commands::options::change::Change;
 use crate::error::Error;
 use crate::output::Document;
@@ -17,6 +18,7 @@ const EXAMPLES: &str = "\
 Examples:
   berthctl vswitch create zone-a --zone a --cidr 10.0.3.0/24
   berthctl vswitch create zone-b --zone b --cidr 10.0.4.0/24 --ipv6-cidr fd00:4::/64 --exclude 10.0.4.100-10.0.4.120
+  berthctl vswitch create office --zone a --cidr 192.168.1.192/27 --announce link
   berthctl vswitch create pods-h --cloud-id vsw-0abc";
 
 /// Create a vSwitch: a subnet in one zone from which pods get their addresses
@@ -62,6 +64,8 @@ pub struct Create {
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease"])]
     fencing: Option<String>,
     #[command(flatten)]
+    outside: Outside,
+    #[command(flatten)]
     namespaces: Namespaces,
     #[command(flatten)]
     change: Change,
@@ -73,7 +77,11 @@ impl Create {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let (namespaces, change) = (self.namespaces.clone(), self.change.clone());
         let description = self.description.clone();
-        let made = session.client().create_vswitch(self.request()).await?;
+        let request = self.request();
+        if request.outside.is_some() {
+            session.check_outside().await?;
+        }
+        let made = session.client().create_vswitch(request).await?;
         let made = namespaces.apply(session, made, &change).await?;
         Ok(Box::new(
             description.of_vswitch(session, made, &change).await?,
@@ -99,6 +107,7 @@ impl Create {
             network_kind: self.network.unwrap_or_else(|| network.to_owned()),
             cloud_id: self.cloud_id.unwrap_or_default(),
             fencing: self.fencing.unwrap_or_default(),
+            outside: self.outside.into_wire(),
         }
     }
 }

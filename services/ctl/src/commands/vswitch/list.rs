@@ -9,7 +9,7 @@ use crate::output::Document;
 use crate::output::view::List as Page;
 use crate::session::{PAGE_SIZE, Session};
 
-/// List the vSwitches with their address counts, one line per IP family
+/// List the vSwitches with their address counts, one line per IP family; -o wide adds their settings, such as outside.announce
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl vswitch list -o json | jq '.items[].name'")]
 pub struct List {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::cooling;
 use super::namespaces::Namespaces;
+use super::outside::Outside;
 use crate::commands::options::change::Change;
 use crate::commands::options::field_mask;
 use crate::error::Error;
@@ -19,12 +20,14 @@ Examples:
   berthctl vswitch set pods-h --remove-exclude 10.0.3.9
   berthctl vswitch set pods-h --cidr 10.0.0.0/20
   berthctl vswitch set storage --namespace shop,bank
+  berthctl vswitch set pods --masquerade-exempt 10.20.0.0/16
+  berthctl vswitch set public --announce bgp
 
 Only the options that you give change. A change that would take an address away from a pod or a claim is refused, and the
 error names the holder. Warm addresses on nodes are released automatically. After you change the gateway, the old gateway
 address stays excluded until you remove it with --remove-exclude.";
 
-/// Change a vSwitch's CIDRs, exclusions, cooling period or description, even while it is in use
+/// Change a vSwitch's CIDRs, exclusions, cooling period, masquerading, announcement or description, even while it is in use
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
@@ -61,6 +64,8 @@ pub struct Set {
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease"])]
     fencing: Option<String>,
     #[command(flatten)]
+    outside: Outside,
+    #[command(flatten)]
     namespaces: Namespaces,
     #[command(flatten)]
     change: Change,
@@ -70,7 +75,7 @@ pub struct Set {
 
 impl Set {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let named = field_mask::of([
+        let mut named = field_mask::of([
             ("ipv4_cidr", self.cidr.is_some()),
             ("ipv4_gateway", self.gateway.is_some()),
             ("ipv6_cidr", self.ipv6_cidr.is_some()),
@@ -79,6 +84,10 @@ impl Set {
             ("cooling_ms", self.cooling.is_some()),
             ("fencing", self.fencing.is_some()),
         ]);
+        named
+            .get_or_insert_default()
+            .paths
+            .extend(self.outside.paths());
         let request = v1::SetVSwitchRequest {
             change: Some(self.change.to_wire()),
             name: self.name,
@@ -92,8 +101,12 @@ impl Set {
             update_mask: named,
             cooling_ms: cooling::to_ms(self.cooling),
             fencing: self.fencing.unwrap_or_default(),
+            outside: self.outside.into_wire(),
         };
-        session.check_masks().await?;
+        match request.outside {
+            Some(_) => session.check_outside().await?,
+            None => session.check_masks().await?,
+        }
         let client = session.patient_client();
         let made = client.set_vswitch(request).await?;
         let made = self.namespaces.apply(session, made, &self.change).await?;

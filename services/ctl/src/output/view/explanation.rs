@@ -27,6 +27,12 @@ impl Document for Explanation {
             format!("pod {} (revision {})", self.pod, answer.revision),
             findings.join("\n"),
         ];
+        if !answer.outside.is_empty() {
+            parts.push(format!(
+                "outside the cluster\n* {}",
+                answer.outside.join("\n* ")
+            ));
+        }
         let allocations = answer.allocations.iter();
         parts.extend(allocations.map(|one| format!("allocation\n{}", one.in_full())));
         let claim = answer.claim.iter();

@@ -3,8 +3,8 @@
 use berth_proto::json::family_name;
 use berth_proto::v1;
 
-use super::Item;
 use super::state::counted;
+use super::{Item, yes_or_no};
 use crate::output::table;
 
 /// States that share a column.
@@ -45,6 +45,18 @@ fn reservations(row: &v1::VSwitch) -> String {
             named.join(", "),
             row.name
         ),
+    }
+}
+
+/// Empty for a vSwitch without such settings.
+fn masquerade(row: &v1::VSwitch) -> String {
+    let Some(outside) = &row.outside else {
+        return String::new();
+    };
+    match (outside.masquerade, outside.announce.as_str()) {
+        (Some(masquerade), _) => yes_or_no(masquerade),
+        (None, "" | "none") => "as the conflist's ipMasq says".into(),
+        (None, _) => "no, because it is announced".into(),
     }
 }
 
@@ -103,6 +115,7 @@ impl Item for v1::VSwitch {
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         tags.sort();
+        let outside = self.outside.clone().unwrap_or_default();
         let mut fields = vec![
             ("name", self.name.clone()),
             ("description", self.description.clone()),
@@ -119,6 +132,10 @@ impl Item for v1::VSwitch {
             ("tags", tags.join(", ")),
             ("cooling", format!("{}s", self.cooling_ms as f64 / 1000.0)),
             ("fencing", self.fencing.clone()),
+            ("masquerade", masquerade(self)),
+            ("masquerade exempt", outside.masquerade_exempt.join(", ")),
+            ("announce", outside.announce),
+            ("interface", outside.interface),
             (
                 "used outside Berth",
                 strangers.collect::<Vec<_>>().join(", "),

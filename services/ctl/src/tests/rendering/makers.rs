@@ -14,7 +14,9 @@ use crate::output::view::{Item, List};
 use crate::time::Moment;
 use berth_proto::v1;
 
+mod bgp;
 mod cloud;
+pub use bgp::*;
 pub use cloud::*;
 
 /// 2026-01-31T14:02:11.250Z
@@ -76,6 +78,7 @@ fn wire_vswitch() -> v1::VSwitch {
             host: word("02:00:00:00:00:07"),
         }],
         gateways_taken: Vec::new(),
+        outside: None,
     }
 }
 
@@ -89,6 +92,20 @@ fn list<T: Item + Default>(items: Vec<T>) -> List<T> {
 
 pub fn vswitch() -> impl Document {
     wire_vswitch()
+}
+
+pub fn announced_vswitch() -> impl Document {
+    v1::VSwitch {
+        counts: Vec::new(),
+        cloud_id: String::new(),
+        outside: Some(v1::Outside {
+            masquerade: None,
+            masquerade_exempt: vec![word("10.20.0.0/16")],
+            announce: word("link"),
+            interface: word("eth1"),
+        }),
+        ..wire_vswitch()
+    }
 }
 
 pub fn vswitches() -> impl Document {
@@ -518,6 +535,7 @@ pub fn explanation() -> impl Document {
         "It waits for the old sandbox on worker-2.",
     ];
     let response = v1::ExplainPodResponse {
+        outside: vec![word("Hosts outside the cluster see 10.0.3.7.")],
         waits_for: None,
         ingress_policies: vec![word("shop/db")],
         egress_policies: Vec::new(),

@@ -27,6 +27,10 @@ pub(super) enum Column {
     Network,
     CloudId,
     Fencing,
+    Masquerade,
+    MasqueradeExempt,
+    Announce,
+    Interface,
     Namespaces,
     Tags,
     /// One tag, whose key the header names.
@@ -67,6 +71,11 @@ const NAMES: &[(Column, &str)] = &[
     (Column::Network, "network"),
     (Column::CloudId, "cloudid"),
     (Column::Fencing, "fencing"),
+    // Only with the prefix: another tool's "Interface" or "Announce" means something else.
+    (Column::Masquerade, "outsidemasquerade"),
+    (Column::MasqueradeExempt, "outsidemasqueradeexempt"),
+    (Column::Announce, "outsideannounce"),
+    (Column::Interface, "outsideinterface"),
     (Column::Namespaces, "namespaces"),
     (Column::Tags, "tags"),
     (

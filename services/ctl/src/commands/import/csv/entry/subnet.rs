@@ -10,6 +10,7 @@ use super::super::columns::{Column, Heading};
 use super::super::infoblox::Object;
 use super::super::prefixes::spans;
 use super::{Cells, Entry, Source, listed, skipped};
+use crate::commands::options::boolean;
 use crate::time;
 
 /// Every row gets a copy of a tag column's name. This is well above the longest key that the servers take.
@@ -85,6 +86,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
     settings.cooling_ms = cooling_ms(cells)?;
     settings.cloud_id = cells.one(Column::CloudId)?.into();
     settings.fencing = cells.one(Column::Fencing)?.to_lowercase();
+    settings.outside = outside(cells)?;
     let request = Box::new(v1::ImportSubnetRequest {
         row: 0,
         settings: Some(settings),
@@ -187,6 +189,24 @@ fn cooling_ms(cells: &mut Cells) -> Result<u64, String> {
         Ok(ms @ ..=COOLING_MS_MAX) => Ok(ms.max(1)),
         _ => Err(format!("cooling {text} is too long; write at most 1d")),
     }
+}
+
+/// None if the row has no such cell.
+fn outside(cells: &mut Cells) -> Result<Option<v1::Outside>, String> {
+    let masquerade = match cells.one(Column::Masquerade)? {
+        "" => None,
+        text => Some(
+            boolean::parse(text)
+                .map_err(|next| format!("outside.masquerade is {text:?}; {next}"))?,
+        ),
+    };
+    let outside = v1::Outside {
+        masquerade,
+        masquerade_exempt: listed(cells.one(Column::MasqueradeExempt)?),
+        announce: cells.one(Column::Announce)?.to_lowercase(),
+        interface: cells.one(Column::Interface)?.into(),
+    };
+    Ok((outside != v1::Outside::default()).then_some(outside))
 }
 
 fn tags(cells: &mut Cells) -> Result<HashMap<String, String>, String> {

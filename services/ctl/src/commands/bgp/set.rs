@@ -1,0 +1,165 @@
+//! `berthctl bgp set`
+
+use std::path::PathBuf;
+
+use berth_proto::v1;
+use clap::Args;
+
+use super::values;
+use crate::commands::options::change::Change;
+use crate::commands::options::resettable::{Resettable, or_default};
+use crate::commands::options::{boolean, field_mask};
+use crate::error::Error;
+use crate::output::Document;
+use crate::session::Session;
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl bgp set tor --my-asn 65001 --peer-asn 65000 --peer-address 192.168.1.1
+  berthctl bgp set tor --password-file password.txt --community 65000:100,no-export
+  berthctl bgp set tor --hold-time default --no-password
+
+A new peer needs --my-asn, --peer-asn and --peer-address. For an existing peer, only the options that you give change. Pass '' to
+clear a list, and '' or \"default\" to reset another option. The nodes announce the vSwitches that have `--announce bgp`.";
+
+/// Create or change a BGP peer: a router to which the nodes announce pod addresses
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Set {
+    /// The peer's name; the peer is created if it does not exist
+    name: String,
+    /// The nodes' AS number, such as 65001, AS65001 or 1.10. Give all peers the same, so that routers follow an address that moves
+    #[arg(long, value_name = "ASN", value_parser = values::asn)]
+    my_asn: Option<u32>,
+    /// The router's AS number; the same as --my-asn for iBGP
+    #[arg(long, value_name = "ASN", value_parser = values::asn)]
+    peer_asn: Option<u32>,
+    /// The router's IPv4 or IPv6 address
+    #[arg(long, value_name = "ADDRESS", value_parser = values::address)]
+    peer_address: Option<String>,
+    /// The router's TCP port [default: 179]
+    #[arg(long, value_name = "PORT", value_parser = or_default(values::port))]
+    peer_port: Option<Resettable<u32>>,
+    /// The address to connect from, for a peer with one --node [default: the kernel chooses]
+    #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
+    source_address: Option<Resettable<String>>,
+    /// How long either side may be silent before the session ends [default: 90s]
+    #[arg(long = "hold-time", value_name = "TIME", value_parser = or_default(values::seconds))]
+    hold_time_s: Option<Resettable<u32>>,
+    /// The time between keepalive messages [default: a third of the hold time]
+    #[arg(long = "keepalive-time", value_name = "TIME", value_parser = or_default(values::seconds))]
+    keepalive_time_s: Option<Resettable<u32>>,
+    /// A file with the TCP MD5 password on one line; - is the standard input
+    #[arg(long = "password-file", value_name = "FILE")]
+    password: Option<PathBuf>,
+    /// Remove the password
+    #[arg(long, conflicts_with = "password")]
+    no_password: bool,
+    /// Allow an eBGP router that is more than one hop away [default: false]
+    #[arg(long = "ebgp-multihop", alias = "ebgp-multi-hop", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(value_parser = or_default(boolean::parse))]
+    ebgp_multi_hop: Option<Resettable<bool>>,
+    /// Only these nodes connect; repeat the option or separate names with commas. Replaces the current list [default: all nodes]
+    #[arg(
+        long = "node",
+        alias = "nodes",
+        value_name = "NAME",
+        value_delimiter = ','
+    )]
+    nodes: Vec<String>,
+    /// Communities for all routes, such as 65000:100, large:65000:1:2 or no-export; repeat the option or separate them with commas.
+    /// Replaces the current list
+    #[arg(
+        long = "community",
+        alias = "communities",
+        value_name = "COMMUNITY",
+        value_delimiter = ','
+    )]
+    communities: Vec<String>,
+    /// The routes' LOCAL_PREF; only for iBGP [default: 100]
+    #[arg(long, value_name = "NUMBER", value_parser = or_default(values::number))]
+    local_pref: Option<Resettable<u32>>,
+    /// The BGP identifier, as an IPv4 address, for a peer with one --node [default: derived from each node's address]
+    #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
+    router_id: Option<Resettable<String>>,
+    /// Ask the router to keep a node's routes while its agent restarts [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", value_parser = or_default(boolean::parse))]
+    graceful_restart: Option<Resettable<bool>>,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Set {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let password = self.password.as_deref().map(values::password).transpose()?;
+        let all = session.client().list_bgp_peers(Default::default()).await?;
+        let known = all
+            .peers
+            .into_iter()
+            .find(|peer| peer.name == self.name.trim());
+        if known.is_none() {
+            self.check_required()?;
+        }
+        let request = v1::SetBgpPeerRequest {
+            change: Some(self.change.to_wire()),
+            keep_password: password.is_none() && !self.no_password,
+            peer: Some(self.apply(known.unwrap_or_default(), password)),
+        };
+        Ok(Box::new(session.client().set_bgp_peer(request).await?))
+    }
+
+    fn check_required(&self) -> Result<(), Error> {
+        let missing = [
+            self.my_asn.is_none().then_some("--my-asn"),
+            self.peer_asn.is_none().then_some("--peer-asn"),
+            self.peer_address.is_none().then_some("--peer-address"),
+        ];
+        let missing: Vec<&str> = missing.into_iter().flatten().collect();
+        match missing.is_empty() {
+            true => Ok(()),
+            false => Err(Error::with_remedy(
+                format!("BGP peer {} does not exist", self.name),
+                format!(
+                    "add {} to create it, or see `berthctl bgp list`",
+                    missing.join(", ")
+                ),
+            )),
+        }
+    }
+
+    /// The API replaces the whole peer, so what was not given is copied from the old one.
+    fn apply(self, old: v1::BgpPeer, password: Option<String>) -> v1::BgpPeer {
+        let names = field_mask::trimmed(&self.nodes);
+        v1::BgpPeer {
+            name: self.name.trim().to_owned(),
+            my_asn: self.my_asn.unwrap_or(old.my_asn),
+            peer_asn: self.peer_asn.unwrap_or(old.peer_asn),
+            peer_address: self.peer_address.unwrap_or(old.peer_address),
+            peer_port: given_or(self.peer_port, old.peer_port),
+            source_address: given_or(self.source_address, old.source_address),
+            hold_time_s: given_or(self.hold_time_s, old.hold_time_s),
+            keepalive_time_s: given_or(self.keepalive_time_s, old.keepalive_time_s),
+            password: password.unwrap_or_default(),
+            has_password: false,
+            ebgp_multi_hop: given_or(self.ebgp_multi_hop, old.ebgp_multi_hop),
+            nodes: match self.nodes.is_empty() {
+                true => old.nodes,
+                false => (!names.is_empty()).then_some(v1::NodeNames { names }),
+            },
+            communities: match self.communities.is_empty() {
+                true => old.communities,
+                false => field_mask::trimmed(&self.communities),
+            },
+            local_pref: self.local_pref.map_or(old.local_pref, |given| given.0),
+            router_id: given_or(self.router_id, old.router_id),
+            graceful_restart: self
+                .graceful_restart
+                .map_or(old.graceful_restart, |given| given.0),
+        }
+    }
+}
+
+/// For the fields in which the API reads zero or "" as the default.
+fn given_or<T: Default>(given: Option<Resettable<T>>, old: T) -> T {
+    given.map_or(old, |given| given.0.unwrap_or_default())
+}
