@@ -116,6 +116,14 @@ groups:
           summary: "The agent at {{ $labels.instance }} does not use DataPath V2."
           description: "See the node's DataPathFallback event or run `berthctl check` for the cause."
 
+      - alert: BerthBgpSessionDown
+        expr: berth_agent_bgp_session_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The BGP session of the agent at {{ $labels.instance }} with {{ $labels.peer }} is down."
+          description: "Run `berthctl bgp sessions` to see the cause and how to fix it. Until then, that router gets no routes from this node, and may not reach its pods."
+
       - alert: BerthMemberSilent
         expr: max by (job, member) (berth_raft_member_active) == 0
         for: 2m

@@ -1,5 +1,6 @@
 // Chooses the page by the address, and keeps the header up to date.
 import { call, pause, repeat, request, session, takeToken } from "./api.js";
+import { bgp } from "./bgp.js";
 import { denials } from "./denials.js";
 import { fill, go, h, say, section } from "./dom.js";
 import { historyPage } from "./history.js";
@@ -19,6 +20,7 @@ const PAGES = {
   api: reference,
   address,
   attention,
+  bgp,
   claim,
   claims,
   cluster,

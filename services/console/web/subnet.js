@@ -25,6 +25,7 @@ import { forecast } from "./forecast.js";
 import { timeline } from "./history.js";
 import { describeBlock, inventory } from "./inventory.js";
 import { AddressMap } from "./map.js";
+import { outsideOfSubnet } from "./outside.js";
 import { Player } from "./player.js";
 
 const change = { reason: "in the console" };
@@ -59,6 +60,7 @@ export async function subnet({ name, cidr, at, by }) {
       settings.ipv4_cidr && settings.ipv6_cidr ? "Largest namespaces, IPv4 and IPv6 together" : "Largest namespaces",
       live(() => consumers(vswitch), 60_000),
     ),
+    settings.network_kind !== "vpc" && outsideOfSubnet(vswitch),
     reservations(vswitch),
     tagging(vswitch),
     timeline({ vswitch }, "Changes of its settings"),

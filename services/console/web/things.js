@@ -22,6 +22,7 @@ import {
   timeField,
 } from "./dom.js";
 import { timeline } from "./history.js";
+import { outsideOfAddress, outsideOfPod } from "./outside.js";
 import { refusals } from "./refusals.js";
 
 const MARKS = { good: "✓ ", warn: "Waits: ", muted: "Then: " };
@@ -38,6 +39,7 @@ export async function address({ name, at }) {
       live(() => holder(address, at)),
       ask,
     ),
+    !at && outsideOfAddress(address),
     timeline({ address }),
   ];
 }
@@ -78,6 +80,7 @@ export function pod({ name = "" }) {
   return [
     `Pod ${namespace}/${pod}`,
     section("How it gets its address", explained),
+    outsideOfPod(explain),
     section(
       "NetworkPolicies",
       live(async () => policies(await explain())),

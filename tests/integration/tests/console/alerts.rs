@@ -89,6 +89,8 @@ impl Recording {
             ("bpf_map_errors_total", 1, 3.0, &["BpfMapFull"]),
             ("resource_age_seconds", 1, 3.0, &[]),
             ("resource_age_seconds", 1, 90.0, &["NodeStateStale"]),
+            ("bgp_session_up", 1, 1.0, &[]),
+            ("bgp_session_up", 1, 0.0, &["BgpSessionDown"]),
             // A cluster with v1 has no fallback.
             ("datapath_v2", 1, 0.0, &[]),
             // Nor has a node that pauses for a tunnel.

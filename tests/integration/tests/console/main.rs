@@ -8,6 +8,7 @@ mod history;
 mod http;
 mod lists;
 mod map;
+mod outside;
 #[cfg(feature = "console-tests")]
 mod pages;
 mod policies;

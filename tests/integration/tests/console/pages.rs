@@ -104,6 +104,14 @@ fn policies_in_a_browser() {
     printed(script("policies.js").args([&url, SCREENSHOTS]));
 }
 
+/// Promise: the pages of a pod, an address and a subnet say what the outside sees, and a BGP session that is down is listed first.
+#[test]
+fn announcements_in_a_browser() {
+    let world = crate::outside::world_with_bgp();
+    let url = format!("http://{}/", world.http);
+    printed(script("outside.js").args([&url, SCREENSHOTS]));
+}
+
 /// Promise: a subnet's page lists, sorts, filters and exports all its addresses, also beyond one page of the API, and says when it
 /// cannot. Its free blocks are exact, its map has labels and colours, and each role is named and offered what it may do.
 #[test]

@@ -54,7 +54,7 @@ impl World {
             ));
         }
         until("the newest cluster version", || {
-            world.json("version show")["cluster_version"].as_u64() >= Some(5)
+            world.json("version show")["cluster_version"].as_u64() >= Some(7)
         });
         world
     }
