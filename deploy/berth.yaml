@@ -112,6 +112,265 @@ reclaimPolicy: Retain
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
+  name: bgppeers.berth.io
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  group: berth.io
+  scope: Cluster
+  names:
+    categories: [berth]
+    kind: BGPPeer
+    plural: bgppeers
+    shortNames:
+    - bgpp
+    singular: bgppeer
+  versions:
+    - name: v1beta1
+      served: true
+      storage: true
+      subresources: {status: {}}
+      additionalPrinterColumns:
+        - {"jsonPath":".spec.peerAddress","name":"Address","type":"string"}
+        - {"jsonPath":".spec.peerASN","name":"Peer-ASN","type":"integer"}
+        - {"jsonPath":".spec.myASN","name":"My-ASN","type":"integer"}
+        - {"jsonPath":".status.nodes","name":"Nodes","type":"integer"}
+        - {"jsonPath":".status.established","name":"Established","type":"integer"}
+        - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+        - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
+        - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+        - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
+      schema:
+        openAPIV3Schema:
+          description: "A router to which nodes announce the subnets whose announce is bgp. The fields have MetalLB's names."
+          type: object
+          required: [spec]
+          properties:
+            spec:
+              type: object
+              properties:
+                bfdProfile:
+                  description: A field of MetalLB that Berth refuses.
+                  type: string
+                communities:
+                  description: The communities of all routes, such as 65000:100, large:65000:1:2
+                    or no-export.
+                  items:
+                    type: string
+                  maxItems: 64
+                  type: array
+                connectTime:
+                  description: A field of MetalLB that Berth refuses.
+                  type: string
+                disableMP:
+                  description: A field of MetalLB. It must be false, because a session offers both
+                    address families.
+                  type: boolean
+                dualStackAddressFamily:
+                  description: A field of MetalLB. It must be true, because a session offers both
+                    address families.
+                  type: boolean
+                dynamicASN:
+                  description: A field of MetalLB that Berth refuses.
+                  type: string
+                ebgpMultiHop:
+                  description: Allows an eBGP router that is not on the nodes' link.
+                  type: boolean
+                enableGracefulRestart:
+                  default: true
+                  description: Asks the router to keep a node's routes while its agent restarts.
+                  type: boolean
+                holdTime:
+                  description: The hold time that nodes propose, in whole seconds and at least 3s.
+                    Defaults to 90s.
+                  type: string
+                interface:
+                  description: A field of MetalLB that Berth refuses.
+                  type: string
+                keepaliveTime:
+                  description: The time between keepalives, in whole seconds. Defaults to a third
+                    of the hold time.
+                  type: string
+                localASN:
+                  description: A field of MetalLB that Berth refuses.
+                  format: int64
+                  type: integer
+                localPref:
+                  description: The local preference of all routes, for iBGP. Defaults to 100.
+                  format: int64
+                  maximum: 4294967295
+                  minimum: 0
+                  type: integer
+                myASN:
+                  description: The nodes' AS number. Use the same one in all peers, or routers may
+                    stay with a moved pod's old node.
+                  format: int64
+                  maximum: 4294967295
+                  minimum: 1
+                  type: integer
+                nodeSelectors:
+                  description: Only nodes that match one of these selectors connect to the router.
+                    Defaults to all nodes.
+                  items:
+                    properties:
+                      matchExpressions:
+                        items:
+                          properties:
+                            key:
+                              description: The label that this requirement tests.
+                              pattern: ^[A-Za-z0-9./_-]+$
+                              type: string
+                            operator:
+                              description: How the label is compared with the values.
+                              enum:
+                              - In
+                              - NotIn
+                              - Exists
+                              - DoesNotExist
+                              maxLength: 16
+                              type: string
+                            values:
+                              description: The label values for In and NotIn.
+                              items:
+                                maxLength: 63
+                                pattern: ^[A-Za-z0-9._-]*$
+                                type: string
+                              type: array
+                          required:
+                          - key
+                          - operator
+                          type: object
+                          x-kubernetes-validations:
+                          - message: In and NotIn need values; Exists and DoesNotExist take none
+                            rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values)
+                              > 0)
+                        maxItems: 64
+                        type: array
+                      matchLabels:
+                        additionalProperties:
+                          maxLength: 63
+                          pattern: ^[A-Za-z0-9._-]*$
+                          type: string
+                        description: Labels that must all be present with these values.
+                        maxProperties: 64
+                        type: object
+                        x-kubernetes-validations:
+                        - message: a label key may contain only letters, digits and ./_-
+                          rule: self.all(key, key.matches('^[A-Za-z0-9./_-]+$'))
+                    type: object
+                    x-kubernetes-map-type: atomic
+                  maxItems: 16
+                  type: array
+                password:
+                  description: The password for TCP MD5. Everybody who can read this object sees
+                    it, so prefer passwordSecret.
+                  type: string
+                passwordSecret:
+                  description: A Secret whose key password has the password for TCP MD5.
+                  properties:
+                    name:
+                      description: The Secret's name.
+                      maxLength: 253
+                      pattern: ^[a-z0-9][a-z0-9.-]*$
+                      type: string
+                    namespace:
+                      description: If set, it must be the namespace in which Berth is installed.
+                      type: string
+                  type: object
+                  x-kubernetes-validations:
+                  - message: set the Secret's name
+                    rule: has(self.name) || !has(self.__namespace__)
+                peerASN:
+                  description: The router's AS number. If it equals myASN, the session is iBGP.
+                  format: int64
+                  maximum: 4294967295
+                  minimum: 1
+                  type: integer
+                peerAddress:
+                  description: The router's IPv4 or IPv6 address.
+                  minLength: 1
+                  type: string
+                peerPort:
+                  default: 179
+                  description: The router's TCP port.
+                  maximum: 65535
+                  minimum: 1
+                  type: integer
+                routerID:
+                  description: The BGP identifier, as an IPv4 address. By default each node derives
+                    its own from its address.
+                  type: string
+                sourceAddress:
+                  description: The address from which the node connects; select that one node with
+                    nodeSelectors. By default the kernel chooses.
+                  type: string
+                vrf:
+                  description: A field of MetalLB that Berth refuses.
+                  type: string
+              required:
+              - myASN
+              - peerASN
+              - peerAddress
+              x-kubernetes-validations:
+              - message: password and passwordSecret cannot both be set; remove one of them
+                rule: self.?password.orValue('') == '' || self.?passwordSecret.?name.orValue('')
+                  == ''
+              - message: localPref is sent only if myASN equals peerASN (iBGP); remove it
+                rule: '!has(self.localPref) || self.myASN == self.peerASN'
+              - message: bfdProfile is not supported; remove it, or leave BGP to a routing daemon
+                  with the Helm value network.bgp.routeTable
+                rule: '!has(self.bfdProfile)'
+              - message: vrf is not supported; remove it, or leave BGP to a routing daemon with
+                  the Helm value network.bgp.routeTable
+                rule: '!has(self.vrf)'
+              - message: interface (unnumbered BGP) is not supported; set only peerAddress
+                rule: '!has(self.interface)'
+              - message: dynamicASN is not supported; set only peerASN
+                rule: '!has(self.dynamicASN)'
+              - message: localASN is not supported; put its value into myASN
+                rule: '!has(self.localASN)'
+              - message: connectTime is not supported, because nodes reconnect within seconds; remove
+                  it
+                rule: '!has(self.connectTime)'
+              - message: disableMP cannot be true; remove it, and choose the address families on
+                  the router
+                rule: '!self.?disableMP.orValue(false)'
+              - message: dualStackAddressFamily cannot be false; remove it, and choose the address
+                  families on the router
+                rule: self.?dualStackAddressFamily.orValue(true)
+            status:
+              type: object
+              properties:
+                established:
+                  description: Number of nodes whose session is established.
+                  type: integer
+                inputs:
+                  description: Hash of the selected nodes and the Secret, which the operator uses
+                    to detect their changes.
+                  type: string
+                nodes:
+                  description: Number of nodes that should have a session.
+                  type: integer
+                digest: {type: string, description: "Hash of the settings in Berth, which the operator uses to detect changes made outside Kubernetes."}
+                observedGeneration: {type: integer, format: int64}
+                conditions:
+                  type: array
+                  x-kubernetes-list-type: map
+                  x-kubernetes-list-map-keys: [type]
+                  items:
+                    type: object
+                    required: [type, status, reason]
+                    properties:
+                      type: {type: string}
+                      status: {type: string}
+                      reason: {type: string}
+                      message: {type: string}
+                      observedGeneration: {type: integer, format: int64}
+                      lastTransitionTime: {type: string, format: date-time}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
   name: ipclaims.berth.io
   annotations:
     helm.sh/resource-policy: keep
@@ -879,6 +1138,7 @@ spec:
         - {"jsonPath":".status.ipv6Cidr","name":"IPv6-CIDR","type":"string"}
         - {"jsonPath":".status.used","name":"Used","type":"string"}
         - {"jsonPath":".status.free","name":"Free","type":"string"}
+        - {"jsonPath":".status.announce","name":"Announce","priority":1,"type":"string"}
         - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
         - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -892,6 +1152,14 @@ spec:
             spec:
               type: object
               properties:
+                announce:
+                  description: 'How nodes announce the pods'' addresses outside the cluster: none
+                    (the default), link (ARP and ND) or bgp.'
+                  maxLength: 32
+                  type: string
+                  x-kubernetes-validations:
+                  - message: must be none, link or bgp
+                    rule: self.matches('(?i)^ *(none|link|bgp)? *$')
                 cidr:
                   description: The IPv4 subnet. It can be widened, or narrowed if it still contains
                     all addresses in use.
@@ -927,6 +1195,10 @@ spec:
                   description: The IPv4 gateway. Defaults to the subnet's first address; set it
                     to none if the link has no router.
                   type: string
+                interface:
+                  description: 'With announce link: the nodes'' interface. Defaults to the one whose
+                    network holds the subnet, or else the uplink.'
+                  type: string
                 ipv6Cidr:
                   description: The IPv6 subnet. With cloudID, auto takes the cloud's; without this
                     field, pods get no IPv6.
@@ -939,6 +1211,17 @@ spec:
                   description: The IPv6 gateway. Defaults to the subnet's first address; set it
                     to none if the link has no router.
                   type: string
+                masquerade:
+                  description: Whether hosts outside the cluster see the node's address in place
+                    of the pod's. Defaults to false if the subnet is announced, and else to the
+                    Helm value network.masquerade.
+                  type: boolean
+                masqueradeExempt:
+                  description: Destinations, as CIDRs, that see the pod's own address although the
+                    subnet is masqueraded.
+                  items:
+                    type: string
+                  type: array
                 namespaces:
                   description: Restricts the subnet to pods in these namespaces. An empty list allows
                     all namespaces.
@@ -968,9 +1251,16 @@ spec:
               - message: fencing cannot be set together with cloudID, because the cloud does the
                   fencing; remove fencing
                 rule: '!has(self.cloudID) || !has(self.fencing)'
+              - message: a vSwitch with cloudID cannot be announced, because the VPC routes its
+                  addresses itself; remove announce
+                rule: '!has(self.cloudID) || !has(self.announce) || self.announce.matches(''(?i)^
+                  *(none)? *$'')'
             status:
               type: object
               properties:
+                announce:
+                  description: The announcement that is in effect.
+                  type: string
                 cidr:
                   description: The IPv4 subnet that is in effect.
                   type: string
@@ -982,6 +1272,12 @@ spec:
                 ipv6Cidr:
                   description: The IPv6 subnet that is in effect.
                   type: string
+                managed:
+                  description: Which of masquerade, masqueradeExempt, announce and interface this
+                    object has set. If you remove one of these from it, that returns to its default.
+                  items:
+                    type: string
+                  type: array
                 used:
                   description: Number of addresses that pods use. On a dual-stack subnet, this counts
                     IPv4.
@@ -1057,10 +1353,10 @@ rules:
     resources: [events]
     verbs: [create, patch]
   - apiGroups: [berth.io]
-    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings]
+    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings, bgppeers]
     verbs: [list, watch, patch]
   - apiGroups: [berth.io]
-    resources: [vswitches/status, ipclaims/status, ipclaimtemplates/status, ipquotas/status, nodepools/status, podnetworkings/status]
+    resources: [vswitches/status, ipclaims/status, ipclaimtemplates/status, ipquotas/status, nodepools/status, podnetworkings/status, bgppeers/status]
     verbs: [update]
   # The subnets and pools of the values.
   - apiGroups: [berth.io]
@@ -1083,6 +1379,7 @@ rules:
       - ipquotas.berth.io
       - nodepools.berth.io
       - podnetworkings.berth.io
+      - bgppeers.berth.io
       - podnetworkings.network.alibabacloud.com
     verbs: [get]
   # Virtual machines keep their addresses. A cluster need not have these kinds.
@@ -1187,6 +1484,10 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [create]
+  # Those that BGPPeer objects and operator.authoritySecrets name.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get]
   - apiGroups: [""]
     resources: [services]
     resourceNames:

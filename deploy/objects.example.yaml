@@ -42,6 +42,17 @@ kind: IPQuota
 metadata: {name: addresses, namespace: shop}
 spec: {addresses: 500, staticAddresses: 20}
 ---
+# The nodes with the label example.org/rack=a announce the subnets that have `announce: bgp` to this router.
+apiVersion: berth.io/v1beta1
+kind: BGPPeer
+metadata: {name: rack-a}
+spec:
+  myASN: 64512
+  peerASN: 64513
+  peerAddress: 192.0.2.1
+  communities: ["64512:100"]
+  nodeSelectors: [{matchLabels: {example.org/rack: a}}]
+---
 # In a VPC: a vSwitch, and the pool of the nodes with the label berth.io/pool=workers.
 apiVersion: berth.io/v1beta1
 kind: VSwitch

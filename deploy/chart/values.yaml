@@ -7,6 +7,12 @@
 #       name: pods                 # the default; must be unique
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
 #       exclude: [10.88.0.9-20]    # never assigned
+#       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
+#     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)
+#       name: office
+#       announce: link             # none (the default), link or bgp
+#       interface: eth1            # for link; default: the one whose network holds the subnet, or else the uplink
+#       masquerade: false          # default: false if the subnet is announced, and else network.masquerade
 subnets: []
 
 # Build the image with `cargo xtask dist` or from deploy/Containerfile.
@@ -37,6 +43,8 @@ network:
   cgroup: /
   # Whether traffic that leaves the cluster gets the node's address as its source. Default: true in overlay, direct and routed mode.
   #   masquerade: false
+  # For nodes that run a routing daemon: an unused kernel table into which the agents write the routes to announce (../docs/bgp.md).
+  #   bgp: {routeTable: 200}
   # MTU of the pods' interfaces. Default: the uplink's MTU minus the tunnel overhead.
   #   mtu: 1400
   # UDP port of the VXLAN tunnel. Default: 4789. All nodes must use the same port, so traffic between them is interrupted while a change rolls out.

@@ -7,6 +7,7 @@ columns:
   - {name: IPv6-CIDR, type: string, jsonPath: .status.ipv6Cidr}
   - {name: Used, type: string, jsonPath: .status.used}
   - {name: Free, type: string, jsonPath: .status.free}
+  - {name: Announce, type: string, priority: 1, jsonPath: .status.announce}
 spec:
   x-kubernetes-validations:
     - {rule: has(self.cidr) || has(self.ipv6Cidr) || has(self.cloudID), message: "set cidr, ipv6Cidr or both, or cloudID"}
@@ -15,6 +16,8 @@ spec:
     - rule: "self.zone == oldSelf.zone && (has(self.cloudID) ? has(oldSelf.cloudID) && self.cloudID == oldSelf.cloudID : !has(oldSelf.cloudID))"
       message: zone and cloudID cannot change; create another vSwitch
     - {rule: "!has(self.cloudID) || !has(self.fencing)", message: "fencing cannot be set together with cloudID, because the cloud does the fencing; remove fencing"}
+    - rule: "!has(self.cloudID) || !has(self.announce) || self.announce.matches('(?i)^ *(none)? *$')"
+      message: a vSwitch with cloudID cannot be announced, because the VPC routes its addresses itself; remove announce
   properties:
     zone: {type: string, maxLength: 63, default: default, description: "The zone whose nodes use this subnet, as in their label topology.kubernetes.io/zone. The zone named default spans all zones; with cloudID it stands for the cloud's zone."}
     cidr:
@@ -39,10 +42,21 @@ spec:
       description: Restricts the subnet to pods in these namespaces. An empty list allows all namespaces.
     cooling: {type: string, description: "How long a released address stays unused before it is assigned again. Defaults to 30s."}
     fencing: {type: string, enum: [Manual, Lease], description: "When a static address may be moved from an unreachable node to another node. Manual (the default) waits until the node is confirmed dead; Lease moves it once the node's lease has expired."}
+    masquerade: {type: boolean, description: "Whether hosts outside the cluster see the node's address in place of the pod's. Defaults to false if the subnet is announced, and else to the Helm value network.masquerade."}
+    masqueradeExempt: {type: array, items: {type: string}, description: "Destinations, as CIDRs, that see the pod's own address although the subnet is masqueraded."}
+    announce:
+      type: string
+      maxLength: 32
+      description: "How nodes announce the pods' addresses outside the cluster: none (the default), link (ARP and ND) or bgp."
+      x-kubernetes-validations:
+        - {rule: "self.matches('(?i)^ *(none|link|bgp)? *$')", message: "must be none, link or bgp"}
+    interface: {type: string, description: "With announce link: the nodes' interface. Defaults to the one whose network holds the subnet, or else the uplink."}
     cloudID: {type: string, maxLength: 128, description: "The id of this vSwitch in a VPC, such as vsw-0abc. Berth reads its zone, CIDR and gateway from the cloud, and refuses others."}
 status:
   zone: {type: string, description: The zone that is in effect.}
   cidr: {type: string, description: The IPv4 subnet that is in effect.}
   ipv6Cidr: {type: string, description: The IPv6 subnet that is in effect.}
+  announce: {type: string, description: The announcement that is in effect.}
+  managed: {type: array, items: {type: string}, description: "Which of masquerade, masqueradeExempt, announce and interface this object has set. If you remove one of these from it, that returns to its default."}
   used: {type: string, description: "Number of addresses that pods use. On a dual-stack subnet, this counts IPv4."}
   free: {type: string, description: "Number of free addresses that pods can get, in the scarcer family and within the ranges of their networks. It is a string because IPv6 counts need 128 bits."}

@@ -157,6 +157,10 @@ spec:
             {{- end }}
             - name: BERTH_AGENT_OVERLAY_NETWORKS
               value: {{ quote .Values.network.name }}
+            {{- with (.Values.network.bgp).routeTable }}
+            - name: BERTH_AGENT_BGP_ROUTE_TABLE
+              value: {{ int . | quote }}
+            {{- end }}
             {{- with .Values.network.vxlanPort }}
             - name: BERTH_AGENT_VXLAN_PORT
               value: {{ int . | quote }}

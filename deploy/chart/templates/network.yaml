@@ -3,6 +3,7 @@
 {{- if not (or .Values.subnets (include "berth.isSecondary" .) (include "berth.isVpc" .)) }}
 {{- fail "subnets is empty; set the pods' subnet, for example with --set subnets[0].cidr=10.88.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
 {{- end }}
+{{- include "berth.checkOutside" . }}
 {{- $names := list }}
 {{- $routes := list }}
 {{- $subnets := list }}

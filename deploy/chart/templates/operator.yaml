@@ -44,10 +44,10 @@ rules:
     resources: [events]
     verbs: [create, patch]
   - apiGroups: [berth.io]
-    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings]
+    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings, bgppeers]
     verbs: [list, watch, patch]
   - apiGroups: [berth.io]
-    resources: [vswitches/status, ipclaims/status, ipclaimtemplates/status, ipquotas/status, nodepools/status, podnetworkings/status]
+    resources: [vswitches/status, ipclaims/status, ipclaimtemplates/status, ipquotas/status, nodepools/status, podnetworkings/status, bgppeers/status]
     verbs: [update]
   # The subnets and pools of the values.
   - apiGroups: [berth.io]
@@ -70,6 +70,7 @@ rules:
       - ipquotas.berth.io
       - nodepools.berth.io
       - podnetworkings.berth.io
+      - bgppeers.berth.io
       - podnetworkings.network.alibabacloud.com
     verbs: [get]
   # Virtual machines keep their addresses. A cluster need not have these kinds.
@@ -163,12 +164,10 @@ rules:
   - apiGroups: [""]
     resources: [services]
     verbs: [create]
-  {{- with .Values.operator.authoritySecrets }}
+  # Those that BGPPeer objects and operator.authoritySecrets name.
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ . }}-client, {{ . }}-peer]
     verbs: [get]
-  {{- end }}
   - apiGroups: [""]
     resources: [services]
     resourceNames:
@@ -209,12 +208,15 @@ spec:
       {{- include "berth.labels" "operator" | nindent 6 }}
   template:
     metadata:
-      {{- /* A kubelet would bring changed pools only after a minute or two. */}}
-      {{- $pools := dict }}
+      {{- /* A kubelet would bring changed pools and subnets only after a minute or two. */}}
+      {{- $hashes := dict }}
       {{- if (.Values.cloud).vSwitches }}
-        {{- $pools = dict "berth.io/config" (include "berth.pools" . | sha256sum | trunc 16) }}
+        {{- $hashes = dict "berth.io/config" (include "berth.pools" . | sha256sum | trunc 16) }}
       {{- end }}
-      {{- include "berth.metadata" (list "operator" .Values.operator.podLabels (merge $pools (.Values.operator.podAnnotations | default dict))) | nindent 6 }}
+      {{- with include "berth.outside" . }}
+        {{- $_ := set $hashes "berth.io/config" (print (get $hashes "berth.io/config") . | sha256sum | trunc 16) }}
+      {{- end }}
+      {{- include "berth.metadata" (list "operator" .Values.operator.podLabels (merge $hashes (.Values.operator.podAnnotations | default dict))) | nindent 6 }}
     spec:
       serviceAccountName: berth-operator
       {{- with .Values.imagePullSecrets }}

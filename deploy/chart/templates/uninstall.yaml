@@ -23,7 +23,7 @@ metadata:
   {{- include "berth.uninstall" 0 | nindent 2 }}
 rules:
   - apiGroups: [berth.io]
-    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings]
+    resources: [vswitches, ipclaims, ipclaimtemplates, ipquotas, nodepools, podnetworkings, bgppeers]
     verbs: [list, patch]
   {{- if include "berth.hasCloud" . }}
   - apiGroups: [""]

@@ -139,7 +139,7 @@ pub enum Command {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Configuration objects")]
 pub struct Objects {
-    /// Apply VSwitch, IPClaim, IPClaimTemplate, IPQuota, NodePool and PodNetworking objects; requires the chart's CRDs and RBAC rules
+    /// Apply VSwitch, IPClaim, IPClaimTemplate, IPQuota, NodePool, PodNetworking and BGPPeer objects; requires the chart's CRDs and RBAC rules
     #[arg(long = "objects", env = "BERTH_OBJECTS", value_parser = BoolishValueParser::new())]
     pub enabled: bool,
     /// How often to compare the objects with Berth's settings; edits to an object are applied immediately
@@ -159,7 +159,7 @@ pub struct Objects {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Kubernetes")]
 pub struct Chart {
-    /// Maintain a VSwitch object for each subnet in this file; implies --objects. The file is a JSON list of {"name", "zone", "cidr", "ipv6Cidr", "gateway", "exclude"}
+    /// Maintain a VSwitch object for each subnet in this file; implies --objects. The file is a JSON list of VSwitch specs, each with a "name"
     #[arg(long, env = "BERTH_SUBNETS", value_name = "FILE")]
     pub subnets: Option<PathBuf>,
     /// Maintain a NodePool object for each pool in this file, and note for warn-of-enis whether Berth has ENIs. The file is a JSON list of

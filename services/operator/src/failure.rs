@@ -20,6 +20,8 @@ pub enum Failure {
     Broken(#[source] kube::Error),
 }
 
+/// The request is malformed.
+pub const BAD_REQUEST: u16 = 400;
 /// The operator's roles do not allow it.
 pub const FORBIDDEN: u16 = 403;
 /// There is no such object, or no such kind.

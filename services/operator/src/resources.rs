@@ -1,12 +1,14 @@
 //! Berth's configuration as custom resources. Each kind says how its spec becomes a row of the ledger; one controller does the rest.
 
 mod api;
+mod bgp_peer;
 mod claim;
 mod claim_template;
 mod condition;
 mod controller;
 mod ipam_claim;
 mod node_pool;
+mod outside;
 mod pod_networking;
 mod quota;
 mod spec;
@@ -31,6 +33,8 @@ struct Context<'a> {
     berth: &'a Client,
     /// The first part of claims' names.
     cluster: &'a str,
+    /// The operator's own.
+    namespace: &'a str,
     /// Objects are compared with the ledger this often, and whenever one changes.
     resync: Duration,
     /// A finalizer holds a deleted object for this long at most.
@@ -43,6 +47,7 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Clien
         kubernetes,
         berth,
         cluster: &arguments.cluster,
+        namespace: &arguments.lease.lease_namespace,
         resync: Duration::from_secs(arguments.objects.resync_seconds.into()),
         finalizer_limit: Duration::from_secs(arguments.objects.finalizer_seconds.into()),
     };
@@ -53,6 +58,7 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Clien
         never = Controller::<node_pool::NodePool>::run(context) => never,
         never = Controller::<pod_networking::PodNetworking>::run(context) => never,
         never = Controller::<quota::IpQuota>::run(context) => never,
+        never = Controller::<bgp_peer::BgpPeer>::run(context) => never,
         never = terway::run(context) => never,
         never = ipam_claim::run(context) => never,
     }

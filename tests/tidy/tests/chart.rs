@@ -350,3 +350,24 @@ fn vswitches_are_enough() {
         );
     }
 }
+
+/// Promise: a subnet's settings for the outside restart no agent, and are refused where they would do nothing. Control: a route table restarts them.
+#[test]
+fn announcing_restarts_no_agent() {
+    let flags = ["--show-only=templates/agent.yaml"];
+    let agents = |values| rendered_with(&flags, &[PLAIN[0], values]);
+    let before = agents("replicas=3").expect("it renders");
+    let announced = agents("subnets[0].announce=BGP,subnets[0].masquerade=true");
+    assert_eq!(announced.expect("it renders"), before);
+    let exported = agents("network.bgp.routeTable=200");
+    assert_ne!(exported.expect("it renders"), before);
+    for (values, named) in [
+        ("subnets[0].announce=arp", "none, link or bgp"),
+        ("subnets[0].interface=eth1", "announce=link"),
+        ("subnets[0].announce=link,network.mode=bridge", "no effect"),
+        ("network.bgp.routeTable=254", "an unused one"),
+    ] {
+        let refused = agents(values).expect_err("it is refused");
+        assert!(refused.contains(named), "{refused}");
+    }
+}

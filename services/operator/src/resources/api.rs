@@ -68,6 +68,7 @@ impl Kind {
     pub(crate) const NODE_POOL: Self = Self::ours("NodePool", "nodepools");
     pub(super) const POD_NETWORKING: Self = Self::ours("PodNetworking", "podnetworkings");
     pub(super) const QUOTA: Self = Self::ours("IPQuota", "ipquotas");
+    pub(super) const BGP_PEER: Self = Self::ours("BGPPeer", "bgppeers");
     pub(super) const TERWAY: Self = Self {
         group: "network.alibabacloud.com",
         ..Self::POD_NETWORKING
@@ -78,13 +79,14 @@ impl Kind {
         name: "IPAMClaim",
         plural: "ipamclaims",
     };
-    pub(super) const OURS: [Self; 6] = [
+    pub(super) const OURS: [Self; 7] = [
         Self::VSWITCH,
         Self::CLAIM,
         Self::CLAIM_TEMPLATE,
         Self::NODE_POOL,
         Self::POD_NETWORKING,
         Self::QUOTA,
+        Self::BGP_PEER,
     ];
 
     const fn ours(name: &'static str, plural: &'static str) -> Self {

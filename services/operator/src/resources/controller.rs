@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::marker::PhantomData;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -18,7 +17,7 @@ use tracing::warn;
 use super::Context;
 use super::api::{Resources, has_finalizer, is_observed};
 use super::condition::Ready;
-use super::spec::{Problem, Row, Spec, Target};
+use super::spec::{INPUTS, Problem, Row, Spec, Target, hash};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 
@@ -193,7 +192,10 @@ impl<'a, S: Spec> Controller<'a, S> {
         object: &DynamicObject,
         memory: &mut Memory,
     ) -> Result<(Ready, Option<Row>), Problem> {
-        let (spec, at) = self.spec(object)?;
+        let (mut spec, at) = self.spec(object)?;
+        if !is_paused(object) {
+            spec.resolve(self.context).await?;
+        }
         let mut row = self.own(&spec, &at).await?;
         if is_paused(object) {
             let message = format!(
@@ -203,8 +205,13 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
         // A lost claim takes its address back as soon as that has cooled.
         let is_lost = at.is_owner && row.is_none();
-        let is_unchanged =
-            !is_lost && is_observed(object) && at.status["digest"] == digest(row.as_ref());
+        let has_same_inputs = row
+            .iter()
+            .all(|row| row.status[INPUTS] == at.status[INPUTS]);
+        let is_unchanged = !is_lost
+            && has_same_inputs
+            && is_observed(object)
+            && at.status["digest"] == digest(row.as_ref());
         let outcome = match &memory.refused {
             _ if is_unchanged && was_applied(object) => Ok(()),
             Some((since, problem)) if is_unchanged && self.rests(*since, problem) => {
@@ -217,8 +224,10 @@ impl<'a, S: Spec> Controller<'a, S> {
                     .err()
                     .map(|problem| (Instant::now(), problem));
                 let before = std::mem::replace(&mut row, self.find(&spec, &at).await?);
-                self.report_revert(object, before.as_ref(), row.as_ref())
-                    .await;
+                if has_same_inputs {
+                    self.report_revert(object, before.as_ref(), row.as_ref())
+                        .await;
+                }
                 outcome
             }
         };
@@ -281,7 +290,7 @@ impl<'a, S: Spec> Controller<'a, S> {
                 .map_or_else(|_| object.name_any(), |(spec, at)| spec.name(&at));
             let (noun, why) = (S::NOUN, problem.message);
             let note = format!(
-                "a Kubernetes object was deleted, but its {noun} remains in Berth until you run `berthctl {noun} delete {name}`. \
+                "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. \
                  The operator could not delete it: {why}"
             );
             // Not on the object: a namespace that is being deleted takes no events.
@@ -338,9 +347,7 @@ fn was_applied(object: &DynamicObject) -> bool {
 
 /// Berth answers in its own spelling, so the row is compared with what it was last time, and not with the spec.
 fn digest(row: Option<&Row>) -> String {
-    let mut hasher = DefaultHasher::new();
-    row.map(|row| &row.settings).hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
+    hash(row.map(|row| &row.settings))
 }
 
 /// Any value but "false" pauses: a misread "yes" would delete a row that was meant to stay.

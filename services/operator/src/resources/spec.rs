@@ -1,6 +1,7 @@
 //! What the controller needs to know of a kind.
 
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use berth_address::{AddressRange, parse};
 use berth_client::input::length_of_time;
@@ -9,10 +10,15 @@ use berth_proto::v1::{Change, RefusalCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Kind;
+use super::{Context, Kind};
+use crate::chain;
+use crate::failure::{BAD_REQUEST, FORBIDDEN, Failure};
+
+/// The status field with a hash of what [`Spec::resolve`] has read. When it changes, the object is applied again.
+pub const INPUTS: &str = "inputs";
 
 /// The spec of one kind, and the calls that bring it into the ledger.
-pub trait Spec: DeserializeOwned {
+pub(super) trait Spec: DeserializeOwned {
     const KIND: Kind;
     /// berthctl's word for such rows: "vswitch".
     const NOUN: &str;
@@ -20,6 +26,11 @@ pub trait Spec: DeserializeOwned {
     /// The row's name in the ledger. It never changes: the definitions see to that.
     fn name(&self, at: &Target) -> String {
         at.name.to_owned()
+    }
+
+    /// Reads the other Kubernetes objects that the spec refers to.
+    async fn resolve(&mut self, _context: &Context<'_>) -> Result<(), Problem> {
+        Ok(())
     }
 
     async fn get(&self, at: &Target) -> Result<Row, Error>;
@@ -76,6 +87,13 @@ pub fn milliseconds(field: &str, text: Option<&str>) -> Result<u64, Problem> {
     let Some(text) = text else { return Ok(0) };
     let length = length_of_time(text).map_err(|why| Problem::invalid(field, why))?;
     Ok(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// For a status field.
+pub fn hash(value: impl Hash) -> String {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
 }
 
 /// Of a JSON list of strings.
@@ -142,6 +160,21 @@ impl Problem {
 
     pub fn invalid(field: &str, why: impl std::fmt::Display) -> Self {
         Self::new("Invalid", format!("{field}: {why}"))
+    }
+
+    /// Kubernetes did not return what this field refers to.
+    pub fn unresolved(field: &str, failure: &Failure) -> Self {
+        let (reason, next) = if failure.is(BAD_REQUEST) {
+            ("Invalid", "correct this field")
+        } else if failure.is(FORBIDDEN) {
+            (
+                "Forbidden",
+                "run `helm upgrade` to restore the operator's roles",
+            )
+        } else {
+            (UNAVAILABLE, "the operator will retry")
+        };
+        Self::new(reason, format!("{field}: {}; {next}", chain(failure)))
     }
 
     /// Berth did not answer, so nothing is known about the row.

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Kind;
+use super::outside::Outside;
 use super::spec::{Problem, Row, Spec, Target, milliseconds, ranges, texts};
 
 #[derive(Default, Deserialize)]
@@ -27,6 +28,8 @@ pub struct VSwitch {
     fencing: String,
     #[serde(rename = "cloudID")]
     cloud_id: String,
+    #[serde(flatten)]
+    outside: Outside,
 }
 
 // === impl VSwitch ===
@@ -48,7 +51,8 @@ impl Spec for VSwitch {
         } else {
             row.available
         };
-        Ok(Row {
+        let outside = row.outside.unwrap_or_default();
+        let row = Row {
             settings: json!({
                 "zone": row.zone, "cloudID": row.cloud_id, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr,
                 "gateway": row.ipv4_gateway, "ipv6Gateway": row.ipv6_gateway, "exclude": row.exclusions,
@@ -57,14 +61,14 @@ impl Spec for VSwitch {
             status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": counts.bound, "free": free}),
             is_used: counts.bound != "0",
             warnings: Vec::new(),
-        })
+        };
+        Ok(self.outside.describe(row, &outside, at.status))
     }
 
     async fn put(&self, at: &Target<'_>, before: Option<&Row>) -> Result<(), Problem> {
         let request = self.to_create(at)?;
         let Some(before) = before else {
-            at.berth.create_vswitch(request).await?;
-            return self.limit(at).await;
+            return self.create(at, request).await;
         };
         for (field, declared) in [
             ("zone", self.zone.as_str()),
@@ -83,7 +87,7 @@ impl Spec for VSwitch {
             self.check_exclusions(&before.settings)?;
         }
         self.limit(at).await?;
-        at.berth.set_vswitch(self.to_set(request)).await?;
+        at.berth.set_vswitch(self.to_set(at, request)).await?;
         Ok(())
     }
 
@@ -98,6 +102,16 @@ impl VSwitch {
     /// The API server fills in "default" where the object names no zone, and no cloud has such a zone.
     fn has_clouds_zone(&self) -> bool {
         !self.cloud_id.is_empty() && matches!(self.zone.as_str(), "" | "default")
+    }
+
+    async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
+        let created = at.berth.create_vswitch(request.clone()).await?;
+        self.limit(at).await?;
+        // In an upgrade, an older leader ignores these settings here, but refuses them in an update mask.
+        if request.outside.is_some() && created.outside.is_none() {
+            at.berth.set_vswitch(self.to_set(at, request)).await?;
+        }
+        Ok(())
     }
 
     async fn limit(&self, at: &Target<'_>) -> Result<(), Problem> {
@@ -187,10 +201,11 @@ impl VSwitch {
             network_kind: if is_routed { "routed" } else { "vpc" }.to_owned(),
             cloud_id: self.cloud_id.clone(),
             fencing: self.fencing.to_lowercase(),
+            outside: self.outside.message(at.status),
         })
     }
 
-    fn to_set(&self, whole: CreateVSwitchRequest) -> SetVSwitchRequest {
+    fn to_set(&self, at: &Target, whole: CreateVSwitchRequest) -> SetVSwitchRequest {
         let absent = [
             ("ipv4_cidr", self.cidr.is_empty()),
             ("ipv6_cidr", self.ipv6_cidr.is_empty()),
@@ -201,7 +216,8 @@ impl VSwitch {
             ("fencing", self.fencing.is_empty()),
         ];
         let present = absent.into_iter().filter(|(_, is_absent)| !is_absent);
-        let paths = present.map(|(path, _)| path.to_owned()).collect();
+        let paths = present.map(|(path, _)| path.to_owned());
+        let paths = paths.chain(self.outside.paths(at.status)).collect();
         SetVSwitchRequest {
             change: whole.change,
             name: whole.name,
@@ -212,6 +228,7 @@ impl VSwitch {
             exclusions: whole.exclusions,
             cooling_ms: whole.cooling_ms,
             fencing: whole.fencing,
+            outside: whole.outside,
             update_mask: Some(FieldMask { paths }),
             ..SetVSwitchRequest::default()
         }

@@ -3,7 +3,37 @@
 use crate::world::{Api, releases};
 
 /// Kind, name, spec, and a part of the refusal. The names of the examples make it a change.
-const REFUSED: [[&str; 4]; 16] = [
+const REFUSED: [[&str; 4]; 21] = [
+    [
+        "VSwitch",
+        "a",
+        "cidr: 10.0.0.0/8, announce: arp",
+        "link or bgp",
+    ],
+    [
+        "VSwitch",
+        "a",
+        "cloudID: a, announce: link",
+        "remove announce",
+    ],
+    [
+        "BGPPeer",
+        "a",
+        "myASN: 1, peerASN: 2, peerAddress: a, bfdProfile: a",
+        "network.bgp.routeTable",
+    ],
+    [
+        "BGPPeer",
+        "a",
+        "myASN: 1, peerASN: 2, peerAddress: a, localPref: 1",
+        "iBGP",
+    ],
+    [
+        "BGPPeer",
+        "a",
+        "myASN: 1, peerASN: 2, peerAddress: a, password: a, passwordSecret: {name: a}",
+        "cannot both be set",
+    ],
     ["VSwitch", "a", "zone: a", "set cidr, ipv6Cidr or both"],
     ["VSwitch", "a", "cidr: 10.0.0.0", "such as 10.88.0.0/16"],
     ["VSwitch", "a", "ipv6Cidr: 10.0.0.0/8", "an IPv6 subnet"],
@@ -108,6 +138,8 @@ fn accepts_every_option(api: &Api) {
         "network.chained[0].type=portmap",
         "imagePullSecrets[0].name=registry",
         "network.dataPath=v2",
+        "network.bgp.routeTable=200",
+        "subnets[0].announce=bgp",
         "metrics.enabled=true",
         "networkPolicy.enabled=true",
         "operator.authoritySecrets=company",

@@ -6,6 +6,7 @@ mod chart;
 mod deleted;
 mod import;
 mod network;
+mod outside;
 mod policies;
 mod rollout;
 mod scheduling;

@@ -72,7 +72,7 @@ impl Api {
     }
 
     pub async fn await_definitions(&self) {
-        let kinds = ["get", "vsw,ipc,ipct,ipq,bnp,pnw"];
+        let kinds = ["get", "vsw,ipc,ipct,ipq,bnp,pnw,bgpp"];
         until("all kinds are served", async || {
             self.run("kubectl", &kinds, "").ok()
         })

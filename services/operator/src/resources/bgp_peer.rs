@@ -1,0 +1,222 @@
+//! `BGPPeer`: a router, in MetalLB's field names. The ledger gets node names in place of selectors, and the password in place of its Secret.
+
+use std::collections::BTreeSet;
+
+use berth_client::Error;
+use berth_proto::v1::{
+    self, BgpSession, DeleteBgpPeerRequest, ListBgpPeersRequest, NodeNames, Refusal, RefusalCode,
+    SetBgpPeerRequest,
+};
+use k8s_openapi::api::core::v1::{Node, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::api::ListParams;
+use kube::core::Selector;
+use kube::{Api, ResourceExt};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::spec::{INPUTS, Problem, Row, Spec, Target, hash, milliseconds};
+use super::{Context, Kind};
+use crate::failure::within;
+
+const PASSWORD_KEY: &str = "password";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BgpPeer {
+    #[serde(rename = "myASN")]
+    my_asn: u32,
+    #[serde(rename = "peerASN")]
+    peer_asn: u32,
+    peer_address: String,
+    peer_port: u32,
+    source_address: String,
+    hold_time: Option<String>,
+    keepalive_time: Option<String>,
+    #[serde(rename = "routerID")]
+    router_id: String,
+    password: String,
+    password_secret: SecretReference,
+    ebgp_multi_hop: bool,
+    enable_graceful_restart: Option<bool>,
+    communities: Vec<String>,
+    local_pref: Option<u32>,
+    node_selectors: Vec<LabelSelector>,
+    /// Those that the selectors match; none = all.
+    #[serde(skip)]
+    nodes: Option<Vec<String>>,
+    /// Salts the hash in the status, so that its readers cannot try passwords against it.
+    #[serde(skip)]
+    secret_uid: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SecretReference {
+    name: String,
+    namespace: String,
+}
+
+impl Spec for BgpPeer {
+    const KIND: Kind = Kind::BGP_PEER;
+    const NOUN: &str = "bgp";
+
+    async fn resolve(&mut self, context: &Context<'_>) -> Result<(), Problem> {
+        if !self.password_secret.name.is_empty() {
+            let secret = self.password_secret.read(context).await?;
+            self.password = password(&secret)?;
+            self.secret_uid = secret.uid();
+        }
+        self.nodes = select(context.kubernetes, &self.node_selectors).await?;
+        Ok(())
+    }
+
+    async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
+        let request = ListBgpPeersRequest {
+            stale: false,
+            with_sessions: true,
+        };
+        let mut all = at.berth.list_bgp_peers(request).await?;
+        let row = all.peers.into_iter().find(|row| row.name == at.name);
+        let row = row.ok_or_else(|| not_found(at.name))?;
+        all.sessions.retain(|session| session.peer == at.name);
+        let established = all.sessions.iter().filter(|one| one.state == "Established");
+        let nodes = row.nodes.map(|nodes| nodes.names);
+        Ok(Row {
+            settings: json!({
+                "myASN": row.my_asn, "peerASN": row.peer_asn, "peerAddress": row.peer_address, "peerPort": row.peer_port,
+                "sourceAddress": row.source_address, "holdTime": row.hold_time_s, "keepaliveTime": row.keepalive_time_s,
+                "routerID": row.router_id, "hasPassword": row.has_password, "ebgpMultiHop": row.ebgp_multi_hop, "nodes": nodes,
+                "enableGracefulRestart": row.graceful_restart, "communities": row.communities, "localPref": row.local_pref,
+            }),
+            status: json!({
+                "nodes": all.sessions.len(), "established": established.count(),
+                INPUTS: hash((&self.secret_uid, &self.password, &self.nodes)),
+            }),
+            is_used: false,
+            warnings: Vec::from_iter(warning(nodes.as_deref(), &all.sessions)),
+        })
+    }
+
+    async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
+        let peer = v1::BgpPeer {
+            name: self.name(at),
+            my_asn: self.my_asn,
+            peer_asn: self.peer_asn,
+            peer_address: self.peer_address.clone(),
+            peer_port: self.peer_port,
+            source_address: self.source_address.clone(),
+            hold_time_s: seconds("holdTime", self.hold_time.as_deref())?,
+            keepalive_time_s: seconds("keepaliveTime", self.keepalive_time.as_deref())?,
+            password: self.password.clone(),
+            has_password: false,
+            ebgp_multi_hop: self.ebgp_multi_hop,
+            nodes: self.nodes.clone().map(|names| NodeNames { names }),
+            communities: self.communities.clone(),
+            local_pref: self.local_pref,
+            router_id: self.router_id.clone(),
+            graceful_restart: self.enable_graceful_restart,
+        };
+        let request = SetBgpPeerRequest {
+            change: at.change(),
+            peer: Some(peer),
+            keep_password: false,
+        };
+        at.berth.set_bgp_peer(request).await?;
+        Ok(())
+    }
+
+    async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
+        let (change, name) = (at.change(), self.name(at));
+        let request = DeleteBgpPeerRequest { change, name };
+        at.berth.delete_bgp_peer(request).await.map(drop)
+    }
+}
+
+impl SecretReference {
+    async fn read(&self, context: &Context<'_>) -> Result<Secret, Problem> {
+        let (name, namespace) = (&self.name, context.namespace);
+        if !self.namespace.is_empty() && self.namespace != namespace {
+            let why = format!(
+                "the operator reads Secrets only in its own namespace; copy {name} into {namespace}, and remove this field"
+            );
+            return Err(Problem::invalid("passwordSecret.namespace", why));
+        }
+        let secrets = Api::<Secret>::namespaced(context.kubernetes.clone(), namespace);
+        let found = within(secrets.get_opt(name)).await;
+        let found = found.map_err(|failure| Problem::unresolved("passwordSecret", &failure))?;
+        found.ok_or_else(|| {
+            let message = format!(
+                "passwordSecret: the namespace {namespace} has no Secret {name}; create it, with the key {PASSWORD_KEY}"
+            );
+            Problem::new("NotFound", message)
+        })
+    }
+}
+
+/// Without the byte order mark and the line end that a Secret made from a file may have.
+fn password(secret: &Secret) -> Result<String, Problem> {
+    let bytes = secret.data.as_ref().and_then(|data| data.get(PASSWORD_KEY));
+    let text = bytes.and_then(|bytes| str::from_utf8(&bytes.0).ok());
+    let text = text.unwrap_or_default().trim_start_matches('\u{feff}');
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => {
+            let name = secret.name_any();
+            let why = format!(
+                "the Secret {name} has no text under the key {PASSWORD_KEY}; put the password there"
+            );
+            Err(Problem::invalid("passwordSecret", why))
+        }
+        password => Ok(password.to_owned()),
+    }
+}
+
+/// The sorted names of the nodes that match any selector; none = all nodes.
+async fn select(
+    kubernetes: &kube::Client,
+    selectors: &[LabelSelector],
+) -> Result<Option<Vec<String>>, Problem> {
+    let (field, nodes) = ("nodeSelectors", Api::<Node>::all(kubernetes.clone()));
+    let mut names = BTreeSet::new();
+    for selector in selectors {
+        let selector = Selector::try_from(selector.clone());
+        let selector = selector.map_err(|why| Problem::invalid(field, why))?;
+        if selector.selects_all() {
+            return Ok(None);
+        }
+        let matching = ListParams::default().labels_from(&selector);
+        let list = within(nodes.list_metadata(&matching)).await;
+        let list = list.map_err(|failure| Problem::unresolved(field, &failure))?;
+        names.extend(list.iter().map(ResourceExt::name_any));
+    }
+    Ok((!selectors.is_empty()).then(|| Vec::from_iter(names)))
+}
+
+fn seconds(field: &str, text: Option<&str>) -> Result<u32, Problem> {
+    let length_ms = milliseconds(field, text)?;
+    match length_ms % 1_000 {
+        0 => Ok(u32::try_from(length_ms / 1_000).unwrap_or(u32::MAX)),
+        _ => Err(Problem::invalid(field, "use whole seconds, such as 9s")),
+    }
+}
+
+fn warning(nodes: Option<&[String]>, sessions: &[BgpSession]) -> Option<String> {
+    if nodes.is_some_and(<[String]>::is_empty) {
+        return Some("nodeSelectors match no node; correct them, or label the nodes".to_owned());
+    }
+    // All sessions of a new peer are unknown for a moment.
+    let has_failed = |one: &&BgpSession| one.state != "Unknown" && !one.error.is_empty();
+    let BgpSession { node, error, .. } = sessions.iter().find(has_failed)?;
+    Some(format!(
+        "node {node}: {error}. `berthctl bgp sessions` lists all nodes"
+    ))
+}
+
+/// The API has no call for a single peer, which would answer this.
+fn not_found(name: &str) -> Error {
+    Error::Refused(Box::new(Refusal {
+        code: RefusalCode::NotFound.into(),
+        message: format!("there is no BGP peer {name}"),
+        ..Refusal::default()
+    }))
+}

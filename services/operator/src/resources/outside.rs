@@ -1,0 +1,83 @@
+//! The fields of a `VSwitch` for masquerading and announcing. Pure.
+//!
+//! One that the object never had keeps the ledger's value. One that is removed from it returns to its default, or a `helm rollback`
+//! would leave a subnet open to the outside. The status remembers which fields the object has set.
+
+use berth_proto::v1;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::spec::{Row, texts};
+
+const MANAGED: &str = "managed";
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Outside {
+    masquerade: Option<bool>,
+    masquerade_exempt: Option<Vec<String>>,
+    announce: Option<String>,
+    interface: Option<String>,
+}
+
+impl Outside {
+    /// Each field's name, its path in an update mask, and whether the object has it.
+    fn fields(&self) -> [(&'static str, &'static str, bool); 4] {
+        let has_exempt = self.masquerade_exempt.is_some();
+        [
+            ("masquerade", "masquerade", self.masquerade.is_some()),
+            ("masqueradeExempt", "masquerade_exempt", has_exempt),
+            ("announce", "announce", self.announce.is_some()),
+            ("interface", "interface", self.interface.is_some()),
+        ]
+    }
+
+    /// The update mask's paths for an object with this status.
+    pub fn paths(&self, status: &Value) -> Vec<String> {
+        let fields = self.fields().into_iter();
+        fields
+            .filter(|(name, _, is_set)| *is_set || is_managed(status, name))
+            .map(|(_, path, _)| format!("outside.{path}"))
+            .collect()
+    }
+
+    /// None if the object leaves all of it to the ledger.
+    pub fn message(&self, status: &Value) -> Option<v1::Outside> {
+        let text = |field: &Option<String>| field.as_deref().unwrap_or_default().trim().to_owned();
+        (!self.paths(status).is_empty()).then(|| v1::Outside {
+            masquerade: self.masquerade,
+            masquerade_exempt: self.masquerade_exempt.clone().unwrap_or_default(),
+            announce: text(&self.announce).to_lowercase(),
+            interface: text(&self.interface),
+        })
+    }
+
+    /// Adds the ledger's values to the row. A removed field stays managed until the ledger has its default.
+    pub fn describe(&self, mut row: Row, found: &v1::Outside, status: &Value) -> Row {
+        let (found, defaults) = (settings(found), settings(&v1::Outside::default()));
+        let mut managed = Vec::new();
+        for (name, _, is_set) in self.fields() {
+            row.settings[name] = found[name].clone();
+            if is_set || (is_managed(status, name) && found[name] != defaults[name]) {
+                managed.push(name);
+            }
+        }
+        row.status["announce"] = found["announce"].clone();
+        if !managed.is_empty() {
+            row.status[MANAGED] = managed.into();
+        }
+        row
+    }
+}
+
+fn is_managed(status: &Value, field: &str) -> bool {
+    texts(&status[MANAGED]).any(|name| name == field)
+}
+
+fn settings(outside: &v1::Outside) -> Value {
+    let announce = match outside.announce.as_str() {
+        "" => "none",
+        way => way,
+    };
+    json!({"masquerade": outside.masquerade, "masqueradeExempt": outside.masquerade_exempt, "announce": announce, "interface": outside.interface})
+}
