@@ -38,7 +38,52 @@ configure() {
   kubectl wait --for=condition=Ready node --all
   kubectl patch vswitch pods --type merge --patch '{"spec": {"cooling": "5s"}}'
   for node in $(all_nodes); do berthctl node register "$node" --zone default --warm-target 2; done
+  announce
   berthctl check
+}
+
+# The pods' subnet, by BGP. Each node has its own link to the router, and so its own peer. An old release cannot announce.
+announce() {
+  local node kind
+  kind=$(kubectl get crd bgppeers.berth.io --ignore-not-found --output name)
+  if [ -z "$kind" ] || [ -e announced ]; then return 0; fi
+  {
+    echo "router id $OUTSIDE4; protocol device {} protocol kernel { ipv4 { export all; }; } protocol kernel { ipv6 { export all; }; }"
+    for node in $(all_nodes); do
+      place "$node"
+      echo "protocol bgp $node { local as 64513; neighbor $IP4 as 64512; passive; error wait time 1, 5;
+        ipv4 { import all; export none; }; ipv6 { import all; export none; }; }"
+    done
+  } | "$HARNESS/router.sh" bird
+  for node in $(all_nodes); do
+    place "$node"
+    kubectl apply --filename - <<END
+apiVersion: berth.io/v1beta1
+kind: BGPPeer
+metadata: {name: $node}
+spec: {myASN: 64512, peerASN: 64513, peerAddress: $GATEWAY4, nodeSelectors: [{matchLabels: {kubernetes.io/hostname: $node}}]}
+END
+  done
+  kubectl patch vswitch pods --type merge --patch '{"spec": {"announce": "bgp"}}'
+  kubectl wait --for='jsonpath={.status.established}=1' bgppeers --all --timeout=180s
+  touch announced
+}
+
+routes_by() { [[ $(outside ip route show "$2") == *" dev $1 "* ]]; } # NODE ADDRESS
+answers_router() { [ "$(outside timeout 3 bash -c "od -An -N4 -tu4 --endian=big </dev/tcp/$2/$3" | xargs)" = "$1" ]; } # ID ADDRESS PORT
+# The router has a host route to each static pod's node, and each pod that no policy selects answers it. Slots that churn are left out.
+check_outside() { # PORT FIRST-BUSY-SLOT
+  local pods name node role id address
+  announce
+  [ -e announced ] || return 0
+  pods=$(kubectl get pods --output json | jq --exit-status --raw-output --argjson busy "$2" '.items[] |
+    select((.metadata.labels.slot | tonumber) < $busy and .metadata.deletionTimestamp == null) |
+    "\(.metadata.name) \(.spec.nodeName) \(.metadata.labels.role) \(.spec.containers[0].command[2]) \(.status.podIPs[].ip)"')
+  echo "$pods"
+  while read -r name node role id address; do
+    if [[ $name == static-* ]]; then retry 20 routes_by "$node" "$address"; fi
+    if [[ $role =~ Web|Guest ]]; then retry 20 answers_router "$id" "$address" "$1"; fi
+  done <<<"$pods"
 }
 
 # The program's processes in the cgroups of these nodes. It has no arguments, unlike `berth-operator node` beside the agent.
@@ -103,6 +148,7 @@ save_nodes() (
   set +e
   folder=state/$(date --utc +%H%M%S)
   mkdir -p "$folder"
+  outside birdc -s "$STATE/router/bird.ctl" show route all >"$folder/router" 2>&1
   for node in $(all_nodes); do
     is_on "$node" || continue
     on "$node" timeout 20 bash -xc 'ip route show table all; ip neighbour; nft list ruleset' >"$folder/$node" 2>&1

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What test.sh and test-vpc.sh share. Sourcing it makes the script remove its cluster at the end, unless BERTH_KEEP_RUNS=1.
+# What test.sh, test-vpc.sh and allowlist.sh share. Sourcing it makes the script remove its cluster at the end, unless BERTH_KEEP_RUNS=1.
 . "$(dirname "${BASH_SOURCE[0]}")/env.sh"
 [ ! -e "$STATE" ] || { echo "there is a cluster $NAME already; remove it with down.sh --wipe, or choose another NAME" >&2; exit 2; }
 
@@ -72,7 +72,7 @@ has_bpf() { [ -n "$(bpf_of "$1")" ]; }
 lacks_bpf() { is_on "$1" && ! has_bpf "$1"; }
 leftovers_of() { # NODE
   on "$1" sh -c 'ip -brief link; ip rule; ip -6 rule; ip route show table all; nft list tables; ls /etc/cni/net.d /opt/cni/bin' |
-    grep -E 'berth|(lookup|proto) 9[78]' || true
+    grep -E 'berth|(lookup|proto) 9[789]' || true
 }
 is_clean() { is_on "$1" && [ -z "$(leftovers_of "$1")" ]; }
 

@@ -10,9 +10,10 @@ use super::cluster::{BACKUP_EVERY_SECONDS, Cluster};
 use super::faults::Faults;
 use super::judge::{self, Rule};
 use super::logs::Logs;
+use super::probe::PORT;
 use super::record::{Event, Reader};
 use super::schedule::{Changes, Round};
-use super::workload::SLOTS;
+use super::workload::{BUSY_SLOTS, SLOTS};
 use crate::error::{Error, Result};
 
 /// How long the cluster is watched after its time to heal.
@@ -69,6 +70,9 @@ impl Driver<'_> {
             cluster.pause(cluster.options.heal_seconds + SETTLED_SECONDS)?;
             cluster.run("save_cluster")?;
             cluster.record.add(Event::RoundEnded)?;
+            if let Err(error) = cluster.run(&format!("check_outside {PORT} {}", BUSY_SLOTS.start)) {
+                cluster.record.add(Event::Failed(error.to_string()))?;
+            }
             let violations = judge::judge(reader.entries()?).violations;
             let count = violations
                 .iter()

@@ -1,0 +1,177 @@
+#!/bin/bash
+# Promise: by the commands of the allowlist guide, a host whose firewall admits one address talks to a StatefulSet's pod in both directions,
+# on the link and by BGP: at first, after a drain, and after the pod's node has lost power and was deleted.
+#
+# allowlist.sh FOLDER [HELM-ARGUMENT...], with the programs in this folder. ROUTER is BIRD (the default) or FRR.
+set -euo pipefail
+programs=$(realpath "${1:?usage: allowlist.sh FOLDER [HELM-ARGUMENT...]}")
+export NAME=${NAME:-allow-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
+ROUTER=${ROUTER:-BIRD}
+ROUTER=${ROUTER^^}
+[[ $ROUTER =~ ^(BIRD|FRR)$ ]] || { echo "set ROUTER to BIRD or FRR" >&2; exit 2; }
+. "$(dirname "$0")/testing.sh"
+cd "$HARNESS/../.."
+
+# What the guide leaves to its reader.
+export APP=localhost/busybox:1 PASSWORD=mistyped NODE VSWITCH=default ADDRESS
+PARTNER4=192.0.2.10 PARTNER6=2001:db8:2::10
+# Both ways run side by side, each in the namespace that is named after its vSwitch.
+declare -A addresses
+in_each_way() { local VSWITCH; for VSWITCH in office public; do read -r ADDRESS ADDRESS6 <<<"${addresses[$VSWITCH]}"; "$@"; done; }
+
+partner() { nsenter --net="/run/netns/$NAME-partner" -- "$@"; }
+nft() { partner nft "$@"; }
+curl() { partner curl --noproxy '*' --max-time 10 "$@"; }
+kubectl() {
+  if [ "$1" = berth ]; then shift; berthctl "${@/#default\//$VSWITCH/}"; else outside kubectl --namespace "$VSWITCH" "$@"; fi
+}
+code_under() { # HEADING: prints the section's code, for a dual-stack cluster
+  awk -v heading="$1" 'sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
+    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); print }' deploy/docs/allowlist.md
+}
+guide() { # HEADING
+  local commands
+  commands=$(code_under "$1")
+  eval "${commands:?the guide has no commands under $1}"
+}
+
+# The host behind the router.
+start_partner() {
+  ip netns add "$NAME-partner"
+  outside ip link add partner up type veth peer name eth0 netns "$NAME-partner"
+  outside ip address add 192.0.2.1/24 dev partner
+  outside ip address add 2001:db8:2::1/64 dev partner
+  partner ip -batch - <<END
+link set eth0 up
+address add $PARTNER4/24 dev eth0
+address add $PARTNER6/64 dev eth0 nodad
+route add default via 192.0.2.1
+route add default via 2001:db8:2::1
+END
+  mkdir "$STATE/www"
+  echo partner >"$STATE/www/index.html"
+  partner busybox httpd -p 8080 -h "$STATE/www"
+}
+
+# Neither its neighbour cache nor a session expires during the test, so only an announcement can turn it to another node.
+start_router() {
+  outside sysctl -q net.ipv{4,6}.neigh.lan.{base_reachable_time_ms=3600000,delay_first_probe_time=3600,gc_stale_time=3600}
+  code_under "With $ROUTER" | sed 's/passive;/& hold time 3600;/; s/.*berth passive/&\n neighbor berth timers 60 3600/' | "$HARNESS/router.sh" "${ROUTER,,}"
+  kubectl patch bgppeer router --type merge --patch 'spec: {holdTime: 1h}' >/dev/null
+}
+blames_password() { [[ $(kubectl get bgppeer router --output wide) == *Warning*password* ]]; }
+
+start_pod() {
+  kubectl create namespace "$VSWITCH" >/dev/null
+  guide "2. The pod" >/dev/null
+  kubectl create service clusterip sip --tcp 80 >/dev/null
+  addresses[$VSWITCH]="$ADDRESS $(kubectl get pod sip-0 --output 'jsonpath={.status.podIPs[1].ip}')"
+}
+start_ordinary_pod() {
+  kubectl run ordinary --image "$APP" --overrides '{"spec": {"nodeName": "cp"}}' \
+    -- sh -c 'hostname >/tmp/index.html; exec httpd -f -h /tmp' >/dev/null
+  kubectl expose pod ordinary --port 80 >/dev/null
+  kubectl wait --for=condition=Ready pod/ordinary --timeout=300s >/dev/null
+}
+cluster_ip() { kubectl get service "$1" --output 'jsonpath={.spec.clusterIP}'; }
+in_default() { VSWITCH=default "$@"; }
+runs_on() { [ "$(kubectl get pod sip-0 --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$1 Running" ]; }
+call_partner() { kubectl exec "$1" -- timeout 4 wget -qO- "http://$2:8080/"; } # POD HOST
+is_refused() { [[ $(call_partner "$@" 2>&1) == *"Connection refused"* ]]; }
+was_called_by() { [[ $(kubectl logs sip-0 | tr -d '[]') == *"$1:"* ]]; }
+admit() { nft flush ruleset; guide "3. The firewall"; }
+
+try_pod() { # NODE
+  local host
+  retry 400 runs_on "$1"
+  admit
+  nft insert rule inet allowlist input ip6 saddr "$ADDRESS6" accept
+  for host in "$ADDRESS" "[$ADDRESS6]"; do retry "$PATIENCE" curl --fail "http://$host/"; done
+  for host in "$PARTNER4" "$PARTNER6"; do retry "$PATIENCE" was_called_by "$host"; done
+  for host in "$PARTNER4" "[$PARTNER6]"; do
+    retry "$PATIENCE" call_partner sip-0 "$host"
+    retry "$PATIENCE" in_default is_refused ordinary "$host"
+  done
+  retry "$PATIENCE" answers_from ordinary sip-0 "$(in_default cluster_ip ordinary)"
+  retry "$PATIENCE" in_default answers_from sip-0 ordinary "$(cluster_ip sip)"
+}
+
+# On the switch, because DataPath V2's packets pass by a node's own rules.
+stop_forwarding() { # NODE
+  outside nft "table bridge drained { chain out { type filter hook postrouting priority 0;
+    oifname $1 ip daddr $ADDRESS drop; oifname $1 ip6 daddr $ADDRESS6 drop; }; }"
+}
+is_unreachable() { ! curl --max-time 2 "http://$ADDRESS/" && ! curl --max-time 2 "http://[$ADDRESS6]/"; }
+agents() { kubectl --namespace berth get daemonset berth-agent --output 'jsonpath={.metadata.generation}'; }
+await_rollout() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=400s >/dev/null; }
+has_no_proxies() { is_on "$1" && [ -z "$(on "$1" ip neighbour show proxy)" ]; }
+
+step "the default install on three nodes of a LAN"
+start_cluster "$programs"
+start_partner
+helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.88.0.0/16,subnets[0].ipv6Cidr=fd00:88::/64' \
+  --set "network.cgroup=/$NAME-\$(NODE)" "${@:2}" >/dev/null
+kubectl wait --for=condition=Ready node --all --timeout=400s >/dev/null
+await_rollout
+retry "$PATIENCE" berthctl login
+kubectl cordon n2 >/dev/null
+
+step "a range of the LAN"
+guide "1a. A range of the LAN" >/dev/null
+start_pod
+
+step "a subnet by BGP with $ROUTER, at first with a wrong password"
+guide "1b. A subnet by BGP" >/dev/null
+start_router
+start_pod
+VSWITCH=default
+retry "$PATIENCE" blames_password
+kubectl --namespace berth patch secret bgp --patch 'stringData: {password: PASSWORD}' >/dev/null
+kubectl wait --for='jsonpath={.status.established}=3' bgppeer/router --timeout=180s >/dev/null
+guide "Check the sessions"
+
+step "both directions and Services; an ordinary pod is refused"
+kubectl uncordon n2 >/dev/null
+start_ordinary_pod
+in_each_way try_pod n1
+in_each_way eval 'admit; guide "4. Try it"'
+retry "$PATIENCE" berthctl check || berthctl check
+
+step "helm upgrade and rollback reach a running pod, and restart no agent"
+before=$(agents)
+ADDRESS=$(kubectl get pod ordinary --output 'jsonpath={.status.podIP}') admit
+outside ip route add 10.88.0.0/16 via 198.51.100.11
+retry "$PATIENCE" is_refused ordinary "$PARTNER4"
+guide "The same in Helm's values" >/dev/null
+retry 240 call_partner ordinary "$PARTNER4"
+helm rollback berth --namespace berth >/dev/null
+retry 240 is_refused ordinary "$PARTNER4"
+[ "$(agents)" = "$before" ]
+await_rollout
+
+step "n1 stops forwarding, and is drained"
+in_each_way stop_forwarding n1
+in_each_way retry "$PATIENCE" is_unreachable
+NODE=n1 guide "A drain" >/dev/null
+in_each_way try_pod n2
+outside nft delete table bridge drained
+kubectl uncordon n1 >/dev/null
+await_rollout
+
+step "n2 loses power, and is deleted"
+"$HARNESS/node.sh" off n2
+NODE=n2 guide "A lost node" >/dev/null
+in_each_way try_pod n1
+
+if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
+  step "helm uninstall; the last pod takes the announcements along"
+  if has_no_proxies n1; then exit 1; fi
+  helm uninstall berth --namespace berth --timeout 300s >/dev/null
+  kubectl delete bgppeer router --timeout=60s >/dev/null
+  kubectl delete pod ordinary --now >/dev/null
+  in_each_way kubectl delete statefulset sip >/dev/null
+  retry 240 is_clean n1 || { leftovers_of n1; exit 1; }
+  retry "$PATIENCE" has_no_proxies n1
+fi
+
+step "all as expected"
