@@ -202,6 +202,7 @@ fn prepared() -> Load {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     })));
     let node = |n: u64| {
         Command::RegisterNode(RegisterNode {

@@ -7,6 +7,7 @@ mod adopt_eni;
 mod advance_job;
 mod ahead;
 mod begin_job;
+mod bgp_peer;
 mod bind;
 mod bind_all;
 mod confirm_node;
@@ -31,6 +32,7 @@ mod note_cloud;
 mod note_foreign;
 mod note_vswitch;
 mod open_session;
+mod outside;
 mod reclaim;
 mod recover;
 mod recovering;
@@ -170,6 +172,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::TransferClaim(command) => transfer_claim::decide(context, command),
         Command::MoveClaim(command) => move_claim::decide(context, command),
         Command::SwitchSandbox(command) => migration::switch(context, command),
+        Command::SetBgpPeer(command) => bgp_peer::set(context, command),
+        Command::DeleteBgpPeer(command) => bgp_peer::delete(context, command),
         Command::SetRevoked(command) => identity::set_revoked(context, command),
         Command::SetNodeCertificate(command) => identity::set_node_certificate(context, command),
     }

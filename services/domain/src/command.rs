@@ -3,12 +3,13 @@
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
 use crate::id::*;
-use crate::row::{Policy, Quota, RecoveryKind, ReportedBind};
+use crate::row::{Outside, Policy, Quota, RecoveryKind, ReportedBind};
 use crate::stored::{Error, Input, Message, Output, stored};
 use crate::version::ClusterVersion;
 use std::net::IpAddr;
 
 mod adopt;
+mod bgp_peer;
 mod bind;
 mod bind_all;
 mod claim;
@@ -27,6 +28,7 @@ mod since;
 mod withhold;
 
 pub use adopt::{Adopt, AdoptEni};
+pub use bgp_peer::{DeleteBgpPeer, SetBgpPeer};
 pub use bind::{Bind, BindClaim};
 pub use bind_all::BindAll;
 pub use claim::{
@@ -149,6 +151,10 @@ stored! {
         SetRevoked(command: SetRevoked) = 90 hashed 74,
         /// Records which certificate a node uses.
         SetNodeCertificate(command: SetNodeCertificate) = 91 hashed 75,
+        /// Creates a BGP peer, or replaces a known one.
+        SetBgpPeer(command: SetBgpPeer) = 480 hashed 148,
+        /// Deletes a BGP peer.
+        DeleteBgpPeer(command: DeleteBgpPeer) = 481 hashed 149,
     }
 }
 
@@ -174,6 +180,8 @@ stored! {
         pub cloud: Option<CloudVSwitchId> = 8 => unhashed,
         /// Fencing `lease`; of a routed one only.
         pub lease: bool = 9 => unhashed,
+        /// Of a routed one only.
+        pub outside: Outside = (default 480) => (hash_outside),
     }
 }
 
@@ -194,6 +202,8 @@ stored! {
         pub cooling_ms: u64 = 5,
         /// Fencing `lease`; of a routed one only.
         pub lease: bool = 6 => (hash_lease),
+        /// None = they stay as they are.
+        pub outside: Option<Outside> = 480 => late,
     }
 }
 
@@ -446,7 +456,7 @@ stored! {
 }
 
 /// Every name of [`Command::name`].
-pub const NAMES: [&str; 48] = [
+pub const NAMES: [&str; 50] = [
     "create-vswitch",
     "delete-vswitch",
     "register-node",
@@ -495,6 +505,8 @@ pub const NAMES: [&str; 48] = [
     "switch-sandbox",
     "withhold",
     "adopt-eni",
+    "set-bgp-peer",
+    "delete-bgp-peer",
 ];
 
 /// The static text of a command's name, for whoever reads one back.
@@ -562,6 +574,8 @@ impl Command {
             Self::MoveClaim(_) => "move-claim",
             Self::SwitchSandbox(_) => "switch-sandbox",
             Self::Lend(_) => "lend",
+            Self::SetBgpPeer(_) => "set-bgp-peer",
+            Self::DeleteBgpPeer(_) => "delete-bgp-peer",
             // Its groups are its binds', and say so.
             Self::BindAll(_) => "bind-all",
             Self::Import(_) => "import",
@@ -615,6 +629,10 @@ fn hash_network(command: &CreateVSwitch, to: &mut Writer<'_>) {
         to.leased();
     }
     to.network(command.kind, &command.cloud);
+}
+
+fn hash_outside(command: &CreateVSwitch, to: &mut Writer<'_>) {
+    command.outside.hash_if_set(to);
 }
 
 fn hash_lease(command: &SetVSwitch, to: &mut Writer<'_>) {

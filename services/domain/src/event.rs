@@ -7,6 +7,7 @@ pub(crate) use canonical::Writer;
 use crate::id::*;
 use crate::row::Change;
 use crate::stored::{self, stored};
+use std::sync::Arc;
 
 /// The hash of the whole history up to a revision: h(r) = BLAKE3(h(r-1) ‖ canonical bytes of group r).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
@@ -38,9 +39,25 @@ stored! {
     }
 }
 
-/// As the history holds it.
+/// As the history holds it: without passwords. They are not hashed, so the chain still holds.
 pub fn encode_group(group: &EventGroup) -> Vec<u8> {
-    stored::to_bytes(group)
+    if !group
+        .changes
+        .iter()
+        .any(|change| matches!(change, Change::BgpPeer { .. }))
+    {
+        return stored::to_bytes(group);
+    }
+    let mut group = group.clone();
+    for change in &mut group.changes {
+        if let Change::BgpPeer { before, after, .. } = change {
+            before
+                .iter_mut()
+                .chain(after)
+                .for_each(|row| Arc::make_mut(row).password = None);
+        }
+    }
+    stored::to_bytes(&group)
 }
 
 /// From what the history held.

@@ -327,6 +327,10 @@ name!(
     PodNetworkingName, "PodNetworking", 253, Text<22>, PLAIN, false
 );
 name!(
+    /// A BGP peer, as Kubernetes names objects.
+    BgpPeerName, "BGP peer", 253, Text<22>, PLAIN, false
+);
+name!(
     /// The key of a Kubernetes label, with its prefix if it has one.
     LabelKey, "label key", 317, Text<30>, LABEL, false
 );

@@ -9,6 +9,7 @@ mod enis;
 mod history;
 mod holders;
 mod migrations;
+mod outside;
 mod pod_networkings;
 mod pools;
 mod ranges;
@@ -125,6 +126,11 @@ pub const ALL: &[Invariant] = &[
         id: "A17",
         promise: "no two vSwitches overlap",
         check: ranges::disjoint,
+    },
+    Invariant {
+        id: "A19",
+        promise: "only routed vSwitches are masqueraded or announced, and no node has two sessions with one BGP router",
+        check: outside::can_be_announced,
     },
 ];
 

@@ -2,11 +2,13 @@
 
 pub(crate) mod addresses;
 pub(crate) mod attachments;
+mod bgp_peers;
 mod bind_all;
 pub(crate) mod claim_templates;
 pub(crate) mod claims;
 mod counts;
 pub(crate) mod enis;
+mod handover;
 mod identities;
 mod import;
 mod index;
@@ -66,6 +68,7 @@ pub struct Ledger {
     claim_templates: claim_templates::ClaimTemplates,
     identities: Identities,
     quotas: quotas::Quotas,
+    bgp_peers: bgp_peers::BgpPeers,
     pub(crate) nodes: nodes::Nodes,
     sessions: sessions::Sessions,
     pub(crate) addresses: addresses::Addresses,
@@ -150,6 +153,7 @@ impl Ledger {
             claim_templates: claim_templates::ClaimTemplates::default(),
             identities: Identities::default(),
             quotas: quotas::Quotas::default(),
+            bgp_peers: Arc::default(),
             nodes: nodes::Nodes::default(),
             sessions: sessions::Sessions::default(),
             addresses: addresses::Addresses::default(),
@@ -249,8 +253,9 @@ impl Ledger {
         &mut self,
         revision: Revision,
         proposal: Proposal,
-        changes: Vec<crate::row::Change>,
+        mut changes: Vec<crate::row::Change>,
     ) -> EventGroup {
+        self.number_handovers(&mut changes);
         self.install(&changes);
         self.revision = revision;
         let mut group = EventGroup {

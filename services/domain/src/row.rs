@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 mod address_state;
+mod bgp_peer;
 mod change;
 mod claim;
 mod claim_template;
@@ -21,6 +22,7 @@ mod eni;
 mod identity;
 mod job;
 mod notes;
+mod outside;
 mod pod_networking;
 mod pool;
 mod provenance;
@@ -30,6 +32,7 @@ mod session;
 mod transition;
 
 pub use address_state::{AddressState, OnEni};
+pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
 pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, LastUse, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
@@ -37,7 +40,8 @@ pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};
 pub use identity::{Certificate, Identity, Revocation};
 pub use job::{CALL_LIFE_MS, Cause, Job, Origin, Step, Work};
-pub use notes::{NetworkRanges, Notes, Reservation, Tag};
+pub use notes::{MANAGED_TAG, NetworkRanges, Notes, Reservation, Tag};
+pub use outside::{Announce, Outside};
 pub use pod_networking::{
     AllocationType, EniType, LabelOperator, LabelRequirement, LabelSelector, PodNetworking,
     PodNetworkingSpec, PodSelector,
@@ -77,6 +81,8 @@ stored! {
         pub lease: Lease = (default 10) => unhashed,
         /// Tags, reservations and namespaces; none = it has none of them.
         pub notes: Option<Notes> = 11 => late,
+        /// Masquerading and announcements; of a routed one only.
+        pub outside: Outside = (default 480) => (hash_outside),
     }
 }
 
@@ -126,6 +132,11 @@ stored! {
 // === impl Node ===
 
 impl Node {
+    /// A node without a zone is in all zones.
+    pub fn is_in_zone_of(&self, vswitch: &VSwitch) -> bool {
+        vswitch.zone == self.zone || self.zone.as_str().is_empty() && !vswitch.zone.is_load_test()
+    }
+
     /// The ENI slots that Berth can fill.
     pub fn usable_eni_slots(&self) -> u32 {
         self.usable
@@ -281,6 +292,10 @@ fn hash_network(row: &VSwitch, to: &mut Writer<'_>) {
         to.put(&row.lease);
     }
     to.network(row.kind, &row.cloud);
+}
+
+fn hash_outside(row: &VSwitch, to: &mut Writer<'_>) {
+    row.outside.hash_if_set(to);
 }
 
 fn hash_warm_target(row: &Node, to: &mut Writer<'_>) {

@@ -36,6 +36,7 @@ pub const MACHINES: ClusterVersion = ClusterVersion(5);
 /// Quotas, vSwitches that are limited to namespaces, and imported addresses.
 pub const OVERLAY: ClusterVersion = ClusterVersion(6);
 /// Restores whose result does not depend on the order in which nodes report. Addresses that are in use outside the ledger.
+/// Masquerading and announcements per vSwitch: `set-bgp-peer`, `delete-bgp-peer`.
 pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// Of no release: what a program applies beyond this one when an upgrade is rehearsed.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(8);

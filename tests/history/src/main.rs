@@ -130,6 +130,7 @@ fn vswitch(number: u64) -> Result<Command> {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }))
 }
 

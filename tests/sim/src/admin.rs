@@ -241,6 +241,7 @@ impl Admin {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: self.fences,
+            outside: Default::default(),
         };
         let proposal = proposal(
             &format!("network-{number}"),
@@ -261,6 +262,7 @@ impl Admin {
             kind: NetworkKind::Vpc,
             cloud: CloudVSwitchId::new(id).ok(),
             lease: false,
+            outside: Default::default(),
         };
         let proposal = proposal("network-0", Command::CreateVSwitch(command));
         errand(proposal, Task::Network(0))

@@ -83,6 +83,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         lost: None,
         migration: None,
         last_use: None,
+        handover: 0,
     }
 }
 

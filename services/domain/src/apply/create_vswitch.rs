@@ -1,7 +1,7 @@
 //! A new vSwitch: its subnets overlap no other's, and some address is left in each.
 
 use super::set_vswitch::is_forgettable;
-use super::{Context, Decided, Decision, invalid};
+use super::{Context, Decided, Decision, invalid, outside};
 use crate::address::{AddressRange, Family, MAPPED_LAST, NetworkKind, Subnet, merge, number};
 use crate::command::CreateVSwitch;
 use crate::id::VSwitchId;
@@ -38,6 +38,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
         cloud: command.cloud.clone(),
         lease: lease(context, command.lease),
         notes: None,
+        outside: outside::checked(&command.outside, command.kind)?,
     };
     check_families(command)?;
     let row = with_exclusions(context, row, &command.exclusions)?;
@@ -51,6 +52,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
     row.subnets()
         .try_for_each(|subnet| check_overlap(context, subnet))?;
     check_cloud(context, &row)?;
+    outside::check_hosts(context, None, &row)?;
     let row = Arc::new(row);
     let mut changes = vec![Change::VSwitch {
         id,
@@ -198,7 +200,10 @@ fn check_gateway(subnet: &Subnet, kind: NetworkKind, gateway: IpAddr) -> Result<
     let (_, field, ..) = fields(subnet.family());
     let cidr = subnet.cidr;
     if !subnet.contains(gateway) {
-        return Err(invalid(field, format!("{gateway} is outside {cidr}")));
+        let reason = format!(
+            "{gateway} is outside {cidr}; leave the gateway out, or give an address of that subnet"
+        );
+        return Err(invalid(field, reason));
     }
     let by_rule = subnet.gateway(kind);
     if by_rule != Some(gateway) {

@@ -2,7 +2,7 @@
 
 use super::create_vswitch::{lived_in, with_exclusions};
 use super::note_vswitch::with_reservations;
-use super::{Context, Decided, Decision, invalid, warm};
+use super::{Context, Decided, Decision, invalid, outside, warm};
 use crate::address::{Family, Subnet, address};
 use crate::command::SetVSwitch;
 use crate::id::VSwitchName;
@@ -30,6 +30,10 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
                 since: context.revision,
             },
         },
+        outside: outside::checked(
+            command.outside.as_ref().unwrap_or(&before.outside),
+            before.kind,
+        )?,
         ..(**before).clone()
     };
     for family in Family::ALL {
@@ -58,6 +62,7 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
         return Ok(Decision::nothing(Outcome::VSwitch(before.id)));
     }
     check_overlap(context, &after)?;
+    outside::check_hosts(context, Some(before), &after)?;
     let goes = |at: IpAddr| !after.contains(at) || after.excludes(at);
     let warm = warm::given_back(context, before, goes);
     check_use(context, before, &warm, goes)?;

@@ -10,7 +10,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::ledger::Applied;
 use crate::outcome::{Answer, Outcome, Refusal};
-use crate::row::{AddressState, Allocation, Policy};
+use crate::row::{AddressState, Allocation, Announce, BgpPeer, Outside, Policy};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub(crate) const COOLING_MS: u64 = 30_000;
 pub(crate) struct World {
     pub(crate) ledger: Ledger,
     pub(crate) now_ms: u64,
+    /// The wall clock shows this much more than the ledger time.
+    pub(crate) wall_offset_ms: u64,
     pub(crate) groups: Vec<EventGroup>,
     pub(crate) vswitch: VSwitchId,
     /// worker-1 and worker-2.
@@ -83,7 +85,39 @@ pub(crate) fn create_vswitch(
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }
+}
+
+pub(crate) fn announced(announce: Announce) -> Outside {
+    Outside {
+        announce,
+        ..Outside::default()
+    }
+}
+
+/// Changes nothing else of the world's vSwitch.
+pub(crate) fn set_vswitch(outside: Option<Outside>) -> SetVSwitch {
+    SetVSwitch {
+        name: name("vsw-a", VSwitchName::new),
+        ipv4: subnet("10.0.0.0/24", None),
+        ipv6: None,
+        exclusions: Vec::new(),
+        cooling_ms: COOLING_MS,
+        lease: false,
+        outside,
+    }
+}
+
+pub(crate) fn bgp_peer(text: &str, address: &str) -> BgpPeer {
+    BgpPeer::new(name(text, BgpPeerName::new), 64_512, 64_513, ip(address))
+}
+
+pub(crate) fn set_peer(peer: BgpPeer) -> Command {
+    Command::SetBgpPeer(SetBgpPeer {
+        peer: Arc::new(peer),
+        keep_password: false,
+    })
 }
 
 pub(crate) fn register_node(text: &str, identity: &str) -> RegisterNode {
@@ -107,6 +141,7 @@ impl World {
         let mut world = Self {
             ledger: Ledger::new(name("test", ClusterId::new)),
             now_ms: 1_000,
+            wall_offset_ms: 0,
             groups: Vec::new(),
             vswitch: VSwitchId(0),
             nodes: [NodeId(0); 2],
@@ -127,7 +162,7 @@ impl World {
     pub(crate) fn propose(&mut self, proposal: Proposal) -> Answer {
         let header = Header {
             ledger_time_ms: self.now_ms,
-            wall_time_ms: self.now_ms,
+            wall_time_ms: self.now_ms + self.wall_offset_ms,
         };
         let Applied {
             mut answers,
@@ -244,6 +279,10 @@ impl World {
             Outcome::Claim { id, .. } => id,
             other => panic!("{other:?}"),
         }
+    }
+
+    pub(crate) fn announce(&mut self, announce: Announce) {
+        self.done(Command::SetVSwitch(set_vswitch(Some(announced(announce)))));
     }
 
     /// The cluster version rises.

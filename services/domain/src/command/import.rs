@@ -61,11 +61,14 @@ impl Import {
 }
 
 impl ImportStep {
-    pub(super) fn is_of_enis(&self) -> bool {
-        matches!(
-            self,
-            Self::RegisterNode(_) | Self::NoteForeign(_) | Self::AdoptEni(_) | Self::Adopt(_)
-        )
+    pub(super) fn needs_version_7(&self) -> bool {
+        match self {
+            Self::CreateVSwitch(create) => create.outside.is_set(),
+            Self::RegisterNode(_) | Self::NoteForeign(_) | Self::AdoptEni(_) | Self::Adopt(_) => {
+                true
+            }
+            _ => false,
+        }
     }
 
     /// The command that it stands for in this ledger.

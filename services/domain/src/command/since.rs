@@ -43,6 +43,9 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
+            Self::CreateVSwitch(create) if create.outside.is_set() => AUDIT,
+            Self::SetVSwitch(set) if set.outside.is_some() => AUDIT,
+            Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => AUDIT,
             Self::CreateVSwitch(create) if create.lease => STATIC,
             Self::CreateVSwitch(create) => or_cloud(create.cloud.is_some()),
             Self::RegisterNode(register) if register.joined => MACHINES,
@@ -114,7 +117,7 @@ impl Command {
             Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
             Self::AdoptEni(_) => AUDIT,
             Self::Adopt(adopt) if adopt.boot.is_some() => AUDIT,
-            Self::Import(import) if import.steps.iter().any(ImportStep::is_of_enis) => AUDIT,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_7) => AUDIT,
             Self::SetQuota(_) | Self::Adopt(_) => OVERLAY,
             Self::Withhold(_) => crate::version::AUDIT,
             Self::NoteVSwitch(command) if matches!(command.note, Note::Namespaces(_)) => OVERLAY,

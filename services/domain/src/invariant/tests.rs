@@ -62,7 +62,7 @@ fn a_whole_ledger() {
         ids,
         [
             "A1", "A2", "A3", "A4", "A8", "A9", "A10", "E1", "E2", "E3", "E4", "A13", "A15", "A16",
-            "A17"
+            "A17", "A19"
         ]
     );
 }
@@ -541,4 +541,15 @@ fn a10() {
     group.cause = "expire-session";
     group.changes = vec![address(&world, "10.0.0.5", None)];
     assert_eq!(handed_over(&before, &group).expect_err("freed").id, "A10");
+}
+
+/// Promise (A19): two peers for one router are found.
+#[test]
+fn a19() {
+    let mut world = world();
+    for text in ["a", "b"] {
+        let row = Record::BgpPeer(Arc::new(bgp_peer(text, "192.0.2.1")));
+        install(&mut world, Change::of_record(row).expect("a row"));
+    }
+    assert_eq!(broken(&world), ["A19"]);
 }

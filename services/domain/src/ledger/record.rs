@@ -101,6 +101,7 @@ enum Part {
     Jobs,
     Sessions,
     Identities,
+    BgpPeers,
     End,
 }
 
@@ -198,7 +199,11 @@ impl Records {
             }
             Part::Identities => {
                 let rows = ledger.identities().values().cloned();
-                (rows.map(Record::Identity).collect(), Part::End)
+                (rows.map(Record::Identity).collect(), Part::BgpPeers)
+            }
+            Part::BgpPeers => {
+                let rows = ledger.bgp_peers().cloned();
+                (rows.map(Record::BgpPeer).collect(), Part::End)
             }
             Part::End => return None,
         })

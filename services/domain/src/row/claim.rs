@@ -71,6 +71,8 @@ stored! {
         pub description: Option<Description> = 250 => (hash_description),
         /// Only of a pod's own claim, from cluster version 7 on.
         pub last_use: Option<Arc<LastUse>> = 300 => (hash_last_use),
+        /// Grows with each new holder once its vSwitch uses BGP; 0 until then. See [`crate::Ledger::handover`].
+        pub handover: u32 = 480 => (hash_handover),
     }
 }
 
@@ -120,6 +122,13 @@ fn hash_migration(row: &Claim, to: &mut Writer<'_>) {
     if let Some(migration) = &row.migration {
         to.no_text(220);
         to.put(migration);
+    }
+}
+
+fn hash_handover(row: &Claim, to: &mut Writer<'_>) {
+    if row.handover != 0 {
+        to.no_text(48);
+        to.put(&row.handover);
     }
 }
 

@@ -7,6 +7,9 @@ use crate::id::{ClusterName, Description, Namespace, NetworkName, Reason, TagKey
 use crate::outcome::Refusal;
 use crate::stored::stored;
 
+/// Marks a vSwitch that was made for a definition, and grows with it. `berthctl import whereabouts` sets it too.
+pub const MANAGED_TAG: (&str, &str) = ("managed-by", "definition");
+
 stored! {
     /// A vSwitch's tags, reservations and namespaces.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,6 +114,12 @@ impl VSwitch {
     /// Its tags, by key.
     pub fn tags(&self) -> &[Tag] {
         self.notes.as_ref().map_or(&[], |notes| &notes.tags)
+    }
+
+    /// See [`MANAGED_TAG`].
+    pub fn is_managed(&self) -> bool {
+        let mut tags = self.tags().iter();
+        tags.any(|tag| (tag.key.as_str(), tag.value.as_str()) == MANAGED_TAG)
     }
 
     /// The namespaces that it is limited to; empty = it is not limited.

@@ -7,8 +7,8 @@ use crate::command::{Vote, Word, cause};
 use crate::event::{Chain, Writer};
 use crate::id::EthernetAddress;
 use crate::row::{
-    Allocation, Cause, EniKind, EniState, EniType, LabelOperator, Overflow, RecoveryKind, Step,
-    StrayCause, VSwitchChoice, Work,
+    Allocation, Announce, Cause, EniKind, EniState, EniType, LabelOperator, Overflow, RecoveryKind,
+    Step, StrayCause, VSwitchChoice, Work,
 };
 use crate::version::ClusterVersion;
 use ipnet::IpNet;
@@ -82,6 +82,7 @@ numbered! {
     NetworkKind from 0, "network kind";
     RecoveryKind from 0, "kind of recovery";
     StrayCause from 0, "cause of a stray";
+    Announce from 0, "kind of announcement";
     Vote from 0, "vote";
     Word from 0, "word";
     NodeMode from 1, "mode of nodes";
@@ -318,31 +319,47 @@ impl Message for AddressRange {
     }
 }
 
-impl Message for Subnet {
-    const WHAT: &'static str = "subnet";
+impl Message for IpNet {
+    const WHAT: &'static str = "CIDR";
 
     fn write_fields(&self, to: &mut Output) {
-        to.field(1, &self.cidr.addr());
-        to.field(2, &u32::from(self.cidr.prefix_len()));
-        to.field(3, &self.gateway);
+        to.field(1, &self.addr());
+        to.field(2, &u32::from(self.prefix_len()));
     }
 
     fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
         let (network, length): (IpAddr, u32) = (from.field(1)?, from.field(2)?);
         let cidr = u8::try_from(length)
             .ok()
-            .and_then(|length| IpNet::new(network, length).ok());
+            .and_then(|length| Self::new(network, length).ok());
+        cidr.ok_or(Error::Malformed {
+            what: "prefix length",
+        })
+    }
+
+    fn hash_fields(&self, to: &mut Writer<'_>) {
+        to.put(&self.addr());
+        to.byte(self.prefix_len());
+    }
+}
+
+impl Message for Subnet {
+    const WHAT: &'static str = "subnet";
+
+    fn write_fields(&self, to: &mut Output) {
+        self.cidr.write_fields(to);
+        to.field(3, &self.gateway);
+    }
+
+    fn read_fields(from: &mut Input<'_>) -> Result<Self, Error> {
         Ok(Self {
-            cidr: cidr.ok_or(Error::Malformed {
-                what: "prefix length",
-            })?,
+            cidr: IpNet::read_fields(from)?,
             gateway: from.field(3)?,
         })
     }
 
     fn hash_fields(&self, to: &mut Writer<'_>) {
-        to.put(&self.cidr.addr());
-        to.byte(self.cidr.prefix_len());
+        to.put(&self.cidr);
         to.put(&self.gateway);
     }
 }

@@ -80,6 +80,7 @@ impl World {
                 kind: NetworkKind::Vpc,
                 cloud: Some(name(text, CloudVSwitchId::new)),
                 lease: false,
+                outside: Default::default(),
             }));
             match made {
                 Ok(Outcome::VSwitch(id)) => world.vswitches.push(id),

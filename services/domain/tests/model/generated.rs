@@ -139,6 +139,7 @@ impl Generator {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: a.is_multiple_of(3),
+            outside: Default::default(),
         })
     }
 

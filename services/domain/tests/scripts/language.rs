@@ -248,6 +248,7 @@ fn create_vswitch(words: &Words) -> CreateVSwitch {
             .get("cloud")
             .map(|id| name(id, CloudVSwitchId::new)),
         lease: words.flag("lease"),
+        outside: Default::default(),
     }
 }
 

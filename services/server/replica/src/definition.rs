@@ -45,15 +45,6 @@ pub struct DefinedSubnet {
     pub may_create: bool,
 }
 
-/// Marks a vSwitch that was made for a definition, and grows with it. `berthctl import whereabouts` sets it too.
-pub const MANAGED_TAG: (&str, &str) = ("managed-by", "definition");
-
-/// See [`MANAGED_TAG`].
-pub fn is_managed(row: &VSwitch) -> bool {
-    let mut tags = row.tags().iter();
-    tags.any(|tag| (tag.key.as_str(), tag.value.as_str()) == MANAGED_TAG)
-}
-
 /// "10.0.0.5-10.0.0.9, 10.0.0.20"
 pub fn described(ranges: &[AddressRange]) -> String {
     let named = ranges.iter().take(RANGES_NAMED_MAX);
@@ -120,7 +111,7 @@ impl Definition {
 
     /// Whether the vSwitch may be resized so that the definition is within it.
     pub fn may_grow(&self, row: &VSwitch) -> bool {
-        is_managed(row)
+        row.is_managed()
             && self.matches(row, |own, its| {
                 its.cidr.contains(&own.cidr) || own.cidr.contains(&its.cidr)
             })

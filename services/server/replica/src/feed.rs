@@ -143,6 +143,7 @@ impl Batches {
             Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }
+            | Change::BgpPeer { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Stray { .. } => {}

@@ -90,6 +90,7 @@ pub fn create_vswitch(name: &str, cidr: &str, cooling_ms: u64) -> Proposal {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }))
 }
 

@@ -98,6 +98,7 @@ impl World {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: false,
+            outside: Default::default(),
         }));
     }
 

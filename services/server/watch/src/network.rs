@@ -6,6 +6,7 @@
 mod backlog;
 mod changes;
 mod feed;
+mod settings;
 #[cfg(feature = "planted")]
 pub mod stepped;
 mod strays;
@@ -14,6 +15,7 @@ mod tests;
 mod wire;
 
 use berthd_replica::feed::Applied;
+pub use settings::{bgp_peer, outside};
 pub use wire::endpoint;
 
 use backlog::Backlog;

@@ -115,6 +115,7 @@ impl World {
             kind: NetworkKind::Vpc,
             cloud: None,
             lease: false,
+            outside: Default::default(),
         }));
         let Ok(Outcome::VSwitch(vswitch)) = made else {
             panic!("{made:?}");

@@ -94,6 +94,7 @@ fn vswitch(text: &str, ipv4: &str, ipv6: Option<&str>, kind: NetworkKind) -> Cre
         kind,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }
 }
 

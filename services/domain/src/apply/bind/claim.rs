@@ -395,6 +395,7 @@ pub(super) fn bind(
             lost: None,
             migration: None,
             last_use: create_claim::last_use(context, name, allocation),
+            handover: 0,
         })),
     }
 }

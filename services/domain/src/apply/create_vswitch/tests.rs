@@ -54,7 +54,7 @@ fn what_cannot_be() {
         ),
         (
             v4("10.1.0.0/24", Some("10.2.0.1")),
-            "ipv4.gateway: 10.2.0.1 is outside 10.1.0.0/24",
+            "ipv4.gateway: 10.2.0.1 is outside 10.1.0.0/24; leave the gateway out, or give an address of that subnet",
         ),
         (
             v4("10.1.0.0/24", Some("10.1.0.255")),

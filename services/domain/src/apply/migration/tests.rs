@@ -5,8 +5,8 @@ use crate::command::*;
 use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
-use crate::row::{Allocation, ClaimState, Policy};
-use crate::version::{MACHINES, OVERLAY};
+use crate::row::{Allocation, Announce, ClaimState, Policy};
+use crate::version::{AUDIT, MACHINES, OVERLAY};
 use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.7";
@@ -194,5 +194,18 @@ fn half_a_pair_is_found() {
                 .iter()
                 .any(|broken| broken.id == "A1")
         );
+    }
+}
+
+/// Promise: the hand-over number grows when the guest moves, and not when its target is prepared.
+#[test]
+fn a_switch_is_a_handover() {
+    let (mut world, source) = running();
+    world.raise(AUDIT);
+    world.announce(Announce::Bgp);
+    let target = world.bind(join(&world, "target", &source));
+    for (to, expected) in [(&source, 0), (&target, 1), (&target, 1), (&source, 2)] {
+        switch(&mut world, to);
+        assert_eq!(world.ledger.handover(ip(ADDRESS)), expected);
     }
 }

@@ -520,9 +520,7 @@ fn named(name: &str, world: &World<'_>) -> Result<Vec<Arc<VSwitch>>, Refusal> {
 /// All of the node's zone, the oldest first; at least one.
 fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let anywhere = node.zone.as_str().is_empty();
-    let fit = |vswitch: &&Arc<VSwitch>| {
-        vswitch.zone == node.zone || anywhere && !vswitch.zone.is_load_test()
-    };
+    let fit = |vswitch: &&Arc<VSwitch>| node.is_in_zone_of(vswitch);
     let found: Vec<Arc<VSwitch>> = view.vswitches().filter(fit).cloned().collect();
     match found.is_empty() {
         false => Ok(found),

@@ -385,6 +385,7 @@ impl LedgerView {
             | Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }
+            | Change::BgpPeer { .. }
             | Change::Quota { .. }
             | Change::Member { .. } => {}
         }

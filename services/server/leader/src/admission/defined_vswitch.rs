@@ -6,8 +6,8 @@ use berth_domain::address::{AddressRange, Family, NetworkKind, Subnet, merge};
 use berth_domain::command::{Command, CreateVSwitch, Note, NoteVSwitch, SetVSwitch};
 use berth_domain::id::{NetworkName, Reason, TagKey, TagValue, VSwitchName, Zone};
 use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::row::{Provenance, Reservation, Tag, VSwitch};
-use berthd_replica::definition::{DefinedSubnet, Definition, FIELD, MANAGED_TAG};
+use berth_domain::row::{MANAGED_TAG, Provenance, Reservation, Tag, VSwitch};
+use berthd_replica::definition::{DefinedSubnet, Definition, FIELD};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated, proposal};
 use std::net::IpAddr;
@@ -138,6 +138,7 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
         exclusions: merge(ends.chain(row.exclusions()).collect()),
         cooling_ms: row.cooling_ms,
         lease: row.lease.is_on,
+        outside: None,
     })
 }
 
@@ -182,6 +183,7 @@ fn new_vswitch(
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }))
 }
 

@@ -173,7 +173,10 @@ pub(super) fn other_name(
 /// How many addresses one more node of the zone keeps warm, of the vSwitch that most pods there use.
 fn warm_target(ledger: &Ledger, zone: &Zone) -> u32 {
     let is_here = |row: &&Arc<VSwitch>| row.cloud.is_none() && row.zone == *zone;
-    let counts = { ledger.vswitches().filter(is_here) }.filter_map(|row| ledger.counts(row.id));
+    let here = || ledger.vswitches().filter(is_here);
+    let counts = here()
+        .filter(|row| !row.is_opt_in(here()))
+        .filter_map(|row| ledger.counts(row.id));
     let pods = |counts: &Counts| counts.families().map(|(_, family)| family.bound).max();
     // Of equals the oldest, as for pods.
     let home = counts.reduce(|best, next| {

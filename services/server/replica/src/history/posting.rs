@@ -90,6 +90,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             Change::Tombstone { .. }
             | Change::Request { .. }
             | Change::Identity { .. }
+            | Change::BgpPeer { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Cluster { .. }

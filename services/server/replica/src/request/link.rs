@@ -1,7 +1,7 @@
 //! The prefix length and gateway that a definition gives its pods. They may differ from the vSwitch's, which only supplies addresses.
 
 use super::{Allocate, Allocated};
-use crate::definition::{DefinedSubnet, Definition, is_managed};
+use crate::definition::{DefinedSubnet, Definition};
 use berth_domain::address::{Family, NetworkKind, Subnet, merge, without};
 use berth_domain::row::{Provenance, VSwitch};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ impl DefinedSubnet {
             *its
         } else if is_complete {
             own
-        } else if is_managed(row) {
+        } else if row.is_managed() {
             self.with_default_gateway()
         } else {
             Subnet {

@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 pub(crate) const BATCHES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Backlog {
     head: Head,
     /// The batches have every change after this revision.

@@ -1,11 +1,13 @@
 //! What the ledger's changes mean for nodes. Pure. It keeps no copy of the addresses: each change has its row before and after.
 
-use super::strays;
+use super::{settings, strays};
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{MemberId, NetworkName, NodeId, Revision, VSwitchId};
-use berth_domain::row::{AddressState, Allocation, Change, Node, VSwitch};
+use berth_domain::id::{BgpPeerName, MemberId, NetworkName, NodeId, Revision, VSwitchId};
+use berth_domain::row::{
+    AddressState, Allocation, Announce, BgpPeer, Change, Claim, ClaimState, Node, VSwitch,
+};
 use berth_proto::v1;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,12 +28,15 @@ pub struct Head {
 pub struct Location {
     pub node: u64,
     pub is_static: bool,
+    /// See [`Ledger::handover`].
+    pub handover: u32,
 }
 
 /// The newest value of everything that changed between two revisions.
 ///
 /// What changed and changed back stays in it: a node may resume from a revision in between, which another replica gave it.
-#[derive(Debug, Default)]
+/// It is not `Debug`, because it holds the peers' passwords.
+#[derive(Default)]
 pub struct Changes {
     pub subnets: Option<v1::PodSubnets>,
     /// None = removed.
@@ -44,7 +49,6 @@ pub struct Changes {
 pub struct Reload;
 
 /// Follows the ledger group by group.
-#[derive(Debug)]
 pub struct Tracker {
     head: Head,
     first_member: Option<MemberId>,
@@ -52,6 +56,7 @@ pub struct Tracker {
     /// The addresses that strays use.
     contested: BTreeSet<IpAddr>,
     stray_subnets: BTreeMap<IpNet, BTreeSet<NetworkName>>,
+    bgp_peers: BTreeMap<BgpPeerName, Arc<BgpPeer>>,
     subnets_changed: bool,
     changes: Changes,
 }
@@ -67,6 +72,17 @@ struct Routed {
 struct Statics {
     before: BTreeSet<IpAddr>,
     after: BTreeSet<IpAddr>,
+}
+
+impl Location {
+    /// Without a hand-over number.
+    pub fn new(node: NodeId, is_static: bool) -> Self {
+        Self {
+            node: node.0,
+            is_static,
+            handover: 0,
+        }
+    }
 }
 
 impl Changes {
@@ -91,6 +107,10 @@ impl Tracker {
                 .flat_map(|row| row.addresses.clone())
                 .collect(),
             stray_subnets: strays::subnets(ledger),
+            bgp_peers: ledger
+                .bgp_peers()
+                .map(|row| (row.name.clone(), Arc::clone(row)))
+                .collect(),
             subnets_changed: false,
             changes: Changes::default(),
         };
@@ -127,11 +147,20 @@ impl Tracker {
         let nodes = ledger.nodes().filter(|row| !row.zone.is_load_test());
         let nodes = nodes.map(|row| (row.id, Some(Arc::clone(row))));
         let strays = strays::routed(ledger).map(|(address, row)| {
-            let (node, is_static) = (row.node.0, row.claim().is_some());
-            (address, Location { node, is_static })
+            // Its agent may not know of the claim, and routers must not fall back to an earlier holder.
+            let is_announced = ledger
+                .claim_with(address)
+                .is_some_and(|claim| claim.handover != 0);
+            (
+                address,
+                Location::new(row.node, row.claim().is_some() || is_announced),
+            )
         });
         let mut locations: BTreeMap<_, _> = addresses.filter_map(located).collect();
         locations.extend(strays);
+        for (address, at) in locations.iter_mut().filter(|(_, at)| at.is_static) {
+            at.handover = ledger.handover(*address);
+        }
         Changes {
             subnets: Some(self.subnets()),
             nodes: nodes.collect(),
@@ -154,6 +183,16 @@ impl Tracker {
             for change in &group.changes {
                 self.note(change, &statics);
             }
+            for change in &group.changes {
+                if let Change::Claim {
+                    before,
+                    after: Some(after),
+                    ..
+                } = change
+                {
+                    self.note_handover(before.as_deref(), after);
+                }
+            }
         }
         Ok(())
     }
@@ -173,7 +212,15 @@ impl Tracker {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
             Change::Address { address, .. } => self.contested.contains(address),
             Change::VSwitch { .. } if !self.contested.is_empty() => true,
-            Change::Node { .. } | Change::VSwitch { .. } => self.head.is_partial,
+            // All its static addresses get or lose their numbers.
+            Change::VSwitch {
+                before: Some(before),
+                after: Some(after),
+                ..
+            } if uses_bgp(before) != uses_bgp(after) => true,
+            Change::Node { .. } | Change::VSwitch { .. } | Change::BgpPeer { .. } => {
+                self.head.is_partial
+            }
             // The origin changes.
             Change::Member { id, before, after } => {
                 let is_first = self.first_member.is_none_or(|first| *id <= first);
@@ -211,7 +258,32 @@ impl Tracker {
                 }
             }
             Change::VSwitch { id, after, .. } => self.set_vswitch(*id, after.as_ref()),
+            Change::BgpPeer { name, after, .. } => {
+                self.bgp_peers.remove(name);
+                self.bgp_peers
+                    .extend(after.clone().map(|row| (name.clone(), row)));
+                self.subnets_changed = true;
+            }
             _ => {}
+        }
+    }
+
+    /// Runs after the group's other changes, which do not know the number.
+    fn note_handover(&mut self, before: Option<&Claim>, after: &Claim) {
+        if let ClaimState::Bound { node, .. } = after.state
+            && before.map_or(0, |row| row.handover) != after.handover
+            && self
+                .routed
+                .get(&after.vswitch)
+                .is_some_and(|one| uses_bgp(&one.row))
+        {
+            let at = Location {
+                handover: after.handover,
+                ..Location::new(node, true)
+            };
+            self.changes
+                .locations
+                .extend(after.addresses.iter().map(|address| (*address, at)));
         }
     }
 
@@ -223,11 +295,9 @@ impl Tracker {
             && before.claim.is_some() != after.claim.is_some()
             && self.routed.contains_key(&after.vswitch)
         {
-            let (node, is_static) = (after.node.0, after.claim.is_some());
+            let at = Location::new(after.node, after.claim.is_some());
             for address in &after.addresses {
-                self.changes
-                    .locations
-                    .insert(*address, Location { node, is_static });
+                self.changes.locations.insert(*address, at);
             }
         }
     }
@@ -249,7 +319,7 @@ impl Tracker {
     fn set_vswitch(&mut self, id: VSwitchId, row: Option<&Arc<VSwitch>>) {
         let before = self.routed.remove(&id);
         let row = row.filter(|row| row.kind == NetworkKind::Routed && !row.zone.is_load_test());
-        let subnets = |row: &Arc<VSwitch>| (row.ipv4, row.ipv6);
+        let subnets = |row: &Arc<VSwitch>| (row.ipv4, row.ipv6, row.outside.clone());
         self.subnets_changed |= before.as_ref().map(|one| subnets(&one.row)) != row.map(subnets);
         if let Some(row) = row.cloned() {
             let allocations = before.map(|one| one.allocations).unwrap_or_default();
@@ -259,8 +329,10 @@ impl Tracker {
 
     fn subnets(&self) -> v1::PodSubnets {
         let mut all = self.stray_subnets.clone();
+        let mut rows = BTreeMap::new();
         for routed in self.routed.values() {
             for subnet in routed.row.subnets() {
+                rows.insert(subnet.cidr, &routed.row);
                 all.entry(subnet.cidr)
                     .or_default()
                     .extend(routed.allocations.keys().cloned());
@@ -269,9 +341,21 @@ impl Tracker {
         let subnets = all.iter().map(|(cidr, networks)| v1::PodSubnet {
             cidr: cidr.to_string(),
             networks: networks.iter().map(ToString::to_string).collect(),
+            outside: rows
+                .get(cidr)
+                .and_then(|row| settings::outside(&row.outside)),
+            vswitch: rows
+                .get(cidr)
+                .map(|row| row.name.to_string())
+                .unwrap_or_default(),
         });
         v1::PodSubnets {
             subnets: subnets.collect(),
+            bgp_peers: self
+                .bgp_peers
+                .values()
+                .map(|row| settings::bgp_peer_with_password(row))
+                .collect(),
         }
     }
 }
@@ -296,12 +380,17 @@ impl Statics {
 
 /// Warm and lent addresses count, so that a new pod's first packet is answered, also while no server does.
 fn location(state: Option<&AddressState>, is_static: bool) -> Location {
-    let (node, is_static) = match state {
-        Some(AddressState::Bound { node, .. }) => (node.0, is_static),
-        Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => (node.0, false),
-        _ => return Location::default(),
-    };
-    Location { node, is_static }
+    match state {
+        Some(AddressState::Bound { node, .. }) => Location::new(*node, is_static),
+        Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => {
+            Location::new(*node, false)
+        }
+        _ => Location::default(),
+    }
+}
+
+fn uses_bgp(row: &VSwitch) -> bool {
+    row.outside.announce == Announce::Bgp
 }
 
 /// A restore changes the cluster's id. A cluster that is wiped and set up again keeps it, but its members have new stores.

@@ -6,6 +6,7 @@ use super::backlog::{BATCHES_MAX, Backlog};
 use super::changes::{Changes, Head, Location, Reload, Tracker};
 use super::wire;
 use berth_domain::id::Revision;
+use berth_domain::row::Announce;
 use proptest::prelude::*;
 use std::net::{IpAddr, Ipv6Addr};
 use world::{Mirror, Step, World, decode};
@@ -68,14 +69,16 @@ fn step() -> impl Strategy<Value = Step> {
         1 => host.prop_map(Step::DeleteClaim),
         3 => Just(Step::Expire),
         1 => Just(Step::OtherVSwitch),
+        1 => Just(Step::Peer),
     ]
 }
 
 proptest! {
     /// Promise: a node that changes between replicas, which cut their batches differently, has the ledger's state at each revision.
     #[test]
-    fn snapshot_and_changes_give_the_ledger(steps in prop::collection::vec((step(), any::<[bool; 3]>()), 1..120)) {
+    fn snapshot_and_changes_give_the_ledger(steps in prop::collection::vec((step(), any::<[bool; 3]>()), 1..120), announce in 0..3_usize) {
         let mut world = World::new();
+        world.step(Step::Announce(Announce::ALL[announce]));
         let mut replicas = [Replica::new(&world), Replica::new(&world)];
         let mut mirror = snapshot(&world);
         for (step, [first, second, asks_second]) in steps {
@@ -183,6 +186,7 @@ fn a_large_snapshot_comes_in_chunks() {
             Location {
                 node,
                 is_static: true,
+                handover: u32::MAX - 2,
             },
         )
     };
@@ -199,4 +203,47 @@ fn a_large_snapshot_comes_in_chunks() {
     );
     mirror.apply(&messages);
     assert_eq!(mirror.state.locations.len(), 60_000);
+}
+
+/// Promise: settings and peers reach nodes as changes, and only the switch to BGP takes a snapshot.
+#[test]
+fn outside_settings_reach_the_nodes() {
+    let mut world = World::new();
+    let (mut replica, mut mirror) = (Replica::new(&world), snapshot(&world));
+    assert!(replica.step(&mut world, Step::Announce(Announce::Link)));
+    assert!(replica.step(&mut world, Step::Peer));
+    replica.update(&mut mirror);
+    assert_eq!(mirror.state.announced["pods"], "link");
+    assert_eq!(mirror.state.passwords, ["secret"]);
+    let row = world.ledger.bgp_peers().next().expect("there");
+    assert_eq!(super::bgp_peer(row).password, "");
+    let groups = world.step(Step::Announce(Announce::Bgp));
+    assert_eq!(replica.tracker.follow(&groups[0]), Err(Reload));
+}
+
+/// Promise: a static pod that moved after the backup keeps a winning number, in partial snapshots and after them.
+#[test]
+fn a_restore_lowers_no_handover_number() {
+    let mut world = World::new();
+    let number = |world: &World| snapshot(world).state.handovers[&world::addresses(1)[0]];
+    for step in [
+        Step::Announce(Announce::Bgp),
+        Step::Claim(1),
+        Step::Bind(0, 1),
+    ] {
+        world.step(step);
+    }
+    let (backup, first) = (world.ledger.clone(), number(&world));
+    world.step(Step::Release(1));
+    world.step(Step::Bind(1, 1));
+    let (report, moved) = (world.report(1), number(&world));
+    world.ledger = backup;
+    world.step(Step::Restore);
+    world.apply(report);
+    assert!(snapshot(&world).is_partial);
+    let stray = number(&world);
+    world.step(Step::Confirm(0));
+    let numbers = [first, moved, stray, number(&world)];
+    assert!(numbers.is_sorted_by(|one, next| one < next), "{numbers:?}");
+    assert_eq!(snapshot(&world).state, world.expected());
 }

@@ -13,7 +13,6 @@ const NODES_MAX: usize = 2_000;
 const ADDRESSES_MAX: usize = 16_384;
 
 /// The changes up to one revision.
-#[derive(Debug)]
 pub struct Batch {
     /// None is `synced`, for a watcher that gets further batches at once. Never empty.
     pub messages: Vec<Bytes>,
@@ -128,6 +127,7 @@ fn locations(addresses: &[(Location, IpAddr)]) -> Vec<v1::AddressLocations> {
         .map(|(at, (ipv4, ipv6))| v1::AddressLocations {
             node: at.node,
             is_static: at.is_static,
+            handover: at.handover,
             ipv4: ipv4.into(),
             ipv6: ipv6.into(),
         });

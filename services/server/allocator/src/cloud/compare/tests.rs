@@ -116,6 +116,7 @@ fn vswitch() -> CreateVSwitch {
         kind: NetworkKind::Vpc,
         cloud: None,
         lease: false,
+        outside: Default::default(),
     }
 }
 

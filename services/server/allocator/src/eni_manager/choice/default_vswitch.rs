@@ -35,11 +35,12 @@ pub(super) fn of_network(
         Err(_) if must_know => return Err(which_subnet(add, &[]).into()),
         found => found?,
     };
+    let plugin = add.request.plugin.as_ref();
+    found.retain(|row| !is_opt_in(row, node, world.view) || is_tied_to(add, row, world.view));
     // An ENI brings its own subnet, and the pool says which.
     if node.pool.is_some() || found.len() == 1 {
         return Ok(found);
     }
-    let plugin = add.request.plugin.as_ref();
     // The pods of this name may be those of another definition, on another link.
     let is_new = || {
         must_know
@@ -66,6 +67,19 @@ pub(super) fn of_network(
         found.truncate(1);
     }
     Ok(found)
+}
+
+/// See [`VSwitch::is_opt_in`]. It never holds for all vSwitches of a zone.
+pub(in crate::eni_manager) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
+    row.is_opt_in(view.vswitches().filter(|other| node.is_in_zone_of(other)))
+}
+
+/// A bridge or a secondary network stays in its subnet when that is announced.
+fn is_tied_to(add: &Add, row: &Arc<VSwitch>, view: &LedgerView) -> bool {
+    of_bridge(add.request.plugin.as_ref(), std::slice::from_ref(row)).is_some()
+        || !add.key.is_of_cluster_network()
+            && (row.name.as_str() == add.key.network.as_str()
+                || view.uses().of_network(&add.key).keys().eq([&row.id]))
 }
 
 fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
@@ -106,6 +120,7 @@ pub(in crate::eni_manager) fn of_node(
     view: &LedgerView,
 ) -> Option<Arc<VSwitch>> {
     let mut found = of_zone(node, view).ok()?;
+    found.retain(|row| !is_opt_in(row, node, view));
     let here = allocations.uses().of_all();
     let stays = |row: &Arc<VSwitch>| {
         Some(row.id) == stocked && (here.is_empty() || here.contains_key(&row.id))

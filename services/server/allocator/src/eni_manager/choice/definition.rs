@@ -10,7 +10,7 @@ use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node, Provenance, VSwitch};
 use berth_domain::version::AUDIT;
-use berthd_replica::definition::{Definition, FIELD, SUBNET, described, is_managed};
+use berthd_replica::definition::{Definition, FIELD, SUBNET, described};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
@@ -136,7 +136,7 @@ fn check_size(
     };
     let may_differ = may_differ(add, row, world) && (definition.is_minimal || !exceptions.subnet);
     // The vSwitch may have grown for another definition that shares it.
-    let is_shared = is_managed(row) && has_own_link(&add.request, row) && !exceptions.subnet;
+    let is_shared = row.is_managed() && has_own_link(&add.request, row) && !exceptions.subnet;
     match definition.is_within(row) {
         true if may_differ || is_shared && has_grown_from(definition, row) => Ok(()),
         false if may_differ && definition.may_grow(row) => Err(missing(definition)),

@@ -1,7 +1,7 @@
 //! Decides for a pod that the facts do not name. If its annotations suffice, the ADD goes on; otherwise it waits for facts, with
 //! the reason. A node's agent follows the same rule while no leader answers (`berth_domain::lending`).
 
-use super::{CLAIM_ANNOTATION, Known, STATIC_ANNOTATION, of_zone, requirements};
+use super::{CLAIM_ANNOTATION, Known, STATIC_ANNOTATION, default_vswitch, of_zone, requirements};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::release_policy;
@@ -101,7 +101,8 @@ fn check_rules(
     if add.key.cluster.is_load_test() {
         return Ok(());
     }
-    let vswitches = of_zone(node, world.view).unwrap_or_default();
+    let mut vswitches = of_zone(node, world.view).unwrap_or_default();
+    vswitches.retain(|row| !default_vswitch::is_opt_in(row, node, world.view));
     let vswitches: BTreeSet<VSwitchId> = vswitches.iter().map(|row| row.id).collect();
     let mut own = [STATIC_ANNOTATION, CLAIM_ANNOTATION].iter();
     let is_static =

@@ -1,7 +1,7 @@
 //! Lends addresses to the node's agent ahead of an outage. Until one comes, the agent's ordinary ADDs use them.
 
 use super::{Effect, EniManagerState, Tag, World, chosen};
-use crate::eni_manager::choice::{Choice, Found, Plan};
+use crate::eni_manager::choice::{Choice, Found, Plan, default_vswitch};
 use crate::eni_manager::work::Add;
 use crate::sessions::Lent;
 use berth_domain::choose::{Barred, Families};
@@ -75,7 +75,8 @@ impl EniManagerState {
             let is_dry = world.free.get(&vswitch.id) == Some(&0);
             let is_wanted = world.sessions.is_recalled(&self.node.name, vswitch.id);
             // An agent does not check namespaces.
-            let is_for_all = vswitch.namespaces().is_empty();
+            let is_for_all = vswitch.namespaces().is_empty()
+                && !default_vswitch::is_opt_in(vswitch, &self.node, world.view);
             is_for_all
                 && !is_dry
                 && !is_wanted

@@ -186,6 +186,7 @@ fn the_end_of_a_session_is_waited_for() {
         exclusions: Vec::new(),
         cooling_ms: 0,
         lease: true,
+        outside: None,
     };
     assert!(play.apply(Command::SetVSwitch(lease)).result.is_ok());
     create(&mut play, "db-0", "10.0.0.50");

@@ -1,8 +1,10 @@
 //! Which vSwitch serves a network that names none.
 
 use super::world::*;
-use berth_domain::command::{Command, DeleteVSwitch, RegisterNode};
+use berth_domain::command::{Command, DeleteVSwitch, RegisterNode, SetClusterVersion, SetVSwitch};
 use berth_domain::id::*;
+use berth_domain::row::{Announce, Outside};
+use berth_domain::version::AUDIT;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, MainPlugin};
 use berthd_replica::samples::{add, create_vswitch, ip};
@@ -16,6 +18,14 @@ fn bridged(container: &str, own: &[&str]) -> Allocate {
         addresses: own.iter().map(|text| ip(text)).collect(),
     });
     request
+}
+
+fn full() -> Failure {
+    Failure::Exhausted {
+        vswitch: VSwitchName::new("a").expect("a name"),
+        pool: None,
+        counts: "none".into(),
+    }
 }
 
 fn of(play: &Play, name: &str) -> VSwitchId {
@@ -49,11 +59,6 @@ fn a_bridge_keeps_its_subnet() {
 /// Promise: a full vSwitch is followed by another one only where the plugin can route it; else the network is told how to get one.
 #[test]
 fn only_routed_networks_grow_into_the_next() {
-    let full = || Failure::Exhausted {
-        vswitch: VSwitchName::new("a").expect("a name"),
-        pool: None,
-        counts: "none".into(),
-    };
     let mut play = Play::new();
     let mut waiting = play.add(bridged("c1", &["10.0.0.1"]));
     let asks = play.asks();
@@ -145,4 +150,43 @@ fn warm_addresses_drain() {
     play.wake();
     assert_eq!(play.settle(), ["reclaim"]);
     assert_eq!(idle(&play, a), 0);
+}
+
+fn announce(play: &mut Play, id: VSwitchId) {
+    let row = play.ledger.vswitch(id).expect("there").clone();
+    play.apply(Command::SetVSwitch(SetVSwitch {
+        name: row.name.clone(),
+        ipv4: row.ipv4,
+        ipv6: row.ipv6,
+        exclusions: Vec::new(),
+        cooling_ms: row.cooling_ms,
+        lease: false,
+        outside: Some(Outside {
+            announce: Announce::Link,
+            ..Outside::default()
+        }),
+    }));
+}
+
+/// Promise: other pods follow neither a pod into an announced range, nor overflow into it, also if their own vSwitch is announced.
+/// `pods_show_what_a_network_uses` is the control.
+#[test]
+fn an_announced_range_is_only_for_pods_that_name_it() {
+    for is_default_announced in [false, true] {
+        let mut play = Play::new();
+        play.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
+        let (a, b) = (of(&play, "a"), of(&play, "b"));
+        announce(&mut play, b);
+        if is_default_announced {
+            announce(&mut play, a);
+        }
+        let mut named = add("c1", "n1");
+        named.vswitch = VSwitchName::new("b").ok();
+        assert_eq!(served(&mut play, named, "10.0.1.2"), b);
+        let mut waiting = play.add(add("c2", "n1"));
+        let asks = play.asks();
+        assert_eq!(asks[0].1, a);
+        play.refuse(asks[0].0, full());
+        assert!(told(&mut waiting).expect("told").is_err());
+    }
 }

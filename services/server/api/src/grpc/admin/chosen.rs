@@ -9,7 +9,6 @@ use berth_domain::choose::free_sets;
 use berth_domain::command::Command;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
-use berthd_replica::definition::is_managed;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -48,7 +47,7 @@ impl AdminService {
 
 /// The ranges of the definitions that the vSwitch was made for; empty = no limit. Its other addresses may be those of a LAN's hosts.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
-    let networks = vswitch.networks().iter().filter(|_| is_managed(vswitch));
+    let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
     merge(networks.flat_map(|one| one.ranges.clone()).collect())
 }
 

@@ -211,6 +211,7 @@ fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
             said => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
         },
         lease: decode::lease(&request.fencing)?,
+        outside: None,
     })
 }
 
@@ -274,5 +275,6 @@ pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwit
         kind,
         cloud: optional_name("cloud_id", &request.cloud_id, CloudVSwitchId::new)?,
         lease: decode::lease(&request.fencing)?,
+        outside: Default::default(),
     })
 }

@@ -39,6 +39,7 @@ fn what_was_set_is_shown() {
         exclusions: Vec::new(),
         cooling_ms: row.cooling_ms,
         lease: row.lease.is_on,
+        outside: None,
     };
     let range = |first, last| AddressRange {
         first: ip(first),

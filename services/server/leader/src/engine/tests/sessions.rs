@@ -63,6 +63,7 @@ async fn with_a_static_pod(backend: &Backend, lease: bool) -> Opened {
         exclusions: Vec::new(),
         cooling_ms: 0,
         lease,
+        outside: None,
     };
     done(backend, proposal(Command::SetVSwitch(set))).await;
     let create = CreateClaim {

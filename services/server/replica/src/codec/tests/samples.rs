@@ -4,6 +4,7 @@ mod claims;
 mod identities;
 mod jobs;
 mod notes;
+mod outside;
 mod pod_networkings;
 mod pools;
 mod recovery;
@@ -151,6 +152,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                         kind,
                         cloud,
                         lease: cooling_ms % 2 == 0,
+                        outside: outside::settings(cooling_ms),
                     }),
                     false => Command::SetVSwitch(SetVSwitch {
                         name,
@@ -159,12 +161,14 @@ pub fn command() -> impl Strategy<Value = Command> {
                         exclusions,
                         cooling_ms,
                         lease: cooling_ms % 2 == 0,
+                        outside: (cooling_ms % 7 > 1).then(|| outside::settings(cooling_ms)),
                     }),
                 }
             }
         ),
         notes::command(),
         identities::command(),
+        outside::command(),
         vswitch_name().prop_map(|name| Command::DeleteVSwitch(DeleteVSwitch { name })),
         node(0).prop_map(|row| {
             Command::RegisterNode(RegisterNode {
@@ -490,6 +494,7 @@ fn claim() -> impl Strategy<Value = Claim> {
                 security_groups,
                 migration,
                 last_use: last_use(numbers[1]),
+                handover: numbers[1] as u32 % 3,
             },
         )
 }
@@ -508,6 +513,7 @@ fn vswitch() -> impl Strategy<Value = VSwitch> {
             (excluded, (kind, lease), cloud),
         )| VSwitch {
             notes,
+            outside: outside::settings(id),
             id: VSwitchId(id),
             name,
             zone,
@@ -689,6 +695,7 @@ pub fn change() -> impl Strategy<Value = Change> {
             }
         ),
         identities::change(),
+        outside::change(),
         notes::change(),
         (side(recovery()), side(recovery()))
             .prop_map(|(before, after)| Change::Recovery { before, after }),

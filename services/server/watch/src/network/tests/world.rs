@@ -6,8 +6,11 @@ use berth_domain::apply::JUMP_MIN;
 use berth_domain::command::*;
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
-use berth_domain::row::{AddressState, NodeEndpoint, Policy, RecoveryKind};
-use berth_domain::version::OVERLAY;
+use berth_domain::row::{
+    AddressState, Announce, BgpPeer, NodeEndpoint, Outside, Password, Policy, RecoveryKind,
+    ReportedBind,
+};
+use berth_domain::version::AUDIT;
 use berth_proto::v1;
 use berthd_replica::samples;
 use bytes::Bytes;
@@ -31,6 +34,9 @@ pub enum Step {
     Expire,
     /// Creates a second routed vSwitch, or deletes it.
     OtherVSwitch,
+    Announce(Announce),
+    /// Creates a BGP peer, or deletes it.
+    Peer,
     Restore,
     Confirm(u8),
 }
@@ -40,6 +46,11 @@ pub struct State {
     subnets: BTreeMap<String, BTreeSet<String>>,
     nodes: BTreeMap<u64, (String, Option<v1::NodeEndpoint>)>,
     pub locations: BTreeMap<IpAddr, (u64, bool)>,
+    /// Those above 0.
+    pub handovers: BTreeMap<IpAddr, u32>,
+    /// By vSwitch.
+    pub announced: BTreeMap<String, String>,
+    pub passwords: Vec<String>,
 }
 
 /// What a node makes of the stream, as network.proto describes it.
@@ -95,9 +106,7 @@ impl World {
             vswitch: VSwitchId(0),
             now_ms: 0,
         };
-        world.apply(Command::SetClusterVersion(SetClusterVersion {
-            to: OVERLAY,
-        }));
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
         let cidr = "fd00::/64".parse().expect("a CIDR");
         let ipv6 = Some(Subnet {
             cidr,
@@ -126,11 +135,11 @@ impl World {
             .map_or(NodeId(1 << 30), |row| row.id)
     }
 
-    fn apply(&mut self, command: Command) -> Vec<EventGroup> {
+    pub fn apply(&mut self, command: Command) -> Vec<EventGroup> {
         self.now_ms += 3_000;
         let header = Header {
             ledger_time_ms: self.now_ms,
-            wall_time_ms: self.now_ms,
+            wall_time_ms: 1_800_000_000_000 + self.now_ms,
         };
         let proposal = Proposal {
             reason: Reason::new("a test").expect("a text"),
@@ -205,6 +214,8 @@ impl World {
             }),
             Step::Expire => Command::Expire(Expire { limit: 100 }),
             Step::OtherVSwitch => self.other_vswitch(),
+            Step::Announce(announce) => self.announce(announce),
+            Step::Peer => self.peer(),
             Step::Restore => Command::Recover(Recover {
                 cluster: ClusterId::new("second").expect("a name"),
                 kind: RecoveryKind::Restored,
@@ -216,6 +227,53 @@ impl World {
                 word: Word::Admin,
                 live: Vec::new(),
             }),
+        })
+    }
+
+    fn announce(&self, announce: Announce) -> Command {
+        let row = self.ledger.vswitch(self.vswitch).expect("there");
+        Command::SetVSwitch(SetVSwitch {
+            name: row.name.clone(),
+            ipv4: row.ipv4,
+            ipv6: row.ipv6,
+            exclusions: Vec::new(),
+            cooling_ms: row.cooling_ms,
+            lease: false,
+            outside: Some(Outside {
+                announce,
+                ..Outside::default()
+            }),
+        })
+    }
+
+    fn peer(&self) -> Command {
+        let name = BgpPeerName::new("tor").expect("a name");
+        if self.ledger.bgp_peer(&name).is_some() {
+            return Command::DeleteBgpPeer(DeleteBgpPeer { name });
+        }
+        let mut peer = BgpPeer::new(name, 64_512, 64_513, [192, 0, 2, 254].into());
+        peer.password = Password::new("secret").ok();
+        Command::SetBgpPeer(SetBgpPeer {
+            peer: peer.into(),
+            keep_password: false,
+        })
+    }
+
+    /// What the node of this static pod would report after a restore.
+    pub fn report(&self, host: u8) -> Command {
+        let row = self.ledger.holder(addresses(host)[0]).expect("bound");
+        let mut live = Live::from(&**row);
+        live.bind = Some(ReportedBind {
+            generation: row.generation,
+            claim: Some(claim_name(host)),
+            policy: Policy::Never,
+            is_standby: false,
+            subnets: Vec::new(),
+        });
+        Command::ConfirmNode(ConfirmNode {
+            node: row.node,
+            word: Word::Report,
+            live: vec![live],
         })
     }
 
@@ -266,11 +324,17 @@ impl World {
     pub fn expected(&self) -> State {
         let (ledger, mut state) = (&self.ledger, State::default());
         for row in ledger.vswitches().filter(|row| row.name.as_str() != "vpc") {
+            if row.outside.is_set() {
+                state
+                    .announced
+                    .insert(row.name.to_string(), row.outside.announce.name().into());
+            }
             state.subnets.extend(
                 row.subnets()
                     .map(|one| (one.cidr.to_string(), BTreeSet::new())),
             );
         }
+        state.passwords = ledger.bgp_peers().map(|_| "secret".into()).collect();
         for node in ledger.nodes() {
             let endpoint = node.endpoint.as_ref().map(crate::network::endpoint);
             state
@@ -281,6 +345,15 @@ impl World {
                 state
                     .locations
                     .extend(row.addresses.iter().map(|one| (*one, at)));
+                if let Some(claim) = row
+                    .claim
+                    .and_then(|id| ledger.claim(id))
+                    .filter(|claim| claim.handover != 0)
+                {
+                    state
+                        .handovers
+                        .extend(row.addresses.iter().map(|one| (*one, claim.handover)));
+                }
                 for cidr in ["10.0.0.0/24", "fd00::/64"] {
                     state
                         .subnets
@@ -320,6 +393,10 @@ impl State {
             *self = Self::default();
         }
         if let Some(all) = update.subnets {
+            self.passwords = all.bgp_peers.into_iter().map(|one| one.password).collect();
+            let announced =
+                |one: &v1::PodSubnet| Some((one.vswitch.clone(), one.outside.clone()?.announce));
+            self.announced = all.subnets.iter().filter_map(announced).collect();
             let subnets = all.subnets.into_iter();
             self.subnets = subnets
                 .map(|one| (one.cidr, one.networks.into_iter().collect()))
@@ -342,6 +419,10 @@ impl State {
                 .iter()
                 .map(|one| IpAddr::from(*one));
             for address in ipv4.chain(ipv6) {
+                match at.handover {
+                    0 => self.handovers.remove(&address),
+                    number => self.handovers.insert(address, number),
+                };
                 match at.node {
                     0 => self.locations.remove(&address),
                     node => self.locations.insert(address, (node, at.is_static)),

@@ -51,6 +51,7 @@ pub(super) fn masked(
             true => decode::lease(&request.fencing)?,
             false => row.lease.is_on,
         },
+        outside: None,
     })
 }
 
@@ -139,6 +140,7 @@ mod tests {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: Lease::default(),
+            outside: Default::default(),
         };
         let by_rule = row.subnets().flat_map(|one| one.excluded_by_rule(row.kind));
         let own = decode::ranges("exclusions", &["10.0.0.10-10.0.0.20".into()]).expect("a range");

@@ -1,0 +1,102 @@
+//! Checks a vSwitch's settings for masquerading and announcing.
+
+use super::{Context, invalid};
+use crate::address::NetworkKind;
+use crate::outcome::Refusal;
+use crate::row::{Announce, Outside, VSwitch};
+use std::net::IpAddr;
+
+/// Each is a rule on every node.
+const EXEMPT_MAX: usize = 64;
+const EXEMPT: &str = "outside.masquerade_exempt";
+const ANNOUNCE: &str = "outside.announce";
+
+/// The settings as a row has them.
+pub(super) fn checked(outside: &Outside, kind: NetworkKind) -> Result<Outside, Refusal> {
+    if kind == NetworkKind::Vpc && outside.is_set() {
+        return Err(in_a_vpc(outside));
+    }
+    if outside.interface.is_some() && outside.announce != Announce::Link {
+        return Err(invalid(
+            "outside.interface",
+            "is only for announcements on the link; set announce to link, or remove the interface",
+        ));
+    }
+    if let Some(cidr) = outside.exempt.iter().find(|cidr| cidr.trunc() != **cidr) {
+        return Err(invalid(
+            EXEMPT,
+            format!("{cidr} has host bits set; use {}", cidr.trunc()),
+        ));
+    }
+    let mut outside = outside.clone();
+    outside.exempt.sort();
+    outside.exempt.dedup();
+    match outside.exempt.len() {
+        0..=EXEMPT_MAX => Ok(outside),
+        count => Err(invalid(
+            EXEMPT,
+            format!("has {count} CIDRs, but at most {EXEMPT_MAX} are allowed; combine some"),
+        )),
+    }
+}
+
+fn in_a_vpc(outside: &Outside) -> Refusal {
+    let field = match outside {
+        _ if outside.is_announced() => ANNOUNCE,
+        _ if outside.masquerade.is_some() => "outside.masquerade",
+        _ if outside.interface.is_some() => "outside.interface",
+        _ => EXEMPT,
+    };
+    invalid(
+        field,
+        "is only for routed vSwitches: a VPC routes each pod's own address by itself; leave this setting out",
+    )
+}
+
+/// Whether nodes would announce this address if a pod got it.
+pub(super) fn may_announce(row: &VSwitch, address: IpAddr) -> bool {
+    row.outside.is_announced() && row.contains(address) && !row.excludes(address)
+}
+
+/// Refuses a change that opens a node's or a router's address to announcements.
+///
+/// A node that joins later blocks no other change. The audit withholds its address.
+pub(super) fn check_hosts(
+    context: &Context,
+    before: Option<&VSwitch>,
+    after: &VSwitch,
+) -> Result<(), Refusal> {
+    if !after.outside.is_announced() {
+        return Ok(());
+    }
+    let nodes = context.ledger.nodes().flat_map(|node| {
+        let addresses = node
+            .endpoint
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses);
+        addresses.map(|address| (*address, "node", node.name.as_str()))
+    });
+    let peers = context
+        .ledger
+        .bgp_peers()
+        .map(|peer| (peer.peer_address, "BGP peer", peer.name.as_str()));
+    let is_opened = |address| {
+        may_announce(after, address) && !before.is_some_and(|row| may_announce(row, address))
+    };
+    let mut hosts = nodes.chain(peers).filter(|host| is_opened(host.0));
+    let Some((address, what, name)) = hosts.next() else {
+        return Ok(());
+    };
+    let others = match hosts.count() {
+        0 => String::new(),
+        count => format!(", and {count} more of nodes or BGP peers"),
+    };
+    let reason = format!(
+        "vSwitch {} contains {address}, the address of {what} {name}{others}; exclude such addresses, or choose a range that no host uses",
+        after.name
+    );
+    Err(invalid(ANNOUNCE, reason))
+}
+
+#[cfg(test)]
+mod tests;
