@@ -71,8 +71,8 @@ pub fn of_node(ledger: &Ledger, id: NodeId) -> Vec<LentSet> {
     sets
 }
 
-/// Nothing is free for others in the vSwitch, the node's pool has done with it or the ENI, or it is limited to namespaces or to
-/// pods that name it, which an agent does not check.
+/// Nothing is free for others in the vSwitch, the node's pool has done with it or the ENI, it is no longer kept warm, or it is
+/// limited to namespaces, which an agent does not check.
 fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId>) -> bool {
     let counts = ledger.counts(vswitch.id).unwrap_or_default();
     let is_dry = counts.families().any(|(_, family)| family.free == 0);
@@ -81,8 +81,8 @@ fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId
         !pool.takes_from(vswitch.id) || eni.is_some_and(|eni| pool.blocked.contains(eni))
     });
     let is_released = eni.is_some() && ledger.cluster_row().is_released;
-    let is_opt_in = vswitch.is_opt_in(ledger.vswitches().filter(|row| node.is_in_zone_of(row)));
-    is_dry || is_closed || is_released || is_opt_in || !vswitch.namespaces().is_empty()
+    let is_warm = vswitch.is_kept_warm(ledger.vswitches().filter(|row| node.is_in_zone_of(row)));
+    is_dry || is_closed || is_released || !is_warm || !vswitch.namespaces().is_empty()
 }
 
 #[cfg(test)]

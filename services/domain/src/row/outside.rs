@@ -91,6 +91,12 @@ impl Outside {
 }
 
 impl VSwitch {
+    /// Whether nodes keep its addresses warm. They route a warm address before anybody has probed it, which would cut off a host
+    /// on the link that has it.
+    pub fn is_kept_warm<'a>(&self, zone: impl IntoIterator<Item = &'a Arc<Self>>) -> bool {
+        self.outside.announce != Announce::Link && !self.is_opt_in(zone)
+    }
+
     /// Whether only pods that name it get its addresses. `zone` has all vSwitches that the node can use, this one included.
     ///
     /// That holds for every announced vSwitch but the pod network itself. No row says which one that is, so size and age decide.

@@ -142,7 +142,7 @@ fn announced_ranges_are_opt_in() {
         (Announce::None, "10.1.0.0/16", Announce::Bgp, [false, true]),
         (Announce::Bgp, "10.1.0.0/24", Announce::Link, [false, true]),
         (Announce::Bgp, "10.1.0.0/25", Announce::None, [false, false]),
-        (Announce::Link, "10.1.0.0/24", Announce::None, [true, false]),
+        (Announce::Bgp, "10.1.0.0/24", Announce::None, [true, false]),
         (Announce::Link, "10.1.0.0/16", Announce::Bgp, [true, false]),
     ] {
         let mut world = World::new();
@@ -152,7 +152,7 @@ fn announced_ranges_are_opt_in() {
         world.announce(own);
         let is_recalled =
             |world: &World| lending::of_node(&world.ledger, world.nodes[0])[0].is_wanted_back;
-        assert!(!is_recalled(&world), "the zone has no other");
+        assert_eq!(is_recalled(&world), own == Announce::Link);
         world.vswitch(CreateVSwitch {
             ipv4: subnet(cidr, None),
             ..office(announced(other))

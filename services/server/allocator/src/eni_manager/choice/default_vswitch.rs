@@ -70,8 +70,13 @@ pub(super) fn of_network(
 }
 
 /// See [`VSwitch::is_opt_in`]. It never holds for all vSwitches of a zone.
-pub(in crate::eni_manager) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
+pub(super) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
     row.is_opt_in(view.vswitches().filter(|other| node.is_in_zone_of(other)))
+}
+
+/// See [`VSwitch::is_kept_warm`].
+pub(in crate::eni_manager) fn is_kept_warm(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
+    row.is_kept_warm(view.vswitches().filter(|other| node.is_in_zone_of(other)))
 }
 
 /// A bridge or a secondary network stays in its subnet when that is announced.
@@ -128,7 +133,7 @@ pub(in crate::eni_manager) fn of_node(
     let place = { found.iter().position(stays) }
         .or_else(|| most(&here, &found))
         .or_else(|| spread(&view.uses().of_all(), node, &found));
-    Some(found.swap_remove(place.unwrap_or(0)))
+    Some(found.swap_remove(place.unwrap_or(0))).filter(|row| is_kept_warm(row, node, view))
 }
 
 /// A bridge that is a gateway has its subnet, and no other.

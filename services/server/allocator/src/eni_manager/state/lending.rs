@@ -76,7 +76,7 @@ impl EniManagerState {
             let is_wanted = world.sessions.is_recalled(&self.node.name, vswitch.id);
             // An agent does not check namespaces.
             let is_for_all = vswitch.namespaces().is_empty()
-                && !default_vswitch::is_opt_in(vswitch, &self.node, world.view);
+                && default_vswitch::is_kept_warm(vswitch, &self.node, world.view);
             is_for_all
                 && !is_dry
                 && !is_wanted
