@@ -9,6 +9,7 @@ pub mod node;
 pub mod office;
 pub mod overlay;
 pub mod packets;
+pub mod router;
 pub mod services;
 pub mod speed;
 

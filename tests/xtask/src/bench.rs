@@ -16,6 +16,7 @@ mod machine;
 mod memory;
 mod moves;
 mod network;
+mod outside;
 mod page;
 mod paths;
 mod policy;
@@ -111,6 +112,7 @@ struct Reports {
     policy: Option<Value>,
     services: Option<Value>,
     memory: Option<Value>,
+    outside: Option<Value>,
     history: Option<Value>,
     network: Option<Value>,
 }
@@ -204,6 +206,7 @@ impl Bench<'_> {
                     reports.services = Some(self.drill("services", services::SECONDS)?)
                 }
                 Part::Memory => reports.memory = Some(self.drill("memory", memory::SECONDS)?),
+                Part::Outside => reports.outside = Some(self.drill("outside", outside::SECONDS)?),
                 Part::History => self.history(&mut reports)?,
                 Part::Network => self.network(&mut reports)?,
                 Part::Moves => self.moves(&mut reports)?,
@@ -390,6 +393,7 @@ fn tell(
         "policy": reports.policy,
         "services": reports.services,
         "memory": reports.memory,
+        "outside": reports.outside,
         "history": reports.history,
         "network": reports.network,
     });

@@ -44,6 +44,12 @@ enum Drill {
     Memory,
     /// 5,000 Services at the socket against nftables and iptables: a new connection, a changed endpoint, memory
     Services,
+    /// An announced address, seen from behind a router: moves, the agent's restarts, and a peer that sends a million routes
+    Outside {
+        /// So many on the link, and with each of BIRD and FRR
+        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
+        moves: u16,
+    },
     /// 30 and 210 pods at once on a node without ENIs
     Cold,
     /// A pod on each kind of ENI, and a static pod that moves
@@ -91,6 +97,7 @@ fn main() -> ExitCode {
             true
         }
         Drill::Services => report(json, Some(speed::services::measure())),
+        Drill::Outside { moves } => report(json, speed::outside::measure(moves.into())),
         Drill::Cold => report(json, Some(speed::cold::measure())),
         Drill::CloudDemo => cloud_demo(),
         Drill::Moves { times, way } => moves(&way, times, json),

@@ -109,7 +109,22 @@ fn passes(sender: &UdpSocket, receiver: &UdpSocket) -> bool {
 
 /// How many datagrams are lost between two hosts during `work`. One goes each way every two milliseconds.
 pub fn lost_during(one: &Namespace, other: &Namespace, work: impl FnOnce() + Send) -> u32 {
-    let [one, other] = [one, other].map(|host| datagrams(host, super::addresses(host)[0]));
+    lost_in_family(0, [one, other], work)
+}
+
+/// The same over IPv4 and IPv6 at once.
+pub fn lost_in_both_families(
+    one: &Namespace,
+    other: &Namespace,
+    work: impl FnOnce() + Send,
+) -> u32 {
+    let mut ipv6 = 0;
+    let ipv4 = lost_during(one, other, || ipv6 = lost_in_family(1, [one, other], work));
+    ipv4 + ipv6
+}
+
+fn lost_in_family(family: usize, hosts: [&Namespace; 2], work: impl FnOnce() + Send) -> u32 {
+    let [one, other] = hosts.map(|host| datagrams(host, super::addresses(host)[family]));
     let has_begun = AtomicBool::new(false);
     thread::scope(|scope| {
         let working = scope.spawn(|| {

@@ -4,6 +4,7 @@ pub mod cold;
 pub mod fast_path;
 pub mod full_node;
 pub mod memory;
+pub mod outside;
 pub mod overlay;
 pub mod policy;
 pub mod services;

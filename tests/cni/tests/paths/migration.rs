@@ -20,9 +20,9 @@ use berth_testkit::namespace::Namespace;
 use serde_json::Value;
 
 const PODS: [&str; 2] = ["virt-launcher-db-source", "virt-launcher-db-target"];
-const GATEWAY: &str = "169.254.1.1";
+pub const GATEWAY: &str = "169.254.1.1";
 
-fn object(kind: &str) -> WorkloadFact {
+pub fn object(kind: &str) -> WorkloadFact {
     WorkloadFact {
         namespace: NAMESPACE.into(),
         name: format!("{kind}/db"),
@@ -31,7 +31,7 @@ fn object(kind: &str) -> WorkloadFact {
 }
 
 /// `state`: whether the guest has arrived, and whether the migration has failed.
-fn instance(state: Option<(bool, bool)>) -> Report {
+pub fn instance(state: Option<(bool, bool)>) -> Report {
     let migration = state.map(|(arrived, failed)| VmMigrationState {
         source_pod: PODS[0].into(),
         target_pod: PODS[1].into(),
@@ -50,7 +50,7 @@ fn instance(state: Option<(bool, bool)>) -> Report {
 }
 
 /// Starts the pod with this number on the node with it, and gives its interface to a bridge. Returns its MAC too.
-fn launch(world: &World, kubernetes: &Kubernetes, at: usize) -> (Running, String) {
+pub fn launch(world: &World, kubernetes: &Kubernetes, at: usize) -> (Running, String) {
     let Report::Pod(pod) = kubernetes::pod(at, PODS[at], &[]) else {
         unreachable!("it is a pod");
     };
@@ -76,7 +76,7 @@ fn launch(world: &World, kubernetes: &Kubernetes, at: usize) -> (Running, String
     (running, mac)
 }
 
-fn plug(from: &Namespace, to: &Namespace) {
+pub fn plug(from: &Namespace, to: &Namespace) {
     ip(from, &format!("link set tap0 netns {}", to.name()));
     ip(to, "link set tap0 master k6t up");
 }

@@ -132,6 +132,7 @@ pub fn figures(reports: &Reports) -> Vec<Figure> {
     figures.extend(reports.policy.iter().flat_map(super::policy::figures));
     figures.extend(reports.services.iter().flat_map(super::services::figures));
     figures.extend(reports.memory.as_ref().and_then(super::memory::figure));
+    figures.extend(reports.outside.iter().flat_map(super::outside::figures));
     figures
 }
 

@@ -48,6 +48,7 @@ pub fn page(reports: &Reports, settings: &Settings, machine: &Machine) -> Page {
     sections.extend(reports.cold.as_ref().map(super::cold::section));
     sections.extend(reports.services.as_ref().map(super::services::section));
     sections.extend(reports.memory.as_ref().map(super::memory::section));
+    sections.extend(reports.outside.as_ref().map(super::outside::section));
     sections.extend(reports.history.as_ref().map(super::history::section));
     sections.extend(reports.network.iter().flat_map(super::network::sections));
     let faults = faults(reports);

@@ -36,13 +36,15 @@ pub enum Part {
     Services,
     /// The agent under its chart's memory limit, in the largest cluster; needs root
     Memory,
+    /// An announced address, seen from behind a router; needs root, BIRD and FRR
+    Outside,
     /// Questions to ten million events, and the map in a browser
     History,
     /// The stream to 1,000 and 5,000 nodes; its one real agent needs root
     Network,
 }
 
-pub const ALL: [Part; 16] = [
+pub const ALL: [Part; 17] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -57,6 +59,7 @@ pub const ALL: [Part; 16] = [
     Part::Policy,
     Part::Services,
     Part::Memory,
+    Part::Outside,
     Part::History,
     Part::Network,
 ];
@@ -138,6 +141,7 @@ impl Settings {
                         Part::Policy,
                         Part::Services,
                         Part::Memory,
+                        Part::Outside,
                     ]
                     .contains(part)
             });
@@ -291,6 +295,7 @@ impl Settings {
             Part::Policy => super::policy::SECONDS,
             Part::Services => super::services::SECONDS,
             Part::Memory => super::memory::SECONDS,
+            Part::Outside => super::outside::SECONDS,
             Part::History => super::history::seconds(self),
             Part::Network => super::network::seconds(self),
             Part::Moves => self.moves_seconds(),
@@ -336,7 +341,7 @@ mod tests {
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
-        assert_eq!(quick.parts.len(), ALL.len() - 5);
+        assert_eq!(quick.parts.len(), ALL.len() - 6);
         assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }

@@ -67,6 +67,7 @@ fn reports() -> Reports {
         policy: None,
         services: None,
         memory: None,
+        outside: None,
         history: None,
         network: None,
         failover: Some(json!({
