@@ -99,6 +99,10 @@ pub struct Arguments {
     /// The overlay's UDP port, the same on all nodes
     #[arg(long, env = "BERTH_AGENT_VXLAN_PORT", value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u16).range(1..))]
     pub vxlan_port: u16,
+    /// An unused kernel routing table into which the agent writes the routes that it announces by BGP, for a routing daemon on the node;
+    /// 0 turns this off
+    #[arg(long, env = "BERTH_AGENT_BGP_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 0, value_parser = berth_datapath::route_export::parse_table)]
+    pub bgp_route_table: u32,
     /// Whether to enforce Kubernetes NetworkPolicies, for pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_NETWORK_POLICY", value_enum, ignore_case = true, default_value_t = NetworkPolicy::Off)]
     pub network_policy: NetworkPolicy,

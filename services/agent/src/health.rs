@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use crate::bgp::Bgp;
 use crate::cluster::{Cluster, Report, mirror, routes};
 use crate::kernel::links::{Links, Summary};
 use crate::policy::Policy;
@@ -36,6 +37,7 @@ struct Checker {
 /// The parts whose state the health check and the metrics report.
 #[derive(Clone, Copy)]
 pub struct Health {
+    pub bgp: &'static Bgp,
     pub cluster: &'static Cluster,
     pub links: &'static Links,
     pub policy: &'static Policy,
@@ -112,6 +114,7 @@ impl Checker {
         report.problems.extend(self.check_firewall(cluster, &pods));
         report.problems.extend(pods.fast_path_problem.clone());
         report.problems.extend(health.services.problems());
+        report.problems.extend(health.bgp.problems());
         report.problems.extend(health.check_ages());
         if cluster.is_needed() {
             report.problems.extend(check_routes(cluster));

@@ -32,6 +32,7 @@ mod terway;
 mod upkeep;
 
 // The parts.
+mod bgp;
 mod cluster;
 mod kernel;
 mod pods;

@@ -17,6 +17,7 @@ use berth_telemetry::{
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
+use crate::bgp;
 use crate::clock::boot_time_ms;
 use crate::health::Health;
 use crate::mutex::Mutex;
@@ -53,6 +54,8 @@ pub struct Metrics {
     datapath_v2_paused: Gauge,
     map_errors: CounterFamily,
     fast_path: CounterFamily,
+    bgp_up: GaugeFamily,
+    bgp_prefixes: GaugeFamily,
     /// The kernel's counts at the last scrape.
     verdicts: Mutex<BTreeMap<&'static str, u64>>,
 }
@@ -138,6 +141,8 @@ impl Metrics {
             datapath_v2: gauge("agent_datapath_v2", Unit::None, "1 if the node forwards packets with DataPath V2; 0 if that is off, or the node fell back to ordinary routing"),
             map_errors: registry.counter_family("agent_bpf_map_errors", "Entries that did not fit into an eBPF map", &["map"]),
             fast_path: registry.counter_family("agent_fast_path_packets", "Pod packets that DataPath V2 forwarded, passed to ordinary kernel routing, or dropped", &["verdict"]),
+            bgp_up: registry.gauge_family("agent_bgp_session_up", Unit::None, "1 if the node's session with this BGP peer is established", &["peer"]),
+            bgp_prefixes: registry.gauge_family("agent_bgp_announced_prefixes", Unit::None, "Prefixes that the node announces to this BGP peer", &["peer"]),
             verdicts: Mutex::default(),
             registry,
         }
@@ -175,7 +180,20 @@ impl Metrics {
             }
         }
         self.read_fast_path(health);
+        self.read_bgp(health);
         self.registry.encode()
+    }
+
+    fn read_bgp(&self, health: Health) {
+        self.bgp_up.clear();
+        self.bgp_prefixes.clear();
+        for session in health.bgp.sessions().borrow().iter() {
+            let peer = [session.peer.as_str()];
+            self.bgp_up
+                .with(&peer)
+                .set(f64::from(bgp::is_established(session)));
+            self.bgp_prefixes.with(&peer).set(f64::from(session.routes));
+        }
     }
 
     fn read_fast_path(&self, health: Health) {

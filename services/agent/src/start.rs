@@ -13,6 +13,7 @@ use tonic::transport::Server;
 use tracing::{info, warn};
 
 use crate::arguments::{Arguments, Command, LogFormat};
+use crate::bgp::Bgp;
 use crate::cluster::stream::RouteHandler;
 use crate::cluster::{Cluster, routes};
 use crate::cni::spool::Spool;
@@ -173,6 +174,7 @@ struct Agent {
     pods: &'static Pods,
     kernel: &'static Kernel,
     cluster: &'static Cluster,
+    bgp: &'static Bgp,
     policy: &'static Policy,
     services: &'static Services,
     streams: &'static Streams,
@@ -196,6 +198,11 @@ impl Agent {
         pods.update(|attachments| session.outbox.replay(boot_id, attachments));
         let cluster = Cluster::open(state_dir, &arguments.socket, node, settings.clone())
             .map_err(io::Error::other)?;
+        let bgp = leak(Bgp::open(
+            node,
+            settings.clone(),
+            arguments.bgp_route_table,
+        )?);
         let services = Services::open(&settings, &arguments.cgroup, node, streams);
         let (mode, config) = (settings.policy, eni_config(arguments)?);
         let kernel = leak(Kernel::open(arguments, settings, config, pods)?);
@@ -205,6 +212,7 @@ impl Agent {
             pods,
             kernel,
             cluster: leak(cluster),
+            bgp,
             policy: leak(policy),
             services: leak(services),
             streams,
@@ -260,6 +268,7 @@ impl Agent {
     /// Serves the metrics, and checks the network's health.
     fn spawn_reporters(&self, arguments: &Arguments) {
         let health = Health {
+            bgp: self.bgp,
             cluster: self.cluster,
             links: &self.kernel.links,
             policy: self.policy,
@@ -302,6 +311,7 @@ impl Agent {
         });
         tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
         tokio::spawn(upkeep::run(&kernel.links, cluster, session, pods));
+        tokio::spawn(self.bgp.export());
         fast_path::hook_soon(&kernel.links);
         steering::spawn(&kernel.links, &cluster.check_now);
         tokio::spawn(fast_path::watch_qdiscs(&kernel.links));

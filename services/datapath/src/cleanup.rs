@@ -9,7 +9,7 @@ use crate::error::{During, Error};
 use crate::kernel::nftables::{ListedRule, Nftables, Table, TableId, Transaction};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::plan::{self, POD_TABLE};
-use crate::{Overlay, ProxyFence, announce, firewall, netfilter, policy};
+use crate::{Overlay, ProxyFence, announce, firewall, netfilter, policy, route_export};
 
 /// The chart's name for the bridge of `network.mode=bridge`.
 const BRIDGE: &str = "berth0";
@@ -38,6 +38,7 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
         }
     }
     remove_announcements(&announce::routed_addresses()?)?;
+    route_export::retain(|_, to| !ended.iter().any(|address| to == IpNet::from(*address)))?;
     narrow_rules(&overlay_pods)?;
     close_host_ports(ended)
 }
@@ -118,6 +119,7 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
 pub fn remove_all() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     remove_announcements(&BTreeSet::new())?;
+    route_export::retain(|_, _| false)?;
     Overlay::remove()?;
     remove_items(&mut kernel)?;
     let links = kernel.links()?;

@@ -1,6 +1,7 @@
 //! The kernel's network state in one namespace: links, routes and rules by rtnetlink, and netfilter.
 
 mod additions;
+pub mod blackhole;
 pub mod bpf;
 pub mod changes;
 pub mod conntrack;

@@ -21,6 +21,7 @@ mod overlay;
 mod plan;
 mod policy;
 mod records;
+pub mod route_export;
 mod service_source;
 pub mod services;
 mod settings;

@@ -15,6 +15,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-planning", &["berth-domain", "berth-proto"]),
     ("berth-policy", &["berth-proto"]),
     ("berth-datapath", &["berth-policy", "berth-proto"]),
+    ("berth-bgp", &[]),
     ("berth-actors", &[]),
     ("berth-raft", &[]),
     ("berth-telemetry", &[]),
@@ -32,6 +33,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         "berth-agent",
         &[
             "berth-address",
+            "berth-bgp",
             "berth-client",
             "berth-listener",
             "berth-datapath",

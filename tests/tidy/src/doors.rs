@@ -34,6 +34,12 @@ const DOORS: &[Door] = &[
         tests: &[],
     },
     Door {
+        packages: &["zettabgp"],
+        folder: "services/bgp",
+        file: Some("services/bgp/src/codec.rs"),
+        tests: &[],
+    },
+    Door {
         packages: &["sled"],
         folder: "storage/sled",
         file: None,

@@ -22,6 +22,8 @@ pub const POD_TABLE: u32 = 97_000;
 pub enum Protocol {
     /// The kernel's defaults, which Terway uses, and so may other programs.
     Terway = 3,
+    /// Routes that only a routing daemon reads.
+    Export = 95,
     Announce = 96,
     Overlay = 97,
     Pods = 98,

@@ -34,7 +34,7 @@ pub fn protocol(own: Protocol) -> RouteProtocol {
 fn rule_protocol(own: Protocol) -> RouteProtocol {
     match own {
         Protocol::Overlay => RouteProtocol::Kernel,
-        Protocol::Announce | Protocol::Pods => protocol(own),
+        Protocol::Announce | Protocol::Pods | Protocol::Export => protocol(own),
         Protocol::Terway => RouteProtocol::Unspec,
     }
 }

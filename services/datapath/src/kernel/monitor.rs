@@ -98,5 +98,6 @@ fn is_pods_route(message: &[u8]) -> bool {
     let table = find(attributes, &[RTA_TABLE]).and_then(|bytes| bytes.try_into().ok());
     ROUTE_MESSAGES.contains(&u16::from_ne_bytes([message[4], message[5]]))
         && (header[5] == Protocol::Pods as u8
+            || header[5] == Protocol::Export as u8
             || matches!(table.map(u32::from_ne_bytes), Some(POD_TABLE | LOCAL_TABLE)))
 }

@@ -1,0 +1,169 @@
+//! Hands the node's routes to its BGP peers, and to the kernel table that a routing daemon reads.
+
+mod peers;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+use std::{io, thread};
+
+use berth_bgp::{Config, Host, Routes, State, Status};
+use berth_datapath::{Problem, Settings, Uplink, route_export};
+use berth_proto::v1::{BgpPeer, BgpSession};
+use tokio::sync::watch::{Receiver, Sender};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::mutex::Mutex;
+
+/// Another program may flush the table.
+const REPAIR_EVERY: Duration = Duration::from_secs(5);
+
+pub struct Bgp {
+    node: String,
+    /// 0 = none.
+    route_table: u32,
+    config: Sender<Config>,
+    /// For the table. None until the first `set`.
+    routes: Sender<Option<Arc<Routes>>>,
+    sessions: Sender<Vec<BgpSession>>,
+    unreadable_peers: Mutex<Vec<Problem>>,
+    table_problem: Mutex<Option<Problem>>,
+}
+
+/// The node as the speaker sees it.
+struct NodeHost {
+    settings: Settings,
+    /// Sorted by peer.
+    sessions: Sender<Vec<BgpSession>>,
+}
+
+impl Bgp {
+    /// The speaker has its own thread, so that a router's flood delays no ADD, and a busy agent delays no keepalive.
+    pub fn open(node: &str, settings: Settings, route_table: u32) -> io::Result<Self> {
+        let bgp = Self {
+            node: node.to_owned(),
+            route_table,
+            config: Sender::default(),
+            routes: Sender::default(),
+            sessions: Sender::default(),
+            unreadable_peers: Mutex::default(),
+            table_problem: Mutex::default(),
+        };
+        let sessions = bgp.sessions.clone();
+        let speaker = berth_bgp::run(
+            bgp.config.subscribe(),
+            Arc::new(NodeHost { settings, sessions }),
+        );
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        thread::Builder::new()
+            .name("bgp".into())
+            .spawn(move || runtime.block_on(speaker))?;
+        Ok(bgp)
+    }
+
+    /// Takes all peers of the cluster, and all of this node's prefixes with their MEDs. Until the first call, routers and the table keep
+    /// the routes of the last run.
+    pub fn set(&self, peers: &[BgpPeer], routes: Routes) {
+        let (mut own, mut unreadable) = (BTreeMap::new(), Vec::new());
+        for peer in peers.iter().filter(|peer| peers::selects(peer, &self.node)) {
+            match peers::read(peer) {
+                Some(read) => drop(own.insert(peer.name.clone(), read)),
+                None => unreadable.push(peers::unreadable(peer)),
+            }
+        }
+        *self.unreadable_peers.lock() = unreadable;
+        let routes = Arc::new(routes);
+        send_if_new(&self.routes, Some(routes.clone()));
+        send_if_new(&self.config, Config { peers: own, routes });
+    }
+
+    pub fn sessions(&self) -> Receiver<Vec<BgpSession>> {
+        self.sessions.subscribe()
+    }
+
+    pub fn route_table(&self) -> u32 {
+        self.route_table
+    }
+
+    /// Those that no session reports.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut all = self.unreadable_peers.lock().clone();
+        all.extend(self.table_problem.lock().clone());
+        all
+    }
+
+    /// Keeps the table current, and empties the tables of earlier runs.
+    pub async fn export(&self) {
+        let (table, mut routes, mut is_clean) = (self.route_table, self.routes.subscribe(), false);
+        if table != 0 {
+            drop(routes.wait_for(Option::is_some).await);
+        }
+        while table != 0 || !is_clean {
+            let wanted = routes.borrow_and_update().clone().filter(|_| table != 0);
+            let round = spawn_blocking(move || {
+                let written = wanted.map_or(Ok(()), |routes| route_export::write(table, &routes));
+                if !is_clean {
+                    route_export::retain(|other, _| other == table)?;
+                }
+                written
+            });
+            if let Ok(outcome) = round.await {
+                is_clean |= outcome.is_ok();
+                *self.table_problem.lock() = outcome
+                    .err()
+                    .map(|error| Problem::new("BgpRouteTable", error.to_string()));
+            }
+            drop(timeout(REPAIR_EVERY, routes.changed()).await);
+        }
+    }
+}
+
+pub fn is_established(session: &BgpSession) -> bool {
+    session.state == format!("{:?}", State::Established)
+}
+
+fn send_if_new<T: PartialEq>(sender: &Sender<T>, new: T) {
+    sender.send_if_modified(|value| std::mem::replace(value, new) != *value);
+}
+
+impl Host for NodeHost {
+    /// The session's own address, and the other family's on the same link. A daemon on this node gets the uplink's.
+    fn next_hops(&self, local: IpAddr) -> Option<Vec<IpAddr>> {
+        if let Ok(uplink) = Uplink::find(&self.settings)
+            && (local.is_loopback() || uplink.addresses.contains(&local))
+        {
+            return Some(uplink.addresses);
+        }
+        let settings = Settings {
+            uplink: None,
+            node_ips: vec![local],
+            ..self.settings.clone()
+        };
+        Some(Uplink::find(&settings).ok()?.addresses)
+    }
+
+    fn report(&self, peer: &str, status: Option<Status>) {
+        let session = status.map(|status| BgpSession {
+            node: String::new(),
+            peer: peer.to_owned(),
+            state: format!("{:?}", status.state),
+            since_wall_ms: status
+                .since
+                .duration_since(UNIX_EPOCH)
+                .unwrap_or_default()
+                .as_millis() as u64,
+            routes: status.routes as u32,
+            graceful_restart: status.graceful_restart,
+            error: status.error.unwrap_or_default(),
+        });
+        self.sessions.send_modify(|all| {
+            all.retain(|other| other.peer != peer);
+            all.extend(session);
+            all.sort_by(|a, b| a.peer.cmp(&b.peer));
+        });
+    }
+}

@@ -1,0 +1,60 @@
+//! The API's BGP peers as the speaker takes them.
+
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+use berth_bgp::{Attributes, Community, Password, Peer};
+use berth_datapath::Problem;
+use berth_proto::v1::BgpPeer;
+
+/// See network.proto.
+const PORT: u16 = 179;
+const HOLD_TIME_S: u16 = 90;
+const LOCAL_PREF: u32 = 100;
+
+pub fn selects(peer: &BgpPeer, node: &str) -> bool {
+    peer.nodes
+        .as_ref()
+        .is_none_or(|nodes| nodes.names.iter().any(|name| name == node))
+}
+
+/// The servers have validated it, so only newer ones can cause a None.
+pub fn read(peer: &BgpPeer) -> Option<(Peer, Attributes)> {
+    let settings = Peer {
+        address: SocketAddr::new(
+            peer.peer_address.parse().ok()?,
+            number(peer.peer_port)?.unwrap_or(PORT),
+        ),
+        source: optional(&peer.source_address).ok()?,
+        my_asn: peer.my_asn,
+        peer_asn: peer.peer_asn,
+        router_id: optional(&peer.router_id).ok()?,
+        hold_time_s: number(peer.hold_time_s)?.unwrap_or(HOLD_TIME_S),
+        keepalive_time_s: number(peer.keepalive_time_s)?,
+        password: optional(&peer.password).ok()?.map(Password),
+        is_multihop: peer.ebgp_multi_hop,
+        graceful_restart: peer.graceful_restart.unwrap_or(true),
+    };
+    let communities = peer.communities.iter().map(|text| Community::parse(text));
+    let attributes = Attributes {
+        communities: communities.collect::<Option<_>>()?,
+        local_pref: peer.local_pref.unwrap_or(LOCAL_PREF),
+    };
+    Some((settings, attributes))
+}
+
+pub fn unreadable(BgpPeer { name, .. }: &BgpPeer) -> Problem {
+    let message = format!(
+        "this agent cannot read the settings of the BGP peer {name}; upgrade it to the servers' version"
+    );
+    Problem::new("BgpPeer", message)
+}
+
+/// Some(None) for 0, and None if it is too large.
+fn number(value: u32) -> Option<Option<u16>> {
+    Some(Some(u16::try_from(value).ok()?).filter(|value| *value != 0))
+}
+
+fn optional<T: FromStr>(text: &str) -> Result<Option<T>, T::Err> {
+    (!text.is_empty()).then(|| text.parse()).transpose()
+}

@@ -1,0 +1,18 @@
+//! A BGP speaker that connects to routers and announces prefixes. It accepts no connections and learns no routes.
+//!
+//! Knows nothing of pods, of the ledger, or of the kernel's routes. Read `OVERVIEW.md` first.
+
+mod codec;
+mod config;
+mod error;
+mod session;
+mod socket;
+mod speaker;
+mod status;
+
+pub use config::{Attributes, Community, Config, Password, Peer, Routes};
+pub use speaker::{Host, run};
+pub use status::{State, Status};
+
+#[cfg(test)]
+mod tests;

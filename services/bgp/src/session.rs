@@ -1,0 +1,311 @@
+//! One BGP session, from its OPEN to its first error. It has no socket and no clock: bytes and time are arguments.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ipnet::IpNet;
+
+use crate::codec::{Decoder, Encoder, Message, Open, Path};
+use crate::config::{Attributes, Family, Peer, Routes};
+use crate::error::{Code, Error};
+use crate::status::{Progress, State};
+
+/// RFC 4271 suggests four minutes, but a silent peer should be reported sooner.
+const OPEN_WITHIN_S: u16 = 10;
+/// The send hold time of RFC 9687.
+const READ_WITHIN: Duration = Duration::from_secs(480);
+
+/// What the router should have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Export {
+    pub routes: Arc<Routes>,
+    pub attributes: Attributes,
+    /// The first of each family is used.
+    pub next_hops: Vec<IpAddr>,
+    /// Families that other peers are meant for, so this router may lack them.
+    pub optional: BTreeSet<Family>,
+}
+
+pub struct Session {
+    peer: Peer,
+    router_id: Ipv4Addr,
+    state: State,
+    /// The router's OPEN.
+    remote: Option<Open>,
+    /// Zero = there are no timers.
+    hold_time: Duration,
+    decoder: Decoder,
+    output: Encoder,
+    received_at: Instant,
+    /// When the socket last took bytes, or the output began to wait.
+    sent_at: Instant,
+    export: Export,
+    /// Adj-RIB-Out, by family. A family is absent until its End-of-RIB.
+    announced: BTreeMap<Family, Routes>,
+    /// Families whose routes must all be sent again.
+    refresh: BTreeSet<Family>,
+    has_changes: bool,
+    /// Why some routes are not announced.
+    gap: Option<Error>,
+}
+
+impl Export {
+    fn next_hop(&self, family: Family) -> Option<IpAddr> {
+        self.next_hops
+            .iter()
+            .copied()
+            .find(|hop| Family::of(*hop) == family)
+    }
+
+    /// The IPv4 address, or else a hash of the IPv6 one. Some routers insist that it looks like a unicast address.
+    fn router_id(&self) -> Ipv4Addr {
+        let octets = match self.next_hop(Family::Ipv4).or(self.next_hop(Family::Ipv6)) {
+            Some(IpAddr::V4(address)) => return address,
+            Some(IpAddr::V6(address)) => address.octets(),
+            None => [0; 16],
+        };
+        let fnv = |hash: u32, octet: u8| (hash ^ u32::from(octet)).wrapping_mul(0x0100_0193);
+        let [a, b, c, d] = octets.into_iter().fold(0x811c_9dc5, fnv).to_be_bytes();
+        Ipv4Addr::new(1 + a % 126, b, c, d)
+    }
+}
+
+impl Session {
+    /// On a new connection. `has_restarted` is graceful restart's R bit.
+    pub fn open(
+        peer: &Peer,
+        export: Export,
+        has_restarted: bool,
+        now: Instant,
+    ) -> Result<Self, Error> {
+        let open = Open {
+            asn: peer.my_asn,
+            hold_time_s: peer.hold_time_s,
+            router_id: peer.router_id.unwrap_or_else(|| export.router_id()),
+            families: Family::ALL.into(),
+            has_four_byte_asn: true,
+            graceful_restart: peer.graceful_restart,
+        };
+        let mut output = Encoder::default();
+        output.open(&open, has_restarted)?;
+        Ok(Self {
+            peer: peer.clone(),
+            router_id: open.router_id,
+            state: State::OpenSent,
+            remote: None,
+            hold_time: seconds(peer.hold_time_s.clamp(3, OPEN_WITHIN_S)),
+            decoder: Decoder::default(),
+            output,
+            received_at: now,
+            sent_at: now,
+            export,
+            announced: BTreeMap::new(),
+            refresh: BTreeSet::new(),
+            has_changes: true,
+            gap: None,
+        })
+    }
+
+    pub fn set_export(&mut self, export: Export) {
+        if export.attributes != self.export.attributes || export.next_hops != self.export.next_hops
+        {
+            self.refresh.extend(Family::ALL);
+        }
+        self.has_changes |= export != self.export;
+        self.export = export;
+    }
+
+    pub fn receive(&mut self, mut bytes: &[u8], now: Instant) -> Result<(), Error> {
+        while let Some(message) = self.decoder.decode(&mut bytes)? {
+            self.received_at = now;
+            match (self.state, message) {
+                (_, Message::Notification(Code::BAD_AS, _)) => {
+                    return Err(Error::MyAsn(self.peer.my_asn));
+                }
+                (_, Message::Notification(code, text)) => {
+                    return Err(Error::Notified { code, text });
+                }
+                (State::OpenSent, Message::Open(open)) => self.accept(open)?,
+                (State::OpenConfirm, Message::Keepalive) => self.state = State::Established,
+                (State::Established, Message::Keepalive | Message::Update) => {}
+                (State::Established, Message::RouteRefresh(family)) => {
+                    self.refresh.extend(family);
+                    self.has_changes = true;
+                }
+                _ => return Err(Error::Malformed(Code::UNEXPECTED, "out of order")),
+            }
+        }
+        Ok(())
+    }
+
+    fn accept(&mut self, open: Open) -> Result<(), Error> {
+        let (expected, found) = (self.peer.peer_asn, open.asn);
+        if found != expected {
+            return Err(Error::PeerAsn { expected, found });
+        }
+        if matches!(open.hold_time_s, 1 | 2) {
+            return Err(Error::Malformed(
+                Code::BAD_HOLD_TIME,
+                "a hold time under 3 s",
+            ));
+        }
+        if open.router_id.is_unspecified() {
+            return Err(Error::Malformed(Code::BAD_ID, "no router ID"));
+        }
+        if self.peer.is_internal() && open.router_id == self.router_id {
+            return Err(Error::SameId(self.router_id));
+        }
+        self.hold_time = seconds(open.hold_time_s.min(self.peer.hold_time_s));
+        (self.state, self.remote) = (State::OpenConfirm, Some(open));
+        self.output.keepalive();
+        Ok(())
+    }
+
+    /// Runs the timers and fills the output. Nothing is added while output waits, so a router that does not read costs no memory.
+    pub fn poll(&mut self, now: Instant) -> Result<(), Error> {
+        if self.expires_at().is_some_and(|at| at <= now) {
+            return Err(match self.state {
+                State::OpenSent => Error::NoOpen,
+                _ => Error::Silent(self.hold_time.as_secs()),
+            });
+        }
+        let is_due = self.sends_at().is_some_and(|at| at <= now);
+        if !self.output().is_empty() {
+            return if is_due {
+                Err(Error::NotReading)
+            } else {
+                Ok(())
+            };
+        }
+        if self.state == State::Established && take(&mut self.has_changes) {
+            self.gap = None;
+            Family::ALL
+                .into_iter()
+                .try_for_each(|family| self.update(family))?;
+        }
+        if is_due && self.output().is_empty() {
+            self.output.keepalive();
+        }
+        if !self.output().is_empty() {
+            self.sent_at = now;
+        }
+        Ok(())
+    }
+
+    /// When to call `poll`, if nothing else happens.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.expires_at().into_iter().chain(self.sends_at()).min()
+    }
+
+    fn expires_at(&self) -> Option<Instant> {
+        (!self.hold_time.is_zero()).then(|| self.received_at + self.hold_time)
+    }
+
+    fn sends_at(&self) -> Option<Instant> {
+        if !self.output().is_empty() {
+            return Some(self.sent_at + READ_WITHIN);
+        }
+        let interval = self
+            .peer
+            .keepalive_time_s
+            .map_or(Duration::MAX, seconds)
+            .min(self.hold_time / 3);
+        (self.state != State::OpenSent && !interval.is_zero()).then(|| self.sent_at + interval)
+    }
+
+    /// Announcements come before withdrawals, because a new prefix may replace an old one.
+    fn update(&mut self, family: Family) -> Result<(), Error> {
+        let wanted = self.wanted(family);
+        let Some(remote) = self
+            .remote
+            .as_ref()
+            .filter(|open| open.families.contains(&family))
+        else {
+            return Ok(());
+        };
+        let (before, is_refresh) = (self.announced.remove(&family), self.refresh.remove(&family));
+        let mut by_med = BTreeMap::<u32, Vec<IpNet>>::new();
+        for (prefix, med) in &wanted {
+            if is_refresh || before.as_ref().and_then(|routes| routes.get(prefix)) != Some(med) {
+                by_med.entry(*med).or_default().push(*prefix);
+            }
+        }
+        if let Some(next_hop) = self.export.next_hop(family) {
+            let (attributes, is_internal) = (&self.export.attributes, self.peer.is_internal());
+            for (med, prefixes) in by_med {
+                let path = Path {
+                    next_hop,
+                    med,
+                    asn: (!is_internal).then_some(self.peer.my_asn),
+                    has_four_byte_asn: remote.has_four_byte_asn,
+                    local_pref: is_internal.then_some(attributes.local_pref),
+                    communities: &attributes.communities,
+                };
+                self.output.announce(&path, &prefixes)?;
+            }
+        }
+        match before {
+            Some(before) => {
+                let gone = before
+                    .into_keys()
+                    .filter(|prefix| !wanted.contains_key(prefix));
+                self.output.withdraw(family, &Vec::from_iter(gone))?;
+            }
+            None => self.output.end_of_rib(family)?,
+        }
+        self.announced.insert(family, wanted);
+        Ok(())
+    }
+
+    /// The family's routes, or none if the session cannot carry them; it then notes the reason.
+    fn wanted(&mut self, family: Family) -> Routes {
+        let mut routes = Routes::clone(&self.export.routes);
+        routes.retain(|prefix, _| Family::of(prefix.addr()) == family);
+        let is_accepted = self
+            .remote
+            .iter()
+            .any(|open| open.families.contains(&family));
+        let gap = match (is_accepted, self.export.next_hop(family)) {
+            (true, Some(_)) => return routes,
+            (true, None) => Error::NoNextHop(family),
+            (false, _) => Error::NoFamily(family),
+        };
+        if !routes.is_empty() && !self.export.optional.contains(&family) {
+            self.gap = Some(gap);
+        }
+        Routes::new()
+    }
+
+    pub fn output(&self) -> &[u8] {
+        &self.output.0
+    }
+
+    /// The socket has taken this much of the output.
+    pub fn sent(&mut self, bytes: usize, now: Instant) {
+        self.output.0.drain(..bytes);
+        self.sent_at = now;
+    }
+
+    /// The last bytes to send. They make the router drop the routes, also with graceful restart.
+    pub fn close(mut self, code: Code) -> Vec<u8> {
+        self.output.notification(code);
+        self.output.0
+    }
+
+    pub fn progress(&self) -> Progress {
+        Progress {
+            state: self.state,
+            routes: self.announced.values().map(Routes::len).sum(),
+            graceful_restart: self.peer.graceful_restart
+                && self.remote.iter().any(|open| open.graceful_restart),
+            error: self.gap.clone(),
+        }
+    }
+}
+
+fn seconds(count: u16) -> Duration {
+    Duration::from_secs(count.into())
+}

@@ -1,0 +1,108 @@
+//! Opens and closes the TCP connection to a router.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use nix::libc;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::{Ipv4Ttl, Ipv6Ttl, SetStruct};
+use tokio::io::{AsyncWriteExt, copy, sink};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::time::timeout;
+
+use crate::config::{Password, Peer};
+use crate::error::Error;
+
+/// A router drops packets with a wrong password silently, so only this limit reveals one.
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CLOSE_WITHIN: Duration = Duration::from_secs(2);
+
+/// `struct tcp_md5sig`: a `sockaddr_storage`, the key's length at 130, and the key at 136.
+type Md5Key = [u8; 216];
+
+#[derive(Clone, Copy)]
+struct TcpMd5Sig;
+nix::setsockopt_impl!(
+    TcpMd5Sig,
+    libc::IPPROTO_TCP,
+    libc::TCP_MD5SIG,
+    Md5Key,
+    SetStruct<Md5Key>
+);
+
+/// Returns the local address too.
+pub async fn connect(peer: &Peer) -> Result<(TcpStream, IpAddr), Error> {
+    let failed = |error: io::Error| match error.kind() {
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => Error::Refused,
+        _ => Error::Unreachable(error.to_string()),
+    };
+    let socket = open(peer).map_err(failed)?;
+    if let Some(password) = &peer.password {
+        sign(&socket, peer.address.ip(), password)
+            .map_err(|error| Error::Password(error.to_string()))?;
+    }
+    if let Some(source) = peer.source {
+        socket
+            .bind((source, 0).into())
+            .map_err(|error| Error::Source(source, error.to_string()))?;
+    }
+    let has_password = peer.password.is_some();
+    let stream = timeout(CONNECT_WITHIN, socket.connect(peer.address)).await;
+    let stream = stream
+        .map_err(|_| Error::NoAnswer { has_password })?
+        .map_err(failed)?;
+    let local = stream.local_addr().map_err(failed)?;
+    Ok((stream, local.ip()))
+}
+
+fn open(peer: &Peer) -> io::Result<TcpSocket> {
+    let is_ipv4 = peer.address.is_ipv4();
+    let socket = if is_ipv4 {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
+    let ttl = if peer.is_internal() || peer.is_multihop {
+        255
+    } else {
+        1
+    };
+    match is_ipv4 {
+        true => setsockopt(&socket, Ipv4Ttl, &ttl)?,
+        false => setsockopt(&socket, Ipv6Ttl, &ttl)?,
+    }
+    socket.set_nodelay(true)?;
+    // For a router that turns the hold timer off.
+    socket.set_keepalive(true)?;
+    Ok(socket)
+}
+
+fn sign(socket: &TcpSocket, router: IpAddr, Password(password): &Password) -> io::Result<()> {
+    let (family, offset, address) = match router {
+        IpAddr::V4(address) => (libc::AF_INET, 4, address.octets().to_vec()),
+        IpAddr::V6(address) => (libc::AF_INET6, 8, address.octets().to_vec()),
+    };
+    let mut key: Md5Key = [0; _];
+    for (offset, bytes) in [
+        (0, &(family as u16).to_ne_bytes()[..]),
+        (offset, &address),
+        (130, &(password.len() as u16).to_ne_bytes()),
+        (136, password.as_bytes()),
+    ] {
+        let field = key.get_mut(offset..offset + bytes.len());
+        field
+            .ok_or(io::ErrorKind::InvalidInput)?
+            .copy_from_slice(bytes);
+    }
+    Ok(setsockopt(socket, TcpMd5Sig, &key)?)
+}
+
+/// It reads until the router closes too: unread bytes would cause a reset, which can discard `last`.
+pub async fn close(mut stream: TcpStream, last: &[u8]) {
+    let closing = async {
+        stream.write_all(last).await?;
+        copy(&mut stream, &mut sink()).await
+    };
+    drop(timeout(CLOSE_WITHIN, closing).await);
+}
