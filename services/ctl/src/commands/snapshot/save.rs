@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use berth_client::output::note;
@@ -110,6 +111,7 @@ impl Part {
         let file = OpenOptions::new()
             .write(true)
             .create_new(true)
+            .mode(0o600) // it holds the BGP passwords
             .open(&path)?;
         Ok(Self {
             path,

@@ -1,6 +1,7 @@
 //! Which vSwitch serves a network that names none.
 
 use super::world::*;
+use berth_domain::address::Subnet;
 use berth_domain::command::{Command, DeleteVSwitch, RegisterNode, SetClusterVersion, SetVSwitch};
 use berth_domain::id::*;
 use berth_domain::row::{Announce, Outside};
@@ -189,4 +190,29 @@ fn an_announced_range_is_only_for_pods_that_name_it() {
         play.refuse(asks[0].0, full());
         assert!(told(&mut waiting).expect("told").is_err());
     }
+}
+
+/// Promise: in a dual-stack network, an annotation alone gets a pod its one address of an announced IPv4 range.
+#[test]
+fn an_annotation_names_an_announced_range() {
+    let mut play = Play::new();
+    play.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
+    let name = VSwitchName::new("a").expect("a name");
+    play.apply(Command::DeleteVSwitch(DeleteVSwitch { name }));
+    let mut create = create_vswitch("pods", "10.244.0.0/16", 1_000).command;
+    if let Command::CreateVSwitch(create) = &mut create {
+        let cidr = "fd00::/64".parse().expect("a CIDR");
+        create.ipv6 = Some(Subnet {
+            cidr,
+            gateway: None,
+        });
+    }
+    play.apply(create);
+    let office = of(&play, "b");
+    announce(&mut play, office);
+    let mut annotated = add("c1", "n1");
+    annotated.annotations = Some([("berth.io/vswitch".into(), "b".into())].into());
+    assert_eq!(served(&mut play, annotated, "10.0.1.2"), office);
+    let _waiting = play.add(add("c2", "n1"));
+    assert_eq!(play.asks()[0].1, of(&play, "pods"));
 }
