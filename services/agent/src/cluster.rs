@@ -11,7 +11,7 @@ use std::sync::{MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 use std::time::Duration;
 
 use berth_address::parse;
-use berth_datapath::{ClusterSubnets, Error, Overlay, Problem, Settings};
+use berth_datapath::{ClusterSubnets, Error, NodeNetworks, Overlay, PodRanges, Problem, Settings};
 use berth_proto::v1::{NetworkProblem, NodeEndpoint};
 use ipnet::IpNet;
 use tokio::sync::{Notify, watch};
@@ -31,6 +31,8 @@ pub struct Cluster {
     /// Only a thread that holds `routes` writes it.
     mirror: RwLock<Mirror>,
     routes: Mutex<Routes>,
+    /// It follows from the mirror and the node's own networks.
+    ranges: Mutex<PodRanges>,
     file: PathBuf,
     /// `berth-operator node` keeps the conflist's `node_cidrs` there, one per line.
     node_cidrs_file: PathBuf,
@@ -67,9 +69,13 @@ impl Cluster {
         let overlay = overlay.map(|_| Overlay::open(settings.clone()));
         let mut routes = Routes::default();
         routes.overlay = overlay.transpose()?;
+        let mirror = Mirror::load(&file, node);
+        // The first repair reads them again.
+        routes.networks = NodeNetworks::read().unwrap_or_default();
         Ok(Self {
+            ranges: Mutex::new(PodRanges::new(&mirror.state, &settings, &routes.networks)),
             routes: Mutex::new(routes),
-            mirror: RwLock::new(Mirror::load(&file, node)),
+            mirror: RwLock::new(mirror),
             settings,
             file,
             node_cidrs_file: socket.with_file_name("node-cidrs"),
@@ -113,6 +119,27 @@ impl Cluster {
         self.applied.borrow().clone()
     }
 
+    pub fn ranges(&self) -> PodRanges {
+        self.ranges.lock().clone()
+    }
+
+    /// The subnets whose packets this node passes on to the right node, so that a router may send them here.
+    pub fn carried_subnets(&self) -> Vec<IpNet> {
+        if self.settings.overlay.is_some() || !self.is_needed() {
+            return self.overlay_subnets();
+        }
+        let off_link = self
+            .report
+            .borrow()
+            .as_ref()
+            .map(|it| it.off_link.clone())
+            .unwrap_or_default();
+        let near = Vec::from_iter(self.ranges().subnets().filter(|it| !off_link.contains(it)));
+        let mut all = Vec::from_iter(self.mirror().state.subnets.keys().copied());
+        all.retain(|subnet| near.iter().any(|cidr| cidr.contains(subnet)));
+        all
+    }
+
     /// Whether the ledger has put the address on another node since the bind with this generation.
     pub fn has_moved(&self, address: IpAddr, generation: u64) -> bool {
         let mirror = self.mirror();
@@ -124,14 +151,15 @@ impl Cluster {
         self.mirror().state.is_local(address) == Some(true)
     }
 
-    /// Whether the overlay carries the address, and the ledger has it on no node.
+    /// Whether the overlay carries the address, only pods can have it, and the ledger has it on no node.
     pub fn is_unused(&self, address: IpAddr) -> bool {
         let is_carried = self
             .applied
             .borrow()
             .iter()
             .any(|net| net.contains(&address));
-        is_carried && self.mirror().state.is_local(address).is_none()
+        let is_shared = self.ranges.lock().is_shared(address);
+        is_carried && !is_shared && self.mirror().state.is_local(address).is_none()
     }
 
     /// Before a pod uses its addresses: waits until the stream has put them here. All nodes get that update together, so they can answer
@@ -170,11 +198,12 @@ impl Cluster {
             .as_ref()
             .map(|report| report.off_link.clone());
         let node_cidrs = std::fs::read_to_string(&self.node_cidrs_file).unwrap_or_default();
-        let overlay = self.overlay_subnets();
+        let (overlay, ranges) = (self.overlay_subnets(), self.ranges());
         let mirror = self.mirror();
         ClusterSubnets {
             services: node_cidrs.lines().flat_map(parse::network).collect(),
             overlay,
+            ranges,
             off_link: off_link.unwrap_or_default(),
             networks: mirror.state.subnets.clone(),
             outside: mirror.state.outside.clone(),

@@ -154,7 +154,9 @@ impl Checker {
         if subnets.is_empty() && !self.firewall.is_in_use() {
             return Vec::new();
         }
-        let found = self.firewall.check(&subnets, has_overlay);
+        let found = self
+            .firewall
+            .check(&subnets, &cluster.ranges().shared, has_overlay);
         found.unwrap_or_else(|reason| vec![Problem::new("Firewall", reason.to_string())])
     }
 
@@ -165,7 +167,7 @@ impl Checker {
         pods: &Summary,
         report: &mut Report,
     ) {
-        let settings = &cluster.settings;
+        let (settings, ranges) = (&cluster.settings, cluster.ranges());
         let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
         report.endpoint =
             (!uplink.addresses.is_empty()).then(|| mirror::endpoint(&uplink.addresses, port));
@@ -174,7 +176,7 @@ impl Checker {
             let routes = cluster.routes();
             let (paths, subnets) = match &routes.overlay {
                 Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
-                None => (None, settings.pod_cidrs.clone()),
+                None => (None, ranges.subnets().collect()),
             };
             Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
         };
@@ -183,7 +185,7 @@ impl Checker {
             .mtu
             .map(|mtu| mtu.min(uplink.pod_mtu(settings.overlay.is_some())));
         self.probes.run(&facts.targets(), mtu);
-        report.off_link = facts.off_link(&self.probes, &pods.subnets);
+        report.off_link = facts.off_link(&self.probes, &pods.subnets, &ranges.shared);
         report
             .problems
             .extend(facts.problems(&self.probes, &report.off_link));

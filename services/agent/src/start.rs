@@ -122,6 +122,16 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (agent, asked) = Agent::open(arguments)?;
+    // Before a DEL writes the pods' table, which needs the saved settings for masquerading.
+    let saved = agent.cluster.subnets();
+    agent
+        .kernel
+        .links
+        .with(move |node| {
+            node.set_cluster(saved);
+            Ok(())
+        })
+        .await?;
     policy::restore(agent.policy).await;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::Outside;
+use crate::{Announce, Outside};
 
 pub type NodeId = u64;
 
@@ -118,6 +118,25 @@ impl ClusterState {
     /// Whether the address is on this node; none = it is on no node.
     pub fn is_local(&self, address: IpAddr) -> Option<bool> {
         Some(self.holder(address)?.name == self.own_name)
+    }
+
+    /// Those that are on a node.
+    pub(crate) fn addresses_in(&self, subnet: IpNet) -> impl Iterator<Item = IpAddr> {
+        let inside = self.locations.range(subnet.network()..=subnet.broadcast());
+        inside.map(|(address, _)| *address)
+    }
+
+    pub(crate) fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.nodes
+            .values()
+            .flat_map(|peer| &peer.addresses)
+            .copied()
+    }
+
+    pub(crate) fn announce(&self, subnet: IpNet) -> Announce {
+        self.outside
+            .get(&subnet)
+            .map_or(Announce::None, |it| it.announce)
     }
 
     pub(crate) fn statics(&self) -> impl Iterator<Item = (IpAddr, &Peer)> {

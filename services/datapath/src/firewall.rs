@@ -8,6 +8,7 @@ mod suspects;
 
 pub use close::close;
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::{fs, io};
 
@@ -42,7 +43,13 @@ pub struct Firewall {
 
 impl Firewall {
     /// One round: opens what it may, and returns what still blocks these subnets. Costly lists are read only in some rounds.
-    pub fn check(&mut self, subnets: &[IpNet], may_open: bool) -> Result<Vec<Problem>, Error> {
+    /// `shared`: those of them that have other hosts too.
+    pub fn check(
+        &mut self,
+        subnets: &[IpNet],
+        shared: &BTreeSet<IpNet>,
+        may_open: bool,
+    ) -> Result<Vec<Problem>, Error> {
         if self.subnets != subnets {
             (self.round, self.subnets) = (0, subnets.to_vec());
         }
@@ -68,7 +75,7 @@ impl Firewall {
         let suspects = self
             .suspects(nftables)
             .during("read the firewall's input chains")?;
-        problems.extend(self.input.check(nftables, subnets, suspects)?);
+        problems.extend(self.input.check(nftables, subnets, shared, suspects)?);
         Ok(problems)
     }
 

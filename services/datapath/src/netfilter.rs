@@ -7,7 +7,8 @@ use ipnet::{IpNet, Ipv4Net};
 
 use crate::attachment::{HostPort, Mode, Request};
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
-use crate::kernel::{DEVICE, FAST_MARK, MARK};
+use crate::kernel::{FAST_MARK, MARK};
+use crate::masquerade::Masquerading;
 use crate::plan::is_like;
 
 /// The chain that has one rule for each host port and address of a pod.
@@ -18,7 +19,8 @@ const TERWAY_LINKS: &str = "cali*";
 /// Bits of a connection's status.
 pub const SNAT: u32 = 0x10;
 pub const DNAT: u32 = 0x20;
-/// A bit of a connection's state.
+/// Bits of a connection's state.
+pub const INVALID: u32 = 1;
 pub const NEW: u32 = 8;
 /// A packet's direction in its connection.
 pub const REPLY: u8 = 1;
@@ -35,17 +37,17 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth")
 }
 
-/// Without chains if these pods need none. `pod_cidrs`: more subnets in which pods keep their own addresses.
+/// Without chains if these pods need none.
 /// `port_addresses`: those that have host ports, beside the loopback; none = all local ones.
 pub fn table(
     requests: &[&Request],
-    pod_cidrs: &[IpNet],
+    masquerading: &Masquerading,
     on_link: &OnLink,
     port_addresses: Option<&BTreeSet<IpAddr>>,
 ) -> Table {
     let ports = host_ports(requests);
     let mut raw: Vec<Rule> = on_link.iter().map(transit).collect();
-    let mut source = masquerades(requests, pod_cidrs);
+    let mut source = masquerading.jumps();
     let (mut to_ports, mut ipvs) = (Vec::new(), Vec::new());
     if !ports.is_empty() {
         raw.extend(loopback_guards());
@@ -82,6 +84,7 @@ pub fn table(
         Chain::nat("arriving", Hook::Prerouting, -99, to_ports.clone()),
         Chain::nat("own", Hook::Output, -99, to_ports),
         Chain::nat("source", Hook::Postrouting, 110, source),
+        masquerading.chain(),
         Chain::regular(HOST_PORTS, ports),
     ];
     chains.retain(|chain| !chain.rules.is_empty());
@@ -97,17 +100,10 @@ pub fn fast_flows() -> Chain {
 
 /// Whether the pod cannot work without the table.
 pub fn is_needed_by(request: &Request) -> bool {
-    !table(&[request], &[], &OnLink::new(), None)
-        .chains
-        .is_empty()
-}
-
-/// Matches that hold if a packet's source or destination is in none of the subnets of its family.
-pub fn outside(subnets: &[IpNet], is_ipv6: bool, side: fn(IpNet) -> Step) -> Vec<Step> {
-    let same = subnets
-        .iter()
-        .filter(|subnet| subnet.addr().is_ipv6() == is_ipv6);
-    same.map(|subnet| !side(*subnet)).collect()
+    request.masquerade
+        || !table(&[request], &Masquerading::default(), &OnLink::new(), None)
+            .chains
+            .is_empty()
 }
 
 /// A router may send all pods' packets to one node. That node never sees the answers, so kube-proxy would drop the rest as INVALID.
@@ -119,6 +115,22 @@ fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
         Field::RouteOutputName.is_named(uplink),
         Step::NoTrack,
     ])
+}
+
+/// The same for subnets in the node's own network, where a load balancer's address must stay tracked. Behind conntrack, `notrack` affects
+/// only invalid packets.
+pub fn lan_transit(subnets: &OnLink) -> Option<Chain> {
+    let rule = |(link, subnet): &(String, IpNet)| {
+        Rule::from([
+            Field::InputName.is_named(link),
+            Field::OutputName.is_named(link),
+            Step::family(subnet.addr().is_ipv6()),
+            Step::destination(*subnet),
+            Step::NoTrack,
+        ])
+    };
+    let rules = Vec::from_iter(subnets.iter().map(rule));
+    (!rules.is_empty()).then(|| Chain::filter("lan_transit", Hook::Forward, -200, rules))
 }
 
 /// These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
@@ -157,27 +169,6 @@ pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'stat
         true => &[POD_LINKS, TERWAY_LINKS],
         false => &[POD_LINKS],
     }
-}
-
-fn masquerades(requests: &[&Request], pod_cidrs: &[IpNet]) -> Vec<Rule> {
-    let addresses = requests
-        .iter()
-        .filter(|one| one.masquerade)
-        .flat_map(|one| &one.addresses);
-    let subnets: BTreeSet<IpNet> = addresses.map(|one| one.address.trunc()).collect();
-    let pods: BTreeSet<IpNet> = subnets.iter().chain(pod_cidrs).copied().collect();
-    let rule = |subnet: &IpNet| {
-        let is_ipv6 = subnet.addr().is_ipv6();
-        let mut steps = vec![Step::family(is_ipv6), Step::source(*subnet)];
-        steps.extend(outside(
-            &Vec::from_iter(pods.clone()),
-            is_ipv6,
-            Step::destination,
-        ));
-        steps.extend([!Field::OutputName.is_named(DEVICE), Step::Masquerade]);
-        Rule::from(steps)
-    };
-    subnets.iter().map(rule).collect()
 }
 
 fn to_host_ports(addresses: Option<&BTreeSet<IpAddr>>) -> Vec<Rule> {

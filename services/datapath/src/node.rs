@@ -9,6 +9,7 @@ mod lookup;
 mod old_marks;
 mod routes;
 mod steering;
+mod subnets;
 mod table;
 mod terway;
 mod upkeep;
@@ -30,8 +31,8 @@ use crate::kernel::nftables::Nftables;
 use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, host, setting};
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
-use crate::{Error, Settings, Uplink, links, netfilter, survey};
-use connections::{forget_connections, forget_udp_flows};
+use crate::{Error, Outside, Settings, Uplink, links, netfilter, survey};
+use connections::{forget_connections, forget_transit, forget_udp_flows};
 use filters::Filters;
 use table::WrittenTable;
 
@@ -58,7 +59,11 @@ pub struct Node {
     subnets: Items,
     /// The subnets that have a route on an uplink, for the pods or for `pod_cidrs`.
     on_link: netfilter::OnLink,
+    /// The routed subnets that lie in a network of the node.
+    in_lan: netfilter::OnLink,
     cluster: ClusterSubnets,
+    /// The subnets' settings as the running flows have them.
+    applied_outside: Option<BTreeMap<IpNet, Outside>>,
     /// Their static addresses may be on another node by now.
     withdrawn: BTreeSet<Owner>,
     /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
@@ -97,6 +102,8 @@ impl Node {
             steering: steering::Steering::default(),
             subnets: Items::new(),
             on_link: netfilter::OnLink::new(),
+            in_lan: netfilter::OnLink::new(),
+            applied_outside: None,
             cluster: ClusterSubnets::default(),
             withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
@@ -163,6 +170,7 @@ impl Node {
         if !self.is_used() {
             self.plan_all(kernel)?;
         }
+        let may_share = self.join_lan(kernel, &mut request)?;
         self.make_way(kernel, &request)?;
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
         let eni = request.mode.eni().map(find).transpose()?;
@@ -172,7 +180,11 @@ impl Node {
         if let Some(eni) = eni.as_ref().filter(|eni| eni.index != uplink.link.index) {
             host::clear_eni(kernel, eni)?;
         }
-        let mut attachment = survey::accept(kernel, request, (uplink, eni.as_ref()), &pod)?;
+        survey::check_subnets(kernel, &request, &uplink.link, may_share)?;
+        if may_share && request.is_static {
+            forget_transit(&request);
+        }
+        let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
         attachment.starts_closed = self.lacks_policy_state();
         // First, so that a DEL after a crash finds what was begun.
         self.remember(attachment.clone())?;
@@ -248,7 +260,7 @@ impl Node {
         }
         // First, because it guards what a setting of the link opens.
         match self.write_table() {
-            Err(error) if netfilter::is_needed_by(request) => return Err(error),
+            Err(error) if self.needs_table(request) => return Err(error),
             Err(reason) => {
                 warn!(%reason, "cannot write Berth's nftables table; the pod's network works, but a router cannot use this node as its next \
                     hop to other nodes' pods")
@@ -287,7 +299,7 @@ impl Node {
         let mut found: Vec<String> = in_pod
             .chain(on_node.into_iter().map(lacks("node")))
             .collect();
-        if netfilter::is_needed_by(&attachment.request) && !self.table.is_intact() {
+        if self.needs_table(&attachment.request) && !self.table.is_intact() {
             found.push(format!(
                 "the node lacks the nftables table {}",
                 netfilter::id()

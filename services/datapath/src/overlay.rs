@@ -4,6 +4,7 @@ mod fast_routes;
 mod filter;
 mod plan;
 mod routes;
+mod transit;
 
 pub use plan::{Path, TO_PODS};
 
@@ -17,10 +18,10 @@ use rustix::io::Errno;
 use crate::cluster::{Changes, ClusterState, NodeId, Problem};
 use crate::error::During;
 use crate::kernel::nftables::{Nftables, Table, Transaction};
-use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Vxlan, set};
+use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
 use crate::plan::{Items, POD_TABLE};
 use crate::uplink::is_strict;
-use crate::{Error, Settings, Uplink};
+use crate::{Error, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
 use plan::{Host, Plan};
 
@@ -68,7 +69,10 @@ impl Overlay {
         };
         let mut moved = changes.addresses.clone();
         let mut obsolete = Items::new();
-        if changes.topology {
+        // The plan lists the pods of shared subnets one by one.
+        let is_outdated =
+            changes.topology || moved.iter().any(|address| plan.ranges.is_shared(*address));
+        if is_outdated {
             let new = Plan::new(state, &self.settings, &host);
             if new.subnets != plan.subnets {
                 return self.reconcile(state, true);
@@ -79,10 +83,11 @@ impl Overlay {
             let nodes: BTreeSet<&NodeId> = nodes.filter(differs).collect();
             let theirs = state.locations().filter(|(_, at)| nodes.contains(&at.node));
             moved.extend(theirs.map(|(address, _)| address));
+            moved.extend(new.ranges.hosts.symmetric_difference(&plan.ranges.hosts));
             obsolete.extend(plan.items.difference(&new.items).cloned());
             plan = new;
         }
-        if changes.topology || changes.statics {
+        if is_outdated || changes.statics {
             self.write_table(state, &plan, true)?;
         }
         for address in moved {
@@ -135,6 +140,7 @@ impl Overlay {
             && small.all(|item| item.is_among(&present))
             && is_table_intact
             && plan::early_priorities(&self.kernel.foreign_rules()?) == host.early_priorities
+            && NodeNetworks::list(&mut self.kernel)? == host.networks
             && self.kernel.link(DEVICE)? == host.device
             && Uplink::choose(&mut self.kernel, &self.settings, name)? == host.uplink)
     }
@@ -147,6 +153,7 @@ impl Overlay {
         let device = self.device(&uplink)?;
         let early_priorities = plan::early_priorities(&self.kernel.foreign_rules()?);
         let mut host = Host {
+            networks: NodeNetworks::list(&mut self.kernel)?,
             uplink,
             device,
             early_priorities,
@@ -167,10 +174,10 @@ impl Overlay {
         let mut outcome = self.add_all(missing.clone().filter(|item| !is_late(item)));
         outcome = outcome.and(self.add_all(routes));
         outcome = outcome.and(self.add_all(missing.filter(is_late)));
-        if is_current {
-            present.retain(|item| !plan.items.contains(item));
-            outcome = outcome.and(self.remove_all(&present));
-        }
+        // An earlier release's route may be what keeps the node from its servers.
+        let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
+        present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
+        outcome = outcome.and(self.remove_all(&present));
         outcome = outcome.and(self.write_fast_routes(state, &plan, &host.uplink, is_current));
         // Also after a failure: the rest of the overlay works, and the next repair tries again.
         host.device = self.kernel.link(DEVICE)?;
@@ -307,7 +314,7 @@ impl Overlay {
             .overlay
             .as_ref()
             .map_or(0, |overlay| overlay.port);
-        let wanted = filter::table(state, &plan.subnets, port);
+        let wanted = filter::table(state, plan, port);
         let count = self.nftables.rule_count(&wanted.id);
         let is_known = std::mem::take(&mut self.has_written_table) && count == wanted.rule_count();
         // An earlier run's table may know more nodes than the state that it saved.
@@ -342,9 +349,14 @@ impl Overlay {
     }
 }
 
-/// A subnet's route outlives a restart of the agent, so it tells which of the firewall's rules have lost their reason.
+/// A subnet's rule outlives a restart of the agent, so it tells which of the firewall's rules have lost their reason.
 fn remove(kernel: &mut Kernel, item: &Item) -> Result<(), Error> {
-    if let Item::Unreachable { to, .. } = *item {
+    if let Item::Rule {
+        priority: TO_PODS,
+        selector: Selector::To(to),
+        ..
+    } = *item
+    {
         crate::firewall::close(to)?;
     }
     kernel.remove(item)

@@ -7,28 +7,29 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
-use crate::Request;
 use crate::fast_path::ports::PORT_TAKEN_MARK;
 use crate::kernel::MARK;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
 use crate::netfilter::{DNAT, POD_LINKS, SIDE_LINKS, veth_names};
+use crate::{PodRanges, Request};
 
 /// kube-proxy's default mark for the first packet of a connection that it will masquerade.
 const KUBE_PROXY_MARK: u32 = 0x4000;
 
-/// For routed and overlay pods. Only backends in their own subnets or in `pod_cidrs` are known to have a route back.
-pub fn to_pods(callers: &[&Request], pod_cidrs: &[IpNet], service_cidrs: &[IpNet]) -> Vec<Chain> {
-    let own = callers.iter().flat_map(|one| &one.addresses);
-    let mut subnets = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
-    subnets.extend(pod_cidrs);
+/// For routed and overlay pods. Only pods in their own subnets or among `peers` are known to have a route back.
+pub fn to_pods(callers: &[&Request], mut peers: PodRanges, service_cidrs: &[IpNet]) -> Vec<Chain> {
+    for own in callers.iter().flat_map(|one| &one.addresses) {
+        peers.add_pod(own.address);
+    }
     let mut all = Vec::new();
     let mut remote = Vec::new();
-    for subnet in subnets {
-        let is_ipv6 = subnet.addr().is_ipv6();
-        for mut call in calls(callers, service_cidrs, is_ipv6) {
-            call.push(Step::destination(subnet));
-            remote.push(keep_source(&call, is_ipv6));
-            all.push(call);
+    for is_ipv6 in [false, true] {
+        for to_pod in peers.matches(is_ipv6, Field::Destination { is_ipv6 }) {
+            for mut call in calls(callers, service_cidrs, is_ipv6) {
+                call.push(to_pod.clone());
+                remote.push(keep_source(&call, is_ipv6));
+                all.push(call);
+            }
         }
     }
     chains(all, remote)

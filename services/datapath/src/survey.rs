@@ -71,13 +71,10 @@ pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error
 }
 
 pub fn accept(
-    kernel: &mut Kernel,
     request: Request,
     (uplink, eni): (Uplink, Option<&Link>),
     pod: &Namespace,
 ) -> Result<Attachment, Error> {
-    let networks = kernel.addresses()?;
-    check_subnets(kernel, &request, &uplink.link, &networks)?;
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
     Ok(Attachment {
         mtu: mtu(&request, largest_mtu(request.mode, &uplink, eni))?,
@@ -120,12 +117,14 @@ fn mtu(request: &Request, (link, largest): (&str, u32)) -> Result<u32, Error> {
     Ok(mtu)
 }
 
-fn check_subnets(
+/// `may_share`: the subnet may lie inside a network of the node.
+pub fn check_subnets(
     kernel: &mut Kernel,
     request: &Request,
     uplink: &Link,
-    networks: &[(u32, IpNet)],
+    may_share: bool,
 ) -> Result<(), Error> {
+    let networks = kernel.addresses()?;
     for address in &request.addresses {
         let (ip, subnet) = (address.address.addr(), address.address.trunc());
         if networks.iter().any(|(_, own)| own.addr() == ip) {
@@ -145,6 +144,7 @@ fn check_subnets(
             )));
         }
         let mut is_meant = |link: u32, own: IpNet| match request.mode {
+            _ if may_share && own.contains(&subnet) => true,
             Mode::Routed => request.uplink.is_some() && link == uplink.index,
             // The bridge of the node's earlier plugin, during a move to the overlay.
             Mode::Overlay => {
@@ -166,6 +166,10 @@ fn check_subnets(
                     format!(
                         ", or set \"uplink\": {link:?} in the CNI configuration if pods should share that network"
                     )
+                }
+                Mode::Overlay if own.contains(&subnet) => {
+                    ", or run `berthctl vswitch set NAME --announce link` if pods should share that network (on Kubernetes: set \
+                     `announce: link` in the Helm value subnets or the VSwitch object)".into()
                 }
                 _ => String::new(),
             };

@@ -1,8 +1,9 @@
 //! Passes the cluster's state to the kernel: each update at once, and everything again from time to time.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
-use berth_datapath::{Changes, Error, Overlay};
+use berth_datapath::{Changes, ClusterState, Error, NodeNetworks, Overlay, PodRanges};
 use berth_proto::v1::NetworkUpdate;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -19,6 +20,8 @@ const ADDRESSES_PER_ROUND: usize = 5_000;
 #[derive(Default)]
 pub struct Routes {
     pub overlay: Option<Overlay>,
+    /// As of the last repair, or the last change of a node or subnet.
+    pub networks: NodeNetworks,
     /// Why a change did not reach the kernel. It stays until a repair succeeds.
     pub error: Option<String>,
     /// A lookup has missed a route, so the next repair compares all.
@@ -39,6 +42,24 @@ impl Routes {
         {
             cluster.check_now.notify_one();
         }
+    }
+
+    /// After a failure the last ones stay.
+    fn read_networks(&mut self) {
+        if let Ok(networks) = NodeNetworks::read() {
+            self.networks = networks;
+        }
+    }
+
+    /// Whether they have changed.
+    fn update_ranges(&self, cluster: &Cluster, state: &ClusterState) -> bool {
+        let new = PodRanges::new(state, &cluster.settings, &self.networks);
+        let old = std::mem::replace(&mut *cluster.ranges.lock(), new.clone());
+        // The health check finds out which routed subnets are behind a router.
+        if old != new && cluster.settings.overlay.is_none() {
+            cluster.check_now.notify_one();
+        }
+        old != new
     }
 
     fn save(&mut self, cluster: &Cluster) {
@@ -84,6 +105,13 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
         state.location(*address).is_some_and(|at| at.handover > 0)
             && state.is_local(*address) == Some(true)
     });
+    let is_new_topology = changes.everything || changes.topology;
+    if is_new_topology {
+        routes.read_networks();
+    }
+    let is_shared = |address: &IpAddr| cluster.ranges.lock().is_shared(*address);
+    let ranges_changed = (is_new_topology || changes.addresses.iter().any(is_shared))
+        && routes.update_ranges(cluster, &mirror.state);
     routes.change(cluster, |overlay| match is_current {
         true => overlay.apply(&mirror.state, &changes),
         false => overlay.reconcile(&mirror.state, false),
@@ -94,7 +122,7 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let concerns_pods = changes.everything
         || settings() != settings_before
         || !statics.is_disjoint(&changes.addresses);
-    if concerns_pods {
+    if concerns_pods || ranges_changed {
         links.keep_up_now();
     }
     // After a restart without servers, the node masquerades and announces by what it has saved.
@@ -116,6 +144,8 @@ pub async fn run(cluster: &'static Cluster) {
 fn repair(cluster: &Cluster, round: usize) {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
+    routes.read_networks();
+    routes.update_ranges(cluster, &mirror.state);
     // Without any state, whatever the kernel has is the best that there is.
     if mirror.revision == 0 {
         return;

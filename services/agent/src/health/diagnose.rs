@@ -81,16 +81,24 @@ impl<'a> Facts<'a> {
             && probes.last(node).is_none_or(|last| last == Outcome::Silent)
     }
 
-    /// The routed subnets of other zones. `own`: the subnets of this node's pods.
-    pub fn off_link(&self, probes: &Probes, own: &BTreeSet<IpNet>) -> BTreeSet<IpNet> {
-        let is_far = |nodes: &BTreeSet<NodeId>| {
+    /// The routed subnets of other zones. `own`: the subnets of this node's pods. `shared`: those with other hosts too.
+    pub fn off_link(
+        &self,
+        probes: &Probes,
+        own: &BTreeSet<IpNet>,
+        shared: &BTreeSet<IpNet>,
+    ) -> BTreeSet<IpNet> {
+        let is_far = |subnet: &IpNet, nodes: &BTreeSet<NodeId>| {
+            // Only what `--pod-cidr` names is on the link until a probe says otherwise. A wrong route would cut a LAN's hosts off.
+            let needs_no_probe = shared.contains(subnet)
+                || !nodes.is_empty() && !self.settings.pod_cidrs.contains(subnet);
             nodes
                 .iter()
                 .all(|node| self.is_behind_router(*node, probes))
-                && nodes.iter().any(|node| probes.last(*node).is_some())
+                && (needs_no_probe || nodes.iter().any(|node| probes.last(*node).is_some()))
         };
         let routed = self.holders.iter().filter(|_| self.paths.is_none());
-        let far = routed.filter(|(subnet, nodes)| !own.contains(subnet) && is_far(nodes));
+        let far = routed.filter(|(subnet, nodes)| !own.contains(subnet) && is_far(subnet, nodes));
         far.map(|(subnet, _)| *subnet).collect()
     }
 

@@ -60,6 +60,7 @@ impl Input {
         &mut self,
         nftables: &mut Nftables,
         subnets: &[IpNet],
+        shared: &BTreeSet<IpNet>,
         mut suspects: Vec<Suspect>,
     ) -> Result<Vec<Problem>, Error> {
         let priorities = BTreeSet::from_iter(suspects.iter().map(|one| one.chain.priority));
@@ -67,7 +68,11 @@ impl Input {
             true => Vec::new(),
             false => Kernel::open()?.addresses()?,
         };
-        self.write(nftables, table(&priorities, subnets, &own), &suspects)?;
+        self.write(
+            nftables,
+            table(&priorities, subnets, shared, &own),
+            &suspects,
+        )?;
         self.dropped.retain(|_, drops| {
             drops.idle_rounds += 1;
             drops.idle_rounds < REMEMBERED_ROUNDS
@@ -151,7 +156,12 @@ fn set_name(stage: &str, priority: i32, is_ipv6: bool) -> String {
     )
 }
 
-fn table(priorities: &BTreeSet<i32>, subnets: &[IpNet], own: &[(u32, IpNet)]) -> Table {
+fn table(
+    priorities: &BTreeSet<i32>,
+    subnets: &[IpNet],
+    shared: &BTreeSet<IpNet>,
+    own: &[(u32, IpNet)],
+) -> Table {
     let mut table = Table::empty(id());
     for &priority in priorities {
         for (stage, offset) in [(ARRIVED, -1), (ADMITTED, 1)] {
@@ -169,11 +179,14 @@ fn table(priorities: &BTreeSet<i32>, subnets: &[IpNet], own: &[(u32, IpNet)]) ->
                 !Field::ConnectionState.has_any(NEW),
                 Step::Accept,
             ])];
-            rules.extend(
-                subnets
-                    .iter()
-                    .map(|subnet| record(*subnet, own, set(subnet.addr().is_ipv6()))),
-            );
+            rules.extend(subnets.iter().map(|subnet| {
+                record(
+                    *subnet,
+                    shared.contains(subnet),
+                    own,
+                    set(subnet.addr().is_ipv6()),
+                )
+            }));
             table.chains.push(Chain::filter(
                 &name(stage, priority),
                 Hook::Input,
@@ -185,11 +198,11 @@ fn table(priorities: &BTreeSet<i32>, subnets: &[IpNet], own: &[(u32, IpNet)]) ->
     table
 }
 
-fn record(subnet: IpNet, own: &[(u32, IpNet)], set: String) -> Rule {
+fn record(subnet: IpNet, is_shared: bool, own: &[(u32, IpNet)], set: String) -> Rule {
     let is_ipv6 = subnet.addr().is_ipv6();
     let mut steps = vec![Step::family(is_ipv6), Step::source(subnet)];
     // The nodes' own network has other hosts too.
-    if own.iter().any(|(_, own)| subnet.contains(&own.addr())) {
+    if is_shared || own.iter().any(|(_, own)| subnet.contains(&own.addr())) {
         steps.push(Field::InputName.is_named(POD_LINKS));
     }
     let key = vec![

@@ -18,6 +18,7 @@ const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const ID: u16 = 12;
 const ZONE: u16 = 18;
 const FILTER: u16 = 25;
@@ -28,8 +29,43 @@ const DESTINATION_PORT: u16 = 3;
 // Bits of a filter; see nf_conntrack_netlink.c.
 const BY_SOURCE: u32 = 1 << 0;
 const BY_PROTOCOL_AND_DESTINATION_PORT: u32 = 1 << 3 | 1 << 5;
+// Bits of an entry's status.
+const ANSWERED: u32 = 1 << 1;
+const DESTINATION_TRANSLATED: u32 = 1 << 5;
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
+pub const SCTP: u8 = 132;
+
+/// A tracked connection, as its first packet was.
+pub struct Flow {
+    pub source: IpAddr,
+    pub destination: IpAddr,
+    pub protocol: u8,
+    pub is_answered: bool,
+}
+
+/// The connections that `is_meant` picks, except those to Services and host ports.
+pub fn delete_flows(is_ipv6: bool, is_meant: impl Fn(&Flow) -> bool) -> io::Result<()> {
+    delete(is_ipv6, Attributes::new(), |entry| {
+        flow(entry).is_some_and(|flow| is_meant(&flow))
+    })
+}
+
+fn flow(entry: &[u8]) -> Option<Flow> {
+    let status = u32::from_be_bytes(*find(entry, &[STATUS])?.first_chunk()?);
+    let address = |ipv4, ipv6| match find(entry, &[ORIGINAL, ADDRESSES, ipv4]) {
+        Some(bytes) => Some(IpAddr::from(*bytes.first_chunk::<4>()?)),
+        None => Some(IpAddr::from(
+            *find(entry, &[ORIGINAL, ADDRESSES, ipv6])?.first_chunk::<16>()?,
+        )),
+    };
+    (status & DESTINATION_TRANSLATED == 0).then_some(Flow {
+        source: address(1, 3)?,
+        destination: address(2, 4)?,
+        protocol: *find(entry, &[ORIGINAL, PORTS, PROTOCOL])?.first()?,
+        is_answered: status & ANSWERED != 0,
+    })
+}
 
 /// Every connection that the address began or answered.
 pub fn delete_address(address: IpAddr) -> io::Result<()> {

@@ -27,6 +27,8 @@ pub struct Way {
     pub link: u32,
     pub source: Option<IpAddr>,
     pub has_gateway: bool,
+    /// None also if it is of the other family.
+    pub gateway: Option<IpAddr>,
 }
 
 impl Kernel {
@@ -141,13 +143,16 @@ impl Kernel {
 
     /// At most one of each family.
     pub fn default_gateways(&mut self) -> Vec<IpAddr> {
-        let routes = FAR_AWAY.into_iter().filter_map(|far| self.route_to(far));
-        let gateway = |attribute| match attribute {
-            RouteAttribute::Gateway(address) => ip(address),
-            _ => None,
-        };
-        let attributes = routes.flat_map(|route| route.attributes);
-        attributes.filter_map(gateway).collect()
+        let ways = self.default_ways().into_iter();
+        ways.filter_map(|way| way.gateway).collect()
+    }
+
+    /// At most one for each family.
+    pub fn default_ways(&mut self) -> Vec<Way> {
+        FAR_AWAY
+            .into_iter()
+            .filter_map(|address| self.way_to(address))
+            .collect()
     }
 
     /// The link of the best default route, of IPv4 if there is one.
@@ -180,13 +185,14 @@ impl Kernel {
 
 /// Of a multipath route, its first path.
 fn way(route: RouteMessage) -> Option<Way> {
-    let (mut link, mut source, mut has_gateway) = (None, None, false);
+    let (mut link, mut source, mut gateway, mut has_gateway) = (None, None, None, false);
     for attribute in route.attributes {
         match attribute {
             RouteAttribute::Oif(index) => link = Some(index),
             RouteAttribute::MultiPath(hops) => link = hops.first().map(|hop| hop.interface_index),
             RouteAttribute::PrefSource(address) => source = ip(address),
-            RouteAttribute::Gateway(_) | RouteAttribute::Via(_) => has_gateway = true,
+            RouteAttribute::Gateway(address) => (gateway, has_gateway) = (ip(address), true),
+            RouteAttribute::Via(_) => has_gateway = true,
             _ => {}
         }
     }
@@ -194,5 +200,6 @@ fn way(route: RouteMessage) -> Option<Way> {
         link,
         source,
         has_gateway,
+        gateway,
     })
 }

@@ -1,8 +1,12 @@
-//! Tracked connections that must not outlive a pod, or precede its host ports.
+//! Tracked connections that must not outlive a pod or its masquerading, or precede the pod.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use tracing::warn;
 
-use crate::kernel::conntrack;
+use crate::kernel::conntrack::{self, Flow, SCTP, TCP};
+use crate::masquerade::Masquerading;
 use crate::{Request, Transport};
 
 /// The address's next holder must not get this pod's packets.
@@ -16,11 +20,41 @@ pub fn forget_connections(request: &Request) {
 pub fn forget_udp_flows(request: &Request) {
     let ports = request.host_ports.iter();
     for port in ports.filter(|port| port.transport == Transport::Udp) {
-        let forget =
-            |ip: std::net::IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
+        let forget = |ip: IpAddr| conntrack::delete_udp_port(ip.is_ipv6(), port.host_port);
         if let Err(reason) = request.ips().try_for_each(forget) {
             warn!(%reason, port = port.host_port, "cannot delete the conntrack entries of this UDP hostPort; existing clients reach the new \
                 pod only after their entries expire. Load the kernel module nf_conntrack_netlink");
         }
+    }
+}
+
+/// While the address was on another node, this one may have tracked one direction of its connections. Those entries would make the
+/// packets invalid now, or turn the pod's requests into replies.
+pub fn forget_transit(request: &Request) {
+    let forget = |pod: IpAddr| {
+        conntrack::delete_flows(pod.is_ipv6(), |flow| {
+            flow.destination == pod && !flow.is_answered
+        })
+    };
+    if let Err(reason) = request.ips().try_for_each(forget) {
+        warn!(%reason, pod = request.pod, "cannot delete older conntrack entries for the pod's address, so its connections to outside hosts \
+            may stall for two minutes; load the kernel module nf_conntrack_netlink");
+    }
+}
+
+/// A flow of datagrams may never end, so it takes its new source at once. A connection would break, and keeps its old one.
+pub fn forget_old_sources(pods: &BTreeSet<IpAddr>, old: &Masquerading, new: &Masquerading) {
+    let is_outdated = |flow: &Flow| {
+        let (from, to) = (flow.source, flow.destination);
+        ![TCP, SCTP].contains(&flow.protocol)
+            && pods.contains(&from)
+            && old.hides(from, to) != new.hides(from, to)
+    };
+    let mut families = BTreeSet::from_iter(pods.iter().map(IpAddr::is_ipv6)).into_iter();
+    if let Err(reason) =
+        families.try_for_each(|is_ipv6| conntrack::delete_flows(is_ipv6, is_outdated))
+    {
+        warn!(%reason, "cannot delete conntrack entries after a change of masquerading, so running UDP flows keep their old source \
+            address; load the kernel module nf_conntrack_netlink");
     }
 }

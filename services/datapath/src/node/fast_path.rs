@@ -228,6 +228,7 @@ impl Node {
         Pod {
             gateway: address.gateway,
             has_own_subnet: !self.fast_path.with_services.contains(&subnet)
+                && !self.cluster.ranges.is_shared(subnet.addr())
                 && !self
                     .addresses
                     .iter()

@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::Node;
+use super::connections::forget_old_sources;
 use crate::kernel::nftables::{Chain, Nftables, Table};
-use crate::{Error, Mode, Request, eni_marks, netfilter, service_source};
+use crate::masquerade::{self, Masquerading};
+use crate::{Error, Mode, PodRanges, Request, eni_marks, netfilter, service_source};
 
 #[derive(Debug)]
 pub enum WrittenTable {
@@ -30,23 +32,27 @@ impl Node {
     /// Most pods change nothing, or one element of a map.
     pub(super) fn write_table(&mut self) -> Result<(), Error> {
         let requests: Vec<&Request> = self.requests().collect();
-        let pod_cidrs = [&self.settings.pod_cidrs[..], &self.cluster.overlay].concat();
+        let peers = self.peers();
+        let masquerading = Masquerading::new(&requests, &self.cluster.outside, peers.clone());
         let mut wanted = netfilter::table(
             &requests,
-            &pod_cidrs,
+            &masquerading,
             &self.on_link,
             self.port_addresses().as_ref(),
         );
         self.add_eni_marks(&mut wanted);
-        wanted.chains.extend(self.service_source(pod_cidrs));
+        wanted.chains.extend(self.service_source(peers.clone()));
+        wanted.chains.extend(netfilter::lan_transit(&self.in_lan));
+        if !wanted.chains.is_empty() {
+            wanted.sets.extend(peers.sets());
+        }
         if self.has_fast_path() && !requests.is_empty() {
             wanted.chains.push(netfilter::fast_flows());
             crate::fast_path::ports::add_to(&mut wanted.chains);
         }
         let is_written = matches!(&self.table, WrittenTable::Known(table) if *table == wanted);
         // A pod without a record may need any of the rules.
-        let must_stay =
-            self.has_unrecorded && !requests.iter().any(|one| netfilter::is_needed_by(one));
+        let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
         if !is_written && !must_stay {
             let known = match &self.table {
                 WrittenTable::Known(table) if table.chains == wanted.chains => Some(table),
@@ -59,18 +65,70 @@ impl Node {
             nftables.write(known, &wanted)?;
             self.table = WrittenTable::Known(wanted);
         }
+        self.follow_settings(peers);
         Ok(())
+    }
+
+    /// The pods that see this node's pods under their own addresses.
+    fn peers(&self) -> PodRanges {
+        let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
+        let mut peers = cluster.ranges.clone();
+        // Nobody has said that a later subnet behind a router has a route back.
+        peers
+            .exclusive
+            .retain(|subnet| !cluster.off_link.contains(subnet));
+        peers.exclusive.extend(
+            named
+                .iter()
+                .filter(|cidr| !cluster.ranges.shared.contains(*cidr)),
+        );
+        let own = self.requests().flat_map(Request::ips);
+        peers
+            .pods
+            .extend(own.filter(|pod| cluster.ranges.is_shared(*pod)));
+        peers
+    }
+
+    /// After the table has changed, running flows follow.
+    fn follow_settings(&mut self, peers: PodRanges) {
+        let current = &self.cluster.outside;
+        let Some(earlier) = self
+            .applied_outside
+            .replace(current.clone())
+            .filter(|it| it != current)
+        else {
+            return;
+        };
+        let requests = Vec::from_iter(self.requests());
+        let [old, new] =
+            [&earlier, current].map(|outside| Masquerading::new(&requests, outside, peers.clone()));
+        if old.subnets != new.subnets {
+            forget_old_sources(
+                &self.requests().flat_map(Request::ips).collect(),
+                &old,
+                &new,
+            );
+        }
+    }
+
+    /// Whether the pod cannot work without the table.
+    pub(super) fn needs_table(&self, request: &Request) -> bool {
+        netfilter::is_needed_by(request) || self.masquerades(request)
+    }
+
+    fn masquerades(&self, request: &Request) -> bool {
+        let mut addresses = request.addresses.iter();
+        addresses.any(|own| masquerade::applies(request, own, &self.cluster.outside))
     }
 
     /// The subnets of this node's pods that it masquerades.
     pub fn masqueraded(&self) -> BTreeSet<IpNet> {
         let mut masqueraded = BTreeSet::new();
         for request in self.requests() {
-            let subnets = request.addresses.iter().map(|one| one.address.trunc());
-            masqueraded.extend(subnets.filter(|subnet| {
-                let outside = self.cluster.outside.get(subnet);
-                outside.map_or(request.masquerade, |it| it.masquerades(request.masquerade))
-            }));
+            let addresses = request.addresses.iter();
+            let hidden =
+                addresses.filter(|own| masquerade::applies(request, own, &self.cluster.outside));
+            masqueraded.extend(hidden.map(|own| own.address.trunc()));
         }
         masqueraded
     }
@@ -83,26 +141,33 @@ impl Node {
         self.write_table()
     }
 
-    fn service_source(&self, mut subnets: Vec<IpNet>) -> Vec<Chain> {
+    fn service_source(&self, mut peers: PodRanges) -> Vec<Chain> {
         let callers = Vec::from_iter(self.requests().filter(|one| self.keeps_source(one)));
         // These also call a subnet under their own address that was added without `--pod-cidr`.
         let routed = callers
             .iter()
-            .filter(|one| one.mode == Mode::Routed && !one.masquerade);
+            .filter(|one| one.mode == Mode::Routed && !self.masquerades(one));
         let own = BTreeSet::from_iter(routed.map(|one| &one.network));
         for (subnet, networks) in &self.cluster.networks {
-            if networks.iter().any(|network| own.contains(network)) {
-                subnets.push(*subnet);
+            if networks.iter().any(|network| own.contains(network))
+                && !peers.is_shared(subnet.addr())
+            {
+                peers.exclusive.insert(*subnet);
             }
         }
-        service_source::to_pods(&callers, &subnets, &self.cluster.services)
+        service_source::to_pods(&callers, peers, &self.cluster.services)
     }
 
     /// The rules turn connection tracking on, which plain routed pods can do without.
     fn keeps_source(&self, request: &Request) -> bool {
+        // Open connections need a NAT chain after masquerading is switched off, too.
+        let has_settings = request
+            .addresses
+            .iter()
+            .any(|own| self.cluster.outside.contains_key(&own.address.trunc()));
         request.mode == Mode::Overlay
             || request.mode == Mode::Routed
-                && (request.masquerade || self.settings.policy.is_some())
+                && (request.masquerade || has_settings || self.settings.policy.is_some())
     }
 
     /// IPVS makes the Services' addresses local, and a host port 443 must not take the calls to all Services with that port.

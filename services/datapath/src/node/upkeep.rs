@@ -6,10 +6,11 @@ use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
+use super::connections::forget_transit;
 use crate::attachment::{Attachment, Mac, Mode, Owner, Request};
 use crate::kernel::{IPVS_LINK, Item, Kernel, Link, host};
 use crate::plan::{self, Items, NodeLinks};
-use crate::{Error, Outside, Uplink, survey};
+use crate::{Error, Outside, PodRanges, survey};
 
 /// What the ledger has bound on this node, and whether each may send.
 pub type Held = BTreeMap<Owner, bool>;
@@ -17,8 +18,10 @@ pub type Held = BTreeMap<Owner, bool>;
 /// What the rest of the cluster means for this node's pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSubnets {
-    /// The overlay carries them. Packets to them are not masqueraded.
+    /// The overlay carries them.
     pub overlay: Vec<IpNet>,
+    /// Packets to these pods are not masqueraded.
+    pub ranges: PodRanges,
     /// Their pods are all behind a router, so they get no route on the uplink.
     pub off_link: BTreeSet<IpNet>,
     /// Every subnet, with the CNI networks that have pods in it.
@@ -32,6 +35,8 @@ pub struct ClusterSubnets {
 impl Node {
     /// It takes effect with the next ADD or upkeep.
     pub fn set_cluster(&mut self, cluster: ClusterSubnets) {
+        self.applied_outside
+            .get_or_insert_with(|| cluster.outside.clone());
         self.cluster = cluster;
     }
 
@@ -62,7 +67,8 @@ impl Node {
         let left = self
             .requests()
             .filter(|one| held.is_some_and(|held| has_left(one, held)));
-        self.withdrawn = left.map(|one| one.owner.clone()).collect();
+        let left = left.map(|one| one.owner.clone()).collect();
+        let were_withdrawn = std::mem::replace(&mut self.withdrawn, left);
         self.fast_path.is_confirmed = held.is_some();
         // Before the links' settings, which it guards.
         let written = self.restore_table().and(self.keep_up_fast_path(kernel));
@@ -71,6 +77,10 @@ impl Node {
         for item in wanted.iter().filter(|item| !item.is_among(&present)) {
             tell(kernel.add(item), "restored", item);
         }
+        let arrived = were_withdrawn.difference(&self.withdrawn);
+        arrived
+            .filter_map(|owner| self.attachments.get(owner))
+            .for_each(|one| forget_transit(&one.request));
         for item in self.unwanted().filter(|item| present.contains(item)) {
             tell(kernel.remove(&item), "removed", &item);
         }
@@ -148,28 +158,10 @@ impl Node {
         self.has_unrecorded = links
             .iter()
             .any(|link| link.mac.marks(&link.name) && !recorded.contains(&link.mac));
-        if let Err(reason) = self.plan_subnets(kernel) {
+        if let Err(reason) = self.plan_subnets(kernel, &links) {
             warn!(%reason, "cannot set up the node's routes to the pod subnets in berth-agent's --pod-cidr; retrying");
         }
         Ok(links)
-    }
-
-    /// Never for a network that the node has an address in: the route could take that network's packets elsewhere.
-    fn plan_subnets(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
-        if self.settings.pod_cidrs.is_empty() || self.settings.overlay.is_some() {
-            return Ok(());
-        }
-        let uplink = Uplink::choose(kernel, &self.settings, self.settings.uplink.as_deref())?;
-        let own = kernel.addresses()?;
-        self.subnets.clear();
-        for &subnet in &self.settings.pod_cidrs {
-            let is_own = own.iter().any(|(_, own)| survey::overlap(*own, subnet));
-            if !is_own && !self.cluster.off_link.contains(&subnet) {
-                self.subnets.insert(plan::subnet(subnet, &uplink.link));
-                self.on_link.insert((uplink.name().to_owned(), subnet));
-            }
-        }
-        Ok(())
     }
 
     /// Sandboxes that went without a DEL. A namespace that has only lost its path still has its veth.

@@ -3,17 +3,15 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ipnet::IpNet;
-
-use super::plan::mac;
+use super::plan::{Plan, mac};
 use super::{DEVICE_GROUP, POD_GROUP, VNI};
-use crate::Transport;
 use crate::cluster::ClusterState;
 use crate::kernel::nftables::{
     Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
 };
 use crate::kernel::{MARK, octets};
-use crate::netfilter::{DNAT, POD_LINKS, REPLY, outside};
+use crate::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
+use crate::{PodRanges, Transport};
 
 /// For IPv4 and for IPv6.
 const NODES: [&str; 2] = ["nodes4", "nodes6"];
@@ -27,7 +25,9 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-overlay")
 }
 
-pub fn table(state: &ClusterState, subnets: &[IpNet], port: u16) -> Table {
+pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
+    let ranges = &plan.ranges;
+    let source = [plan.transit.exemptions(ranges), masquerades(ranges)].concat();
     let to_port = [
         Field::Protocol.is(&[Transport::Udp as u8]),
         Field::DestinationPort.is(&port.to_be_bytes()),
@@ -37,15 +37,17 @@ pub fn table(state: &ClusterState, subnets: &[IpNet], port: u16) -> Table {
         sets: [false, true]
             .into_iter()
             .flat_map(|is_ipv6| sets(state, is_ipv6))
+            .chain(ranges.sets())
             .collect(),
         chains: vec![
             // Behind DNAT, so that a Service cannot lead to the tunnel's port.
             Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
             Chain::regular("answer", answers()),
             Chain::regular("to_port", strangers()),
-            Chain::regular("from_pod", from_pod(subnets, &to_port)),
+            Chain::regular("from_pod", from_pod(ranges, &to_port)),
             Chain::regular("from_tunnel", from_tunnel()),
-            Chain::nat("postrouting", Hook::Postrouting, 110, masquerades(subnets)),
+            Chain::regular("transit", plan.transit.prerouting(ranges)),
+            Chain::nat("postrouting", Hook::Postrouting, 110, source),
         ],
     }
 }
@@ -106,6 +108,10 @@ fn prerouting(to_port: &[Step]) -> Vec<Rule> {
         Rule::from([comes_from(POD_GROUP), Step::Goto("from_pod".into())]),
         Rule::from([comes_from(DEVICE_GROUP), Step::Goto("from_tunnel".into())]),
         Rule::from([to_port, &[Step::Goto("to_port".into())]].concat()),
+        Rule::from([
+            Field::ConnectionState.has_any(NEW | INVALID),
+            Step::Goto("transit".into()),
+        ]),
     ]
 }
 
@@ -138,12 +144,12 @@ fn strangers() -> Vec<Rule> {
 }
 
 /// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
-fn from_pod(subnets: &[IpNet], to_port: &[Step]) -> Vec<Rule> {
+fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
     let drop = [Step::Count, Step::Drop];
     // rp_filter is loose on many hosts, and IPv6 has none.
     let forged = [&[Field::HasReversePath.is(&[0; 4])], &drop[..]].concat();
     let tunnels = [false, true].map(|is_ipv6| {
-        let away = outside(subnets, is_ipv6, Step::destination);
+        let away = ranges.mismatches(is_ipv6, Field::Destination { is_ipv6 });
         [to_port, &[Step::family(is_ipv6)], &away, &drop].concat()
     });
     [forged]
@@ -170,14 +176,16 @@ fn from_tunnel() -> Vec<Rule> {
 }
 
 /// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.
-fn masquerades(subnets: &[IpNet]) -> Vec<Rule> {
-    let rule = |subnet: &IpNet| {
-        let is_ipv6 = subnet.addr().is_ipv6();
-        let mut steps = vec![Step::family(is_ipv6), Step::destination(*subnet)];
-        steps.extend(outside(subnets, is_ipv6, Step::source));
-        steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
-        Rule::from(steps)
-    };
+fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
+    let mut rules = vec![Rule::from([comes_from(POD_GROUP), Step::Accept])];
+    for is_ipv6 in [false, true] {
+        for to_pod in ranges.matches(is_ipv6, Field::Destination { is_ipv6 }) {
+            let mut steps = vec![Step::family(is_ipv6), to_pod];
+            steps.extend(ranges.mismatches(is_ipv6, Field::Source { is_ipv6 }));
+            steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
+            rules.push(steps.into());
+        }
+    }
     // kube-proxy does not masquerade a pod that calls another node's node port, but the answer must return by that node.
     let passing = Rule::from([
         comes_from(DEVICE_GROUP),
@@ -185,5 +193,6 @@ fn masquerades(subnets: &[IpNet]) -> Vec<Rule> {
         !Field::OutputName.is_named(POD_LINKS),
         Step::Masquerade,
     ]);
-    subnets.iter().map(rule).chain([passing]).collect()
+    rules.push(passing);
+    rules
 }

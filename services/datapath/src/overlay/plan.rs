@@ -5,13 +5,16 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
 
+use super::transit::Transit;
 use crate::cluster::{ClusterState, NodeId, Peer};
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::{Item, Link, Selector, set};
 use crate::plan::{
     Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
 };
-use crate::{DEVICE, GATEWAY_IPV4, Mac, OverlaySettings, Settings, Uplink};
+use crate::{
+    DEVICE, GATEWAY_IPV4, Mac, NodeNetworks, OverlaySettings, PodRanges, Settings, Uplink, ranges,
+};
 
 /// One route for each address of another node. Only pods use it.
 pub const NODE_TABLE: u32 = 97_001;
@@ -46,6 +49,7 @@ pub type Hops = [Option<Hop>; 2];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     pub uplink: Uplink,
+    pub networks: NodeNetworks,
     /// None = the kernel cannot make it.
     pub device: Option<Link>,
     /// See [`early_priorities`].
@@ -70,6 +74,8 @@ pub fn early_priorities(rules: &[ForeignRule]) -> [Option<u32>; 2] {
 #[derive(Debug)]
 pub struct Plan {
     pub subnets: Vec<IpNet>,
+    pub ranges: PodRanges,
+    pub transit: Transit,
     pub hops: BTreeMap<NodeId, Hops>,
     pub items: Items,
 }
@@ -88,23 +94,28 @@ pub fn mac(node: IpAddr) -> Mac {
     }
 }
 
-/// The subnets that the overlay carries. Never one that has the node's own address: the tunnel's packets would enter the tunnel.
-pub fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<IpNet> {
-    let all = state.subnets.iter();
-    all.filter(|(subnet, networks)| settings.carries(**subnet, networks))
-        .map(|(subnet, _)| *subnet)
-        .filter(|subnet| !uplink.addresses.iter().any(|own| subnet.contains(own)))
-        .collect()
+/// The subnets that the overlay carries. One that has the node's own address is a mistake, unless its settings show that it is meant.
+fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<IpNet> {
+    let mut subnets = ranges::overlay_subnets(state, settings);
+    subnets.retain(|subnet| {
+        state.outside.contains_key(subnet)
+            || !uplink.addresses.iter().any(|own| subnet.contains(own))
+    });
+    subnets
 }
 
 impl Plan {
     pub fn new(state: &ClusterState, settings: &Settings, host: &Host) -> Self {
+        let subnets = subnets(state, settings, &host.uplink);
+        let ranges = PodRanges::of(&subnets, state, settings, &host.networks);
         let mut plan = Self {
-            subnets: subnets(state, settings, &host.uplink),
+            transit: Transit::new(state, &ranges, host),
+            subnets,
+            ranges,
             hops: BTreeMap::new(),
             items: Items::new(),
         };
-        plan.add_subnets(host);
+        plan.add_subnets(state, host);
         if let Some(device) = &host.device {
             plan.add_device(device, &host.uplink);
         }
@@ -122,7 +133,7 @@ impl Plan {
     /// None if the address is on this node, on none, or not the overlay's.
     pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
         let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
-        hop.filter(|_| self.subnets.iter().any(|subnet| subnet.contains(&address)))
+        hop.filter(|_| self.ranges.is_pod(address))
     }
 
     /// To the node that has the address now.
@@ -139,21 +150,26 @@ impl Plan {
         subnets.any(|subnet| subnet.addr().is_ipv6() == is_ipv6)
     }
 
-    fn add_subnets(&mut self, host: &Host) {
+    fn add_subnets(&mut self, state: &ClusterState, host: &Host) {
         let uplink = &host.uplink;
         for &subnet in &self.subnets {
             let is_ipv6 = subnet.addr().is_ipv6();
             let early = host.early_priorities[usize::from(is_ipv6)].map(|early| [early; 2]);
+            let sources = self.sources(subnet, state, host);
             for [to, from] in early.into_iter().chain([[TO_PODS, FROM_PODS]]) {
-                self.items.extend([
-                    rule(to, Selector::To(subnet), POD_TABLE),
-                    rule(from, unmarked_from(subnet), NODE_TABLE),
-                ]);
+                self.items.insert(rule(to, Selector::To(subnet), POD_TABLE));
+                self.items.extend(
+                    sources
+                        .iter()
+                        .map(|pods| rule(from, unmarked_from(*pods), NODE_TABLE)),
+                );
             }
-            self.items.insert(Item::Unreachable {
-                to: subnet,
-                metric: UNREACHABLE_METRIC,
-            });
+            if self.ranges.exclusive.contains(&subnet) {
+                self.items.insert(Item::Unreachable {
+                    to: subnet,
+                    metric: UNREACHABLE_METRIC,
+                });
+            }
             forwarding(&mut self.items, is_ipv6, &uplink.link);
         }
         if uplink.is_strict {
@@ -161,6 +177,17 @@ impl Plan {
             self.items
                 .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
         }
+    }
+
+    /// What selects the packets of the subnet's pods. It must miss the node's own, or the tunnel's packets would enter the tunnel.
+    fn sources(&self, subnet: IpNet, state: &ClusterState, host: &Host) -> Vec<IpNet> {
+        let has_node = host.networks.addresses().any(|own| subnet.contains(&own));
+        if !has_node || self.ranges.exclusive.contains(&subnet) {
+            return vec![subnet];
+        }
+        let pods = self.ranges.pods.iter().copied();
+        let local = pods.filter(|pod| subnet.contains(pod) && state.is_local(*pod) == Some(true));
+        local.map(IpNet::from).collect()
     }
 
     fn add_device(&mut self, device: &Link, uplink: &Uplink) {

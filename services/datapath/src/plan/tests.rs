@@ -2,9 +2,10 @@ use std::net::Ipv6Addr;
 
 use super::*;
 use crate::kernel::nftables::Step;
+use crate::masquerade::Masquerading;
 use crate::netfilter::{self, OnLink};
 use crate::tests::{assert_golden, nft, parse};
-use crate::{GATEWAY_IPV4, HostPort, Mac, Owner, Route, Transport};
+use crate::{GATEWAY_IPV4, HostPort, Mac, Outside, Owner, PodRanges, Route, Transport};
 
 fn net(text: &str) -> IpNet {
     text.parse().expect("a network")
@@ -118,7 +119,12 @@ fn host_ports_lead_to_the_newest_sandbox() {
     let old = request("10.88.0.7/16", 1, None);
     let new = request("10.88.0.8/16", 2, None);
     let other = request("10.88.0.9/16", 3, Some(Ipv6Addr::UNSPECIFIED.into()));
-    let table = netfilter::table(&[&old, &new, &other], &[], &OnLink::new(), None);
+    let table = netfilter::table(
+        &[&old, &new, &other],
+        &Masquerading::default(),
+        &OnLink::new(),
+        None,
+    );
     let rules = table.chains.iter().flat_map(|chain| chain.rules.iter());
     let targets = rules.filter_map(|rule| match rule.steps.last()? {
         Step::Dnat(to) => Some(to.to_string()),
@@ -150,9 +156,19 @@ fn the_pods_table_is_golden() {
     let shared = attachment(Mode::Shared(Mac([2; 6])), "10.1.0.7/24").request;
     let exclusive = attachment(Mode::Exclusive(Mac([4; 6])), "10.1.0.8/24").request;
     let on_link = OnLink::from([("eth0".into(), net("10.88.0.0/16"))]);
+    let requests = [&ipv4, &ipv6, &shared, &exclusive];
+    let peers = PodRanges {
+        exclusive: [net("10.89.0.0/16")].into(),
+        shared: [net("192.0.2.128/25")].into(),
+        ..PodRanges::default()
+    };
+    let outside = Outside {
+        exempt: vec![net("203.0.113.0/24"), net("2001:db8::/32")],
+        ..Outside::default()
+    };
     let mut table = netfilter::table(
-        &[&ipv4, &ipv6, &shared, &exclusive],
-        &[net("10.89.0.0/16")],
+        &requests,
+        &Masquerading::new(&requests, &[(net("10.88.0.0/16"), outside)].into(), peers),
         &on_link,
         None,
     );

@@ -18,14 +18,13 @@ use crate::kernel::nftables::{
     link_key,
 };
 use crate::kernel::{FAST_MARK, octets};
-use crate::netfilter::{LOCAL, REPLY};
+use crate::netfilter::{INVALID, LOCAL, REPLY};
 
 /// Behind IPVS, which takes packets for Services from the input hook.
 const INPUT_PRIORITY: i32 = 110;
 /// Before IPVS gives the answers of a backend on the node the Service's address.
 const OUTPUT_PRIORITY: i32 = -110;
 /// Bits of a connection's state.
-const INVALID: u32 = 1;
 const RELATED: u32 = 4;
 const UNTRACKED: u32 = 64;
 const ICMP: u8 = 1;

@@ -156,3 +156,71 @@ fn a_partial_snapshot_moves_nothing() {
         assert_eq!(holders(&mirror), expected);
     }
 }
+
+/// With one static address on node 1. `is_announced`: its subnet has settings, and there is a BGP peer.
+fn with_bgp(is_announced: bool, handover: u32) -> NetworkUpdate {
+    let outside = berth_proto::v1::Outside {
+        announce: "bgp".into(),
+        masquerade_exempt: vec!["192.0.2.0/24".into()],
+        ..Default::default()
+    };
+    let peer = BgpPeer {
+        name: "router".into(),
+        password: "secret".into(),
+        ..BgpPeer::default()
+    };
+    let subnet = PodSubnet {
+        cidr: "10.88.0.0/16".into(),
+        networks: vec!["pods".into()],
+        outside: is_announced.then_some(outside),
+        vswitch: "pods".into(),
+    };
+    let mut update = snapshot(6, &[(7, 1)]);
+    (update.locations[0].is_static, update.locations[0].handover) = (true, handover);
+    update.subnets = Some(PodSubnets {
+        subnets: vec![subnet],
+        bgp_peers: Vec::from_iter(is_announced.then_some(peer)),
+    });
+    update
+}
+
+/// Promise: settings, peers and hand-over numbers outlive a restart, in a file that only its owner reads, and a partial snapshot from an
+/// older backup. A complete one replaces them (control).
+#[test]
+fn announcements_outlive_a_restart_and_a_restore() {
+    use std::os::unix::fs::MetadataExt;
+    let folder = tempfile::tempdir().expect("a folder");
+    let (path, mut saved) = (folder.path().join("cluster"), mirror());
+    apply(&mut saved, with_bgp(true, 9));
+    saved.save(&path).expect("there is room");
+    assert_eq!(
+        fs::metadata(&path).expect("it is there").mode() & 0o777,
+        0o600
+    );
+    for (partial, expected) in [(true, (1, 1, 9)), (false, (0, 0, 3))] {
+        let mut mirror = Mirror::load(&path, "node-1");
+        assert_eq!(
+            (&mirror.state, &mirror.bgp_peers),
+            (&saved.state, &saved.bgp_peers)
+        );
+        apply(
+            &mut mirror,
+            NetworkUpdate {
+                partial,
+                ..with_bgp(false, 3)
+            },
+        );
+        let at = mirror
+            .state
+            .location([10, 88, 0, 7].into())
+            .expect("it is bound");
+        assert_eq!(
+            (
+                mirror.state.outside.len(),
+                mirror.bgp_peers.len(),
+                at.handover
+            ),
+            expected
+        );
+    }
+}

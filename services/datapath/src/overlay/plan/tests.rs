@@ -1,8 +1,9 @@
 use super::*;
-use crate::Location;
 use crate::kernel::nftables::update;
+use crate::networks::{LinkKind, Network};
 use crate::overlay::filter;
 use crate::tests::{assert_golden, nft};
+use crate::{Announce, Location, Outside};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().expect("an address")
@@ -43,7 +44,16 @@ fn host() -> Host {
         name: name.into(),
         ..Link::default()
     };
+    let network = |address| Network {
+        address: net(address),
+        link: "eth0".into(),
+        kind: LinkKind::Default,
+    };
     Host {
+        networks: NodeNetworks {
+            all: ["192.0.2.1/24", "2001:db8::1/64"].map(network).into(),
+            routers: vec![ip("192.0.2.254")],
+        },
         early_priorities: [None; 2],
         uplink: Uplink {
             link: link(2, "eth0"),
@@ -137,7 +147,7 @@ fn a_static_address_is_tied_to_its_node() {
     let mut state = cluster();
     let mut senders = |location| {
         state.locate(ip("10.88.0.7"), location);
-        let table = crate::overlay::filter::table(&state, &[net("10.88.0.0/16")], 4789);
+        let table = filter::table(&state, &plan(&state, &host(), false), 4789);
         let mut sets = table.sets.into_iter();
         let set = sets.find(|set| set.name == "static_senders4");
         Vec::from_iter(set.expect("it is there").elements.iter().cloned())
@@ -175,9 +185,61 @@ fn the_filter_is_golden() {
                 }),
             );
         }
-        filter::table(&state, &[net("10.88.0.0/16"), net("fd00:88::/64")], 4789)
+        filter::table(&state, &plan(&state, &host(), false), 4789)
     });
     assert_golden("overlay", &nft::table(&before));
     let changes = update::between(&before, &after).expect("no replacement");
     assert_golden("overlay-move", &nft::transaction(changes));
+}
+
+fn on_the_link() -> Outside {
+    Outside {
+        announce: Announce::Link,
+        ..Outside::default()
+    }
+}
+
+/// Promise: a range of this node's LAN, of a LAN behind a router, or of an announced link is not made unreachable. Other subnets are (control).
+#[test]
+fn other_hosts_ranges_stay_reachable() {
+    for (subnet, outside, is_refused) in [
+        ("192.0.2.128/25", None, false),
+        ("198.51.100.128/25", None, false),
+        ("2001:db8:3::100/120", None, false),
+        ("203.0.113.0/24", Some(on_the_link()), false),
+        ("203.0.113.0/24", None, true),
+        ("192.0.3.0/24", None, true),
+    ] {
+        let (mut state, to) = (cluster(), net(subnet));
+        state.subnets.insert(to, vec!["pods".into()]);
+        state.outside.extend(outside.map(|outside| (to, outside)));
+        let (plan, metric) = (plan(&state, &host(), false), UNREACHABLE_METRIC);
+        assert_eq!(
+            plan.items.contains(&Item::Unreachable { to, metric }),
+            is_refused,
+            "{to}"
+        );
+    }
+}
+
+/// Promise: where pods share the nodes' whole network, no packet of a node or for the router enters the tunnel, whatever the ledger says.
+#[test]
+fn nodes_and_routers_are_never_pods() {
+    let (mut state, lan) = (cluster(), net("192.0.2.0/24"));
+    state.subnets.insert(lan, vec!["pods".into()]);
+    state.outside.insert(lan, on_the_link());
+    for (last, node) in [(1, 1), (7, 1), (2, 3), (254, 3), (8, 3)] {
+        state.locate(
+            [192, 0, 2, last].into(),
+            Some(Location {
+                node,
+                is_static: false,
+                handover: 0,
+            }),
+        );
+    }
+    let plan = plan(&state, &host(), false);
+    let routed = ["192.0.2.2", "192.0.2.254", "192.0.2.8"].map(|to| hop(&plan, to, 3).is_some());
+    assert_eq!(routed, [false, false, true]);
+    assert_eq!(plan.sources(lan, &state, &host()), [net("192.0.2.7/32")]);
 }

@@ -6,7 +6,7 @@ use super::{flags, name, number, text, value, verdict};
 use crate::kernel::netlink::{attributes, find};
 
 const META: &str = "1=ethertype 3=mark 4=iif 6=iifname 7=oifname 8=iiftype 13=rtclassid 15=nfproto 16=l4proto 21=iifgroup";
-const CT: &str = "0=state 1=direction 2=status 3=mark";
+const CT: &str = "0=state 1=direction 2=status 3=mark 20=original-daddr 22=original-ip6-daddr";
 
 /// What is loaded and not used yet, with its length in bytes, by its first 32-bit word.
 #[derive(Default)]

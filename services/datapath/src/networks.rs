@@ -1,0 +1,92 @@
+//! Reads the networks that the node itself is attached to.
+
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::Error;
+use crate::kernel::{IPVS_LINK, Kernel, Link};
+
+/// The node's own networks, on all links.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeNetworks {
+    pub(crate) all: Vec<Network>,
+    /// The gateways of the default routes.
+    pub(crate) routers: Vec<IpAddr>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Network {
+    /// The node's address, with the network's prefix length.
+    pub address: IpNet,
+    pub link: String,
+    pub kind: LinkKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A default route leaves by it.
+    Default,
+    /// Another network card, or a bond, VLAN or bridge on one.
+    Card,
+    /// A bridge of containers or virtual machines, a VPN, or the loopback. Other nodes cannot reach its hosts.
+    Private,
+}
+
+impl NodeNetworks {
+    /// In the calling thread's namespace.
+    pub fn read() -> Result<Self, Error> {
+        Self::list(&mut Kernel::open()?)
+    }
+
+    pub(crate) fn list(kernel: &mut Kernel) -> Result<Self, Error> {
+        let (links, defaults) = (kernel.links()?, kernel.default_ways());
+        let network = |(index, address)| {
+            let link = links.iter().find(|link| link.index == index);
+            let link = link.filter(|link| !link.is_berths() && link.name != IPVS_LINK)?;
+            let kind = match defaults.iter().any(|way| way.link == index) {
+                true => LinkKind::Default,
+                false if is_card(link, &links) => LinkKind::Card,
+                false => LinkKind::Private,
+            };
+            let link = link.name.clone();
+            Some(Network {
+                address,
+                link,
+                kind,
+            })
+        };
+        Ok(Self {
+            all: kernel
+                .addresses()?
+                .into_iter()
+                .filter_map(network)
+                .collect(),
+            routers: defaults.iter().filter_map(|way| way.gateway).collect(),
+        })
+    }
+
+    /// The link whose network holds the subnet. A private one with exactly this subnet is the bridge of the node's earlier plugin.
+    pub fn link_of(&self, subnet: IpNet) -> Option<&str> {
+        let holders = self.all.iter().filter(|own| {
+            own.address.contains(&subnet)
+                && (own.kind != LinkKind::Private || own.address.trunc() != subnet)
+        });
+        let narrowest = holders.max_by_key(|own| own.address.prefix_len());
+        narrowest.map(|own| own.link.as_str())
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.all.iter().map(|own| own.address.addr())
+    }
+
+    pub(crate) fn contains(&self, address: IpAddr) -> bool {
+        self.all.iter().any(|own| own.address.contains(&address))
+    }
+}
+
+/// A node in a container has veths for cards.
+fn is_card(link: &Link, all: &[Link]) -> bool {
+    let is_port = |port: &Link| port.is_physical && port.controller == Some(link.index);
+    !link.is_loopback && (link.is_physical || !link.is_stacked || all.iter().any(is_port))
+}

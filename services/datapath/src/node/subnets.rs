@@ -1,0 +1,85 @@
+//! What the node needs for whole subnets, whether or not it has pods in them.
+
+use std::collections::BTreeSet;
+
+use super::Node;
+use crate::kernel::{Kernel, Link, set};
+use crate::uplink::is_strict;
+use crate::{Error, Mode, NodeNetworks, Request, Uplink, plan, survey};
+
+impl Node {
+    /// Routes to other nodes' routed pods. Never for a network that the node has an address in: the route could take that network's
+    /// packets elsewhere.
+    pub(super) fn plan_subnets(
+        &mut self,
+        kernel: &mut Kernel,
+        links: &[Link],
+    ) -> Result<(), Error> {
+        if self.settings.pod_cidrs.is_empty() || self.settings.overlay.is_some() {
+            return Ok(());
+        }
+        let uplink = Uplink::choose(kernel, &self.settings, self.settings.uplink.as_deref())?;
+        let mut all = BTreeSet::from_iter(self.cluster.ranges.subnets());
+        all.extend(&self.settings.pod_cidrs);
+        all.retain(|subnet| subnet.addr().is_ipv4() || super::has_ipv6());
+        self.subnets.clear();
+        self.in_lan.clear();
+        for &subnet in all.difference(&self.cluster.off_link) {
+            plan::forwarding(&mut self.subnets, subnet.addr().is_ipv6(), &uplink.link);
+            let own = self
+                .addresses
+                .iter()
+                .find(|(_, own)| survey::overlap(*own, subnet));
+            let Some(lan) =
+                own.and_then(|(index, _)| links.iter().find(|link| link.index == *index))
+            else {
+                self.subnets.insert(plan::subnet(subnet, &uplink.link));
+                self.on_link.insert((uplink.name().to_owned(), subnet));
+                continue;
+            };
+            self.in_lan.insert((lan.name.clone(), subnet));
+            if lan.index != uplink.link.index && self.cluster.outside.contains_key(&subnet) {
+                // Pods of the two links call each other by one link, and answer by the other.
+                let strict = [lan.name.as_str(), uplink.name()]
+                    .into_iter()
+                    .filter(|link| is_strict(link));
+                self.subnets
+                    .extend(strict.map(|link| set("ipv4/conf", link, "rp_filter", "2")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses the address of a node or router, and puts a routed pod on the link whose network holds its subnet. Returns whether the pod
+    /// may be in a network of the node: settings on its vSwitch show that this is meant.
+    pub(super) fn join_lan(
+        &self,
+        kernel: &mut Kernel,
+        request: &mut Request,
+    ) -> Result<bool, Error> {
+        let subnets = Vec::from_iter(request.addresses.iter().map(|own| own.address.trunc()));
+        let Some(outside) = subnets
+            .iter()
+            .find_map(|subnet| self.cluster.outside.get(subnet))
+        else {
+            return Ok(false);
+        };
+        if let Some(ip) = request
+            .ips()
+            .find(|ip| self.cluster.ranges.hosts.contains(ip))
+        {
+            return Err(Error::Config(format!(
+                "the pod was assigned {ip}, which is the address of a node, a server or the router; exclude it with `berthctl vswitch set \
+                 {} --add-exclude {ip}` (on Kubernetes: in the Helm value subnets or the VSwitch object)",
+                outside.vswitch
+            )));
+        }
+        if request.mode == Mode::Routed {
+            let networks = NodeNetworks::list(kernel)?;
+            if let Some(link) = subnets.iter().find_map(|subnet| networks.link_of(*subnet)) {
+                request.uplink = Some(link.to_owned());
+            }
+        }
+        Ok(true)
+    }
+}
