@@ -105,7 +105,8 @@ impl Node {
         let eni = request.mode.eni().map(find).transpose()?;
         let pod = survey::sandbox(&request.netns, &[])?;
         let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
-        let mut attachment = survey::accept(kernel, request, (uplink, eni.as_ref()), &pod)?;
+        survey::check_subnets(kernel, &request, &uplink.link, false)?;
+        let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
         if let Some(veth) = self.links(kernel, &attachment)?.veth {
             attachment.mtu = veth.mtu;
         }
