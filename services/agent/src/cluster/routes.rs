@@ -119,14 +119,14 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     drop(mirror);
     cluster.changed.send_replace(());
     let statics = links.summary().static_addresses;
-    let concerns_pods = changes.everything
-        || settings() != settings_before
-        || !statics.is_disjoint(&changes.addresses);
-    if concerns_pods || ranges_changed {
+    let settings_changed = changes.everything || settings() != settings_before;
+    let statics_moved = !statics.is_disjoint(&changes.addresses);
+    if settings_changed || statics_moved || ranges_changed {
         links.keep_up_now();
     }
     // After a restart without servers, the node masquerades and announces by what it has saved.
-    if concerns_pods || is_handed_here {
+    let may_announce = !cluster.mirror().state.outside.is_empty();
+    if settings_changed || is_handed_here || statics_moved && may_announce {
         routes.save(cluster);
     }
 }

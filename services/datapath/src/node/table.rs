@@ -73,6 +73,15 @@ impl Node {
     fn peers(&self) -> PodRanges {
         let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
         let mut peers = cluster.ranges.clone();
+        if named.is_empty() && self.settings.overlay.is_none() {
+            // Other nodes route only their own pods' subnets.
+            let own = self.requests().flat_map(|one| &one.addresses);
+            let own = BTreeSet::from_iter(own.map(|one| one.address.trunc()));
+            peers.exclusive.retain(|subnet| own.contains(subnet));
+            peers
+                .pods
+                .retain(|pod| own.iter().any(|subnet| subnet.contains(pod)));
+        }
         // Nobody has said that a later subnet behind a router has a route back.
         peers
             .exclusive
