@@ -23,7 +23,7 @@ const SCAN_EVERY: Duration = Duration::from_secs(1);
 const SEND_EVERY_MS: u64 = 2_000;
 /// The leader takes a scan for the present, so one that is older stays here.
 const AGE_MAX_MS: u64 = 2_500;
-/// The servers refuse a renewal of more than 64 KiB, and the session would end.
+/// Older servers refuse a renewal of more than 64 KiB, and the session would end.
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
 /// After that, a network's first ADD goes on without the comparison.
 const COMPARED_WITHIN: Duration = Duration::from_secs(5);

@@ -7,6 +7,7 @@ pub mod mismatches;
 pub use audit::not_compared;
 
 use crate::backend::Backend;
+use crate::outside::{self, OutsideView};
 use crate::registration::Joined;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
@@ -43,6 +44,18 @@ pub struct Trouble {
     pub message: String,
 }
 
+/// Of an object that has no namespace.
+pub(crate) fn trouble(kind: &str, name: impl ToString, reason: &str, message: String) -> Trouble {
+    Trouble {
+        cluster: None,
+        kind: kind.into(),
+        namespace: String::new(),
+        name: name.to_string(),
+        reason: reason.into(),
+        message,
+    }
+}
+
 /// The first current problems, of nodes and of this cluster's pods; none = of all clusters.
 pub async fn list(
     backend: &Backend,
@@ -70,6 +83,10 @@ async fn find(backend: &Backend, network_troubles_max: usize) -> Result<Vec<Trou
         let mut found = audit::troubles(&ledger, &backend, network_troubles_max / 2);
         found.extend(nodes(&ledger, &backend, network_troubles_max));
         found.extend(changed);
+        if outside::is_used(&ledger) {
+            let view = OutsideView::new(&ledger, &backend);
+            found.extend(view.troubles().take(network_troubles_max / 4));
+        }
         for waiting in facts.waiting() {
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }

@@ -8,6 +8,7 @@
 pub mod auditor;
 pub mod diagnostics;
 pub mod engine;
+pub mod outside;
 pub mod refusals;
 pub mod registration;
 pub mod scheduling;

@@ -18,7 +18,7 @@ use berth_domain::command::{Command, OpenSession};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{Allocation, NodeEndpoint, Stray, VSwitch};
-use berthd_allocator::sessions::{Missed, Rival, Sessions, TimeLeft, Times};
+use berthd_allocator::sessions::{Expected, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
@@ -81,6 +81,8 @@ pub struct Renewed {
     pub warnings: Vec<String>,
     /// For [`NodeSessions::store_later`]: the node's endpoint and uid, where the ledger has others.
     pub changes: Vec<Command>,
+    /// For [`NodeSessions::report_outside`].
+    pub expected_outside: Vec<Expected>,
 }
 
 /// So many the agent can name as absent at once.
@@ -363,6 +365,7 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         lent: Lent::of(ledger, node),
         doubted: ledger.node_allocations(node).cloned().collect(),
         warnings: Vec::new(),
+        expected_outside: crate::outside::expected(ledger, node),
         changes: Vec::from_iter(endpoint_change(ledger, node, renewal.endpoint.as_ref())),
     };
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))

@@ -30,6 +30,7 @@ mod network_policy_outage;
 mod network_policy_reports;
 mod network_problems;
 mod omitted_fields;
+mod outside;
 mod policies;
 mod protocol;
 mod reads;

@@ -34,7 +34,7 @@ pub async fn agent(client: &Client, node: &str) -> v1::RenewSessionRequest {
 }
 
 /// As worker-1, which has everything up to `after`.
-async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<NetworkUpdate> {
+pub async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<NetworkUpdate> {
     let request = v1::WatchNetworkRequest {
         node: "worker-1".into(),
         origin: after.map(|last| last.origin.clone()).unwrap_or_default(),
@@ -44,7 +44,7 @@ async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<Netw
 }
 
 /// All updates up to the next synced one, as one.
-async fn synced(stream: &mut Streaming<NetworkUpdate>) -> NetworkUpdate {
+pub async fn synced(stream: &mut Streaming<NetworkUpdate>) -> NetworkUpdate {
     let mut all = NetworkUpdate::default();
     while !all.synced {
         let next = timeout(PATIENCE, stream.message()).await.expect("in time");

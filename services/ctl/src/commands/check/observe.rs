@@ -7,7 +7,7 @@ use berth_proto::v1;
 
 use super::Replicas;
 use crate::error::Error;
-use crate::output::view::check::{CheckReport, Observations};
+use crate::output::view::check::{BgpSessions, CheckReport, Observations};
 use crate::session::{PAGE_SIZE, Session};
 
 /// How often replicas are asked until they have been seen at one index; under load they seldom stand together.
@@ -59,12 +59,14 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     }
     let mut health = v1::ListWarningsResponse::default();
     let mut not_compared = Vec::new();
+    let mut bgp_sessions = None;
     if see_freshly(session, &mut seen).await {
         see_gateways(session, &mut seen).await;
         // First, so that the agents' problems are complete if no report is pending.
         not_compared = look_at_troubles(session, &mut seen).await;
         hear_agents(session, &mut seen).await;
         look_at_pods(session, &mut seen).await;
+        bgp_sessions = count_bgp_sessions(session).await;
         health = warnings(session).await;
         // Until a recovery ends, no pod gets an address, and nodes' routes and rules may be incomplete.
         let recovery = health
@@ -92,6 +94,7 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     compare_histories(session, endpoints, &mut seen).await?;
     let mut report = seen.report();
     report.not_compared = not_compared;
+    report.bgp_sessions = bgp_sessions;
     health.warnings.retain(|one| {
         !report
             .findings
@@ -111,6 +114,15 @@ async fn warnings(session: &Session) -> v1::ListWarningsResponse {
         )],
         ..Default::default()
     })
+}
+
+/// Older servers lack the call. A session that is down is among the troubles in any case.
+async fn count_bgp_sessions(session: &Session) -> Option<BgpSessions> {
+    let request = v1::ListBgpPeersRequest {
+        with_sessions: true,
+        stale: false,
+    };
+    BgpSessions::of(&session.client().list_bgp_peers(request).await.ok()?)
 }
 
 /// A read through a quorum must see at least what any replica had applied before it was asked. Whether there was one.
@@ -210,6 +222,10 @@ const FAILURES: &[&str] = &[
     "RulesNotInstalled",
     "Relabelled",
     "EniMissing",
+    "BgpSessionDown",
+    "BgpPeerMissing",
+    "AddressNotAnnounced",
+    "OutsideIgnored",
 ];
 
 /// Notes where the world differs from the ledger, and returns what the leader could not compare.

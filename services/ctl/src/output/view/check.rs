@@ -1,10 +1,12 @@
 //! Whether all replicas have the same ledger and history, whether every rule holds on each, and what was mended.
 
+mod bgp;
 mod history;
 mod observations;
 mod repairs;
 mod watched;
 
+pub use bgp::BgpSessions;
 pub use history::HistoryCheck;
 pub use observations::Observations;
 pub use repairs::{Mended, Repairs};
@@ -52,6 +54,8 @@ pub struct CheckReport {
     pub not_compared: Vec<String>,
     /// Poor health, which breaks no rule.
     pub warnings: Vec<v1::Trouble>,
+    /// None = the cluster has no BGP peer.
+    pub bgp_sessions: Option<BgpSessions>,
     /// What the warnings lack.
     #[serde(skip)]
     pub left_out: Vec<String>,
@@ -109,6 +113,7 @@ impl Document for CheckReport {
             rows,
         )];
         parts.extend(self.histories.iter().map(HistoryCheck::line));
+        parts.extend(self.bgp_sessions.iter().map(BgpSessions::line));
         match self.holds {
             true if self.is_incomplete() => {
                 parts.push("all replicas agree, but the check is INCOMPLETE".to_owned())

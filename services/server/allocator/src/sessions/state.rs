@@ -4,6 +4,7 @@ use super::boots::Boots;
 use super::difference::Difference;
 use super::missing::{Gone, Missed, Missing};
 use super::network_problems::NetworkProblem;
+use super::outside::OutsideStatus;
 use super::recalls::Recalls;
 use super::rivals::{Claimant, Former, Rival, Rivals};
 use super::unconfirmed::Unconfirmed;
@@ -61,6 +62,7 @@ pub struct SessionsState {
     /// What agents are to return.
     pub(super) wanted: Recalls,
     pub(super) network_problems: BTreeMap<SessionEpoch, Vec<Arc<NetworkProblem>>>,
+    pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
 }
 
 /// A machine may not speak for the node of a session, or not yet.
@@ -328,6 +330,8 @@ impl SessionsState {
         self.differences
             .retain(|session, _| heard.contains_key(session));
         self.network_problems
+            .retain(|session, _| heard.contains_key(session));
+        self.outside
             .retain(|session, _| heard.contains_key(session));
         self.living.retain(|session, _| heard.contains_key(session));
         let mut due = Vec::new();

@@ -1,6 +1,7 @@
 //! The calls of administrators and their tools. One file per noun.
 
 mod allocation;
+mod bgp;
 mod chosen;
 mod claim;
 mod claim_template;
@@ -200,6 +201,22 @@ impl Admin for AdminService {
         request: Request<ListVSwitchesRequest>,
     ) -> Answered<ListVSwitchesResponse> {
         answered!(self, request, vswitch::list)
+    }
+
+    async fn set_bgp_peer(&self, request: Request<SetBgpPeerRequest>) -> Answered<BgpPeer> {
+        answered!(self, request, bgp::set)
+    }
+    async fn delete_bgp_peer(
+        &self,
+        request: Request<DeleteBgpPeerRequest>,
+    ) -> Answered<DeleteResponse> {
+        answered!(self, request, bgp::delete)
+    }
+    async fn list_bgp_peers(
+        &self,
+        request: Request<ListBgpPeersRequest>,
+    ) -> Answered<ListBgpPeersResponse> {
+        answered!(self, request, bgp::list)
     }
 
     async fn register_node(&self, request: Request<RegisterNodeRequest>) -> Answered<Node> {

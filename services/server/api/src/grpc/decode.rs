@@ -124,6 +124,12 @@ pub(crate) fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<Addre
     Ok(ranges)
 }
 
+/// The items of a repeated field, also if one entry lists several.
+pub(crate) fn items(texts: &[String]) -> impl Iterator<Item = &str> {
+    let all = texts.iter().flat_map(|text| text.split([',', ';', '\n']));
+    all.map(str::trim).filter(|item| !item.is_empty())
+}
+
 /// One family of a vSwitch, if it has it.
 pub struct SubnetFields<'a> {
     /// Is it IPv4?

@@ -294,6 +294,14 @@ impl Writer<'_> {
                 let [before, after] = self.set(before, after, row, settings);
                 sides("pod networking", name.unwrap_or_default(), before, after)
             }
+            Change::BgpPeer {
+                name,
+                before,
+                after,
+            } => {
+                let [before, after] = self.set(before, after, rows::bgp_peer, settings::bgp_peer);
+                sides("bgp peer", name.to_string(), before, after)
+            }
             Change::ClaimTemplate {
                 name,
                 before,

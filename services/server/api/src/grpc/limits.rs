@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The largest request. A GC that names a thousand sandboxes fits; nothing of ours is near it otherwise.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+/// A renewal lists all addresses that its node announces, and refusing it would end the session.
+pub const RENEWAL_BYTES_MAX: usize = 256 * 1024;
 /// The largest report of a node: 2,048 sandboxes with long names. In the log it is one entry, which has 1 MiB, and a boot id
 /// for each of them.
 pub const REPORT_BYTES_MAX: usize = 896 * 1024;

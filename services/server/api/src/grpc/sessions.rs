@@ -83,6 +83,7 @@ impl Sessions for SessionsService {
         let scan = request.scan.take().map(scan::decode);
         let missing = missing(&request.missing_enis);
         let problems = network::problems(&request.network_problems);
+        let outside = request.outside.as_ref().map(network::outside);
         let endpoint = request.endpoint.as_ref().map(network::endpoint).transpose();
         let renewal = renewal(request, endpoint.clone().unwrap_or_default());
         let renewal = renewal.map_err(Failure::from)?;
@@ -110,6 +111,9 @@ impl Sessions for SessionsService {
         self.backend
             .sessions
             .report_network_problems(epoch, problems);
+        self.backend
+            .sessions
+            .report_outside(epoch, outside, renewed.expected_outside);
         if let Some(scan) = scan {
             self.backend.auditor.report_scan(node.clone(), scan).await;
         }

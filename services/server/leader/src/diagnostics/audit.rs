@@ -1,6 +1,6 @@
 //! The audit's findings and gaps, as troubles.
 
-use super::Trouble;
+use super::{Trouble, trouble};
 use crate::backend::Backend;
 use berth_domain::Ledger;
 use berthd_facts::audit::{Finding, Gap, Object};
@@ -82,17 +82,6 @@ fn of_finding(
             namespace: pod.namespace.to_string(),
             ..trouble("Pod", pod.name, reason.name(), message)
         },
-    }
-}
-
-fn trouble(kind: &str, name: impl ToString, reason: &str, message: String) -> Trouble {
-    Trouble {
-        cluster: None,
-        kind: kind.into(),
-        namespace: String::new(),
-        name: name.to_string(),
-        reason: reason.into(),
-        message,
     }
 }
 

@@ -6,7 +6,7 @@ use berth_domain::command::{Command, SetNodeEndpoint};
 use berth_domain::id::{NodeId, NodeName, Principal, SessionEpoch};
 use berth_domain::row::NodeEndpoint;
 use berth_domain::version::OVERLAY;
-use berthd_allocator::sessions::NetworkProblem;
+use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_replica::request::proposal;
 use std::sync::Arc;
 
@@ -48,6 +48,16 @@ impl NodeSessions {
     /// Replaces the problems that the agent of this session reported before.
     pub fn report_network_problems(&self, session: SessionEpoch, problems: Vec<NetworkProblem>) {
         self.sessions.report_network_problems(session, problems);
+    }
+
+    /// The same for what it does for hosts outside the cluster.
+    pub fn report_outside(
+        &self,
+        session: SessionEpoch,
+        report: Option<OutsideReport>,
+        expected: Vec<Expected>,
+    ) {
+        self.sessions.report_outside(session, report, expected);
     }
 
     /// Whether the node has had an agent, and this leader misses its renewals.

@@ -294,6 +294,7 @@ impl Observations {
             notes: self.notes,
             not_compared: Vec::new(),
             warnings: Vec::new(),
+            bgp_sessions: None,
             left_out: Vec::new(),
             standing: self.standing,
         }

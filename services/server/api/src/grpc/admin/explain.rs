@@ -7,7 +7,9 @@ use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, SessionEpoch}
 use berth_proto::v1;
 use berthd_facts::Lookup;
 use berthd_leader::diagnostics::mismatches;
+use berthd_leader::outside::OutsideView;
 use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
 
 /// A kubelet tries again within this time.
 const WAITED_LATELY_MS: u64 = 300_000;
@@ -32,9 +34,16 @@ pub(super) async fn pod(
         .flatten();
     let asked = pod.clone();
     let look = service.look(request.stale, move |ledger| {
-        (view::pod(ledger, &asked), pod_networking::rules(ledger))
+        (
+            view::pod(ledger, &asked),
+            pod_networking::rules(ledger),
+            ledger.clone(),
+        )
     });
-    let (mut explained, rules) = look.await?;
+    let (mut explained, rules, ledger) = look.await?;
+    let (asked, shared) = (pod.clone(), backend.clone());
+    explained.outside =
+        blocking(move || Ok(OutsideView::new(&ledger, &shared).explain(&asked))).await?;
     explained.findings.push(match &facts {
         Some(known) => said(known),
         None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \

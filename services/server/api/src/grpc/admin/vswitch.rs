@@ -1,6 +1,7 @@
 //! vSwitches: create, set, delete, show, list.
 
 mod cloud;
+mod outside;
 mod set;
 
 use super::{AdminService, view};
@@ -13,6 +14,7 @@ use berth_domain::command::{Command, CreateVSwitch, DeleteVSwitch, SetVSwitch};
 use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
+use berth_domain::version::AUDIT;
 use berth_proto::v1;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
@@ -44,16 +46,21 @@ pub(super) async fn set(
     let name = name("name", &request.name, VSwitchName::new)?;
     let _alone = service.alone(&request.name).await;
     let known = name.clone();
-    let row = service
-        .backend
-        .reads
-        .read(move |ledger| ledger.vswitch_named(&known).cloned());
-    let row = row.await?.ok_or_else(|| missing(&name))?;
+    let row = service.backend.reads.read(move |ledger| {
+        ledger
+            .vswitch_named(&known)
+            .map(|row| (row.clone(), ledger.version()))
+    });
+    let (row, version) = row.await?.ok_or_else(|| missing(&name))?;
     cloud::keep_ipv6(&mut request.ipv6_cidr, &row)?;
-    let command = match request.update_mask.take() {
+    let mut command = match request.update_mask.take() {
         Some(mask) => set::masked(&request, mask.paths, &row)?,
         None => whole(&request, &row)?,
     };
+    // The operator always names these settings, also while an upgrade has not raised the cluster version yet.
+    command
+        .outside
+        .take_if(|new| version < AUDIT && !new.is_set());
     cloud::check_change(service, &row, &command).await?;
     let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
     let goes = move |at: IpAddr| {
@@ -211,7 +218,7 @@ fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
             said => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
         },
         lease: decode::lease(&request.fencing)?,
-        outside: None,
+        outside: request.outside.as_ref().map(outside::decoded).transpose()?,
     })
 }
 
@@ -275,6 +282,6 @@ pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwit
         kind,
         cloud: optional_name("cloud_id", &request.cloud_id, CloudVSwitchId::new)?,
         lease: decode::lease(&request.fencing)?,
-        outside: Default::default(),
+        outside: outside::decoded(&request.outside.clone().unwrap_or_default())?,
     })
 }

@@ -29,6 +29,7 @@ pub(super) fn allocated(allocated: &Allocated) -> AllocateResponse {
             .map_or(0, u32::from),
         link: None,
         standby: row.is_standby,
+        has_outside: allocated.vswitch.outside.is_set(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Describes each kind of row in a sentence.
 
 use berth_domain::row::{
-    ClaimTemplate, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
+    BgpPeer, ClaimTemplate, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
     Revocation, Session, VSwitch,
 };
 use berthd_allocator::release_policy;
@@ -41,6 +41,14 @@ pub(super) fn vswitch(row: &VSwitch) -> String {
         .map(|subnet| subnet.cidr.to_string())
         .collect();
     format!("{}, zone {}", cidrs.join(" "), row.zone)
+}
+
+/// "192.168.50.1 in AS 65000, nodes in AS 65001"
+pub(super) fn bgp_peer(row: &BgpPeer) -> String {
+    format!(
+        "{} in AS {}, nodes in AS {}",
+        row.peer_address, row.peer_asn, row.my_asn
+    )
 }
 
 pub(super) fn recovery(row: &Recovery) -> String {

@@ -3,7 +3,7 @@
 use super::Names;
 use berth_domain::address::Subnet;
 use berth_domain::row::{
-    AllocationType, Member, Node, NodePool, PodNetworking, Reservation, VSwitch,
+    AllocationType, BgpPeer, Member, Node, NodePool, PodNetworking, Reservation, VSwitch,
 };
 use berthd_replica::definition::described;
 use std::fmt::Display;
@@ -43,6 +43,38 @@ pub(super) fn vswitch(row: &VSwitch, _: &Names) -> Settings {
     settings.one("cooling", duration(row.cooling_ms));
     settings.one("fencing", row.fencing().name());
     settings.list("cloud id", &row.cloud);
+    let outside = &row.outside;
+    settings.list("masquerade setting", outside.masquerade);
+    settings.list("masquerade exemptions", &outside.exempt);
+    settings.list(
+        "announcement",
+        outside.is_announced().then(|| outside.announce.name()),
+    );
+    settings.list("interface", &outside.interface);
+    settings
+}
+
+pub(super) fn bgp_peer(row: &BgpPeer, _: &Names) -> Settings {
+    let seconds = |count: u16| (count > 0).then(|| duration(u64::from(count) * 1_000));
+    let mut settings = Settings::default();
+    settings.one("port", row.peer_port);
+    settings.list("source address", row.source_address);
+    settings.list("hold time", seconds(row.hold_time_s));
+    settings.list("keepalive time", seconds(row.keepalive_time_s));
+    settings.list(
+        "password",
+        row.has_password()
+            .then(|| format!("set at revision {}", row.password_since.0)),
+    );
+    settings.flag("eBGP multihop", row.ebgp_multi_hop);
+    match &row.nodes {
+        Some(nodes) => settings.list("nodes", &nodes.names),
+        None => settings.one("nodes", "(all)"),
+    }
+    settings.list("communities", &row.communities);
+    settings.list("local preference", row.local_pref);
+    settings.list("router ID", row.router_id);
+    settings.flag("graceful restart", row.graceful_restart);
     settings
 }
 

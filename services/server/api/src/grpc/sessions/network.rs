@@ -1,16 +1,22 @@
 //! Decodes what a renewal says about its node's network. Nothing in it fails the renewal.
 
 use crate::grpc::decode::{self, Decoded};
+use berth_domain::address::parse;
 use berth_domain::id::NodeName;
 use berth_domain::row::NodeEndpoint;
 use berth_proto::v1;
-use berthd_allocator::sessions::NetworkProblem;
+use berthd_allocator::sessions::{NetworkProblem, OutsideReport};
+use ipnet::IpNet;
 
 /// See sessions.proto.
 const PROBLEMS_MAX: usize = 20;
 /// Kubernetes allows an event 128 bytes of reason and 1,024 of message.
 const REASON_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 900;
+/// Of each list in an `OutsideReport`: enough for 2,000 dual-stack pods on one node.
+const PREFIXES_MAX: usize = 4_096;
+const BGP_SESSIONS_MAX: usize = 256;
+const NAME_BYTES_MAX: usize = 253;
 
 pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndpoint> {
     let addresses = reported.addresses.iter();
@@ -24,23 +30,58 @@ pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndp
     endpoint.check().map(|()| endpoint)
 }
 
-/// The texts end up on terminals and in events, so they lose their control characters, and are cut to length.
 pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
     let one = |problem: &v1::NetworkProblem| {
         let reason = problem.reason.chars().filter(char::is_ascii_alphanumeric);
         let reason: String = reason.take(REASON_BYTES_MAX).collect();
-        let mut message = problem.message.replace(char::is_control, " ");
-        message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
         Some(NetworkProblem {
             reason: if reason.is_empty() {
                 "NetworkProblem".into()
             } else {
                 reason
             },
-            message,
+            message: plain(&problem.message, MESSAGE_BYTES_MAX),
             // What is no node's name has no live agent, and would never be shown.
             peer: decode::optional_name("peer", &problem.peer, NodeName::said).ok()?,
         })
     };
     reported.iter().take(PROBLEMS_MAX).filter_map(one).collect()
+}
+
+pub(super) fn outside(reported: &v1::OutsideReport) -> OutsideReport {
+    let session = |one: &v1::BgpSession| v1::BgpSession {
+        node: String::new(),
+        peer: plain(&one.peer, NAME_BYTES_MAX),
+        state: plain(&one.state, REASON_BYTES_MAX),
+        error: plain(&one.error, MESSAGE_BYTES_MAX),
+        ..*one
+    };
+    let on_link = reported.on_link.iter().take(PREFIXES_MAX);
+    OutsideReport {
+        forwarded: prefixes(&reported.forwarded).collect(),
+        masqueraded: prefixes(&reported.masqueraded).collect(),
+        on_link: on_link
+            .filter_map(|text| parse::address(text).ok())
+            .collect(),
+        bgp_prefixes: prefixes(&reported.bgp_prefixes).collect(),
+        bgp_sessions: reported
+            .bgp_sessions
+            .iter()
+            .take(BGP_SESSIONS_MAX)
+            .map(session)
+            .collect(),
+        route_table: reported.route_table,
+    }
+}
+
+fn prefixes(texts: &[String]) -> impl Iterator<Item = IpNet> {
+    texts
+        .iter()
+        .take(PREFIXES_MAX)
+        .filter_map(|text| parse::network(text).ok())
+}
+
+/// The texts end up on terminals and in events, so they lose their control characters, and are cut to length.
+fn plain(text: &str, bytes_max: usize) -> String {
+    text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
 }

@@ -8,7 +8,7 @@ use berth_domain::Ledger;
 use berth_domain::address::{Subnet, parse, without};
 use berth_domain::command::{CreateVSwitch, ImportStep, Note, NoteVSwitch};
 use berth_domain::id::Namespace;
-use berth_domain::row::{Tag, VSwitch};
+use berth_domain::row::{Outside, Tag, VSwitch};
 use berth_proto::v1;
 
 pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest) {
@@ -160,7 +160,12 @@ fn compare(
         ),
     ];
     let name = &known.name;
-    match differences.into_iter().find(|(_, differs)| *differs) {
+    let outside = outside_differences(said, &new.outside, &known.outside);
+    match differences
+        .into_iter()
+        .chain(outside)
+        .find(|(_, differs)| *differs)
+    {
         None => Ok(()),
         Some((field, _)) => Err(invalid(
             field,
@@ -170,4 +175,30 @@ fn compare(
             ),
         )),
     }
+}
+
+fn outside_differences(
+    said: &v1::CreateVSwitchRequest,
+    new: &Outside,
+    old: &Outside,
+) -> [(&'static str, bool); 4] {
+    let says_announce = said
+        .outside
+        .as_ref()
+        .is_some_and(|said| !said.announce.is_empty());
+    [
+        (
+            "masquerade",
+            new.masquerade.is_some() && new.masquerade != old.masquerade,
+        ),
+        (
+            "masquerade_exempt",
+            !new.exempt.is_empty() && new.exempt != old.exempt,
+        ),
+        ("announce", says_announce && new.announce != old.announce),
+        (
+            "interface",
+            new.interface.is_some() && new.interface != old.interface,
+        ),
+    ]
 }

@@ -57,6 +57,7 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
         waits_for: None,
         ingress_policies: Vec::new(),
         egress_policies: Vec::new(),
+        outside: Vec::new(),
         fencing_mode: fencing(ledger, &rows, claim).map_or_else(String::new, Into::into),
         revision: ledger.revision().0,
         holder_session: claim.map_or(0, |claim| holder_session(ledger, claim)),

@@ -98,6 +98,7 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
             .as_ref()
             .map_or_else(String::new, ToString::to_string),
         fencing: row.fencing().name().into(),
+        outside: berthd_watch::network::outside(&row.outside),
         strangers: Vec::new(),
         gateways_taken: gateways_taken(ledger, row),
     }

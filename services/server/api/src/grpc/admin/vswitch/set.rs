@@ -1,7 +1,7 @@
 //! Applies a request's named fields to an existing vSwitch.
 
 use super::super::mask::Mask;
-use super::subnet;
+use super::{outside, subnet};
 use crate::grpc::decode::{self, Decoded, number};
 use crate::grpc::limits;
 use berth_domain::address::{
@@ -28,7 +28,7 @@ pub(super) fn masked(
     paths: Vec<String>,
     row: &VSwitch,
 ) -> Decoded<SetVSwitch> {
-    let mask = Mask::new(paths, &FIELDS)?;
+    let mask = Mask::new(paths, &[&FIELDS[..], &outside::FIELDS].concat())?;
     let ipv4 = family(&mask, request, row, Family::V4)?;
     let ipv6 = family(&mask, request, row, Family::V6)?;
     let mut exclusions = match mask.names("exclusions") {
@@ -51,7 +51,7 @@ pub(super) fn masked(
             true => decode::lease(&request.fencing)?,
             false => row.lease.is_on,
         },
-        outside: None,
+        outside: outside::masked(request.outside.as_ref(), &mask, &row.outside)?,
     })
 }
 

@@ -1,0 +1,94 @@
+//! Decodes how a vSwitch meets hosts outside the cluster. The ledger checks whether the settings go together.
+
+use super::super::mask::Mask;
+use crate::grpc::decode::{self, Decoded, invalid, optional_name};
+use berth_domain::address::parse;
+use berth_domain::id::InterfaceName;
+use berth_domain::row::{Announce, Outside};
+use berth_proto::v1;
+use ipnet::IpNet;
+
+const EXEMPT: &str = "outside.masquerade_exempt";
+
+/// What an update mask may name.
+pub(super) const FIELDS: [&str; 5] = [
+    "outside",
+    "outside.masquerade",
+    EXEMPT,
+    "outside.announce",
+    "outside.interface",
+];
+
+pub(super) fn decoded(said: &v1::Outside) -> Decoded<Outside> {
+    merged(said, &Outside::default(), |_| true)
+}
+
+/// None = the mask names none of the settings.
+pub(super) fn masked(
+    said: Option<&v1::Outside>,
+    mask: &Mask,
+    old: &Outside,
+) -> Decoded<Option<Outside>> {
+    let is_named = |field: &str| mask.names("outside") || mask.names(field);
+    let new = merged(&said.cloned().unwrap_or_default(), old, is_named)?;
+    Ok(FIELDS.into_iter().any(is_named).then_some(new))
+}
+
+fn merged(said: &v1::Outside, old: &Outside, is_named: impl Fn(&str) -> bool) -> Decoded<Outside> {
+    let mut new = old.clone();
+    if is_named("outside.masquerade") {
+        new.masquerade = said.masquerade;
+    }
+    if is_named(EXEMPT) {
+        new.exempt = decode::items(&said.masquerade_exempt)
+            .map(destination)
+            .collect::<Decoded<_>>()?;
+        new.exempt.sort();
+        new.exempt.dedup();
+    }
+    if is_named("outside.announce") {
+        new.announce = announce(&said.announce)?;
+    }
+    if is_named("outside.interface") {
+        new.interface = optional_name(
+            "outside.interface",
+            said.interface.trim(),
+            InterfaceName::new,
+        )?;
+    } else if new.announce != Announce::Link {
+        new.interface = None;
+    }
+    Ok(new)
+}
+
+/// Also under the names that MetalLB, Cilium and kube-vip use.
+fn announce(text: &str) -> Decoded<Announce> {
+    match text
+        .trim()
+        .replace(['-', '_', ' '], "")
+        .to_lowercase()
+        .as_str()
+    {
+        "l2" | "layer2" | "arp" | "nd" | "ndp" => Ok(Announce::Link),
+        "off" | "no" | "false" => Ok(Announce::None),
+        _ => text.parse(),
+    }
+}
+
+/// A CIDR, or one address.
+fn destination(text: &str) -> Decoded<IpNet> {
+    let network = match parse::network(text) {
+        Err(parse::Error::NoLength(_)) => decode::address(EXEMPT, text)?.into(),
+        network => network.map_err(|error| invalid(EXEMPT, error))?,
+    };
+    let (whole, host) = (network.trunc(), network.addr());
+    match whole == network {
+        true => Ok(network),
+        false => Err(invalid(
+            EXEMPT,
+            format_args!(
+                "{network} has host bits set; write {whole} for the network, or {host} for one host"
+            ),
+        )),
+    }
+}

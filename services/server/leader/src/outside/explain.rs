@@ -1,0 +1,244 @@
+//! Says under which address outside hosts see a pod, and who announces it. It states as fact only what the pod's node has reported.
+
+use super::{
+    ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, masquerading, peer_label, peers_of,
+    why_down,
+};
+use berth_domain::address::NetworkKind;
+use berth_domain::id::ClaimName;
+use berth_domain::row::{Allocation, Announce, Node, VSwitch};
+use berthd_allocator::sessions::{ESTABLISHED, Expected, OutsideReport};
+use ipnet::IpNet;
+use std::net::IpAddr;
+
+const IF_IT_LASTS: &str = "if that lasts, see `berthctl check` and the agent's log";
+
+/// One address of a pod.
+#[derive(Clone, Copy)]
+struct PodAddress<'a> {
+    address: IpAddr,
+    row: &'a Allocation,
+    vswitch: &'a VSwitch,
+    node: &'a Node,
+}
+
+impl OutsideView<'_> {
+    /// Sentences about each of the pod's addresses. Each names its address, by which the console picks them.
+    pub fn explain(&self, pod: &ClaimName) -> Vec<String> {
+        let ledger = self.ledger;
+        let rows = pod
+            .pod()
+            .map(|name| ledger.pod_allocations(&pod.cluster, &pod.namespace, name));
+        let mut all = Vec::new();
+        for row in rows.iter().flatten() {
+            let Some((vswitch, node)) = ledger.vswitch(row.vswitch).zip(ledger.node(row.node))
+            else {
+                continue;
+            };
+            for &address in &row.addresses {
+                all.extend(self.sentences(PodAddress {
+                    address,
+                    row,
+                    vswitch,
+                    node,
+                }));
+            }
+        }
+        all
+    }
+
+    fn sentences(&self, pod: PodAddress<'_>) -> Vec<String> {
+        let PodAddress {
+            address,
+            vswitch,
+            node,
+            ..
+        } = pod;
+        let unknown = |why: String| {
+            format!("How hosts outside the cluster see {address} is not known: {why}.")
+        };
+        let only = match self.report(node) {
+            _ if pod.row.is_standby => format!(
+                "The pod is a standby in a live migration, so {address} meets the outside on the node where the guest runs."
+            ),
+            report if vswitch.kind == NetworkKind::Vpc => in_vpc(pod, report.ok()),
+            Ok(report) if report.has(&Expected::Forwarded(address)) => {
+                return [vec![seen_as(pod, report)], self.announced(pod, report)].concat();
+            }
+            Ok(_) if !self.has_reported(pod) => unknown(format!(
+                "node {} has not reported on this pod yet; ask again in 15 s",
+                node.name
+            )),
+            Ok(_) | Err(NoReport::NoAgent) => ipam_only(pod),
+            Err(why) => unknown(why.text(node)),
+        };
+        vec![only]
+    }
+
+    fn has_reported(&self, pod: PodAddress<'_>) -> bool {
+        let session = self.ledger.open_session(pod.node.id);
+        session.is_some_and(|session| {
+            self.sessions
+                .has_reported(session.epoch, pod.row.generation)
+        })
+    }
+
+    fn announced(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
+        let (address, node, vswitch) = (pod.address, &pod.node.name, &pod.vswitch.name);
+        let protocol = if address.is_ipv4() { "ARP" } else { "ND" };
+        vec![match pod.vswitch.outside.announce {
+            Announce::Bgp => return self.by_bgp(pod, report),
+            _ if report.has(&Expected::OnLink(address)) => {
+                format!("Node {node} announces {address} on the link, by {protocol}.")
+            }
+            Announce::Link => format!(
+                "Node {node} should announce {address} on the link, but has not reported that it does; {IF_IT_LASTS}."
+            ),
+            Announce::None => {
+                let has_overlay = pod
+                    .node
+                    .endpoint
+                    .as_ref()
+                    .is_some_and(|endpoint| endpoint.vxlan_port != 0);
+                let hosts = if has_overlay {
+                    "outside hosts"
+                } else {
+                    "hosts beyond the pod's link"
+                };
+                format!(
+                    "vSwitch {vswitch} is not announced, so {hosts} can call {address} only with a route through a node."
+                )
+            }
+        }]
+    }
+
+    fn by_bgp(&self, pod: PodAddress<'_>, report: &OutsideReport) -> Vec<String> {
+        let (address, node) = (pod.address, &pod.node.name);
+        let mut all = match report.route_to(address) {
+            _ if self.has_no_router(pod.node, report) => vec![format!(
+                "Node {node} cannot announce {address}, because it has no BGP peer and no route table; {ADD_A_PEER}."
+            )],
+            Some(prefix) => self.recipients(pod.node, report, &self.route(pod, prefix)),
+            None => vec![format!(
+                "Node {node} should announce {address} by BGP, but has not reported that it does; {IF_IT_LASTS}."
+            )],
+        };
+        if !report.exports_routes() || report.route_to(address).is_none() {
+            all.push(
+                match listed(self.announcers(address).map(|node| &node.name)).as_str() {
+                    "" => format!("No node reports that it announces {address}."),
+                    others => format!("Other nodes announce a route to {address}: {others}."),
+                },
+            );
+        }
+        all
+    }
+
+    /// "10.0.3.9/32 (MED 4294967293)"
+    fn route(&self, pod: PodAddress<'_>, prefix: IpNet) -> String {
+        match pod.row.claim {
+            _ if prefix != IpNet::from(pod.address) => {
+                format!("{} as part of {prefix}", pod.address)
+            }
+            Some(_) => format!(
+                "{prefix} (MED {})",
+                (u32::MAX - 1).saturating_sub(self.ledger.handover(pod.address))
+            ),
+            None => prefix.to_string(),
+        }
+    }
+
+    fn recipients(&self, node: &Node, report: &OutsideReport, route: &str) -> Vec<String> {
+        let (name, mut up, mut all) = (&node.name, Vec::new(), Vec::new());
+        for peer in peers_of(self.ledger, node) {
+            let (session, peer) = (self.bgp_session(node, peer), peer_label(peer));
+            match (session.state.as_str(), session.error.as_str()) {
+                (ESTABLISHED, "") => up.push(peer),
+                (ESTABLISHED, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which does not get all routes: {error}.")),
+                _ => all.push(format!("Node {name} cannot announce {route} to {peer}, because the BGP session is not up: {}.", why_down(&session))),
+            }
+        }
+        if !up.is_empty() {
+            all.insert(
+                0,
+                format!("Node {name} announces {route} by BGP to {}.", up.join(", ")),
+            );
+        }
+        if report.route_table != 0 {
+            all.push(format!("Node {name} writes {route} into route table {}, for its routing daemon to announce.", report.route_table));
+        }
+        all
+    }
+}
+
+fn seen_as(pod: PodAddress<'_>, report: &OutsideReport) -> String {
+    let (address, outside) = (pod.address, &pod.vswitch.outside);
+    let seen = match report.has(&Expected::Masqueraded(address, true)) {
+        true => masqueraded(pod),
+        false => format!("Hosts outside the cluster see the pod's own address, {address}."),
+    };
+    match masquerading(outside, address).is_none_or(|wanted| report.has(&wanted)) {
+        true => seen,
+        false => format!(
+            "{seen} That is the node's last report, and vSwitch {} now says otherwise; {IF_IT_LASTS}.",
+            pod.vswitch.name
+        ),
+    }
+}
+
+fn masqueraded(pod: PodAddress<'_>) -> String {
+    let PodAddress {
+        address,
+        vswitch,
+        node,
+        ..
+    } = pod;
+    let mut own = node
+        .endpoint
+        .iter()
+        .flat_map(|endpoint| &endpoint.addresses);
+    let own = own.find(|own| own.is_ipv4() == address.is_ipv4());
+    let own = own.map_or_else(String::new, |own| format!(" ({own} on its uplink)"));
+    let exempt = vswitch
+        .outside
+        .exempt
+        .iter()
+        .filter(|one| one.addr().is_ipv4() == address.is_ipv4());
+    let exempt = match listed(exempt).as_str() {
+        "" => String::new(),
+        exempt => format!(" Exempt destinations see the pod's own address: {exempt}."),
+    };
+    format!(
+        "Hosts outside the cluster see the address of node {}{own}, because it masquerades {address}.{exempt}",
+        node.name
+    )
+}
+
+fn in_vpc(pod: PodAddress<'_>, report: Option<&OutsideReport>) -> String {
+    let address = pod.address;
+    let caveat = match report {
+        Some(report) if report.has(&Expected::Masqueraded(address, true)) => {
+            return masqueraded(pod);
+        }
+        Some(_) => "",
+        None => ", unless the conflist masquerades it",
+    };
+    format!(
+        "Hosts in the VPC see the pod's own address, {address}{caveat}. The cloud routes it, so nobody announces it; beyond the VPC, its \
+         gateways decide what is seen."
+    )
+}
+
+fn ipam_only(pod: PodAddress<'_>) -> String {
+    let ignored = match pod.vswitch.outside.is_set() {
+        true => format!(
+            ", and the settings of vSwitch {} have no effect",
+            pod.vswitch.name
+        ),
+        false => String::new(),
+    };
+    format!(
+        "Berth does not forward {} on node {}: {IPAM_ONLY}. So the network's main plugin decides what hosts outside the cluster see{ignored}.",
+        pod.address, pod.node.name
+    )
+}

@@ -1,0 +1,281 @@
+//! Finds BGP sessions that are down, set-ups in which routers cannot follow a move, and settings that have no effect.
+
+use super::{
+    ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, announcement, listed, masquerading, peer_label,
+    peers_of, pods_with_settings, why_down,
+};
+use crate::diagnostics::{Trouble, trouble};
+use berth_domain::id::VSwitchId;
+use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
+use berthd_allocator::sessions::{ESTABLISHED, Expected};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+const BECOME_MAIN_PLUGIN: &str =
+    "make berth-cni the network's main plugin and re-create the pods, or remove the settings";
+
+/// A node's addresses in one vSwitch.
+type Addresses<'a> = Vec<(&'a Allocation, IpAddr)>;
+
+impl OutsideView<'_> {
+    /// Those of the whole set-up come first, because a list of nodes may be cut.
+    pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> {
+        let of_peers = self.ledger.bgp_peers().flat_map(|peer| {
+            [
+                self.unused(peer),
+                self.no_graceful_restart(peer),
+                self.routes_missing(peer),
+            ]
+        });
+        let of_nodes = self.nodes().flat_map(move |node| {
+            let down =
+                peers_of(self.ledger, node).filter_map(move |peer| self.session_down(node, peer));
+            down.chain(self.of_pods(node))
+        });
+        [self.several_ases(), self.not_configured()]
+            .into_iter()
+            .chain(of_peers)
+            .flatten()
+            .chain(of_nodes)
+    }
+
+    /// Nodes may have one AS for each router, as long as every router sees them all in the same one.
+    fn several_ases(&self) -> Option<Trouble> {
+        let used = Vec::from_iter(
+            self.ledger
+                .bgp_peers()
+                .filter(|peer| self.nodes_of(peer).next().is_some()),
+        );
+        let of_nodes = self
+            .nodes()
+            .map(|node| BTreeSet::from_iter(peers_of(self.ledger, node).map(|peer| peer.my_asn)));
+        let common = of_nodes
+            .filter(|own| !own.is_empty())
+            .reduce(|common, own| &common & &own)?;
+        let mut by_router = BTreeMap::new();
+        let router_sees_two = used
+            .iter()
+            .any(|peer| *by_router.entry(peer.peer_address).or_insert(peer.my_asn) != peer.my_asn);
+        let ases = BTreeMap::from_iter(used.iter().map(|peer| (peer.my_asn, &peer.name)));
+        let message = format!(
+            "the nodes are in several ASes ({}), and routers compare MEDs only within one AS, so a moved address may stay routed to a \
+             dead node; give all BGP peers the same myASN, or make the routers always compare MEDs",
+            listed(
+                ases.iter()
+                    .map(|(asn, peer)| format!("{asn} for peer {peer}"))
+            )
+        );
+        (common.is_empty() || router_sees_two)
+            .then(|| trouble("Cluster", self.ledger.cluster(), "BgpSeveralAses", message))
+    }
+
+    /// Also before the subnet has a pod.
+    fn not_configured(&self) -> Option<Trouble> {
+        let vswitch = self
+            .ledger
+            .vswitches()
+            .find(|row| row.outside.announce == Announce::Bgp)?;
+        let has_no_table = |node| match self.report(node) {
+            Ok(report) => report.route_table == 0,
+            Err(why) => matches!(why, NoReport::NoAgent | NoReport::TooOld),
+        };
+        let message = "it is set to announce by BGP, but the cluster has no BGP peer; create a BGPPeer (or run `berthctl bgp set`), or set \
+                       the Helm value network.bgp.routeTable";
+        (self.ledger.bgp_peers().next().is_none() && self.nodes().all(has_no_table))
+            .then(|| trouble("VSwitch", &vswitch.name, "BgpNotConfigured", message.into()))
+    }
+
+    fn unused(&self, peer: &BgpPeer) -> Option<Trouble> {
+        let message = if self.nodes_of(peer).next().is_none() {
+            "it selects no node; correct its nodeSelectors (or --node of `berthctl bgp set`), or delete it"
+        } else if self
+            .nodes_of(peer)
+            .all(|node| !self.should_connect(node, peer))
+        {
+            "none of its nodes connects, because Berth forwards no pod's packets there yet; make berth-cni the main plugin, or delete the peer"
+        } else {
+            return None;
+        };
+        Some(trouble(
+            "BGPPeer",
+            &peer.name,
+            "BgpPeerUnused",
+            message.into(),
+        ))
+    }
+
+    /// A node learns of peers from the network's stream, which it follows only if it forwards packets.
+    fn should_connect(&self, node: &Node, peer: &BgpPeer) -> bool {
+        node.endpoint.is_some()
+            || self
+                .report(node)
+                .is_ok_and(|report| report.session(&peer.name).is_some())
+    }
+
+    fn no_graceful_restart(&self, peer: &BgpPeer) -> Option<Trouble> {
+        let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
+        let without = sessions.filter(|one| one.state == ESTABLISHED && !one.graceful_restart);
+        let (cause, place) = match listed(without.map(|one| one.node)).as_str() {
+            _ if !peer.graceful_restart => {
+                ("graceful restart is turned off".to_owned(), "for this peer")
+            }
+            "" => return None,
+            nodes => (
+                format!(
+                    "the router {} offers no graceful restart to {nodes}",
+                    peer.peer_address
+                ),
+                "on the router",
+            ),
+        };
+        let message = format!(
+            "{cause}, so each restart or upgrade of an agent withdraws its node's routes; turn it on {place}"
+        );
+        Some(trouble(
+            "BGPPeer",
+            &peer.name,
+            "BgpNoGracefulRestart",
+            message,
+        ))
+    }
+
+    fn routes_missing(&self, peer: &BgpPeer) -> Option<Trouble> {
+        let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
+        let partial = Vec::from_iter(
+            sessions.filter(|one| one.state == ESTABLISHED && !one.error.is_empty()),
+        );
+        let message = format!(
+            "it does not get all routes from {}: {}",
+            listed(partial.iter().map(|one| &one.node)),
+            partial.first()?.error
+        );
+        Some(trouble("BGPPeer", &peer.name, "BgpRoutesMissing", message))
+    }
+
+    /// A silent agent is a finding of its own.
+    fn session_down(&self, node: &Node, peer: &BgpPeer) -> Option<Trouble> {
+        let reported = self
+            .report(node)
+            .ok()
+            .and_then(|report| report.session(&peer.name));
+        let has_failed =
+            reported.is_some_and(|one| one.state != ESTABLISHED && !one.error.is_empty());
+        let is_late = self.should_connect(node, peer)
+            && self.is_overdue(node, Some(Expected::Session(peer.name.clone())));
+        (has_failed || is_late).then(|| {
+            let message = format!(
+                "the BGP session of node {} with {} is down: {}",
+                node.name,
+                peer_label(peer),
+                why_down(&self.bgp_session(node, peer))
+            );
+            trouble("Node", &node.name, "BgpSessionDown", message)
+        })
+    }
+
+    /// At most one for each vSwitch.
+    fn of_pods(&self, node: &Node) -> Vec<Trouble> {
+        let session = self.ledger.open_session(node.id);
+        let is_gone = |row: &Allocation| {
+            session.is_some_and(|session| self.sessions.misses(session.epoch, row.generation))
+        };
+        let mut all = BTreeMap::<VSwitchId, (&VSwitch, Addresses<'_>)>::new();
+        for (row, vswitch) in
+            pods_with_settings(self.ledger, node.id).filter(|(row, _)| !is_gone(row))
+        {
+            let (_, addresses) = all.entry(vswitch.id).or_insert((vswitch, Vec::new()));
+            addresses.extend(row.addresses.iter().map(|address| (row, *address)));
+        }
+        let found = all.values().filter_map(|(vswitch, addresses)| {
+            self.ignored(node, vswitch, addresses)
+                .or_else(|| self.no_peer(node, vswitch, addresses))
+                .or_else(|| self.not_announced(node, vswitch, addresses))
+        });
+        found.collect()
+    }
+
+    fn ignored(
+        &self,
+        node: &Node,
+        vswitch: &VSwitch,
+        addresses: &Addresses<'_>,
+    ) -> Option<Trouble> {
+        let lacks = |expected: &dyn Fn(IpAddr) -> Option<Expected>| {
+            addresses
+                .iter()
+                .any(|(_, at)| self.is_overdue(node, expected(*at)))
+        };
+        let why = match self.report(node) {
+            Err(NoReport::NoAgent) => {
+                format!("it runs no berth-agent; install the agent, {BECOME_MAIN_PLUGIN}")
+            }
+            Err(NoReport::TooOld) => "its agent is too old; upgrade it".into(),
+            Ok(_) if lacks(&|at| Some(Expected::Forwarded(at))) => {
+                format!("{IPAM_ONLY}; {BECOME_MAIN_PLUGIN}")
+            }
+            Ok(_) if lacks(&|at| masquerading(&vswitch.outside, at)) => {
+                "its agent has not applied them; see the agent's log".into()
+            }
+            _ => return None,
+        };
+        let message = format!(
+            "the masquerade and announce settings of vSwitch {} have no effect on node {}: {why}",
+            vswitch.name, node.name
+        );
+        Some(trouble("Node", &node.name, "OutsideIgnored", message))
+    }
+
+    fn no_peer(
+        &self,
+        node: &Node,
+        vswitch: &VSwitch,
+        addresses: &Addresses<'_>,
+    ) -> Option<Trouble> {
+        if vswitch.outside.announce != Announce::Bgp
+            || !self.has_no_router(node, self.report(node).ok()?)
+        {
+            return None;
+        }
+        let (reason, effect) = match self.announcers(addresses.first()?.1).next() {
+            Some(_) => (
+                "BgpThroughOtherNodes",
+                "routers reach them only through other nodes",
+            ),
+            None => ("BgpPeerMissing", "routers do not learn their addresses"),
+        };
+        let message = format!(
+            "node {} has pods of vSwitch {}, but no BGP peer and no route table, so {effect}; {ADD_A_PEER}",
+            node.name, vswitch.name
+        );
+        Some(trouble("Node", &node.name, reason, message))
+    }
+
+    fn not_announced(
+        &self,
+        node: &Node,
+        vswitch: &VSwitch,
+        addresses: &Addresses<'_>,
+    ) -> Option<Trouble> {
+        let missing = addresses
+            .iter()
+            .filter(|(row, at)| self.is_overdue(node, announcement(&vswitch.outside, row, *at)));
+        let missing = listed(
+            missing.map(|(row, at)| format!("{at} (pod {}/{})", row.pod.namespace, row.pod.name)),
+        );
+        (!missing.is_empty()).then(|| {
+            let message = format!(
+                "node {} does not announce {missing}, although vSwitch {} says announce: {}, so outside hosts may get no answer; see the \
+                 node's other findings and its agent's log, or move the pods to another node",
+                node.name, vswitch.name, vswitch.outside.announce.name()
+            );
+            trouble("Node", &node.name, "AddressNotAnnounced", message)
+        })
+    }
+
+    fn is_overdue(&self, node: &Node, expected: Option<Expected>) -> bool {
+        self.statuses
+            .get(&node.id)
+            .zip(expected)
+            .is_some_and(|(status, expected)| status.is_overdue(&expected))
+    }
+}
