@@ -65,7 +65,7 @@ pub enum Error {
     )]
     Refused,
     #[error(
-        "the router closed the connection; check that it has {0} as a neighbor, and that no other BGP speaker on this node connects to it"
+        "the router closed the connection; check that it has {0} as a neighbor, and that no other BGP speaker on this node connects to it. After an error, a router may turn a neighbor away for minutes"
     )]
     Closed(IpAddr),
     #[error(

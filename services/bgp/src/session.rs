@@ -15,6 +15,7 @@ use crate::status::{Progress, State};
 
 /// RFC 4271 suggests four minutes, but a silent peer should be reported sooner.
 const OPEN_WITHIN_S: u16 = 10;
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// The send hold time of RFC 9687.
 const READ_WITHIN: Duration = Duration::from_secs(480);
 
@@ -39,6 +40,7 @@ pub struct Session {
     hold_time: Duration,
     decoder: Decoder,
     output: Encoder,
+    opened_at: Instant,
     received_at: Instant,
     /// When the socket last took bytes, or the output began to wait.
     sent_at: Instant,
@@ -99,6 +101,7 @@ impl Session {
             hold_time: seconds(peer.hold_time_s.clamp(3, OPEN_WITHIN_S)),
             decoder: Decoder::default(),
             output,
+            opened_at: now,
             received_at: now,
             sent_at: now,
             export,
@@ -295,9 +298,24 @@ impl Session {
         self.output.0
     }
 
+    /// Whether the router has kept the session alive for a while.
+    pub fn is_stable(&self, now: Instant) -> bool {
+        let alive_at = if self.hold_time.is_zero() {
+            now
+        } else {
+            self.received_at
+        };
+        self.state == State::Established && alive_at >= self.opened_at + STABLE_AFTER
+    }
+
+    /// It shows as established only together with its first routes.
     pub fn progress(&self) -> Progress {
+        let is_starting = self.has_changes && self.announced.is_empty();
         Progress {
-            state: self.state,
+            state: match self.state {
+                State::Established if is_starting => State::OpenConfirm,
+                state => state,
+            },
             routes: self.announced.values().map(Routes::len).sum(),
             graceful_restart: self.peer.graceful_restart
                 && self.remote.iter().any(|open| open.graceful_restart),

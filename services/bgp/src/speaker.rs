@@ -23,8 +23,6 @@ use crate::status::{Reporter, State, Status};
 
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(8);
-/// A session that lasts this long resets the backoff.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
 const NEXT_HOPS_EVERY: Duration = Duration::from_secs(10);
 /// Timers, output and other peers get their turn after each read.
 const READ_BYTES: usize = 16 * 1024;
@@ -52,7 +50,6 @@ pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
                 config: config.clone(),
                 host: host.clone(),
                 has_restarted: true,
-                established_at: None,
             };
             tasks.spawn(task.run());
         }
@@ -69,7 +66,6 @@ struct PeerTask {
     host: Arc<dyn Host>,
     /// No session was established yet.
     has_restarted: bool,
-    established_at: Option<Instant>,
 }
 
 struct Connection {
@@ -84,6 +80,10 @@ impl PeerTask {
     async fn run(mut self) -> String {
         while let Some(peer) = self.peer() {
             self.keep_connected(&peer).await;
+            if self.peer().is_some() {
+                // Until FRR has closed the old session, it refuses a new one as a collision.
+                sleep(RETRY_MIN).await;
+            }
         }
         self.host.report(&self.name, None);
         self.name
@@ -109,13 +109,8 @@ impl PeerTask {
         loop {
             let mut connection = None;
             let outcome = self.attempt(peer, &mut connection, &mut reporter).await;
-            if self
-                .established_at
-                .take()
-                .is_some_and(|at| at.elapsed() >= STABLE_AFTER)
-            {
+            if reporter.is_stable() {
                 backoff = RETRY_MIN;
-                reporter.forget_logged();
             }
             let code = match &outcome {
                 Ok(()) => self.cease(peer),
@@ -177,11 +172,8 @@ impl PeerTask {
         loop {
             connection.exchange()?;
             let progress = connection.session.progress();
-            if progress.state == State::Established {
-                self.established_at.get_or_insert_with(Instant::now);
-                self.has_restarted = false;
-            }
-            reporter.progress(progress);
+            self.has_restarted &= progress.state != State::Established;
+            reporter.progress(progress, connection.session.is_stable(Instant::now()));
             yield_now().await;
             select! {
                 biased;

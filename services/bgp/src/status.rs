@@ -8,6 +8,7 @@ use crate::error::Error;
 
 /// After an error, BIRD turns a neighbor away for up to five minutes.
 const CAUSE_LASTS: Duration = Duration::from_secs(330);
+const FLAPPING_FROM: usize = 2;
 /// So that a router with ever new errors fills neither the log nor the memory.
 const LOGGED_MAX: usize = 16;
 
@@ -51,6 +52,9 @@ pub struct Reporter<F> {
     shown: Option<Progress>,
     since: SystemTime,
     failure: Option<(Error, Instant)>,
+    is_stable: bool,
+    /// Sessions that were established and lost since the last stable one.
+    flaps: usize,
     /// None stands for an established session.
     logged: Vec<Option<Error>>,
 }
@@ -63,6 +67,8 @@ impl<F: Fn(Status)> Reporter<F> {
             shown: None,
             since: SystemTime::now(),
             failure: None,
+            is_stable: false,
+            flaps: 0,
             logged: Vec::new(),
         };
         reporter.show(Progress::default());
@@ -70,16 +76,35 @@ impl<F: Fn(Status)> Reporter<F> {
     }
 
     /// After a failure, only success is shown: each change costs the servers a report.
-    pub fn progress(&mut self, progress: Progress) {
-        if progress.state == State::Established {
-            self.failure = None;
+    /// A flapping session keeps showing its last error, which would else be visible only for moments.
+    pub fn progress(&mut self, mut progress: Progress, is_stable: bool) {
+        self.is_stable = is_stable;
+        if is_stable {
+            self.flaps = 0;
         }
-        if self.failure.is_none() {
-            self.show(progress);
+        let is_up = progress.state == State::Established;
+        match &self.failure {
+            Some(_) if !is_up => return,
+            Some((error, _)) if self.flaps >= FLAPPING_FROM => progress.error = Some(error.clone()),
+            _ => self.failure = None,
         }
+        self.show(progress);
     }
 
     pub fn fail(&mut self, error: Error, now: Instant) {
+        let was_up = self
+            .shown
+            .iter()
+            .any(|shown| shown.state == State::Established);
+        if std::mem::take(&mut self.is_stable) {
+            // An old error is news again.
+            self.logged.clear();
+        } else if was_up {
+            self.flaps += 1;
+        }
+        if was_up {
+            self.failure = None;
+        }
         if self
             .failure
             .as_ref()
@@ -95,9 +120,8 @@ impl<F: Fn(Status)> Reporter<F> {
         });
     }
 
-    /// After a stable session, an old error is news again.
-    pub fn forget_logged(&mut self) {
-        self.logged.clear();
+    pub fn is_stable(&self) -> bool {
+        self.is_stable
     }
 
     fn show(&mut self, progress: Progress) {

@@ -261,11 +261,13 @@ fn timers_follow_the_hold_time() {
     let at = |seconds| start + Duration::from_secs(seconds);
     let (mut session, _) = establish(&peer(), export(), &greeting(CAPABILITIES), start);
     assert_eq!(session.deadline(), Some(at(30)));
+    assert!(!session.is_stable(at(29)));
     assert!(output(&mut session, at(29)).is_empty());
     assert_eq!(output(&mut session, at(30)), message(KEEPALIVE, ""));
     session
         .receive(&message(UPDATE, "0000 0000"), at(40))
         .unwrap();
+    assert!(session.is_stable(at(40)));
     assert_eq!(session.poll(at(129)), Ok(()));
     assert_eq!(session.poll(at(130)), Err(Error::Silent(90)));
     let mut session = Session::open(&peer(), export(), true, start).unwrap();
@@ -306,13 +308,35 @@ fn the_cause_stays_visible() {
     });
     for error in [Error::MyAsn(1), Error::Refused, Error::MyAsn(1)] {
         reporter.fail(error, now);
-        reporter.progress(Progress::default());
+        reporter.progress(Progress::default(), false);
     }
     reporter.fail(Error::Refused, now + Duration::from_secs(600));
     assert_eq!(
         *shown.borrow(),
         [Error::MyAsn(1).to_string(), Error::Refused.to_string()]
     );
+}
+
+/// Promise: a session that keeps failing shows its error also while it is up, until it is stable.
+#[test]
+fn a_flapping_session_shows_its_error() {
+    let error = RefCell::new(None);
+    let mut reporter = Reporter::new("a", |status: Status| *error.borrow_mut() = status.error);
+    let up = Progress {
+        state: State::Established,
+        ..Progress::default()
+    };
+    for (is_stable, is_shown) in [
+        (false, false),
+        (false, false),
+        (false, true),
+        (true, false),
+        (false, false),
+    ] {
+        reporter.progress(up.clone(), is_stable);
+        assert_eq!(error.borrow().is_some(), is_shown);
+        reporter.fail(Error::Silent(3), Instant::now());
+    }
 }
 
 /// Promise: no bytes from a router cause a panic. BERTH_SEED and BERTH_MESSAGES vary the run.
