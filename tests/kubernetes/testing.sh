@@ -72,7 +72,7 @@ has_bpf() { [ -n "$(bpf_of "$1")" ]; }
 lacks_bpf() { is_on "$1" && ! has_bpf "$1"; }
 leftovers_of() { # NODE
   on "$1" sh -c 'ip -brief link; ip rule; ip -6 rule; ip route show table all; nft list tables; ls /etc/cni/net.d /opt/cni/bin' |
-    grep -E 'berth|(lookup|proto) 9[789]' || true
+    grep -E 'berth|(lookup|proto) 9[5-8]' || true
 }
 is_clean() { is_on "$1" && [ -z "$(leftovers_of "$1")" ]; }
 

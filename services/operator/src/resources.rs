@@ -16,6 +16,7 @@ mod terway;
 mod vswitch;
 
 pub(crate) use api::{Kind, Resources};
+pub(crate) use outside::is_announced;
 
 use std::convert::Infallible;
 use std::time::Duration;

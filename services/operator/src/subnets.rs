@@ -20,7 +20,7 @@ use tracing::warn;
 
 use crate::chain;
 use crate::failure::{Failure, within};
-use crate::resources::{Kind, Resources};
+use crate::resources::{Kind, Resources, is_announced};
 
 /// The servers' starts read it.
 pub const NOTE: &str = "berth-cluster";
@@ -97,8 +97,9 @@ pub async fn keep(kubernetes: &kube::Client, kind: Kind, file: &Path) -> Infalli
 async fn apply(objects: &Resources, kind: Kind, file: &Path) -> Result<(), Trouble> {
     let text =
         berth_client::input::text_file(file).map_err(|error| Trouble::File(file.into(), error))?;
-    let declared: Vec<Declared> =
+    let mut declared: Vec<Declared> =
         serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))?;
+    declared.sort_by_key(|one| is_announced(&one.spec));
     for Declared { name, spec } in declared {
         let labels = json!({"app.kubernetes.io/managed-by": "berth-operator"});
         let status = match objects.apply(&name, labels, spec).await {

@@ -17,6 +17,7 @@ use tracing::warn;
 use super::Context;
 use super::api::{Resources, has_finalizer, is_observed};
 use super::condition::Ready;
+use super::outside::is_announced;
 use super::spec::{INPUTS, Problem, Row, Spec, Target, hash};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
@@ -97,6 +98,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             (
                 is_deleted(one),
                 !has_finalizer(one),
+                is_announced(&one.data["spec"]),
                 one.creation_timestamp(),
             )
         });

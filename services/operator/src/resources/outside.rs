@@ -70,6 +70,12 @@ impl Outside {
     }
 }
 
+/// Whether the spec is of an announced vSwitch. Those are created last: ordinary pods would use one while it is the only vSwitch.
+pub fn is_announced(spec: &Value) -> bool {
+    let way = spec["announce"].as_str().unwrap_or_default().trim();
+    !way.is_empty() && !way.eq_ignore_ascii_case("none")
+}
+
 fn is_managed(status: &Value, field: &str) -> bool {
     texts(&status[MANAGED]).any(|name| name == field)
 }
