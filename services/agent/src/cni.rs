@@ -7,6 +7,7 @@ mod check;
 mod collect;
 mod conflicts;
 mod offline;
+mod outside;
 mod release;
 mod required;
 pub mod socket;
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, info_span};
 
+use crate::announce::Announcer;
 use crate::kernel::Kernel;
 use crate::metrics::{Metrics, Outcome};
 use crate::pods::Pods;
@@ -45,6 +47,7 @@ pub struct Service {
     pub pods: &'static Pods,
     pub kernel: &'static Kernel,
     pub scanner: &'static Scanner,
+    pub announcer: &'static Announcer,
     pub metrics: &'static Metrics,
     pub network: PodNetwork,
 }
@@ -76,12 +79,15 @@ impl Service {
             pods: self.pods,
             kernel: self.kernel,
             scanner: self.scanner,
+            cluster: self.network.cluster,
+            announcer: self.announcer,
             client: match &traceparent {
                 Some(traceparent) => client.traced(traceparent),
                 None => client,
             },
             deadline,
             sandbox,
+            makes_link: false,
         };
         (call, message)
     }

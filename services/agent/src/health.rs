@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::bgp::Bgp;
+use crate::announce::Announcer;
 use crate::cluster::{Cluster, Report, mirror, routes};
 use crate::kernel::links::{Links, Summary};
 use crate::policy::Policy;
@@ -40,6 +41,7 @@ pub struct Health {
     pub bgp: &'static Bgp,
     pub cluster: &'static Cluster,
     pub links: &'static Links,
+    pub announcer: &'static Announcer,
     pub policy: &'static Policy,
     pub services: &'static Services,
     pub streams: &'static Streams,
@@ -115,6 +117,7 @@ impl Checker {
         report.problems.extend(pods.fast_path_problem.clone());
         report.problems.extend(health.services.problems());
         report.problems.extend(health.bgp.problems());
+        report.problems.extend(health.announcer.problems());
         report.problems.extend(health.check_ages());
         if cluster.is_needed() {
             report.problems.extend(check_routes(cluster));

@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use tonic::Code;
 use tracing::{info, warn};
 
+use crate::announce::Announcer;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::kernel::Kernel;
@@ -49,6 +50,7 @@ pub struct Keepalive {
     pub kernel: &'static Kernel,
     pub cluster: &'static Cluster,
     pub scanner: &'static Scanner,
+    pub announcer: &'static Announcer,
     pub recovery: &'static Recovery,
 }
 
@@ -242,6 +244,7 @@ impl Keepalive {
             endpoint,
             network_problems,
             scan: None,
+            outside: Some(self.announcer.for_renewal()),
         };
         request.scan = self.scanner.for_renewal(request.encoded_len());
         // Later than the arming: the kernel's time began first.

@@ -24,6 +24,7 @@ mod cni;
 mod metrics;
 
 // Tasks that combine several parts.
+mod announce;
 mod delivery;
 mod health;
 mod keepalive;

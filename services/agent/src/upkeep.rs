@@ -48,6 +48,10 @@ pub async fn run(
 }
 
 fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
+    // The servers' list is applied a moment before its session counts. Fenced addresses must keep their routes meanwhile.
+    if !session.state.borrow().has_opened() {
+        return None;
+    }
     let has_session = session.right() != Right::None;
     let attachments = pods.attachments();
     let all = attachments.iter().map(|(key, one)| {

@@ -36,6 +36,16 @@ impl Interface {
     pub fn is_up(&self) -> bool {
         self.0.is_up
     }
+
+    pub fn check_up(&self) -> Result<(), Error> {
+        let name = self.name();
+        match self.is_up() {
+            true => Ok(()),
+            false => Err(Error::Config(format!(
+                "interface {name}, on which pods' addresses are announced, is down; run `ip link set {name} up` on the node"
+            ))),
+        }
+    }
 }
 
 /// The named link; else one whose network overlaps the vSwitch in either family; else the uplink.

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use berth_address::parse;
-use berth_datapath::{Announce, Changes, ClusterState, Location, Peer};
+use berth_datapath::{Announce, Changes, ClusterState, Location, Outside, Peer};
 use berth_proto::v1::{
     AddressLocations, BgpPeer, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
 };
@@ -60,6 +60,12 @@ impl Mirror {
             true => Default::default(),
             false => (self.origin.clone(), self.revision),
         }
+    }
+
+    /// The address' subnet and its settings, if it has any.
+    pub fn outside_of(&self, address: IpAddr) -> Option<(ipnet::IpNet, &Outside)> {
+        let mut all = self.state.outside.iter();
+        all.find_map(|(subnet, outside)| subnet.contains(&address).then_some((*subnet, outside)))
     }
 
     /// Whether other nodes send the packets for this address here.

@@ -4,16 +4,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use berth_proto::v1::{
-    AllocateRequest, AllocateResponse, PodIdentity, Refusal, RefusalCode, Stranger,
-};
+use berth_proto::v1::{AllocateRequest, AllocateResponse, PodIdentity, Refusal, RefusalCode};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::call::Call;
-use super::conflicts::{CHOICES_MAX, give_back, somebody_has, taken};
-use super::offline;
+use super::conflicts::{CHOICES_MAX, Conflict, give_back, somebody_has, taken};
+use super::{offline, outside};
 use crate::clock::boot_time_ms;
 use crate::kernel::fence::Fences;
 use crate::kernel::neighbour;
@@ -109,7 +107,7 @@ async fn forward(
     call: &Call,
     mut request: AllocateRequest,
 ) -> Result<(AllocateResponse, u64), Box<Refusal>> {
-    let mut strangers: Vec<Stranger> = Vec::new();
+    let mut strangers: Vec<Conflict> = Vec::new();
     loop {
         let response = ask(call, &mut request).await?;
         // Before the link is asked: an earlier sandbox of the pod may still be there, and its DEL come late or never.
@@ -118,18 +116,17 @@ async fn forward(
             attachments.superseded_by(&assigned(&response), response.generation)
         };
         call.kernel.end(call.pods, earlier).await;
-        let Some((address, mac)) = somebody_has(&call.kernel.dad, &response).await else {
+        outside::wait_for_settings(call, &response).await;
+        let Some(stranger) = somebody_has(call, &response).await else {
             return Ok((response, request.invoked_at_ms));
         };
-        let (address, host) = (address.to_string(), mac.to_string());
         warn!(
-            address,
-            host,
+            address = stranger.address.to_string(),
+            host = stranger.host,
             "another host on the network already uses this address; returning it to the servers. Stop that host, or exclude the address \
              from its vSwitch"
         );
-        let stranger = Stranger { address, host };
-        let is_back = give_back(call, &request, &response, stranger.clone()).await;
+        let is_back = give_back(call, &request, &response, &stranger).await;
         // A pod's first static address may be another one; what its claim had before is given again.
         if strangers
             .iter()

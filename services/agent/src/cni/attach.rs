@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::call::Call;
-use super::{allocate, release};
+use super::{allocate, outside, release};
 use crate::cluster::Cluster;
 use crate::kernel::links::migration;
 use crate::kernel::links::options::{self, Asked};
 use crate::kernel::{fast_path, neighbour};
-use crate::pods::record::Key;
+use crate::pods::record::{Key, assigned};
 use crate::policy::{self, Policy};
 use crate::refusal::{of_link, refusal};
 use crate::services::{self, Services};
@@ -38,7 +38,7 @@ pub struct PodNetwork {
 }
 
 pub(super) async fn run(
-    call: Call,
+    mut call: Call,
     network: PodNetwork,
     key: Key,
     mut request: AllocateRequest,
@@ -46,7 +46,8 @@ pub(super) async fn run(
     let Some(options) = request.link.take() else {
         return allocate::run(call, key, request).await;
     };
-    if !options.vlan_only {
+    call.makes_link = !options.vlan_only;
+    if call.makes_link {
         admit(&call, &key).await?;
     }
     let pod = policy::pod(request.pod.as_ref());
@@ -69,6 +70,10 @@ pub(super) async fn run(
     }
     if asked.options.vlan_only && response.vlan_id == 0 {
         return Ok(response);
+    }
+    if let Err(refusal) = outside::admit(network.cluster, &response).await {
+        give_back(&call, asked.key).await;
+        return Err(refusal);
     }
     if let Some(pod) = pod {
         policy::wait_for_rules(
@@ -93,6 +98,7 @@ pub(super) async fn run(
         give_back(&call, asked.key).await;
     }
     let attachment = attached?;
+    call.announcer.refresh(&assigned(&response)).await;
     services::update_pods(network.services, &call.kernel.links).await;
     response.link = Some(Box::new(options::made(&attachment)));
     fast_path::hook_soon(&call.kernel.links);

@@ -3,6 +3,8 @@
 use berth_client::Client;
 use tokio::time::Instant;
 
+use crate::announce::Announcer;
+use crate::cluster::Cluster;
 use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::scan::Scanner;
@@ -15,10 +17,14 @@ pub struct Call {
     pub pods: &'static Pods,
     pub kernel: &'static Kernel,
     pub scanner: &'static Scanner,
+    pub cluster: &'static Cluster,
+    pub announcer: &'static Announcer,
     /// The way to the servers, in the caller's trace and time.
     pub client: Client,
     /// When the caller stops waiting.
     pub deadline: Instant,
     /// `CNI_NETNS`; empty = the shim has none, or did not say.
     pub sandbox: String,
+    /// Berth makes the pod's interface, and not only its addresses.
+    pub makes_link: bool,
 }

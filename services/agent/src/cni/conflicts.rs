@@ -3,8 +3,10 @@
 //! The servers are told of the host. While no leader answers, the agent only skips the address.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use berth_datapath::Mac;
+use berth_datapath::announce::{Interface, node_networks, routers};
 use berth_proto::v1::{
     AllocateRequest, AllocateResponse, Refusal, RefusalCode, ReleaseRequest, Stranger,
 };
@@ -12,9 +14,10 @@ use tokio::task::spawn_blocking;
 use tracing::info;
 
 use super::call::Call;
+use super::outside;
 use crate::clock::boot_time_ms;
-use crate::kernel::dad::Dad;
-use crate::kernel::neighbour;
+use crate::cluster::Cluster;
+use crate::kernel::neighbour::{self, Probe};
 use crate::pods::record::{assigned, is_on_link};
 use crate::refusal::refusal;
 
@@ -22,30 +25,70 @@ use crate::refusal::refusal;
 /// because the servers have heard of them.
 pub(super) const CHOICES_MAX: usize = 16;
 
+/// An address that no pod can get.
+#[derive(Clone, Debug)]
+pub(super) struct Conflict {
+    pub address: IpAddr,
+    /// Zeros for a node or router that has not answered.
+    mac: Mac,
+    /// For messages: a node's name, the router, or else the MAC.
+    pub host: String,
+}
+
 /// Who on the link has one of these addresses, which are about to be used for the first time.
-pub(super) async fn somebody_has(dad: &Dad, response: &AllocateResponse) -> Option<(IpAddr, Mac)> {
-    let wait = dad.wait?;
+pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
     // A migrating guest would answer for its own address.
     if !response.created || response.standby || !is_on_link(&response.fencing) {
         return None;
     }
-    let addresses = assigned(response);
-    if dad.cache.take(&addresses, boot_time_ms()) {
+    let (dad, cluster, addresses) = (&call.kernel.dad, call.cluster, assigned(response));
+    let seems_free = dad.cache.take(&addresses, boot_time_ms()) || dad.wait.is_none();
+    // Such a subnet may be shared with hosts that come and go, so an earlier probe is not enough.
+    let is_shared = outside::has_settings(&cluster.mirror(), &addresses);
+    if seems_free && !is_shared {
         return None;
     }
-    let asked = spawn_blocking(move || {
-        addresses
-            .iter()
-            .find_map(|address| match neighbour::who_has(&[*address], wait) {
-                Ok(mut found) => found.pop().map(|(at, host)| (at, Mac(host))),
-                Err(reason) => {
-                    // The probe is only a second check, so its failure is no reason to refuse a pod.
-                    info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
-                    None
-                }
-            })
-    });
+    let (wait, is_static) = (dad.wait, !response.claim.is_empty());
+    let conflict = move |address| {
+        let mac = wait.and_then(|wait| probe(cluster, address, wait, is_static));
+        let known = is_shared.then(|| known_host(cluster, address)).flatten();
+        Some(Conflict {
+            address,
+            host: known.or(mac.as_ref().map(Mac::to_string))?,
+            mac: mac.unwrap_or_default(),
+        })
+    };
+    let asked = spawn_blocking(move || addresses.into_iter().find_map(conflict));
     asked.await.ok().flatten()
+}
+
+fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Mac> {
+    // A missing link is refused later.
+    let interface = outside::interface(cluster, address).ok().flatten();
+    let probe = Probe {
+        wait,
+        interface: interface.as_ref().map(Interface::name),
+        ignores_proxies: is_static,
+    };
+    let found = neighbour::who_has(&[address], probe).inspect_err(|reason| {
+        // The probe is only a second check, so its failure is no reason to refuse a pod.
+        info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
+    });
+    found.ok()?.pop().map(|(_, host)| Mac(host))
+}
+
+/// A probe misses the node itself, nodes that are off, and a router with proxy ARP.
+fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
+    if routers().is_ok_and(|routers| routers.contains(&address)) {
+        return Some("this node's router".into());
+    }
+    if node_networks().is_ok_and(|own| own.iter().any(|own| own.addr() == address)) {
+        return Some("this node".into());
+    }
+    let mirror = cluster.mirror();
+    let mut nodes = mirror.state.nodes.values();
+    let node = nodes.find(|node| node.addresses.contains(&address))?;
+    Some(format!("node {}", node.name))
 }
 
 /// Unused, with who has it, so that it is given to nobody else for a time. Whether the servers have it back.
@@ -53,7 +96,7 @@ pub(super) async fn give_back(
     call: &Call,
     request: &AllocateRequest,
     response: &AllocateResponse,
-    stranger: Stranger,
+    conflict: &Conflict,
 ) -> bool {
     let release = ReleaseRequest {
         attachment: request.attachment.clone(),
@@ -62,7 +105,10 @@ pub(super) async fn give_back(
         invoked_at_ms: request.invoked_at_ms,
         generation: response.generation,
         session_epoch: request.session_epoch,
-        stranger: Some(stranger),
+        stranger: Some(Stranger {
+            address: conflict.address.to_string(),
+            host: conflict.mac.to_string(),
+        }),
         ..ReleaseRequest::default()
     };
     let told = call.client.release(release).await;
@@ -74,7 +120,7 @@ pub(super) async fn give_back(
 }
 
 /// Who has what the pod would get, and what to do.
-pub(super) fn taken(strangers: &[Stranger], is_static: bool) -> Box<Refusal> {
+pub(super) fn taken(strangers: &[Conflict], is_static: bool) -> Box<Refusal> {
     let named = strangers.iter();
     let named: Vec<String> = named
         .map(|one| format!("{} is used by {}", one.address, one.host))
@@ -89,8 +135,12 @@ pub(super) fn taken(strangers: &[Stranger], is_static: bool) -> Box<Refusal> {
              value subnets or the VSwitch object)"
         }
     };
+    let who = match strangers.iter().any(|one| one.host == one.mac.to_string()) {
+        true => " (a leftover pod, or a host that Berth does not manage)",
+        false => "",
+    };
     let message = format!(
-        "address conflict on this node's network: {} (a leftover pod, or a host that Berth does not manage). {advice}",
+        "address conflict on this node's network: {}{who}. {advice}",
         named.join(", ")
     );
     refusal(RefusalCode::AddressInUse, message)
@@ -107,8 +157,9 @@ mod tests {
             ("10.0.3.7", "02:00:00:00:00:07"),
             ("10.0.3.8", "02:00:00:00:00:08"),
         ];
-        let strangers = strangers.map(|(address, host)| Stranger {
-            address: address.to_owned(),
+        let strangers = strangers.map(|(address, host)| Conflict {
+            address: address.parse().expect("an address"),
+            mac: Mac::default(),
             host: host.to_owned(),
         });
         let ordinary = taken(&strangers, false);

@@ -39,8 +39,8 @@ pub(super) async fn bind(
             created: true,
             ..AllocateResponse::default()
         };
-        if let Some((address, mac)) = somebody_has(&call.kernel.dad, &response).await {
-            let holder = mac.to_string();
+        if let Some(conflict) = somebody_has(call, &response).await {
+            let (address, holder) = (conflict.address, conflict.host);
             warn!(%address, holder, "another host on the network already uses this warm address; skipping it. Stop that host, or exclude \
                 the address from its vSwitch");
             continue;

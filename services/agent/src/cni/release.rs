@@ -53,6 +53,10 @@ pub(super) async fn end(
     request: ReleaseRequest,
 ) -> Result<ReleaseResponse, Box<Refusal>> {
     let known = call.pods.attachments().get(&key).cloned();
+    if let Some(known) = &known {
+        // Withdrawn before anybody else can get them.
+        call.announcer.refresh(&known.addresses).await;
+    }
     let invoked_at_ms = request.invoked_at_ms;
     let waiting = Pending {
         release: Some(request),

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 use tracing::{debug, info};
 
 use crate::clock::boot_time_ms;
-use crate::kernel::neighbour;
+use crate::kernel::neighbour::{self, Probe};
 use crate::mutex::Mutex;
 use crate::session::Session;
 
@@ -33,6 +33,10 @@ pub async fn run(dad: &Dad, session: &Session) {
     let Some(wait) = dad.wait else {
         return;
     };
+    let probe = Probe {
+        wait,
+        ..Probe::default()
+    };
     let mut state = session.state.subscribe();
     // With each renewal comes a list of what is lent.
     while state.changed().await.is_ok() {
@@ -42,7 +46,7 @@ pub async fn run(dad: &Dad, session: &Session) {
             continue;
         }
         let asked =
-            spawn_blocking(move || neighbour::who_has(&due, wait).map(|found| (due, found)));
+            spawn_blocking(move || neighbour::who_has(&due, probe).map(|found| (due, found)));
         match asked.await {
             Ok(Ok((mut free, found))) => {
                 free.retain(|address| found.iter().all(|(taken, _)| taken != address));

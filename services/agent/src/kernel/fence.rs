@@ -129,6 +129,11 @@ impl Fences {
         keys.all(is_open)
     }
 
+    /// The fenced addresses, and whether the lease of each still runs. It includes those of an earlier run.
+    pub fn leases(&self) -> io::Result<BTreeMap<IpAddr, bool>> {
+        self.proxy.lock().leases()
+    }
+
     /// Keeps no others open. They fall silent now.
     pub fn retain(&self, is_held: impl Fn(&Key) -> bool) {
         let others: Vec<Key> = {

@@ -137,6 +137,11 @@ impl Links {
         self.summary.borrow().clone()
     }
 
+    /// Signals each ADD, DEL and upkeep, after it has reached the kernel.
+    pub fn changed(&self) -> watch::Receiver<Summary> {
+        self.summary.subscribe()
+    }
+
     pub async fn wait_for_routed_pod(&self) {
         let mut summary = self.summary.subscribe();
         drop(summary.wait_for(|links| links.mtu.is_some()).await);

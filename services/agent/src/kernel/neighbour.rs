@@ -28,6 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// One announcement may be lost, or come while a switch still learns (RFC 5227 §2.3 sends two).
 const ANNOUNCEMENTS: u32 = 3;
 const BETWEEN_ANNOUNCEMENTS: Duration = Duration::from_millis(200);
+const SENT_WITHIN_MS: i64 = 100;
 const PING_TRIES: u32 = 2;
 const PING_ANSWERED_WITHIN: Duration = Duration::from_millis(300);
 const ETHERNET_HEADER_BYTES: usize = 14;
@@ -42,23 +43,33 @@ struct Link {
     own: Mac,
 }
 
-/// Asks the links on which these addresses would be who has them, and waits for so long. Nothing is said of an address in whose network the node has no
-/// Ethernet interface.
-pub fn who_has(addresses: &[IpAddr], wait: Duration) -> io::Result<Vec<(IpAddr, Mac)>> {
-    let mut towards: BTreeMap<(String, IpAddr), Vec<IpAddr>> = BTreeMap::new();
-    for address in addresses {
-        if let Some(interface) = interface_towards(*address)? {
-            towards.entry(interface).or_default().push(*address);
+/// How [`who_has`] asks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Probe<'a> {
+    pub wait: Duration,
+    /// None = the Ethernet interface in the address' network. Without one, nobody is asked.
+    pub interface: Option<&'a str>,
+    /// For a static address, whose former node may still have a proxy entry.
+    pub ignores_proxies: bool,
+}
+
+/// Asks the links on which these addresses would be who has them.
+pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr, Mac)>> {
+    let mut towards: BTreeMap<_, Vec<IpAddr>> = BTreeMap::new();
+    for &address in addresses {
+        let (near, own) = interface_towards(address)?.unzip();
+        if let Some(interface) = probe.interface.map(str::to_owned).or(near) {
+            let key = (interface, address.is_ipv4(), own);
+            towards.entry(key).or_default().push(address);
         }
     }
     let mut found = Vec::new();
-    for ((interface, own), addresses) in towards {
-        let kind = if own.is_ipv4() { eth::ARP } else { eth::IPV6 };
-        let link = Link::open(&interface, kind)?;
-        let mut hosts = link.claimants(&addresses, wait)?;
+    for ((interface, is_ipv4, own), addresses) in towards {
+        let link = Link::open(&interface, if is_ipv4 { eth::ARP } else { eth::IPV6 })?;
+        let mut hosts = link.claimants(&addresses, probe)?;
         if !hosts.is_empty() {
             // A router that answers for the node's own address too answers for everybody (proxy ARP), and has none of them.
-            let routers = link.claimants(&[own], wait)?;
+            let routers = link.claimants(own.as_slice(), probe)?;
             hosts.retain(|(_, host)| routers.iter().all(|(_, router)| router != host));
         }
         found.append(&mut hosts);
@@ -127,6 +138,25 @@ pub fn announce_now(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     Ok(())
 }
 
+/// The same without repeats, so it returns at once.
+pub fn announce_once(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
+    let link = Link::open(interface, eth::ARP)?;
+    // A stalled link must not hold up the caller.
+    setsockopt(
+        &link.socket,
+        sockopt::SendTimeout,
+        &TimeVal::milliseconds(SENT_WITHIN_MS),
+    )?;
+    for &address in addresses {
+        link.send(&packet::announcement(link.own, address))?;
+        if let IpAddr::V4(address) = address {
+            link.send(&packet::gratuitous_reply(link.own, address))?;
+        }
+    }
+    link.close();
+    Ok(())
+}
+
 fn is_configured(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
     let found: Vec<IpAddr> = getifaddrs()?
         .filter(|found| found.interface_name == interface)
@@ -188,16 +218,19 @@ impl Link {
     }
 
     /// Who else says within that time that it has which of the addresses. Sooner if all of them are somebody's.
-    fn claimants(&self, addresses: &[IpAddr], wait: Duration) -> io::Result<Vec<(IpAddr, Mac)>> {
+    fn claimants(&self, addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr, Mac)>> {
         for address in addresses {
             self.send(&packet::probe(self.own, *address))?;
         }
-        let until = Instant::now() + wait;
+        let until = Instant::now() + probe.wait;
         let mut open = addresses.to_vec();
         let mut found = Vec::new();
         while !open.is_empty()
             && let Some(frame) = self.receive(until)?
         {
+            if probe.ignores_proxies && packet::is_from_proxy(&frame) {
+                continue;
+            }
             open.retain(|address| match packet::claimant(&frame, *address) {
                 Some(mac) if mac != self.own => {
                     found.push((*address, mac));

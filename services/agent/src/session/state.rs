@@ -37,6 +37,7 @@ pub struct State {
     trouble: Option<String>,
     /// Nobody answered it.
     is_alone: bool,
+    has_opened: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -132,6 +133,11 @@ impl State {
         self.is_alone
     }
 
+    /// Whether this run of the agent has had a session.
+    pub fn has_opened(&self) -> bool {
+        self.has_opened
+    }
+
     /// The servers answered an opening that was sent then, with a list of this revision; `has_fenced`: something in it is to be fenced.
     /// A renewal comes next, at once: it alone lets fenced addresses speak.
     pub fn opened(&mut self, grant: Grant, sent_ms: u64, revision: u64, has_fenced: bool) {
@@ -141,6 +147,7 @@ impl State {
         };
         self.unsaid = has_news.then_some(revision);
         self.again = None;
+        self.has_opened = true;
         self.standing = Standing::Open {
             grant,
             confirmed_ms: sent_ms,

@@ -4,6 +4,7 @@
 //! §5.4.2.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::Range;
 
 pub type Mac = [u8; 6];
 
@@ -13,6 +14,10 @@ const ARP: [u8; 2] = [0x08, 0x06];
 const IPV6: [u8; 2] = [0x86, 0xdd];
 /// Ethernet, IPv4, and the lengths of their addresses.
 const ARP_KIND: [u8; 6] = [0, 1, 0x08, 0, 6, 4];
+/// Places in a frame.
+const ARP_OPERATION: Range<usize> = 20..22;
+const ARP_TARGET_MAC: Range<usize> = 32..38;
+const ADVERTISEMENT_FLAGS: usize = 58;
 const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
@@ -50,6 +55,20 @@ pub fn announcement(own: Mac, address: IpAddr) -> Vec<u8> {
             ipv6(own, address, ALL_NODES, &message)
         }
     }
+}
+
+/// The same as an ARP reply, because some hosts heed only that.
+pub fn gratuitous_reply(own: Mac, address: Ipv4Addr) -> Vec<u8> {
+    let mut frame = arp(own, address, address);
+    frame[ARP_OPERATION].copy_from_slice(&[0, 2]);
+    frame[ARP_TARGET_MAC].copy_from_slice(&own);
+    frame
+}
+
+/// Whether an advertisement is sent for another host: a proxy does not override (RFC 4861 §7.2.8). Linux's proxies ignore ARP probes.
+pub fn is_from_proxy(frame: &[u8]) -> bool {
+    let flags = frame.get(ADVERTISEMENT_FLAGS);
+    frame.get(12..14) == Some(&IPV6[..]) && flags.is_some_and(|flags| flags & OVERRIDE == 0)
 }
 
 /// Who says in this frame that it has the address, by its Ethernet address; none if it says nothing of the kind.

@@ -1,0 +1,102 @@
+//! Announces addresses on the node's links: the kernel answers ARP and ND, and this sends gratuitous ARP and unsolicited
+//! advertisements. It knows nothing of pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use berth_datapath::Error;
+use berth_datapath::announce::{Interface, set_proxies};
+use tracing::info;
+
+use crate::kernel::neighbour;
+
+/// A neighbour may ignore changes for a second after it has learned an address.
+const BURST_EVERY_MS: u64 = 1_100;
+const BURST_COUNT: u32 = 6;
+/// For neighbours that were cut off without the node's knowledge.
+const REFRESH_EVERY_MS: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub struct LinkAnnouncer {
+    /// By the link's index and the address. An address without a schedule begins with a burst.
+    schedules: BTreeMap<(u32, IpAddr), Schedule>,
+}
+
+#[derive(Debug, Default)]
+struct Schedule {
+    sent: u32,
+    due_ms: u64,
+}
+
+impl LinkAnnouncer {
+    /// Answers for exactly these addresses, and sends what is due, except for the `passive` ones. Blocks.
+    pub fn apply(
+        &mut self,
+        wanted: &BTreeMap<IpAddr, Interface>,
+        passive: &BTreeSet<IpAddr>,
+        now_ms: u64,
+    ) -> Result<(), Error> {
+        let added = set_proxies(wanted);
+        let mut before = std::mem::take(&mut self.schedules);
+        if let Ok(added) = &added {
+            before.retain(|(_, address), _| !added.contains(address));
+        }
+        let mut due: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
+        for (&address, link) in wanted {
+            if link.is_up() && !passive.contains(&address) {
+                let key = (link.index(), address);
+                let mut schedule = before.remove(&key).unwrap_or_default();
+                if schedule.advance(now_ms) {
+                    due.entry(link.name()).or_default().push(address);
+                }
+                self.schedules.insert(key, schedule);
+            }
+        }
+        for (interface, addresses) in due {
+            if let Err(reason) = neighbour::announce_once(interface, &addresses) {
+                info!(interface, %reason, "cannot send gratuitous ARP or neighbour advertisements; retrying");
+            }
+        }
+        added.map(drop)
+    }
+
+    /// The next `apply` begins a new burst on the links with these indexes.
+    pub fn repeat(&mut self, is_meant: impl Fn(u32) -> bool) {
+        self.schedules.retain(|(link, _), _| !is_meant(*link));
+    }
+
+    /// When `apply` has something to send.
+    pub fn due_ms(&self) -> Option<u64> {
+        self.schedules.values().map(|one| one.due_ms).min()
+    }
+}
+
+impl Schedule {
+    /// Whether an announcement is due. If so, it counts as sent.
+    fn advance(&mut self, now_ms: u64) -> bool {
+        if now_ms < self.due_ms {
+            return false;
+        }
+        self.sent = self.sent.saturating_add(1);
+        self.due_ms = match self.sent < BURST_COUNT {
+            true => now_ms + BURST_EVERY_MS,
+            // On the full minute, so that all addresses share one round.
+            false => (now_ms + 1).next_multiple_of(REFRESH_EVERY_MS),
+        };
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    /// Promise: an address is announced at once, again for five seconds, and then every minute.
+    #[test]
+    fn a_burst_and_then_every_minute() {
+        let mut schedule = super::Schedule::default();
+        let sent = Vec::from_iter((0..130_000).step_by(100).filter(|ms| schedule.advance(*ms)));
+        assert_eq!(
+            sent,
+            [0, 1_100, 2_200, 3_300, 4_400, 5_500, 60_000, 120_000]
+        );
+    }
+}

@@ -1,0 +1,61 @@
+//! Tells the servers what the node does for hosts outside the cluster.
+
+use std::time::Duration;
+
+use berth_proto::v1::{BgpSession, OutsideReport};
+use tokio::time::timeout;
+
+use super::Announcer;
+
+/// The pods that start or end within this time share one renewal.
+const BATCH_FOR: Duration = Duration::from_secs(1);
+
+impl Announcer {
+    /// For a renewal that is about to be sent.
+    pub fn for_renewal(&self) -> OutsideReport {
+        let report = self.report();
+        self.reported.lock().clone_from(&report);
+        report
+    }
+
+    /// Asks for a renewal when the report has changed, for ever. A BGP session's new state does not wait.
+    pub async fn keep_reported(&'static self) {
+        let mut status = self.status.subscribe();
+        let mut pods = self.parts.kernel.links.changed();
+        let mut sessions = self.parts.bgp.sessions();
+        loop {
+            tokio::select! {
+                _ = status.changed() => {}
+                _ = pods.changed() => {}
+                Ok(()) = sessions.changed() => {}
+            }
+            let known = states(&self.reported.lock().bgp_sessions);
+            drop(timeout(BATCH_FOR, sessions.wait_for(|now| states(now) != known)).await);
+            let before = self.reported.lock().clone();
+            if self.for_renewal() != before {
+                self.parts.session.renew_soon();
+            }
+        }
+    }
+
+    fn report(&self) -> OutsideReport {
+        let (pods, bgp) = (self.parts.kernel.links.summary(), self.parts.bgp);
+        let status = self.status.borrow().clone();
+        OutsideReport {
+            forwarded: texts(pods.subnets),
+            masqueraded: texts(pods.masqueraded),
+            on_link: texts(status.on_link),
+            bgp_prefixes: texts(status.bgp_prefixes),
+            bgp_sessions: bgp.sessions().borrow().clone(),
+            route_table: bgp.route_table(),
+        }
+    }
+}
+
+fn states(sessions: &[BgpSession]) -> Vec<String> {
+    sessions.iter().map(|one| one.state.clone()).collect()
+}
+
+fn texts(all: impl IntoIterator<Item = impl ToString>) -> Vec<String> {
+    all.into_iter().map(|one| one.to_string()).collect()
+}

@@ -1,0 +1,117 @@
+//! What an ADD needs if its vSwitch has settings for masquerading or announcing: those settings, and the link that they name.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use berth_datapath::announce::{Interface, is_in_networks, node_networks};
+use berth_datapath::{Announce, ClusterState, Error};
+use berth_proto::v1::{AllocateResponse, Refusal, RefusalCode};
+use ipnet::IpNet;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::call::Call;
+use crate::cluster::Cluster;
+use crate::cluster::mirror::Mirror;
+use crate::pods::record::assigned;
+use crate::refusal::{of_link, refusal};
+
+/// The stream normally takes a few milliseconds. After this, settings that the node has already will do.
+const CURRENT_WITHIN: Duration = Duration::from_secs(1);
+/// The stream may have to be opened first.
+const KNOWN_WITHIN: Duration = Duration::from_secs(10);
+
+/// Waits for the stream, so that the pod's first packet has the right source.
+pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) {
+    if !response.has_outside || !call.makes_link {
+        return;
+    }
+    let addresses = assigned(response);
+    let is_current = |mirror: &Mirror| {
+        // The bind of a warm address or of a migration's target changes nothing in the stream.
+        let is_here = |at: &IpAddr| response.standby || mirror.state.is_local(*at) == Some(true);
+        mirror.is_current && has_settings(mirror, &addresses) && addresses.iter().all(is_here)
+    };
+    if !call.cluster.wait_for(CURRENT_WITHIN, is_current).await {
+        let limit = KNOWN_WITHIN.min(call.deadline.duration_since(Instant::now()) / 2);
+        let is_known = |mirror: &Mirror| has_settings(mirror, &addresses);
+        call.cluster.wait_for(limit, is_known).await;
+    }
+}
+
+/// Refuses a pod that the outside would see under a wrong address, or could not reach.
+pub(super) async fn admit(
+    cluster: &'static Cluster,
+    response: &AllocateResponse,
+) -> Result<(), Box<Refusal>> {
+    let addresses = assigned(response);
+    let is_known = has_settings(&cluster.mirror(), &addresses);
+    if !is_known {
+        let message = "this node has not received the vSwitch's settings for masquerading and announcing yet; try again, and run \
+            `berthctl check` if this persists";
+        return match response.has_outside {
+            true => Err(refusal(RefusalCode::Unavailable, message)),
+            false => Ok(()),
+        };
+    }
+    let checked = spawn_blocking(move || check_link(cluster, &addresses)).await;
+    let checked = checked.map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
+    checked.map_err(of_link)
+}
+
+/// None = the address is not announced on a link. Blocks.
+pub(super) fn interface(cluster: &Cluster, address: IpAddr) -> Result<Option<Interface>, Error> {
+    let (subnet, all) = {
+        let mirror = cluster.mirror();
+        match mirror.outside_of(address) {
+            Some((subnet, outside)) if outside.announce == Announce::Link => {
+                (subnet, mirror.state.outside.clone())
+            }
+            _ => return Ok(None),
+        }
+    };
+    Interface::of_subnet(&cluster.settings, &all, subnet).map(Some)
+}
+
+pub(super) fn has_settings(mirror: &Mirror, addresses: &[IpAddr]) -> bool {
+    addresses.iter().all(|at| mirror.outside_of(*at).is_some())
+}
+
+fn check_link(cluster: &Cluster, addresses: &[IpAddr]) -> Result<(), Error> {
+    // Both families are on one link.
+    let Some(&address) = addresses.first() else {
+        return Ok(());
+    };
+    let Some(link) = interface(cluster, address)? else {
+        return Ok(());
+    };
+    link.check_up()?;
+    let (networks, mirror) = (node_networks()?, cluster.mirror());
+    if let Some((subnet, outside)) = mirror.outside_of(address)
+        && outside.interface.is_none()
+        && let Some(other) = nearer_node(&mirror.state, subnet, &networks)
+    {
+        return Err(Error::Config(format!(
+            "vSwitch {} is announced on the link, but this node has no interface in the network of {subnet}, which seems to be that of \
+             node {other}; keep the vSwitch's pods on that network's nodes with a nodeSelector. If this node is on that link too, set the \
+             vSwitch's interface",
+            outside.vswitch
+        )));
+    }
+    Ok(())
+}
+
+/// A node behind a router whose address is nearer to the subnet than any of this node's. The stream has no prefix lengths, so it
+/// tries the networks around the subnet, up to the largest usual LAN.
+fn nearer_node<'a>(state: &'a ClusterState, subnet: IpNet, networks: &[IpNet]) -> Option<&'a str> {
+    let shortest = if subnet.addr().is_ipv4() { 16 } else { 64 };
+    let around = std::iter::successors(Some(subnet), IpNet::supernet)
+        .take_while(|one| one.prefix_len() >= shortest && !is_in_networks(*one, networks))
+        .last()?;
+    let mut others = state
+        .nodes
+        .values()
+        .filter(|peer| peer.name != state.own_name);
+    let near = others.find(|peer| peer.addresses.iter().any(|at| around.contains(at)))?;
+    Some(&near.name)
+}
