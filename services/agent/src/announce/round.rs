@@ -131,6 +131,9 @@ impl Rounds {
                     step: "read the leases of static addresses".into(),
                     source,
                 })?;
+            } else {
+                // On a node that cannot fence, addresses move as with fencing "manual".
+                observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
             }
         }
         observed.is_connected = session.right() != Right::None && !self.has_trouble();
