@@ -12,8 +12,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::bgp::Bgp;
 use crate::announce::Announcer;
+use crate::bgp::Bgp;
 use crate::cluster::{Cluster, Report, mirror, routes};
 use crate::kernel::links::{Links, Summary};
 use crate::policy::Policy;

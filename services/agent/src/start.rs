@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Server;
 use tracing::{info, warn};
 
+use crate::announce::{self, Announcer};
 use crate::arguments::{Arguments, Command, LogFormat};
 use crate::bgp::Bgp;
 use crate::cluster::stream::RouteHandler;
@@ -185,6 +186,7 @@ struct Agent {
     kernel: &'static Kernel,
     cluster: &'static Cluster,
     bgp: &'static Bgp,
+    announcer: &'static Announcer,
     policy: &'static Policy,
     services: &'static Services,
     streams: &'static Streams,
@@ -207,6 +209,7 @@ impl Agent {
         let pods = leak(pods.map_err(at(state_dir))?);
         pods.update(|attachments| session.outbox.replay(boot_id, attachments));
         let cluster = Cluster::open(state_dir, &arguments.socket, node, settings.clone())
+            .map(leak)
             .map_err(io::Error::other)?;
         let bgp = leak(Bgp::open(
             node,
@@ -221,8 +224,16 @@ impl Agent {
             session,
             pods,
             kernel,
-            cluster: leak(cluster),
+            cluster,
             bgp,
+            announcer: leak(Announcer::new(announce::Parts {
+                session,
+                pods,
+                kernel,
+                cluster,
+                streams,
+                bgp,
+            })),
             policy: leak(policy),
             services: leak(services),
             streams,
@@ -238,6 +249,7 @@ impl Agent {
             pods: self.pods,
             kernel: self.kernel,
             scanner: self.scanner,
+            announcer: self.announcer,
             metrics: self.metrics,
             network: PodNetwork {
                 cluster: self.cluster,
@@ -279,6 +291,7 @@ impl Agent {
     fn spawn_reporters(&self, arguments: &Arguments) {
         let health = Health {
             bgp: self.bgp,
+            announcer: self.announcer,
             cluster: self.cluster,
             links: &self.kernel.links,
             policy: self.policy,
@@ -311,6 +324,7 @@ impl Agent {
             kernel,
             cluster,
             scanner,
+            announcer: self.announcer,
             recovery,
         };
         let root = arguments.terway_root.clone();
@@ -321,6 +335,8 @@ impl Agent {
         });
         tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
         tokio::spawn(upkeep::run(&kernel.links, cluster, session, pods));
+        tokio::spawn(self.announcer.run());
+        tokio::spawn(self.announcer.keep_reported());
         tokio::spawn(self.bgp.export());
         fast_path::hook_soon(&kernel.links);
         steering::spawn(&kernel.links, &cluster.check_now);

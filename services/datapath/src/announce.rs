@@ -22,7 +22,20 @@ impl Interface {
         all: &BTreeMap<IpNet, Outside>,
         subnet: IpNet,
     ) -> Result<Self, Error> {
-        find_link(&mut Kernel::open()?, settings, all, subnet).map(Self)
+        let kernel = &mut Kernel::open()?;
+        let link = find_link(kernel, settings, all, subnet)?;
+        let is_near = |(at, own): &(u32, IpNet)| *at == link.index && survey::overlap(*own, subnet);
+        // Else the pods' answers would leave by another link.
+        if kernel.addresses()?.iter().any(is_near)
+            || link.index == Uplink::find(settings)?.link.index
+        {
+            return Ok(Self(link));
+        }
+        Err(Error::Config(format!(
+            "{subnet} is announced on interface {}, but this node has no address in that network there; bring the interface up with \
+             such an address, or keep the vSwitch's pods on other nodes with a nodeSelector",
+            link.name
+        )))
     }
 
     pub fn name(&self) -> &str {
@@ -49,7 +62,7 @@ impl Interface {
 }
 
 /// The named link; else one whose network overlaps the vSwitch in either family; else the uplink.
-pub(crate) fn find_link(
+fn find_link(
     kernel: &mut Kernel,
     settings: &Settings,
     all: &BTreeMap<IpNet, Outside>,

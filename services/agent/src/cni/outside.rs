@@ -54,7 +54,8 @@ pub(super) async fn admit(
             false => Ok(()),
         };
     }
-    let checked = spawn_blocking(move || check_link(cluster, &addresses)).await;
+    let check = move |address| check_link(cluster, address);
+    let checked = spawn_blocking(move || addresses.into_iter().try_for_each(check)).await;
     let checked = checked.map_err(|panic| refusal(RefusalCode::Unavailable, panic.to_string()))?;
     checked.map_err(of_link)
 }
@@ -77,11 +78,7 @@ pub(super) fn has_settings(mirror: &Mirror, addresses: &[IpAddr]) -> bool {
     addresses.iter().all(|at| mirror.outside_of(*at).is_some())
 }
 
-fn check_link(cluster: &Cluster, addresses: &[IpAddr]) -> Result<(), Error> {
-    // Both families are on one link.
-    let Some(&address) = addresses.first() else {
-        return Ok(());
-    };
+fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
     let Some(link) = interface(cluster, address)? else {
         return Ok(());
     };

@@ -270,7 +270,7 @@ fn addresses_in_use_are_skipped() {
             "claim create shop/db-0 --vswitch office --address 192.168.50.20 --address fd00:50::b0",
         );
         let answer = node.cni(&from("office"), |network| network.add(&Pod::new("db-0")));
-        assert_refused(answer, 11, &["fd00:50::b0 is used by"]);
+        assert_refused(answer, 104, &["fd00:50::b0 is used by"]);
     });
 }
 
