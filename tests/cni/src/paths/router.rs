@@ -103,9 +103,9 @@ impl Router {
         router
     }
 
-    /// A node's own BIRD, which offers this kernel table to the office's router.
-    pub fn on_node(world: &World, at: usize, table: u32) -> Self {
-        Self::bird(&world.nodes[at].namespace, &config::exporter(at, table))
+    /// A node's own BIRD, which peers with the office's router as this page of the manual says.
+    pub fn on_node(world: &World, at: usize, manual: &str) -> Self {
+        Self::bird(&world.nodes[at].namespace, &config::exporter(at, manual))
     }
 
     fn new(daemon: Daemon, host: &Namespace) -> Self {

@@ -44,15 +44,18 @@ pub fn frr(peering: Peering, nodes: &[IpAddr]) -> String {
     text
 }
 
-/// For BIRD on a node.
-pub fn exporter(at: usize, table: u32) -> String {
+/// For BIRD on a node: the manual's example, with the office's addresses.
+pub fn exporter(at: usize, manual: &str) -> String {
     let (asn, router) = (Peering::EXTERNAL.nodes_asn, on_lan(ROUTER)[0]);
-    let channel =
-        "{ import none; next hop self; export filter { bgp_med = krt_metric; accept; }; }";
-    format!(
-        "{}protocol kernel {{ kernel table {table}; learn; ipv4 {{ import all; export none; }}; }}\n\
-         protocol kernel {{ kernel table {table}; learn; ipv6 {{ import all; export none; }}; }}\n\
-         protocol bgp {{ local as {asn}; neighbor {router} as {ROUTER_ASN}; connect delay time 1; ipv4 {channel}; ipv6 {channel}; }}\n",
-        bird_head(node_number(at))
-    )
+    let mut blocks = manual
+        .split("```")
+        .filter_map(|block| block.strip_prefix("text"));
+    let example = blocks
+        .find(|block| block.contains("krt_metric"))
+        .expect("the manual has it");
+    let neighbor = format!("{router} as {ROUTER_ASN}; connect delay time 1");
+    bird_head(node_number(at))
+        + &example
+            .replace("64512", &asn.to_string())
+            .replace("198.51.100.1 as 64513", &neighbor)
 }

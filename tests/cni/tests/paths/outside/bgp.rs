@@ -14,6 +14,8 @@ use berth_cni_tests::paths::{POD_CIDRS, World, addresses};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use serde_json::Value;
 
+const MANUAL: &str = include_str!("../../../../../deploy/docs/bgp.md");
+
 /// Nodes whose pods are announced, and their router.
 struct Site {
     router: Router,
@@ -181,16 +183,17 @@ fn frr_learns_routes_and_keeps_them() {
     with_vxlan(|| announces_and_restarts(Daemon::Frr, peering, &attributes));
 }
 
-/// Promise: the nodes' own BIRD exports the agent's kernel table. The table outlasts a restart, and a move wins over a dead agent's.
+/// Promise: the nodes' own BIRD exports the agent's kernel table, as in the manual. The table outlasts a restart, and a move
+/// wins over a dead agent's.
 #[test]
 fn a_nodes_own_daemon_exports_the_table() {
     with_vxlan(|| {
         let mut site = Site::new(
             Daemon::Bird,
             Peering::EXTERNAL,
-            &["--bgp-route-table", "77"],
+            &["--bgp-route-table", "100"],
         );
-        let _exporters = [0, 1].map(|at| Router::on_node(&site.world, at, 77));
+        let _exporters = [0, 1].map(|at| Router::on_node(&site.world, at, MANUAL));
         let pod = site.start_static(0, "db");
         dynamic_pods_use_the_subnets_route(&site);
         let mut kept = None;
