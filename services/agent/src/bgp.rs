@@ -3,6 +3,7 @@
 mod peers;
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,6 +12,7 @@ use std::{io, thread};
 use berth_bgp::{Config, Host, Routes, State, Status};
 use berth_datapath::{Problem, Settings, Uplink, route_export};
 use berth_proto::v1::{BgpPeer, BgpSession};
+use tokio::sync::Notify;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -97,7 +99,7 @@ impl Bgp {
     }
 
     /// Keeps the table current, and empties the tables of earlier runs.
-    pub async fn export(&self) {
+    pub async fn export(&self, check_now: &Notify) {
         let (table, mut routes, mut is_clean) = (self.route_table, self.routes.subscribe(), false);
         if table != 0 {
             drop(routes.wait_for(Option::is_some).await);
@@ -113,9 +115,12 @@ impl Bgp {
             });
             if let Ok(outcome) = round.await {
                 is_clean |= outcome.is_ok();
-                *self.table_problem.lock() = outcome
+                let problem = outcome
                     .err()
                     .map(|error| Problem::new("BgpRouteTable", error.to_string()));
+                if replace(&mut *self.table_problem.lock(), problem.clone()) != problem {
+                    check_now.notify_one();
+                }
             }
             drop(timeout(REPAIR_EVERY, routes.changed()).await);
         }
@@ -127,7 +132,7 @@ pub fn is_established(session: &BgpSession) -> bool {
 }
 
 fn send_if_new<T: PartialEq>(sender: &Sender<T>, new: T) {
-    sender.send_if_modified(|value| std::mem::replace(value, new) != *value);
+    sender.send_if_modified(|value| replace(value, new) != *value);
 }
 
 impl Host for NodeHost {

@@ -337,7 +337,7 @@ impl Agent {
         tokio::spawn(upkeep::run(&kernel.links, cluster, session, pods));
         tokio::spawn(self.announcer.run());
         tokio::spawn(self.announcer.keep_reported());
-        tokio::spawn(self.bgp.export());
+        tokio::spawn(self.bgp.export(&cluster.check_now));
         fast_path::hook_soon(&kernel.links);
         steering::spawn(&kernel.links, &cluster.check_now);
         tokio::spawn(fast_path::watch_qdiscs(&kernel.links));

@@ -73,7 +73,7 @@ pub enum Error {
     )]
     NoOpen,
     #[error(
-        "the router was silent for the hold time of {0} s; check the router and the network to it"
+        "the router was silent for the hold time of {0} s; check the router and the network to it, and set ebgpMultiHop if it uses TTL security"
     )]
     Silent(u64),
     #[error("the router has stopped reading this node's messages; check its load and its log")]

@@ -4,6 +4,7 @@ mod bad_peers;
 mod migration;
 mod moves;
 mod restarts;
+mod route_table;
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
