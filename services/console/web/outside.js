@@ -16,7 +16,7 @@ export const outsideOfPod = (explain) =>
 
 // 10.0.3.7 is not in "10.0.3.70".
 const mentions = (sentence, address) =>
-  sentence.split(/[\s,;()]/).some((word) => [address, `${address}.`, `${address}:`].includes(word));
+  sentence.split(/[\s,;()/]/).some((word) => [address, `${address}.`, `${address}:`].includes(word));
 
 export const outsideOfAddress = (address) =>
   outsideSection(async () => {

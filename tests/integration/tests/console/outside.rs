@@ -42,6 +42,7 @@ pub fn world_with_bgp() -> World {
     world.ctl("vswitch set pods --announce bgp");
     world.ctl(NEW_PEER);
     let report = |state: &str, error: &str, prefixes: &[&str]| v1::OutsideReport {
+        forwarded: vec!["10.0.3.0/24".into(), "fd00:3::/64".into()],
         bgp_prefixes: prefixes.iter().map(ToString::to_string).collect(),
         bgp_sessions: vec![v1::BgpSession {
             peer: "tor".into(),
@@ -175,6 +176,19 @@ fn a_peer_keeps_what_is_not_named() {
         );
     }
     world.refuses("bgp set tor --peer-address 192.0.2.1:1179", "--peer-port");
+    world.refuses(
+        "bgp set tor --peer-asn 65002",
+        "add `--ebgp-multihop default`",
+    );
+    let misspelt = world
+        .command("bgp set tor --node worker-1,wroker-2 --timeout=1min")
+        .output()
+        .expect("it runs");
+    let said = String::from_utf8_lossy(&misspelt.stderr);
+    assert!(
+        said.contains("wroker-2 is not registered") && !said.contains("worker-1"),
+        "{said}"
+    );
     let internal =
         world.json("bgp set tor --peer-asn 65002 --ebgp-multihop=false --local-pref 200");
     assert_eq!(internal["local_pref"], 200);

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use berth_client::output::note;
 use berth_proto::v1;
 use clap::Args;
 
@@ -100,12 +101,40 @@ impl Set {
         if known.is_none() {
             self.check_required()?;
         }
+        let (omitted, nodes) = (self.omitted(), field_mask::trimmed(&self.nodes));
         let request = v1::SetBgpPeerRequest {
             change: Some(self.change.to_wire()),
             keep_password: password.is_none() && !self.no_password,
             peer: Some(self.apply(known.unwrap_or_default(), password)),
         };
-        Ok(Box::new(session.client().set_bgp_peer(request).await?))
+        let answer = session.client().set_bgp_peer(request).await;
+        let peer = answer.map_err(|error| with_reset_hint(error, &omitted))?;
+        warn_of_unknown_nodes(session, nodes).await;
+        Ok(Box::new(peer))
+    }
+
+    /// The field and flag of each option that was not given, and whose old value may contradict a new one.
+    fn omitted(&self) -> Vec<(&'static str, &'static str)> {
+        let all = [
+            (
+                "source_address",
+                "source-address",
+                self.source_address.is_none(),
+            ),
+            (
+                "keepalive_time_s",
+                "keepalive-time",
+                self.keepalive_time_s.is_none(),
+            ),
+            (
+                "ebgp_multi_hop",
+                "ebgp-multihop",
+                self.ebgp_multi_hop.is_none(),
+            ),
+            ("local_pref", "local-pref", self.local_pref.is_none()),
+        ];
+        let omitted = all.into_iter().filter(|(.., is_omitted)| *is_omitted);
+        omitted.map(|(field, flag, _)| (field, flag)).collect()
     }
 
     fn check_required(&self) -> Result<(), Error> {
@@ -155,6 +184,38 @@ impl Set {
             graceful_restart: self
                 .graceful_restart
                 .map_or(old.graceful_restart, |given| given.0),
+        }
+    }
+}
+
+/// The servers advise leaving the setting out, but here that keeps it.
+fn with_reset_hint(error: berth_client::Error, omitted: &[(&str, &str)]) -> Error {
+    let hint = error.refusal().and_then(|refusal| {
+        let (field, flag) = omitted.iter().find(|(field, _)| *field == refusal.field)?;
+        let reason = refusal.message.strip_prefix(&format!("{field}: "))?;
+        let cause = reason.split("; ").next()?;
+        Some(Error::with_remedy(
+            format!("the peer's earlier --{flag} {cause}"),
+            format!("add `--{flag} default`"),
+        ))
+    });
+    hint.unwrap_or_else(|| error.into())
+}
+
+/// The servers take any name, because the node may join later.
+async fn warn_of_unknown_nodes(session: &Session, names: Vec<String>) {
+    let is_missing = |refusal: &v1::Refusal| refusal.code() == v1::RefusalCode::NotFound;
+    for name in names {
+        let request = v1::GetNodeRequest {
+            name: name.clone(),
+            stale: false,
+        };
+        match session.client().get_node(request).await {
+            Ok(_) => {}
+            Err(error) if error.refusal().is_some_and(is_missing) => note(&format!(
+                "berthctl: warning: node {name} is not registered; unless it joins later, take its name from `berthctl node list`"
+            )),
+            Err(_) => return,
         }
     }
 }
