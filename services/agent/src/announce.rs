@@ -127,6 +127,10 @@ impl Announcer {
     }
 }
 
+#[allow(
+    deprecated,
+    reason = "the replacement is unsafe; the monitor owns its descriptor, so this is sound"
+)]
 fn open_monitor() -> Option<AsyncFd<LinkMonitor>> {
     let opened = LinkMonitor::open().and_then(|it| AsyncFd::with_interest(it, Interest::READABLE));
     let opened = opened.inspect_err(|reason| {

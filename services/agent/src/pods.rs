@@ -16,6 +16,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use berth_proto::v1::NodeAllocation;
+use nix::net::if_::if_nametoindex;
 use tokio::task::spawn_blocking;
 
 use attachments::Attachments;
@@ -60,8 +61,24 @@ impl Pods {
     /// Takes the servers' list; see [`Attachments::apply_list`]. Blocks on the disk.
     pub fn apply_list(&self, list: &[NodeAllocation], is_pending: impl Fn(&Key, u64) -> bool) {
         self.store.attachments().apply_list(list, is_pending);
+        self.find_fenced_sandboxes();
         self.store.compact_next();
         self.store.flush_or_warn();
+    }
+
+    /// After a lost state folder, their veths lead to them. A fence that the agent cannot find would close.
+    fn find_fenced_sandboxes(&self) {
+        let mut lost = self.attachments().statics();
+        lost.retain(|(_, one)| one.is_fenced() && one.sandbox.is_none());
+        let mut sandboxes = None;
+        for (key, _) in lost {
+            if let Ok(veth) = if_nametoindex(key.owner().veth_name().as_str())
+                && let Ok(all) = sandboxes.get_or_insert_with(namespaces::by_node_link)
+                && let Some(sandbox) = all.remove(&veth)
+            {
+                self.store.attachments().place(&key, sandbox);
+            }
+        }
     }
 
     /// Blocks until the next run of the agent would find every change so far.

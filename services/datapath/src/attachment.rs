@@ -266,6 +266,11 @@ impl Owner {
         self.interface == FIRST_INTERFACE
     }
 
+    /// The name of the node's end of its veth, if that carries all its packets.
+    pub fn veth_name(&self) -> String {
+        self.node_mac().name(MAIN_PREFIX)
+    }
+
     pub(crate) fn node_mac(&self) -> Mac {
         let hash = blake3::hash(format!("{}:{}", self.container_id, self.interface).as_bytes());
         let [a, b, c, d, e, ..] = *hash.as_bytes();

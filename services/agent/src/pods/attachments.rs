@@ -221,6 +221,15 @@ impl Attachments {
         self.edit(key, |record| record.allocate(listed));
     }
 
+    /// The sandbox of an allocation whose record was lost has been found.
+    pub fn place(&mut self, key: &Key, sandbox: Sandbox) {
+        self.edit(key, |record| {
+            if let Some(allocation) = &mut record.allocation {
+                allocation.sandbox.get_or_insert(sandbox);
+            }
+        });
+    }
+
     /// The data path's records.
     pub fn links(&self) -> impl Iterator<Item = &Link> {
         self.records.values().filter_map(|one| one.link.as_ref())

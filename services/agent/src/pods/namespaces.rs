@@ -87,6 +87,18 @@ pub fn read(
     sandbox.is_at_its_path().then_some(contents).transpose()
 }
 
+/// The runtimes' sandboxes, by the indexes of the node's links that lead into them.
+pub fn by_node_link() -> io::Result<BTreeMap<u32, Sandbox>> {
+    let (node, mut found) = (Namespace::current()?, BTreeMap::new());
+    for sandbox in of_runtimes().flatten() {
+        if let Ok(Some(contents)) = read(&sandbox, &node, &[]) {
+            let links = contents.wiring.node_links.into_iter();
+            found.extend(links.map(|link| (link, sandbox.clone())));
+        }
+    }
+    Ok(found)
+}
+
 /// The addresses in all namespaces, read now. An error unless the agent is sure to see them all: their absence frees addresses.
 pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
     if !has_runtime() {

@@ -17,6 +17,8 @@ pub struct Wiring {
     pub leads_elsewhere: bool,
     /// The hardware addresses of all links, one after the other.
     pub macs: Vec<u8>,
+    /// The indexes of the peers and parents that are in the node's namespace.
+    pub node_links: Vec<u32>,
 }
 
 impl Wiring {
@@ -38,6 +40,17 @@ impl Wiring {
             .during("identify the node's network namespace")?;
         let is_node = |id| matches!(answer.last(), Some(Message::NewNsId(one)) if one.attributes.contains(&NsidAttribute::Id(id)));
         let mut wiring = Self::default();
+        let is_to_node =
+            |one: &LinkAttribute| matches!(one, LinkAttribute::LinkNetNsId(id) if is_node(*id));
+        for attribute in links
+            .iter()
+            .filter(|link| link.iter().any(is_to_node))
+            .flatten()
+        {
+            if let LinkAttribute::Link(index) = attribute {
+                wiring.node_links.push(*index);
+            }
+        }
         for attribute in links.into_iter().flatten() {
             match attribute {
                 LinkAttribute::LinkNetNsId(id) if is_node(id) => wiring.leads_to_node = true,

@@ -11,6 +11,7 @@ use berth_cni_tests::paths::packets::{PORT, lost_during, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
+use berth_testkit::shell::run;
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_refused;
@@ -186,8 +187,8 @@ fn announcements_last_as_long_as_the_pod() {
     });
 }
 
-/// Promise: a restart keeps a leased address reachable. When the lease ends the kernel stops answering without the agent, and an agent
-/// without servers goes on only for its unfenced pod.
+/// Promise: a restart keeps a leased address reachable, also without the state folder. When the lease ends the kernel stops answering
+/// by itself, and an agent without servers goes on only for its unfenced pod.
 #[test]
 fn answers_end_with_the_lease() {
     with_vxlan(|| {
@@ -196,11 +197,23 @@ fn answers_end_with_the_lease() {
         assert_talks(world.far(), &fenced);
         let node = &mut world.nodes[0];
         let lost = lost_during(&world.outside, &fenced, || {
-            node.agent.kill();
-            node.restart_agent();
-            node.run_with(Pod::new("later"), &from("pods"));
+            for loses_state in [false, true] {
+                node.agent.kill();
+                if loses_state {
+                    std::fs::remove_dir_all(node.agent.state()).expect("it is there");
+                }
+                let rules =
+                    || fenced.inside(|| run("nft", &["-a", "list chain inet berth-eth0 send"]));
+                let before = rules();
+                node.restart_agent();
+                until("the pod's lease is renewed", || rules() != before);
+            }
         });
         assert_eq!(lost, 0);
+        let saved = node.agent.state().join("cluster");
+        until("the settings are saved", || {
+            saved.metadata().is_ok_and(|file| file.len() > 0)
+        });
 
         node.agent.kill();
         // As the kernel's timer does it after 45 s.
