@@ -6,6 +6,7 @@ use ipnet::IpNet;
 
 use crate::Error;
 use crate::kernel::{IPVS_LINK, Kernel, Link};
+use crate::uplink::is_strict;
 
 /// The node's own networks, on all links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Network {
     pub address: IpNet,
     pub link: String,
     pub kind: LinkKind,
+    /// The link's reverse-path filter is strict.
+    pub is_strict: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +54,7 @@ impl NodeNetworks {
             };
             let link = link.name.clone();
             Some(Network {
+                is_strict: is_strict(&link),
                 address,
                 link,
                 kind,

@@ -27,6 +27,11 @@ pub enum Announce {
 }
 
 impl Outside {
+    /// Whether some hosts are meant to see the pods' own addresses.
+    pub(crate) fn is_routable(&self) -> bool {
+        !self.masquerades(true) || !self.exempt.is_empty()
+    }
+
     /// Whether outside hosts see the pod's node. `ip_masq`: what the pod's conflist says.
     pub fn masquerades(&self, ip_masq: bool) -> bool {
         self.masquerade

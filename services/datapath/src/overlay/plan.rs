@@ -9,6 +9,7 @@ use super::transit::Transit;
 use crate::cluster::{ClusterState, NodeId, Peer};
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::{Item, Link, Selector, set};
+use crate::networks::LinkKind;
 use crate::plan::{
     Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
 };
@@ -116,6 +117,7 @@ impl Plan {
             items: Items::new(),
         };
         plan.add_subnets(state, host);
+        plan.loosen_cards(state, host);
         if let Some(device) = &host.device {
             plan.add_device(device, &host.uplink);
         }
@@ -176,6 +178,23 @@ impl Plan {
             // Another node reaches a node port by the uplink, while the way back from the pod seems to be the tunnel.
             self.items
                 .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
+        }
+    }
+
+    /// A pod that is not masqueraded calls a node's second card directly, while the way back to it is the overlay.
+    fn loosen_cards(&mut self, state: &ClusterState, host: &Host) {
+        let mut settings = self
+            .subnets
+            .iter()
+            .filter_map(|subnet| state.outside.get(subnet));
+        if settings.any(|outside| outside.is_routable()) {
+            let strict = host
+                .networks
+                .all
+                .iter()
+                .filter(|own| own.is_strict && own.kind != LinkKind::Private);
+            self.items
+                .extend(strict.map(|own| set("ipv4/conf", &own.link, "rp_filter", "2")));
         }
     }
 

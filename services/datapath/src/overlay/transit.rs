@@ -8,7 +8,7 @@ use super::plan::Host;
 use crate::kernel::nftables::{Field, Rule, Step};
 use crate::netfilter::{DNAT, LOCAL, NEW, POD_LINKS};
 use crate::networks::LinkKind;
-use crate::{ClusterState, DEVICE, PodRanges};
+use crate::{ClusterState, DEVICE, Outside, PodRanges};
 
 #[derive(Debug)]
 pub struct Transit {
@@ -22,8 +22,7 @@ impl Transit {
     pub fn new(state: &ClusterState, ranges: &PodRanges, host: &Host) -> Self {
         let links = |subnet: IpNet| {
             let settings = state.outside.get(&subnet);
-            let is_routable =
-                settings.is_some_and(|it| !it.masquerades(true) || !it.exempt.is_empty());
+            let is_routable = settings.is_some_and(Outside::is_routable);
             let networks = host.networks.all.iter();
             let common = networks.filter(|own| {
                 own.kind == LinkKind::Default || own.kind == LinkKind::Card && is_routable

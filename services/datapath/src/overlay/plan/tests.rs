@@ -48,6 +48,7 @@ fn host() -> Host {
         address: net(address),
         link: "eth0".into(),
         kind: LinkKind::Default,
+        is_strict: false,
     };
     Host {
         networks: NodeNetworks {
@@ -242,4 +243,20 @@ fn nodes_and_routers_are_never_pods() {
     let routed = ["192.0.2.2", "192.0.2.254", "192.0.2.8"].map(|to| hop(&plan, to, 3).is_some());
     assert_eq!(routed, [false, false, true]);
     assert_eq!(plan.sources(lan, &state, &host()), [net("192.0.2.7/32")]);
+}
+
+/// Promise: a second card's reverse-path filter becomes loose for pods that show their own addresses, and not before (control).
+#[test]
+fn a_second_card_accepts_unmasqueraded_pods() {
+    let (mut state, mut host) = (cluster(), host());
+    host.networks.all.push(Network {
+        address: net("172.20.0.1/24"),
+        link: "eth1".into(),
+        kind: LinkKind::Card,
+        is_strict: true,
+    });
+    let loose = set("ipv4/conf", "eth1", "rp_filter", "2");
+    assert!(!plan(&state, &host, false).items.contains(&loose));
+    state.outside.insert(net("10.88.0.0/16"), on_the_link());
+    assert!(plan(&state, &host, false).items.contains(&loose));
 }
