@@ -284,12 +284,7 @@ impl Drop for Router {
         }
         if std::thread::panicking() {
             let log = fs::read_to_string(self.path("log")).unwrap_or_default();
-            return eprintln!("{:?} said:\n{log}", self.daemon);
-        }
-        // The protocol numbers of BIRD and of FRR's BGP.
-        for protocol in [12, 186] {
-            ip(&self.host, &format!("-4 route flush proto {protocol}"));
-            ip(&self.host, &format!("-6 route flush proto {protocol}"));
+            eprintln!("{:?} said:\n{log}", self.daemon);
         }
     }
 }

@@ -91,14 +91,14 @@ impl Site {
 
     /// Of node-1.
     fn wait_for_metric(&self, name: &str, peer: &str, value: u32) {
-        let (node, line) = (
-            &self.world.nodes[0],
-            format!("berth_agent_bgp_{name}{{peer=\"{peer}\"}} {value}\n"),
-        );
-        until(&line, || {
-            node.namespace
-                .inside(|| node.agent.metrics())
-                .contains(&line)
+        let node = &self.world.nodes[0];
+        let series = format!("berth_agent_bgp_{name}{{peer=\"{peer}\"}} ");
+        until(&format!("{series}is {value}"), || {
+            let metrics = node.namespace.inside(|| node.agent.metrics());
+            let shown = metrics
+                .lines()
+                .find_map(|line| line.strip_prefix(&series)?.parse().ok());
+            shown == Some(f64::from(value))
         });
     }
 }

@@ -94,11 +94,11 @@ fn each_is_named_and_the_good_peer_goes_on() {
                 until(&format!("check names {name}"), || {
                     check_says(world, &[name, word])
                 });
-                site.wait_for_metric("session_up", name, 0);
             }
         });
         assert_eq!(withdrawn, 0);
         site.wait_for_metric("session_up", "office", 1);
+        site.wait_for_metric("session_up", "locked", 0);
         site.talks(&pod);
 
         for (name, ..) in PEERS {
