@@ -73,9 +73,12 @@ impl Assigned {
                 if let Some(&subnet) = subnets.keys().find(|subnet| subnet.contains(&address))
                     && let Some(handover) = handover(mirror, allocation, address)
                 {
+                    // The record lacks a claim that was made for the running pod.
+                    let location = mirror.state.location(address);
                     let holding = Holding {
                         subnet,
-                        is_static: !allocation.claim.is_empty(),
+                        is_static: !allocation.claim.is_empty()
+                            || location.is_some_and(|at| at.is_static),
                         needs_lease: allocation.is_fenced(),
                         handover,
                     };

@@ -153,3 +153,11 @@ fn a_cut_off_node_only_answers() {
     node.observed.is_connected = false;
     assert_eq!(node.plan().passive, [net(STATIC).addr()].into());
 }
+
+/// Promise: an address that was claimed while its pod ran gets a host route, and a dynamic one does not (the control).
+#[test]
+fn a_later_claim_brings_a_host_route() {
+    let mut node = Node::new(Announce::Bgp);
+    node.allocations[0].claim.clear();
+    assert_eq!(node.announced(), [SUBNET, STATIC]);
+}
