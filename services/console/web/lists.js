@@ -23,6 +23,7 @@ function subject({ kind, cluster, namespace, name }) {
   if (kind === "Pod") return link("pod", `${cluster}/${namespace}/${name}`, `${namespace}/${name}`);
   if (kind === "NetworkPolicy") return `${namespace}/${name}`;
   if (kind === "Member") return link("cluster", name);
+  if (kind === "BGPPeer") return link("bgp", name);
   return ["VSwitch", "Node", "Claim"].includes(kind) ? link(kind.toLowerCase(), name) : name;
 }
 
