@@ -240,11 +240,14 @@ fn answers_end_with_the_lease() {
 #[test]
 fn addresses_in_use_are_skipped() {
     with_vxlan(|| {
-        let world = World::office(1, &["--probe-ms", "100"]);
-        let (node, printer) = (&world.nodes[0], world.lan_host("printer", 12));
+        let mut world = World::office(0, &[]);
         // Leaves the router, the node, the printer and the hosts from 13 on.
         let flags = "--gateway 192.168.50.30 --exclude 192.168.50.2-192.168.50.10";
         create(&world, "office", ["192.168.50.0/27", LAN_RANGE[1]], flags);
+        // Afterwards, because the servers refuse a range that holds a known node.
+        let host = world.lan_host("node", node_number(0));
+        world.join_overlay(host, &["--overlay", "vxlan", "--probe-ms", "100"]);
+        let (node, printer) = (&world.nodes[0], world.lan_host("printer", 12));
         ip(&printer, "addr add fd00:50::b0/64 dev eth0 nodad");
         let socket = |host: &Namespace| {
             host.inside(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, PORT)))
@@ -313,13 +316,14 @@ fn the_link_must_be_there() {
         assert_talks(&phone, &pod);
 
         world.berthctl("vswitch set voice --interface voice");
-        create(&world, "office", LAN_RANGE, "");
         until("the servers know where node-1 is", || {
             world
                 .berthctl("node show node-1")
                 .to_string()
                 .contains(r#""endpoint":{"#)
         });
+        // Last, so that a node that knows this vSwitch knows the rest too.
+        create(&world, "office", LAN_RANGE, "");
         for (vswitch, reason) in [
             ("office", "that of node node-1"),
             ("voice", "no such interface"),
