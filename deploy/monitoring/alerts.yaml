@@ -117,12 +117,23 @@ groups:
           description: "See the node's DataPathFallback event or run `berthctl check` for the cause."
 
       - alert: BerthBgpSessionDown
-        expr: berth_agent_bgp_session_up == 0
+        # The leader's finding stands in where the agents are not scraped.
+        expr: |
+          berth_agent_bgp_session_up == 0
+            or (max by (job) (berth_findings{reason="BgpSessionDown"}) > 0 unless on () berth_agent_bgp_session_up == 0)
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The BGP session of the agent at {{ $labels.instance }} with {{ $labels.peer }} is down."
-          description: "Run `berthctl bgp sessions` to see the cause and how to fix it. Until then, that router gets no routes from this node, and may not reach its pods."
+          summary: "A BGP session is down{{ if $labels.peer }} between the agent at {{ $labels.instance }} and {{ $labels.peer }}{{ end }}."
+          description: "Run `berthctl bgp sessions` to see the cause and how to fix it. Until then, the router gets no routes from that node, and may not reach its pods."
+
+      - alert: BerthAddressNotAnnounced
+        expr: max by (job, reason) (berth_findings{reason=~"AddressNotAnnounced|BgpPeerMissing|OutsideIgnored"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A pod's address is not announced or masqueraded as its vSwitch says ({{ $labels.reason }})."
+          description: "Run `berthctl check` to see the node and the addresses, and how to fix it."
 
       - alert: BerthMemberSilent
         expr: max by (job, member) (berth_raft_member_active) == 0

@@ -113,6 +113,8 @@ impl Recording {
             ("DuplicateAddress", &["AddressConflict"]),
             ("RulesNotInstalled", &["PolicyNotEnforced"]),
             ("NotCompared", &["AuditIncomplete"]),
+            ("BgpSessionDown", &["BgpSessionDown"]),
+            ("BgpPeerMissing", &["AddressNotAnnounced"]),
         ] {
             scrape.insert(
                 format!(r#"berth_findings{{job="berth",instance="berth-1",reason="{reason}"}}"#),
@@ -175,7 +177,7 @@ impl Recording {
         let rules = fs::read_to_string(format!("{MONITORING}/alerts.yaml")).expect("the rules");
         assert_eq!(
             rules.matches("- alert:").count(),
-            all.len() / 2,
+            BTreeSet::from_iter(self.scrapes.iter().flat_map(|(_, alerts)| *alerts)).len(),
             "each rule has its trouble"
         );
         let dashboard: Value = serde_json::from_slice(

@@ -15,7 +15,7 @@ async function pod() {
 }
 
 async function address() {
-  await press("link", "10.0.3.7");
+  await page.goto(`${url}#/address?name=10.0.3.7`);
   await title("10.0.3.7");
   await says(/worker-1.*BGP/);
   assert.doesNotMatch(await outside.innerText(), /fd00:3::7/);
