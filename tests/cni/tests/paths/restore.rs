@@ -47,7 +47,7 @@ pub fn restore(world: &mut World, backup: &str, cluster_id: &str) {
 }
 
 /// Starts a node's agent, and waits until its log has these words once more.
-fn start_until(world: &mut World, at: usize, words: &str) {
+pub fn start_until(world: &mut World, at: usize, words: &str) {
     let node = &mut world.nodes[at];
     let before = node.agent.log().matches(words).count();
     node.restart_agent();

@@ -1,12 +1,11 @@
 //! Routers follow the ledger, whatever the old node still says.
 
-use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::router::{Daemon, Peering};
 use berth_cni_tests::virtual_machine::with_vxlan;
 
 use super::Site;
-use crate::restore::{back_up, restore};
+use crate::restore::{back_up, restore, start_until};
 
 /// From node-1, whose route stays, to node-2. In a tie BIRD would keep node-1, and FRR would use both.
 pub fn take_over(site: &Site, old: &Running, sandbox: &str) -> Running {
@@ -51,15 +50,12 @@ fn follows_the_ledger(daemon: Daemon, peering: Peering) {
 
     // The backup lacks four hand-overs, and the only node that has the last one cannot report it.
     site.world.cut_off(0);
+    // A running agent would notice the restore only at its next renewal.
+    site.world.nodes[1].agent.kill();
     restore(&mut site.world, &backup, "dev-restored");
-    until("node-2 has reported", || {
-        site.world.nodes[1]
-            .agent
-            .log()
-            .contains("reported this node's pods")
-    });
     site.world
         .berthctl("recover confirm --node node-1 --reason drill");
+    start_until(&mut site.world, 1, "session is open");
     take_over(&site, &old, "after-restore");
 }
 
