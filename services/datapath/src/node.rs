@@ -20,6 +20,7 @@ pub use upkeep::{ClusterSubnets, Held};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use rustix::time::{ClockId, clock_gettime};
@@ -62,8 +63,8 @@ pub struct Node {
     /// The routed subnets that lie in a network of the node.
     in_lan: netfilter::OnLink,
     cluster: ClusterSubnets,
-    /// The subnets' settings as the running flows have them.
-    applied_outside: Option<BTreeMap<IpNet, Outside>>,
+    /// The subnets' settings and the pods of shared subnets, as the running flows have them.
+    applied_outside: Option<(BTreeMap<IpNet, Outside>, BTreeSet<IpAddr>)>,
     /// Their static addresses may be on another node by now.
     withdrawn: BTreeSet<Owner>,
     /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.

@@ -98,25 +98,26 @@ impl Node {
         peers
     }
 
-    /// After the table has changed, running flows follow.
+    /// After the table has changed, running flows follow: to other settings, and to a LAN's address that has become a pod's.
     fn follow_settings(&mut self, peers: PodRanges) {
         let current = &self.cluster.outside;
-        let Some(earlier) = self
+        let Some((earlier, known_pods)) = self
             .applied_outside
-            .replace(current.clone())
-            .filter(|it| it != current)
+            .replace((current.clone(), peers.pods.clone()))
         else {
             return;
         };
+        let mut earlier_peers = peers.clone();
+        earlier_peers.pods.retain(|pod| {
+            known_pods.contains(pod) || !current.keys().any(|subnet| subnet.contains(pod))
+        });
+        let has_new_pods = earlier_peers != peers;
         let requests = Vec::from_iter(self.requests());
-        let [old, new] =
-            [&earlier, current].map(|outside| Masquerading::new(&requests, outside, peers.clone()));
-        if old.subnets != new.subnets {
-            forget_old_sources(
-                &self.requests().flat_map(Request::ips).collect(),
-                &old,
-                &new,
-            );
+        let old = Masquerading::new(&requests, &earlier, earlier_peers);
+        let new = Masquerading::new(&requests, current, peers);
+        if old.subnets != new.subnets || has_new_pods && !new.subnets.is_empty() {
+            let pods = self.requests().flat_map(Request::ips).collect();
+            forget_old_sources(&pods, &old, &new);
         }
     }
 

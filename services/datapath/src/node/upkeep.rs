@@ -36,7 +36,7 @@ impl Node {
     /// It takes effect with the next ADD or upkeep.
     pub fn set_cluster(&mut self, cluster: ClusterSubnets) {
         self.applied_outside
-            .get_or_insert_with(|| cluster.outside.clone());
+            .get_or_insert_with(|| (cluster.outside.clone(), cluster.ranges.pods.clone()));
         self.cluster = cluster;
     }
 

@@ -82,24 +82,28 @@ fn socket(host: &Namespace, family: usize, protocol: u32) -> UdpSocket {
     socket
 }
 
-/// Sends datagrams of this size until one arrives from `source`.
+/// Sends one datagram of this size. None = it has not arrived.
+fn source_of(sender: &UdpSocket, receiver: &UdpSocket, bytes: usize) -> Option<IpAddr> {
+    let (to, mut data) = (receiver.local_addr().expect("bound"), vec![0; bytes]);
+    sender.send_to(&data, to).ok()?;
+    let (size, from) = receiver.recv_from(&mut data).ok()?;
+    (size == bytes).then_some(from.ip())
+}
+
 fn wait_for_source(sender: &UdpSocket, receiver: &UdpSocket, bytes: usize, source: IpAddr) {
-    let to = receiver.local_addr().expect("bound");
-    until(&format!("{bytes} bytes reach {to} from {source}"), || {
-        drop(sender.send_to(&vec![0; bytes], to));
-        let received = receiver.recv_from(&mut vec![0; bytes]);
-        received.is_ok_and(|(size, from)| size == bytes && from.ip() == source)
-    });
+    until(
+        &format!("{bytes} bytes reach {receiver:?} from {source}"),
+        || source_of(sender, receiver, bytes) == Some(source),
+    );
 }
 
 /// In both families, `to` comes to see `from` under the addresses of `seen_as`.
 fn wait_until_seen(from: &Namespace, to: &Namespace, seen_as: &Namespace) {
     for (family, source) in addresses(seen_as).into_iter().enumerate() {
-        wait_for_source(
-            &socket(from, family, UDP),
-            &socket(to, family, UDP),
-            1,
-            source,
+        // A new flow each time, because one that began too early may keep its translation.
+        until(
+            &format!("{} gets a datagram from {source}", to.name()),
+            || source_of(&socket(from, family, UDP), &socket(to, family, UDP), 1) == Some(source),
         );
         let at = (addresses(to)[family], PORT);
         until(&format!("{at:?} is called by {source}"), || {
@@ -236,7 +240,21 @@ fn pods_share_the_lan_with_its_hosts() {
             let nas = world.lan_host("nas", 190);
             create_vswitch(&world, cidrs, &format!("--announce link --exclude {hosts}"));
             let [here, there] = [0, 1].map(|at| &world.nodes[at]);
-            let (db, web) = (run_in(here, "office", "db"), run_in(there, "pods", "web"));
+            let web = run_in(there, "pods", "web");
+            // These flows begin while the address is no pod's, so they are masqueraded at first.
+            let early = socket(&web, 0, UDP);
+            let first_free = [129, 130, 201].map(|number| on_lan(number)[0]);
+            for address in first_free {
+                drop(early.send_to(&[0; 2], (address, PORT)));
+            }
+            let db = run_in(here, "office", "db");
+            assert!(first_free.contains(&db.addresses[0]));
+            let late = db
+                .inside(|| UdpSocket::bind((db.addresses[0], PORT)))
+                .expect("a port");
+            late.set_read_timeout(early.read_timeout().expect("it has one"))
+                .expect("a timeout");
+            wait_for_source(&early, &late, 1, web.addresses[0]);
             for other in [&web, &nas, &there.namespace] {
                 wait_until_seen(&db, other, &db);
                 wait_until_seen(other, &db, other);
