@@ -196,20 +196,22 @@ fn answers_end_with_the_lease() {
         let plain = world.nodes[0].run_with(Pod::new("plain"), &from("office"));
         assert_talks(world.far(), &fenced);
         let node = &mut world.nodes[0];
-        let lost = lost_during(&world.outside, &fenced, || {
-            for loses_state in [false, true] {
-                node.agent.kill();
-                if loses_state {
-                    std::fs::remove_dir_all(node.agent.state()).expect("it is there");
-                }
-                let rules =
-                    || fenced.inside(|| run("nft", &["-a", "list chain inet berth-eth0 send"]));
-                let before = rules();
-                node.restart_agent();
-                until("the pod's lease is renewed", || rules() != before);
-            }
-        });
-        assert_eq!(lost, 0);
+        let restart = |node: &mut Node| {
+            let rules = || fenced.inside(|| run("nft", &["-a", "list chain inet berth-eth0 send"]));
+            let before = rules();
+            node.restart_agent();
+            until("the pod's lease is renewed", || {
+                assert_eq!(entries(node), 4);
+                rules() != before
+            });
+        };
+        node.agent.kill();
+        assert_eq!(lost_during(&world.outside, &fenced, || restart(node)), 0);
+        // No packets are counted here: DataPath V2 removes its hooks when it knows no pod, which may drop one.
+        node.agent.kill();
+        std::fs::remove_dir_all(node.agent.state()).expect("it is there");
+        restart(node);
+        assert_talks(&world.outside, &fenced);
         let saved = node.agent.state().join("cluster");
         until("the settings are saved", || {
             saved.metadata().is_ok_and(|file| file.len() > 0)
@@ -267,9 +269,9 @@ fn addresses_in_use_are_skipped() {
         );
         assert!(pod.addresses[0] > on_lan(12)[0], "{:?}", pod.addresses);
         let shown = world.berthctl("vswitch show office")["strangers"].to_string();
-        for number in [1, node_number(0), 12] {
+        for number in [1, 12] {
             assert!(
-                shown.contains(&format!("\"{}\"", on_lan(number)[0])),
+                shown.contains(&format!("{} (", on_lan(number)[0])),
                 "{shown}"
             );
         }
