@@ -99,7 +99,12 @@ impl Cluster {
 
     /// Waits until the node has a reason to follow the servers' stream.
     pub async fn wait_until_needed(&self, links: &Links) {
-        if !self.is_needed() {
+        // The node acts on saved peers and settings, so it must hear when they change.
+        let has_saved = {
+            let mirror = self.mirror();
+            !mirror.bgp_peers.is_empty() || !mirror.state.outside.is_empty()
+        };
+        if !self.is_needed() && !has_saved {
             tokio::select! {
                 () = links.wait_for_routed_pod() => {}
                 () = self.is_demanded.notified() => {}
