@@ -99,7 +99,11 @@ impl Assigned {
 fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option<u32> {
     match mirror.state.is_local(address) {
         Some(true) => Some(mirror.state.location(address)?.handover),
-        _ if mirror.revision < allocation.generation => Some(0),
+        // The stream lags behind the bind, whose number is above that of the last known holder.
+        _ if mirror.revision < allocation.generation => {
+            let former = mirror.state.location(address).filter(|at| at.is_static);
+            Some(former.map_or(0, |at| at.handover.saturating_add(1)))
+        }
         None if allocation.claim.is_empty() => Some(0),
         _ => None,
     }

@@ -45,7 +45,7 @@ pub struct Rounds {
 struct Input {
     assigned: Assigned,
     peers: Vec<BgpPeer>,
-    /// The servers have sent both the stream and the node's allocations in this run.
+    /// The servers have sent both the stream and the node's allocations in this run, and the carried subnets are known.
     is_synced: bool,
 }
 
@@ -103,13 +103,15 @@ impl Rounds {
         let Parts { cluster, pods, .. } = self.parts;
         // Under this lock no update is half applied, so the first routes lack no carried subnet.
         let _routes = (!self.has_started_bgp).then(|| cluster.routes());
+        // Only the first health check says which routed subnets are behind a router.
+        let is_checked = cluster.settings.overlay.is_some() || cluster.report.borrow().is_some();
         let carried = cluster.carried_subnets();
         let attachments = pods.attachments();
         let mirror = cluster.mirror();
         (mirror.revision > 0 && attachments.is_exhaustive()).then(|| Input {
             assigned: Assigned::new(&mirror, attachments.iter().map(|(_, one)| one), carried),
             peers: mirror.bgp_peers.clone(),
-            is_synced: mirror.is_current && attachments.is_synced(),
+            is_synced: is_checked && mirror.is_current && attachments.is_synced(),
         })
     }
 
@@ -150,8 +152,10 @@ impl Rounds {
             true => OFFLINE_START_MS,
             false => SLOW_START_MS,
         };
+        // A lease that ended while the agent was down returns with the first renewal.
+        let is_renewed = observed.is_connected && observed.leases.values().all(|runs| *runs);
         self.has_started_bgp |=
-            input.is_synced && observed.is_connected || self.last_ms >= self.started_ms + limit_ms;
+            input.is_synced && is_renewed || self.last_ms >= self.started_ms + limit_ms;
         if self.has_started_bgp {
             self.parts.bgp.set(&input.peers, plan.bgp.clone());
             status.bgp_prefixes = plan.bgp.keys().copied().collect();

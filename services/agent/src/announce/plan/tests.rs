@@ -110,6 +110,16 @@ fn the_ledger_withdraws_a_live_sandbox() {
     }
 }
 
+/// Promise: a new holder whose stream still shows the old one sends the better MED.
+#[test]
+fn a_lagging_stream_does_not_favour_the_old_node() {
+    let mut node = Node::new(Announce::Bgp);
+    let old_med = node.plan().bgp[&net(STATIC)];
+    node.locate(Some(2));
+    node.mirror.revision = 9;
+    assert_eq!(node.plan().bgp[&net(STATIC)], old_med - 1);
+}
+
 /// Promise: saved state without a live sandbox announces nothing, not even a subnet.
 #[test]
 fn saved_state_is_not_enough() {
