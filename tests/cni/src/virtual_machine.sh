@@ -21,10 +21,10 @@ ln -s /run root/var/run
 cp "$@" $(command -v busybox ip tc nsenter bpftool nft conntrack ping iptables ip6tables ipvsadm) root/bin/
 cp --parents /usr/lib/cni/{ptp,portmap} /usr/lib/*/xtables/* /etc/protocols root
 if [[ $arguments == *::bgp::* ]]; then
-  cp --parents /usr/sbin/bird{,c} /usr/bin/vtysh /usr/lib/frr/{zebra,bgpd} /etc/{passwd,group} root
+  cp --parents /usr/sbin/bird{,c} /usr/lib/frr/{zebra,bgpd} /etc/{passwd,group} root
   mkdir -m 1777 root/var/tmp
 fi
-{ ldd root/bin/* root/usr/{bin,sbin,lib/cni,lib/frr}/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
+{ ldd root/bin/* root/usr/{sbin,lib/cni,lib/frr}/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
 (cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
 busybox depmod -b root "$(ls root/lib/modules)"
 

@@ -4,8 +4,10 @@ mod config;
 pub mod scripted;
 
 use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 
 use berth_testkit::namespace::Namespace;
@@ -15,7 +17,7 @@ use tempfile::TempDir;
 
 use super::office::{ROUTER, node_number, on_lan};
 use super::{World, ip};
-use crate::admin::until;
+use crate::admin::{patience, until};
 
 pub const ROUTER_ASN: u32 = 65_000;
 
@@ -97,9 +99,9 @@ impl Router {
             ip(host, "-6 addr show dev eth0 scope link").contains("fe80")
         });
         let mut router = Self::new(daemon, host);
-        router.write("vtysh.conf", "");
         router.start_frr("zebra", "");
         router.start_frr("bgpd", &config::frr(peering, &nodes));
+        until("FRR answers", || router.ask_bgpd("show version").is_ok());
         router
     }
 
@@ -165,24 +167,23 @@ impl Router {
     }
 
     fn ask(&self, question: &str) -> String {
-        let folder = self.path("");
-        let output = match self.daemon {
-            Daemon::Bird => try_run("/usr/sbin/birdc", &["-s", &self.path("bird.ctl"), question]),
-            Daemon::Frr => try_run(
-                "/usr/bin/vtysh",
-                &[
-                    "--vty_socket",
-                    &folder,
-                    "--config_dir",
-                    &folder,
-                    "-d",
-                    "bgpd",
-                    "-c",
-                    question,
-                ],
-            ),
+        let answer = match self.daemon {
+            Daemon::Bird => {
+                try_run("/usr/sbin/birdc", &["-s", &self.path("bird.ctl"), question]).stdout
+            }
+            Daemon::Frr => self.ask_bgpd(question).expect("bgpd answers"),
         };
-        String::from_utf8_lossy(&output.stdout).into_owned()
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+
+    /// As vtysh does, which is slow to start and needs PAM. A zero byte ends the question and the answer.
+    fn ask_bgpd(&self, question: &str) -> io::Result<Vec<u8>> {
+        let mut stream = UnixStream::connect(self.path("bgpd.vty"))?;
+        stream.set_read_timeout(Some(patience()))?;
+        stream.write_all(format!("{question}\0").as_bytes())?;
+        let mut answer = Vec::new();
+        BufReader::new(stream).read_until(0, &mut answer)?;
+        Ok(answer)
     }
 
     /// All host routes for this address with their attributes, in the daemon's words.
