@@ -69,7 +69,7 @@ END
   touch announced
 }
 
-routes_by() { [[ $(outside ip route show "$2") == *" dev $1 "* ]]; } # NODE ADDRESS
+routes_by() { [[ $(outside ip route show table all "$2") == *" dev $1 "* ]]; } # NODE ADDRESS
 answers_router() { [ "$(outside timeout 3 bash -c "od -An -N4 -tu4 --endian=big </dev/tcp/$2/$3" | xargs)" = "$1" ]; } # ID ADDRESS PORT
 # The router has a host route to each static pod's node, and each pod that no policy selects answers it. Slots that churn are left out.
 check_outside() { # PORT FIRST-BUSY-SLOT
