@@ -7,6 +7,7 @@ pub mod stream;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -38,6 +39,8 @@ pub struct Cluster {
     node_cidrs_file: PathBuf,
     /// The overlay's subnets. Sent after each change has reached the kernel.
     applied: watch::Sender<Vec<IpNet>>,
+    /// See [`Overlay::lacks_tunnel`].
+    lacks_tunnel: AtomicBool,
     changed: watch::Sender<()>,
     /// An ADD waits for the stream.
     is_demanded: Notify,
@@ -80,6 +83,7 @@ impl Cluster {
             file,
             node_cidrs_file: socket.with_file_name("node-cidrs"),
             applied: watch::Sender::default(),
+            lacks_tunnel: AtomicBool::new(false),
             changed: watch::Sender::default(),
             is_demanded: Notify::new(),
             check_now: Notify::new(),
@@ -130,6 +134,9 @@ impl Cluster {
 
     /// The subnets whose packets this node passes on to the right node, so that a router may send them here.
     pub fn carried_subnets(&self) -> Vec<IpNet> {
+        if self.lacks_tunnel.load(Ordering::Relaxed) {
+            return Vec::new();
+        }
         if self.settings.overlay.is_some() || !self.is_needed() {
             return self.overlay_subnets();
         }

@@ -76,6 +76,14 @@ impl Firewall {
             .suspects(nftables)
             .during("read the firewall's input chains")?;
         problems.extend(self.input.check(nftables, subnets, shared, suspects)?);
+        for subnet in shared.iter().map(IpNet::to_string) {
+            for problem in problems
+                .iter_mut()
+                .filter(|it| it.message.contains(&subnet))
+            {
+                problem.message += ". This subnet may hold other hosts too; to keep them out, name only the pods' addresses in the command";
+            }
+        }
         Ok(problems)
     }
 

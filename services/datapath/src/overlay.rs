@@ -240,6 +240,16 @@ impl Overlay {
         hops.filter_map(path).collect()
     }
 
+    /// Whether the VXLAN device is missing or down, although some node can only be reached through it.
+    pub fn lacks_tunnel(&self) -> bool {
+        let is_direct =
+            |hops: &plan::Hops| hops.iter().flatten().any(|hop| hop.path == Path::Direct);
+        self.applied.as_ref().is_some_and(|(host, plan)| {
+            host.device.as_ref().is_none_or(|device| !device.is_up)
+                && !plan.hops.values().all(is_direct)
+        })
+    }
+
     pub fn device_problem(&self) -> Option<&Problem> {
         self.device_problem.as_ref()
     }

@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use crate::kernel::nftables::{Field, Key, Set, SetKind, Step};
 use crate::kernel::octets;
 use crate::networks::LinkKind;
+use crate::plan::is_like;
 use crate::settings::overlap;
 use crate::{Announce, ClusterState, NodeNetworks, Settings};
 
@@ -49,11 +50,22 @@ impl PodRanges {
         settings: &Settings,
         own: &NodeNetworks,
     ) -> Self {
+        let is_shared = |subnet: &IpNet| {
+            let mut others = subnets
+                .iter()
+                .filter(|other| *other != subnet && is_like(other.addr(), subnet.addr()));
+            // Routed pods treat all of their only subnet alike, so nobody needs a list of them.
+            if settings.overlay.is_none()
+                && state.outside.is_empty()
+                && others.clone().next().is_none()
+            {
+                return false;
+            }
+            let is_largest = others.all(|other| other.prefix_len() > subnet.prefix_len());
+            has_other_hosts(*subnet, state, own) || !is_largest && is_near_node(*subnet, state, own)
+        };
         let mut ranges = Self::default();
-        (ranges.shared, ranges.exclusive) = subnets
-            .iter()
-            .copied()
-            .partition(|subnet| has_other_hosts(*subnet, state, own));
+        (ranges.shared, ranges.exclusive) = subnets.iter().copied().partition(is_shared);
         let others = own.routers.iter().chain(&settings.servers).copied();
         let hosts = state.node_addresses().chain(own.addresses()).chain(others);
         ranges.hosts = hosts.filter(|host| ranges.is_shared(*host)).collect();
@@ -68,6 +80,16 @@ impl PodRanges {
     /// Both kinds.
     pub fn subnets(&self) -> impl Iterator<Item = IpNet> {
         self.exclusive.union(&self.shared).copied()
+    }
+
+    /// The shared subnets without a pod.
+    pub fn unused(&self) -> impl Iterator<Item = &IpNet> {
+        self.shared.iter().filter(|subnet| {
+            self.pods
+                .range(subnet.network()..=subnet.broadcast())
+                .next()
+                .is_none()
+        })
     }
 
     /// Whether the address is in a subnet that has other hosts too.
@@ -178,13 +200,17 @@ fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     later.into_iter().map(|(subnet, _)| *subnet).collect()
 }
 
-fn has_other_hosts(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> bool {
-    let is_beside = |node: IpAddr| {
+/// Only a guess, so it is not applied to the largest subnet, which is the cluster's own pod network.
+fn is_near_node(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> bool {
+    state.node_addresses().any(|node| {
         let lan = IpNet::new_assert(node, ASSUMED_LAN_BITS[usize::from(node.is_ipv6())]);
         // An address from DHCPv6 does not show its network either.
         lan.contains(&subnet)
             && (node.is_ipv6() || subnet.prefix_len() >= ASSUMED_RANGE_BITS && !own.contains(node))
-    };
+    })
+}
+
+fn has_other_hosts(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> bool {
     let mut settings = state.outside.iter();
     own.link_of(subnet).is_some()
         || settings.any(|(range, it)| it.announce == Announce::Link && overlap(*range, subnet))
@@ -193,7 +219,5 @@ fn has_other_hosts(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> b
                 .all
                 .iter()
                 .any(|own| own.kind != LinkKind::Private && subnet.contains(&own.address.addr()))
-        || state
-            .node_addresses()
-            .any(|node| subnet.contains(&node) || is_beside(node))
+        || state.node_addresses().any(|node| subnet.contains(&node))
 }

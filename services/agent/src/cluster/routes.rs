@@ -1,6 +1,7 @@
 //! Passes the cluster's state to the kernel: each update at once, and everything again from time to time.
 
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_datapath::{Changes, ClusterState, Error, NodeNetworks, Overlay, PodRanges};
@@ -37,6 +38,9 @@ impl Routes {
         if let Err(error) = work(overlay) {
             self.error = Some(error.to_string());
         }
+        cluster
+            .lacks_tunnel
+            .store(overlay.lacks_tunnel(), Ordering::Relaxed);
         if let Some(subnets) = overlay.subnets()
             && cluster.applied.send_replace(subnets.clone()) != subnets
         {
@@ -56,7 +60,8 @@ impl Routes {
         let new = PodRanges::new(state, &cluster.settings, &self.networks);
         let old = std::mem::replace(&mut *cluster.ranges.lock(), new.clone());
         // The health check finds out which routed subnets are behind a router.
-        if old != new && cluster.settings.overlay.is_none() {
+        let is_alike = old.subnets().eq(new.subnets()) && old.unused().eq(new.unused());
+        if !is_alike && cluster.settings.overlay.is_none() {
             cluster.check_now.notify_one();
         }
         old != new

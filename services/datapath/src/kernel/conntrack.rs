@@ -51,6 +51,19 @@ pub fn delete_flows(is_ipv6: bool, is_meant: impl Fn(&Flow) -> bool) -> io::Resu
     })
 }
 
+/// The connections to this address that it has not answered, except those to Services and host ports.
+pub fn delete_unanswered(address: IpAddr) -> io::Result<()> {
+    let is_meant = |flow: &Flow| flow.destination == address && !flow.is_answered;
+    if address.is_ipv6() {
+        return delete_flows(true, is_meant);
+    }
+    let source = Attributes::new().bytes(1, &octets(address));
+    let tuple = Attributes::new().nested(ADDRESSES, source);
+    delete(false, filter(REPLY, tuple, BY_SOURCE), |entry| {
+        flow(entry).is_some_and(|flow| is_meant(&flow))
+    })
+}
+
 fn flow(entry: &[u8]) -> Option<Flow> {
     let status = u32::from_be_bytes(*find(entry, &[STATUS])?.first_chunk()?);
     let address = |ipv4, ipv6| match find(entry, &[ORIGINAL, ADDRESSES, ipv4]) {

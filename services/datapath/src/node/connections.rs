@@ -31,12 +31,7 @@ pub fn forget_udp_flows(request: &Request) {
 /// While the address was on another node, this one may have tracked one direction of its connections. Those entries would make the
 /// packets invalid now, or turn the pod's requests into replies.
 pub fn forget_transit(request: &Request) {
-    let forget = |pod: IpAddr| {
-        conntrack::delete_flows(pod.is_ipv6(), |flow| {
-            flow.destination == pod && !flow.is_answered
-        })
-    };
-    if let Err(reason) = request.ips().try_for_each(forget) {
+    if let Err(reason) = request.ips().try_for_each(conntrack::delete_unanswered) {
         warn!(%reason, pod = request.pod, "cannot delete older conntrack entries for the pod's address, so its connections to outside hosts \
             may stall for two minutes; load the kernel module nf_conntrack_netlink");
     }

@@ -116,8 +116,9 @@ impl Node {
         let old = Masquerading::new(&requests, &earlier, earlier_peers);
         let new = Masquerading::new(&requests, current, peers);
         if old.subnets != new.subnets || has_new_pods && !new.subnets.is_empty() {
-            let pods = self.requests().flat_map(Request::ips).collect();
-            forget_old_sources(&pods, &old, &new);
+            let pods = BTreeSet::from_iter(self.requests().flat_map(Request::ips));
+            // Reading a large conntrack table takes longer than an ADD may wait.
+            std::thread::spawn(move || forget_old_sources(&pods, &old, &new));
         }
     }
 
