@@ -1218,6 +1218,7 @@ pub struct BgpPeer {
     pub keepalive_time_s: u32,
     /// For TCP MD5. Only nodes can read it.
     #[prost(string, tag = "9")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub password: ::prost::alloc::string::String,
     /// Only in answers.
     #[prost(bool, tag = "10")]
@@ -1260,6 +1261,8 @@ pub struct BgpSession {
     pub state: ::prost::alloc::string::String,
     /// When it was established or lost, in ms since 1970 by the node's clock.
     #[prost(uint64, tag = "4")]
+    #[cfg_attr(feature = "json", serde(rename = "since"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub since_wall_ms: u64,
     /// The number of prefixes that the peer was sent.
     #[prost(uint32, tag = "5")]

@@ -43,6 +43,7 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
 /// (the field, the name that it is printed under)
 const RENAMED: &[(&str, &str)] = &[
     ("Allocation.bound_wall_ms", "bound_at"),
+    ("BgpSession.since_wall_ms", "since"),
     ("CallerIdentity.expires_wall_ms", "expires"),
     ("CallerIdentity.revoked_before_wall_ms", "revoked_before"),
     ("EventGroup.wall_time_ms", "time"),
@@ -64,6 +65,7 @@ const RENAMED: &[(&str, &str)] = &[
 /// (the field, the function of `src/json.rs` that writes it)
 const WRITTEN_BY: &[(&str, &str)] = &[
     ("Allocation.bound_wall_ms", "time"),
+    ("BgpSession.since_wall_ms", "time"),
     ("CallerIdentity.expires_wall_ms", "time"),
     ("CallerIdentity.revoked_before_wall_ms", "time"),
     ("CapacityResponse.limits", "never_null"),
@@ -97,6 +99,7 @@ const FLAT: &[(&str, &str)] = &[
 
 /// What a server wants back as it is, and the fields beside it say in words.
 const NOT_PRINTED: &[&str] = &[
+    "BgpPeer.password",
     "Finding.mending",
     "CloudStatusResponse.omitted_troubles",
     "ListHistoryResponse.filtered",
