@@ -52,6 +52,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
     row.subnets()
         .try_for_each(|subnet| check_overlap(context, subnet))?;
     check_cloud(context, &row)?;
+    outside::check_zone(context, &row)?;
     outside::check_hosts(context, None, &row)?;
     let row = Arc::new(row);
     let mut changes = vec![Change::VSwitch {

@@ -53,6 +53,26 @@ fn in_a_vpc(outside: &Outside) -> Refusal {
     )
 }
 
+/// Nodes use the zone "default" only while their label's zone has no vSwitch. So a zone's first vSwitch becomes their pod network.
+pub(super) fn check_zone(context: &Context, new: &VSwitch) -> Result<(), Refusal> {
+    let ledger = context.ledger;
+    let takes_over = new.outside.is_announced()
+        && ledger.vswitches().all(|row| row.zone != new.zone)
+        && ledger.nodes().all(|node| node.zone != new.zone)
+        && ledger
+            .nodes()
+            .any(|node| node.joined && node.zone.as_str() == "default");
+    if !takes_over {
+        return Ok(());
+    }
+    let reason = format!(
+        "{} has no node and no other vSwitch, so all pods of nodes with that label would get announced addresses; use the zone \
+         default, or create the zone's pod network first and announce it afterwards",
+        new.zone
+    );
+    Err(invalid("zone", reason))
+}
+
 /// Whether nodes would announce this address if a pod got it.
 pub(super) fn may_announce(row: &VSwitch, address: IpAddr) -> bool {
     row.outside.is_announced() && row.contains(address) && !row.excludes(address)

@@ -7,7 +7,6 @@ use crate::id::InterfaceName;
 use crate::outcome::Refusal;
 use crate::stored::stored;
 use ipnet::IpNet;
-use std::cmp::Reverse;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -101,13 +100,15 @@ impl VSwitch {
     ///
     /// That holds for every announced vSwitch but the pod network itself. No row says which one that is, so size and age decide.
     pub fn is_opt_in<'a>(&self, zone: impl IntoIterator<Item = &'a Arc<Self>>) -> bool {
-        let size = |row: &Self| [row.ipv4, row.ipv6].map(|subnet| subnet.map(|one| one.size()));
+        let size = |row: &Self| row.subnets().map(|subnet| subnet.size()).min();
         let is_for_all = |row: &Self| {
             row.kind == NetworkKind::Routed && row.namespaces().is_empty() && !row.is_managed()
         };
-        let comes_first = |other: &Self| match other.outside.is_announced() {
-            true => (size(other), Reverse(other.id)) > (size(self), Reverse(self.id)),
-            false => size(other) >= size(self) || other.id < self.id,
+        let comes_first = |other: &Self| {
+            let is_rival =
+                size(other) == size(self) && other.outside.announce != self.outside.announce;
+            size(other) > size(self)
+                || other.id < self.id && (is_rival || !other.outside.is_announced())
         };
         self.outside.is_announced()
             && zone

@@ -20,6 +20,8 @@ use super::{Context, Kind};
 use crate::failure::within;
 
 const PASSWORD_KEY: &str = "password";
+/// A restore, which may bring back an old password, skips at least this many revisions.
+const RESTORE_JUMP: u64 = 1 << 40;
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -91,14 +93,14 @@ impl Spec for BgpPeer {
             }),
             status: json!({
                 "nodes": all.sessions.len(), "established": established.count(),
-                INPUTS: hash((&self.secret_uid, &self.password, &self.nodes)),
+                INPUTS: hash((&self.secret_uid, &self.password, &self.nodes, all.revision / RESTORE_JUMP)),
             }),
             is_used: false,
             warnings: Vec::from_iter(warning(nodes.as_deref(), &all.sessions)),
         })
     }
 
-    async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
+    async fn put(&self, at: &Target<'_>, before: Option<&Row>) -> Result<(), Problem> {
         let peer = v1::BgpPeer {
             name: self.name(at),
             my_asn: self.my_asn,
@@ -117,12 +119,20 @@ impl Spec for BgpPeer {
             router_id: self.router_id.clone(),
             graceful_restart: self.enable_graceful_restart,
         };
-        let request = SetBgpPeerRequest {
-            change: at.change(),
-            peer: Some(peer),
-            keep_password: false,
+        let set = |peer| {
+            at.berth.set_bgp_peer(SetBgpPeerRequest {
+                change: at.change(),
+                peer: Some(peer),
+                keep_password: false,
+            })
         };
-        at.berth.set_bgp_peer(request).await?;
+        let outcome = set(peer.clone()).await;
+        // Two peers of one router that swap nodes would refuse each other for ever, unless one lets its old nodes go.
+        if let (Err(Error::Refused(_)), Some(names)) = (&outcome, self.remaining_nodes(before)) {
+            let nodes = Some(NodeNames { names });
+            drop(set(v1::BgpPeer { nodes, ..peer }).await);
+        }
+        outcome?;
         Ok(())
     }
 
@@ -130,6 +140,15 @@ impl Spec for BgpPeer {
         let (change, name) = (at.change(), self.name(at));
         let request = DeleteBgpPeerRequest { change, name };
         at.berth.delete_bgp_peer(request).await.map(drop)
+    }
+}
+
+impl BgpPeer {
+    /// The ledger's nodes that are still selected; none = no node has left.
+    fn remaining_nodes(&self, before: Option<&Row>) -> Option<Vec<String>> {
+        let (old, mut names) = (before?.settings["nodes"].as_array()?, self.nodes.clone()?);
+        names.retain(|name| old.iter().any(|known| known == name));
+        (names.len() < old.len()).then_some(names)
     }
 }
 

@@ -18,7 +18,7 @@ const EXAMPLES: &str = "\
 Examples:
   berthctl vswitch create zone-a --zone a --cidr 10.0.3.0/24
   berthctl vswitch create zone-b --zone b --cidr 10.0.4.0/24 --ipv6-cidr fd00:4::/64 --exclude 10.0.4.100-10.0.4.120
-  berthctl vswitch create office --zone a --cidr 192.168.1.192/27 --announce link
+  berthctl vswitch create office --zone default --cidr 192.168.1.192/27 --announce link
   berthctl vswitch create pods-h --cloud-id vsw-0abc";
 
 /// Create a vSwitch: a subnet in one zone from which pods get their addresses

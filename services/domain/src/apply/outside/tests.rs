@@ -142,7 +142,9 @@ fn announced_ranges_are_opt_in() {
         (Announce::None, "10.1.0.0/16", Announce::Bgp, [false, true]),
         (Announce::Bgp, "10.1.0.0/24", Announce::Link, [false, true]),
         (Announce::Bgp, "10.1.0.0/25", Announce::None, [false, false]),
-        (Announce::Bgp, "10.1.0.0/24", Announce::None, [true, false]),
+        (Announce::Bgp, "10.1.0.0/24", Announce::None, [false, false]),
+        (Announce::Bgp, "10.1.0.0/24", Announce::Bgp, [false, false]),
+        (Announce::Bgp, "10.1.0.0/16", Announce::None, [true, false]),
         (Announce::Link, "10.1.0.0/16", Announce::Bgp, [true, false]),
     ] {
         let mut world = World::new();

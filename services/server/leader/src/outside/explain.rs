@@ -154,7 +154,7 @@ impl OutsideView<'_> {
             let (session, peer) = (self.bgp_session(node, peer), peer_label(peer));
             match (session.state.as_str(), session.error.as_str()) {
                 (ESTABLISHED, "") => up.push(peer),
-                (ESTABLISHED, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which does not get all routes: {error}.")),
+                (ESTABLISHED, error) => all.push(format!("Node {name} offers {route} by BGP to {peer}, which may not get all routes: {error}.")),
                 _ => all.push(format!("Node {name} cannot announce {route} to {peer}, because the BGP session is not up: {}.", why_down(&session))),
             }
         }

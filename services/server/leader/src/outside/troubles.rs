@@ -32,11 +32,15 @@ impl OutsideView<'_> {
                 peers_of(self.ledger, node).filter_map(move |peer| self.session_down(node, peer));
             down.chain(self.of_pods(node))
         });
-        [self.several_ases(), self.not_configured()]
-            .into_iter()
-            .chain(of_peers)
-            .flatten()
-            .chain(of_nodes)
+        [
+            self.several_ases(),
+            self.local_prefs_differ(),
+            self.not_configured(),
+        ]
+        .into_iter()
+        .chain(of_peers)
+        .flatten()
+        .chain(of_nodes)
     }
 
     /// Nodes may have one AS for each router, as long as every router sees them all in the same one.
@@ -67,6 +71,27 @@ impl OutsideView<'_> {
         );
         (common.is_empty() || router_sees_two)
             .then(|| trouble("Cluster", self.ledger.cluster(), "BgpSeveralAses", message))
+    }
+
+    /// A node may rank its routers, as long as all nodes' best routes are equal.
+    fn local_prefs_differ(&self) -> Option<Trouble> {
+        let best = BTreeSet::from_iter(self.nodes().filter_map(|node| {
+            let internal = peers_of(self.ledger, node).filter(|peer| peer.is_internal());
+            internal.map(|peer| peer.local_pref.unwrap_or(100)).max()
+        }));
+        let message = format!(
+            "the nodes have different local preferences ({}), which outrank the MED, so a moved address may stay routed to a dead \
+             node; give all BGP peers the same localPref",
+            listed(best.iter())
+        );
+        (best.len() > 1).then(|| {
+            trouble(
+                "Cluster",
+                self.ledger.cluster(),
+                "BgpLocalPrefsDiffer",
+                message,
+            )
+        })
     }
 
     /// Also before the subnet has a pod.
@@ -145,7 +170,7 @@ impl OutsideView<'_> {
             sessions.filter(|one| one.state == ESTABLISHED && !one.error.is_empty()),
         );
         let message = format!(
-            "it does not get all routes from {}: {}",
+            "it may not get all routes from {}: {}",
             listed(partial.iter().map(|one| &one.node)),
             partial.first()?.error
         );
