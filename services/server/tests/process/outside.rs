@@ -430,4 +430,16 @@ async fn faults_of_bgp_are_named() {
         sessions,
         ["worker-1 tor Established", "worker-2 rack-2 Unknown"]
     );
+    for (name, node, local_pref) in [("tor", "worker-1", None), ("rack-2", "worker-2", Some(200))] {
+        let internal = v1::BgpPeer {
+            name: name.into(),
+            peer_asn: tor().my_asn,
+            nodes: on(node),
+            local_pref,
+            ..tor()
+        };
+        set_peer(&client, internal).await.expect("a peer");
+    }
+    let reasons = ["BgpLocalPrefsDiffer", "BgpPeerUnused"];
+    worker.shows(&reasons, "announces").await;
 }

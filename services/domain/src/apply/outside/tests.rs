@@ -167,3 +167,22 @@ fn announced_ranges_are_opt_in() {
         assert_eq!(is_recalled(&world), expected[0]);
     }
 }
+
+/// Promise: an announced range does not draw nodes out of the zone "default". An unannounced subnet may (control).
+#[test]
+fn an_announced_range_begins_no_zone() {
+    let mut world = World::new();
+    world.raise(AUDIT);
+    world.node(RegisterNode {
+        zone: name("default", Zone::new),
+        joined: true,
+        ..register_node("joined", "i-joined")
+    });
+    let first = |outside| CreateVSwitch {
+        zone: name("new", Zone::new),
+        ..office(outside)
+    };
+    let refusal = world.refused(Command::CreateVSwitch(first(announced(Announce::Link))));
+    assert!(refusal.to_string().contains("zone default"), "{refusal}");
+    world.vswitch(first(Outside::default()));
+}
