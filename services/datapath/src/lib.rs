@@ -51,11 +51,10 @@ pub use node::{
 };
 pub use outside::{Announce, Outside};
 pub use overlay::{Overlay, Path};
-pub use policy::PolicyMode;
 pub use policy::denials::Denials;
 pub use ranges::PodRanges;
 pub use records::Records;
-pub use settings::{OverlaySettings, Settings};
+pub use settings::{OverlaySettings, PolicyMode, Settings};
 pub use steering::FastTraffic;
 pub use uplink::Uplink;
 

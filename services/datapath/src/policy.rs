@@ -18,17 +18,8 @@ use berth_policy::{NodeState, PeerSet};
 use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{PodRules, PolicyPod, RuleList};
 
-use crate::Attachment;
 use crate::kernel::nftables::Set;
-
-/// What the node does with a connection that no policy allows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PolicyMode {
-    /// It drops the packets, and records them.
-    Enforce,
-    /// It only records them.
-    Audit,
-}
+use crate::{Attachment, PolicyMode};
 
 /// Seen from the pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

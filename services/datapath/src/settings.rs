@@ -5,8 +5,6 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 
-use crate::PolicyMode;
-
 /// From the agent's command line.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
@@ -24,6 +22,15 @@ pub struct Settings {
     pub policy: Option<PolicyMode>,
     /// Where DataPath V2 pins its maps and links. None = the node does not use it.
     pub bpf_dir: Option<PathBuf>,
+}
+
+/// What the node does with a connection that no policy allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PolicyMode {
+    /// It drops the packets, and records them.
+    Enforce,
+    /// It only records them.
+    Audit,
 }
 
 /// How the node reaches other nodes' pods.

@@ -9,6 +9,8 @@ pub use audit::not_compared;
 use crate::backend::Backend;
 use crate::outside::{self, OutsideView};
 use crate::registration::Joined;
+pub use crate::trouble::Trouble;
+pub(crate) use crate::trouble::trouble;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
 use berth_domain::row::Node;
@@ -26,35 +28,6 @@ const NETWORK_TROUBLES_MAX: usize = TROUBLES_MAX / 2;
 
 /// What `berthctl check` shows of a node too.
 pub(crate) const RELABELLED: &str = "Relabelled";
-
-/// A problem of one Kubernetes object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
-    /// None = of a node.
-    pub cluster: Option<ClusterName>,
-    /// "Pod", "Node", "StatefulSet".
-    pub kind: String,
-    /// Empty for a node.
-    pub namespace: String,
-    /// The name of the object that gets the event.
-    pub name: String,
-    /// In one word.
-    pub reason: String,
-    /// The cause, and what to do.
-    pub message: String,
-}
-
-/// Of an object that has no namespace.
-pub(crate) fn trouble(kind: &str, name: impl ToString, reason: &str, message: String) -> Trouble {
-    Trouble {
-        cluster: None,
-        kind: kind.into(),
-        namespace: String::new(),
-        name: name.to_string(),
-        reason: reason.into(),
-        message,
-    }
-}
 
 /// The first current problems, of nodes and of this cluster's pods; none = of all clusters.
 pub async fn list(
@@ -84,7 +57,7 @@ async fn find(backend: &Backend, network_troubles_max: usize) -> Result<Vec<Trou
         found.extend(nodes(&ledger, &backend, network_troubles_max));
         found.extend(changed);
         if outside::is_used(&ledger) {
-            let view = OutsideView::new(&ledger, &backend);
+            let view = OutsideView::new(&ledger, &backend.sessions.sessions);
             found.extend(view.troubles().take(network_troubles_max / 4));
         }
         for waiting in facts.waiting() {

@@ -14,6 +14,7 @@ pub mod registration;
 pub mod scheduling;
 pub mod sessions;
 pub mod terway;
+mod trouble;
 pub mod upgrade;
 pub mod usage;
 

@@ -3,7 +3,6 @@
 mod explain;
 mod troubles;
 
-use crate::backend::Backend;
 use berth_domain::Ledger;
 use berth_domain::id::NodeId;
 use berth_domain::row::{Allocation, Announce, BOUND_AHEAD, BgpPeer, Node, Outside, VSwitch};
@@ -46,8 +45,7 @@ impl NoReport {
 }
 
 impl<'a> OutsideView<'a> {
-    pub fn new(ledger: &'a Ledger, backend: &'a Backend) -> Self {
-        let sessions = &backend.sessions.sessions;
+    pub fn new(ledger: &'a Ledger, sessions: &'a Sessions) -> Self {
         let status =
             |node: NodeId| Some((node, sessions.outside(ledger.open_session(node)?.epoch)?));
         let statuses = ledger.nodes().filter_map(|node| status(node.id)).collect();

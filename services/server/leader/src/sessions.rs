@@ -93,7 +93,7 @@ pub struct NodeSessions {
     pub(crate) admission: Arc<AdmissionGate>,
     pub(crate) registration: Arc<Registration>,
     pub(crate) auditor: Arc<Auditor>,
-    pub(crate) sessions: Sessions,
+    pub sessions: Sessions,
 }
 
 impl NodeSessions {

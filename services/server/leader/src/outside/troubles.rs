@@ -4,7 +4,7 @@ use super::{
     ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, announcement, listed, masquerading, peer_label,
     peers_of, pods_with_settings, why_down,
 };
-use crate::diagnostics::{Trouble, trouble};
+use crate::trouble::{Trouble, trouble};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
 use berthd_allocator::sessions::{ESTABLISHED, Expected};

@@ -72,7 +72,7 @@ pub(super) async fn list(
     blocking(move || {
         let sessions = request
             .with_sessions
-            .then(|| OutsideView::new(&ledger, &backend).bgp_sessions());
+            .then(|| OutsideView::new(&ledger, &backend.sessions.sessions).bgp_sessions());
         Ok(v1::ListBgpPeersResponse {
             peers: ledger.bgp_peers().map(|row| bgp_peer(row)).collect(),
             sessions: sessions.map(shortened).unwrap_or_default(),

@@ -43,7 +43,8 @@ pub(super) async fn pod(
     let (mut explained, rules, ledger) = look.await?;
     let (asked, shared) = (pod.clone(), backend.clone());
     explained.outside =
-        blocking(move || Ok(OutsideView::new(&ledger, &shared).explain(&asked))).await?;
+        blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))
+            .await?;
     explained.findings.push(match &facts {
         Some(known) => said(known),
         None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \
