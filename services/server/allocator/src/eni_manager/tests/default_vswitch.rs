@@ -153,7 +153,7 @@ fn warm_addresses_drain() {
     assert_eq!(idle(&play, a), 0);
 }
 
-fn announce(play: &mut Play, id: VSwitchId) {
+fn announce(play: &mut Play, id: VSwitchId, announce: Announce) {
     let row = play.ledger.vswitch(id).expect("there").clone();
     play.apply(Command::SetVSwitch(SetVSwitch {
         name: row.name.clone(),
@@ -163,13 +163,13 @@ fn announce(play: &mut Play, id: VSwitchId) {
         cooling_ms: row.cooling_ms,
         lease: false,
         outside: Some(Outside {
-            announce: Announce::Link,
+            announce,
             ..Outside::default()
         }),
     }));
 }
 
-/// Promise: other pods follow neither a pod into an announced range, nor overflow into it, also if their own vSwitch is announced.
+/// Promise: other pods follow neither a pod into an announced range, nor overflow into it, also if BGP announces their own.
 /// `pods_show_what_a_network_uses` is the control.
 #[test]
 fn an_announced_range_is_only_for_pods_that_name_it() {
@@ -177,9 +177,9 @@ fn an_announced_range_is_only_for_pods_that_name_it() {
         let mut play = Play::new();
         play.apply(Command::SetClusterVersion(SetClusterVersion { to: AUDIT }));
         let (a, b) = (of(&play, "a"), of(&play, "b"));
-        announce(&mut play, b);
+        announce(&mut play, b, Announce::Link);
         if is_default_announced {
-            announce(&mut play, a);
+            announce(&mut play, a, Announce::Bgp);
         }
         let mut named = add("c1", "n1");
         named.vswitch = VSwitchName::new("b").ok();
@@ -209,7 +209,7 @@ fn an_annotation_names_an_announced_range() {
     }
     play.apply(create);
     let office = of(&play, "b");
-    announce(&mut play, office);
+    announce(&mut play, office, Announce::Link);
     let mut annotated = add("c1", "n1");
     annotated.annotations = Some([("berth.io/vswitch".into(), "b".into())].into());
     assert_eq!(served(&mut play, annotated, "10.0.1.2"), office);
