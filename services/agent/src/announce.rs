@@ -101,6 +101,11 @@ impl Announcer {
         }
     }
 
+    /// The node may be shutting down, so routers should prefer other nodes for the subnets. Nothing is withdrawn.
+    pub async fn stop(&self) {
+        self.parts.bgp.stop(plan::STALE_SUBNET_MED).await;
+    }
+
     /// For the health check.
     pub fn problems(&self) -> BTreeSet<Problem> {
         self.status.borrow().problems.clone()

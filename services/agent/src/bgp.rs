@@ -21,6 +21,8 @@ use crate::mutex::Mutex;
 
 /// Another program may flush the table.
 const REPAIR_EVERY: Duration = Duration::from_secs(5);
+/// For a router that does not read.
+const STOP_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Bgp {
     node: String,
@@ -79,8 +81,26 @@ impl Bgp {
         }
         *self.unreadable_peers.lock() = unreadable;
         let routes = Arc::new(routes);
-        send_if_new(&self.routes, Some(routes.clone()));
-        send_if_new(&self.config, Config { peers: own, routes });
+        self.routes
+            .send_if_modified(|known| known.replace(routes.clone()) != *known);
+        let new = Config {
+            peers: own,
+            routes,
+            is_final: false,
+        };
+        self.config
+            .send_if_modified(|config| !config.is_final && replace(config, new) != *config);
+    }
+
+    /// Raises all lower MEDs to this one, and ends the sessions. Routers with graceful restart keep the routes.
+    pub async fn stop(&self, lowest_med: u32) {
+        self.config.send_modify(|config| {
+            config.is_final = true;
+            for med in Arc::make_mut(&mut config.routes).values_mut() {
+                *med = lowest_med.max(*med);
+            }
+        });
+        drop(timeout(STOP_WITHIN, self.config.closed()).await);
     }
 
     pub fn sessions(&self) -> Receiver<Vec<BgpSession>> {
@@ -129,10 +149,6 @@ impl Bgp {
 
 pub fn is_established(session: &BgpSession) -> bool {
     session.state == format!("{:?}", State::Established)
-}
-
-fn send_if_new<T: PartialEq>(sender: &Sender<T>, new: T) {
-    sender.send_if_modified(|value| replace(value, new) != *value);
 }
 
 impl Host for NodeHost {

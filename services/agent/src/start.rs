@@ -173,6 +173,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
             Check the disk that holds --state-dir");
     }
     agent.pods.flush_or_warn();
+    agent.announcer.stop().await;
     match drained {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),

@@ -16,6 +16,8 @@ pub struct Config {
     pub peers: BTreeMap<String, (Peer, Attributes)>,
     /// Always complete: a new session ends them with End-of-RIB, and the router then drops all others.
     pub routes: Arc<Routes>,
+    /// The speaker sends these routes on its established sessions, and then ends as for a restart.
+    pub is_final: bool,
 }
 
 /// A router. A change of any field needs a new session.

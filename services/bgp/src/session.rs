@@ -23,6 +23,8 @@ const READ_WITHIN: Duration = Duration::from_secs(480);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Export {
     pub routes: Arc<Routes>,
+    /// No other export will follow.
+    pub is_final: bool,
     pub attributes: Attributes,
     /// The first of each family is used.
     pub next_hops: Vec<IpAddr>,
@@ -290,6 +292,12 @@ impl Session {
     pub fn sent(&mut self, bytes: usize, now: Instant) {
         self.output.0.drain(..bytes);
         self.sent_at = now;
+    }
+
+    /// Whether the final routes are sent, or cannot be.
+    pub fn is_finished(&self) -> bool {
+        let is_sending = self.has_changes || !self.output().is_empty();
+        self.export.is_final && !(self.state == State::Established && is_sending)
     }
 
     /// The last bytes to send. They make the router drop the routes, also with graceful restart.

@@ -36,11 +36,11 @@ pub trait Host: Send + Sync + 'static {
     fn report(&self, peer: &str, status: Option<Status>);
 }
 
-/// Follows `config` until its sender is dropped. Ending or dropping this sends no Cease, so routers see a restart.
+/// Follows `config` until it is final or its sender is dropped. Ending or dropping this sends no Cease, so routers see a restart.
 pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeSet::new());
-    loop {
-        let names = Vec::from_iter(config.borrow_and_update().peers.keys().cloned());
+    while !config.borrow_and_update().is_final {
+        let names = Vec::from_iter(config.borrow().peers.keys().cloned());
         for name in names
             .into_iter()
             .filter(|name| running.insert(name.clone()))
@@ -58,6 +58,7 @@ pub async fn run(mut config: Receiver<Config>, host: Arc<dyn Host>) {
             Some(Ok(name)) = tasks.join_next() => { running.remove(&name); }
         }
     }
+    while tasks.join_next().await.is_some() {}
 }
 
 struct PeerTask {
@@ -89,8 +90,11 @@ impl PeerTask {
         self.name
     }
 
+    /// None = the peer was removed, or the speaker ends.
     fn peer(&self) -> Option<Peer> {
-        Some(self.config.borrow().peers.get(&self.name)?.0.clone())
+        let config = self.config.borrow();
+        let (peer, _) = config.peers.get(&self.name)?;
+        (!config.is_final).then(|| peer.clone())
     }
 
     async fn until_changed(&mut self, peer: &Peer) {
@@ -131,13 +135,13 @@ impl PeerTask {
 
     /// None = the router should keep the routes for the next session.
     fn cease(&self, old: &Peer) -> Option<Code> {
-        match self.peer() {
-            Some(new) => (!old.restarts_as(&new)).then_some(Code::RECONFIGURED),
+        match self.config.borrow().peers.get(&self.name) {
+            Some((new, _)) => (!old.restarts_as(new)).then_some(Code::RECONFIGURED),
             None => Some(Code::DECONFIGURED),
         }
     }
 
-    /// Ok = the peer was changed or removed. The connection is left in `slot`, for the caller to close.
+    /// Ok = the peer was changed or removed, or has the final routes. The connection is left in `slot`, for the caller to close.
     async fn attempt(
         &mut self,
         peer: &Peer,
@@ -171,6 +175,9 @@ impl PeerTask {
         let mut look_at = Instant::now() + NEXT_HOPS_EVERY;
         loop {
             connection.exchange()?;
+            if connection.session.is_finished() {
+                return Ok(());
+            }
             let progress = connection.session.progress();
             self.has_restarted &= progress.state != State::Established;
             reporter.progress(progress, connection.session.is_stable(Instant::now()));
@@ -210,6 +217,7 @@ impl PeerTask {
             .map(family);
         Some(Export {
             routes: config.routes.clone(),
+            is_final: config.is_final,
             attributes: attributes.clone(),
             next_hops: next_hops.to_vec(),
             optional: families.filter(|other| *other != family(peer)).collect(),

@@ -14,7 +14,7 @@ use crate::pods::record::Allocation;
 const FIRST_HOLDER_MED: u32 = u32::MAX - 1;
 const SUBNET_MED: u32 = 100;
 /// A node that hears nothing from the servers cannot forward to new pods, so routers should prefer the others.
-const STALE_SUBNET_MED: u32 = 200;
+pub const STALE_SUBNET_MED: u32 = 200;
 
 /// What the ledger gives the node, as far as the node has heard.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -158,6 +158,7 @@ fn announces_and_restarts(daemon: Daemon, peering: Peering, attributes: &[&str])
     }
     people_can_see_it(&site, &pod);
     dynamic_pods_use_the_subnets_route(&site);
+    restarts::leave_the_subnet_to_other_nodes(&mut site, daemon);
     restarts::keep_live_sandboxes(&mut site, &pod);
 
     site.world.berthctl("bgp delete office");

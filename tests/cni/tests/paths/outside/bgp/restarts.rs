@@ -2,10 +2,10 @@
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::agent::Agent;
-use berth_cni_tests::paths::ip;
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::packets::lost_in_both_families;
-use berth_cni_tests::paths::router::host_prefix;
+use berth_cni_tests::paths::router::{Daemon, host_prefix};
+use berth_cni_tests::paths::{POD_CIDRS, ip};
 use berth_testkit::namespace::Namespace;
 
 use super::Site;
@@ -47,6 +47,40 @@ pub fn keep_live_sandboxes(site: &mut Site, pod: &Running) {
     });
     site.wait_for_routes(&addresses, 0);
     site.world.reconnect(0);
+}
+
+/// A node that shuts down takes no other node's pod along. A killed agent's routes stay in use (control).
+pub fn leave_the_subnet_to_other_nodes(site: &mut Site, daemon: Daemon) {
+    let pods = [0, 1].map(|at| site.world.nodes[at].run(&format!("api-{at}")));
+    let hops = |site: &Site| POD_CIDRS.map(|cidr| site.router.next_hops(&site.world, cidr));
+    let is_used = |site: &Site| hops(site).iter().all(|nodes| nodes.contains(&0));
+    until("the router uses node-1", || is_used(site));
+    site.world.nodes[0].agent.kill();
+    until("the session is down", || {
+        !site.router.is_synced(site.peering, 0)
+    });
+    assert!(is_used(site));
+    site.world.nodes[0].restart_agent();
+    site.wait_for_session(0);
+
+    let far = Namespace::existing(site.world.far().name().to_owned());
+    site.talks(&pods[0]);
+    let lost = lost_in_both_families(&far, &pods[0], || {
+        site.world.nodes[0].agent.stop();
+        until("the router uses only node-2", || hops(site) == [[1], [1]]);
+    });
+    // FRR 8.4 deletes an IPv6 route before it adds the new one.
+    assert!(lost == 0 || daemon == Daemon::Frr, "{lost}");
+    site.talks(&pods[0]);
+    site.world.stop_forwarding(0);
+    site.talks(&pods[1]);
+    site.world.resume_forwarding(0);
+    site.world.nodes[0].restart_agent();
+    site.wait_for_session(0);
+    until("the router uses node-1 again", || is_used(site));
+    for (node, pod) in site.world.nodes.iter().zip(&pods) {
+        node.stop(pod);
+    }
 }
 
 /// The negative control.
