@@ -98,11 +98,18 @@ impl Assigned {
 /// None if the ledger has taken the address away since the bind, or has not yet switched it to a migration's target.
 fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option<u32> {
     match mirror.state.is_local(address) {
-        Some(true) => Some(mirror.state.location(address)?.handover),
+        Some(true) => Some(
+            mirror
+                .state
+                .location(address)?
+                .handover
+                .max(allocation.handover),
+        ),
         // The stream lags behind the bind, whose number is above that of the last known holder.
         _ if mirror.revision < allocation.generation => {
             let former = mirror.state.location(address).filter(|at| at.is_static);
-            Some(former.map_or(0, |at| at.handover.saturating_add(1)))
+            let lowest = former.map_or(0, |at| at.handover.saturating_add(1));
+            Some(lowest.max(allocation.handover))
         }
         None if allocation.claim.is_empty() => Some(0),
         _ => None,

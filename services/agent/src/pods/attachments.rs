@@ -213,6 +213,7 @@ impl Attachments {
         if let Some(known) = self.get(key) {
             listed.sandbox.clone_from(&known.sandbox);
             listed.eni.clone_from(&known.eni);
+            listed.handover = known.handover;
             listed.invoked_at_ms = listed.invoked_at_ms.max(known.invoked_at_ms);
         } else {
             let former = self.records.get(key).and_then(Record::sandbox);

@@ -45,6 +45,8 @@ pub struct Allocation {
     pub addresses: Vec<IpAddr>,
     /// The claim's name; empty = the addresses are not static.
     pub claim: String,
+    /// From the ADD's answer, for the time until the stream has it. It is not stored.
+    pub handover: u32,
     /// Whether the network has fencing "lease".
     pub lease: bool,
     pub pod: Option<PodIdentity>,
@@ -170,6 +172,7 @@ impl Allocation {
             generation: response.generation,
             addresses: assigned(response),
             claim: response.claim.clone(),
+            handover: response.handover,
             lease: response.fencing == LEASE,
             pod,
             eni: eni.unwrap_or_default(),

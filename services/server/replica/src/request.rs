@@ -113,6 +113,8 @@ pub struct Allocated {
     pub vswitch: Arc<VSwitch>,
     /// The claim's name if the addresses are static.
     pub claim: Option<ClaimName>,
+    /// The claim's hand-over number for this bind; 0 = it has none.
+    pub handover: u32,
     /// False if a repeat found what an earlier call made.
     pub created: bool,
     /// The revision at which it became true.

@@ -124,6 +124,7 @@ impl Allocator for Services {
         });
         Ok(Response::new(AllocateResponse {
             has_outside: false,
+            handover: 0,
             link: None,
             standby: false,
             addresses: assigned.collect(),

@@ -110,7 +110,7 @@ fn the_ledger_withdraws_a_live_sandbox() {
     }
 }
 
-/// Promise: a new holder whose stream still shows the old one sends the better MED.
+/// Promise: a new holder whose stream still shows the old one, or none, sends the better MED.
 #[test]
 fn a_lagging_stream_does_not_favour_the_old_node() {
     let mut node = Node::new(Announce::Bgp);
@@ -118,6 +118,10 @@ fn a_lagging_stream_does_not_favour_the_old_node() {
     node.locate(Some(2));
     node.mirror.revision = 9;
     assert_eq!(node.plan().bgp[&net(STATIC)], old_med - 1);
+    node.locate(None);
+    assert!(node.plan().bgp[&net(STATIC)] > old_med, "control");
+    node.allocations[0].handover = 5;
+    assert_eq!(node.plan().bgp[&net(STATIC)], old_med - 2);
 }
 
 /// Promise: saved state without a live sandbox announces nothing, not even a subnet.

@@ -136,6 +136,7 @@ impl Bind {
             eni: self.eni,
             sandbox,
             invoked_at_ms: self.invoked_at_ms,
+            handover: 0,
             offline_response: None,
         }
     }

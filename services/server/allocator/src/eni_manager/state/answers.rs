@@ -9,7 +9,7 @@ use crate::term::message::{Grant, without};
 use berth_domain::choose::Families;
 use berth_domain::id::{AttachmentKey, Revision};
 use berth_domain::outcome::{Answer, Outcome, Refusal};
-use berth_domain::row::Allocation;
+use berth_domain::row::{Allocation, ClaimState};
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::Committed;
 use berthd_replica::planted::{self, Planted};
@@ -353,7 +353,9 @@ fn allocated(
 ) -> Allocating {
     let vswitch = view.vswitch_by_id(allocation.vswitch).cloned();
     let claim = allocation.claim.and_then(|claim| view.claim_by_id(claim));
+    let bound = claim.filter(|claim| matches!(claim.state, ClaimState::Bound { generation, .. } if generation == allocation.generation));
     Ok(Allocated {
+        handover: bound.map_or(0, |claim| claim.handover),
         vswitch: vswitch.ok_or(Failure::Unknown {
             reason: "the vSwitch was deleted during the request",
         })?,

@@ -30,6 +30,7 @@ pub(super) fn allocated(allocated: &Allocated) -> AllocateResponse {
         link: None,
         standby: row.is_standby,
         has_outside: allocated.vswitch.outside.is_set(),
+        handover: allocated.handover,
     }
 }
 
