@@ -98,6 +98,7 @@ async fn report_endpoint(
         endpoint: Some(NodeEndpoint {
             addresses: vec![address.to_string()],
             vxlan_port: VXLAN_PORT,
+            networks: Vec::new(),
         }),
         ..Default::default()
     };

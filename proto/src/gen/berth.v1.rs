@@ -632,6 +632,9 @@ pub struct AllocateResponse {
     /// The vSwitch has settings for masquerading or announcing, which Network.Watch has by `revision`.
     #[prost(bool, tag = "480")]
     pub has_outside: bool,
+    /// Of a static address that BGP announces: grows with each new holder. Otherwise 0.
+    #[prost(uint32, tag = "481")]
+    pub handover: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseRequest {
@@ -1140,6 +1143,9 @@ pub struct NodeEndpoint {
     /// The UDP port of its overlay; 0 = the node has no overlay.
     #[prost(uint32, tag = "2")]
     pub vxlan_port: u32,
+    /// The networks of its cards, bonds and VLANs, as CIDRs. The servers keep the first 32, from cluster version 7 on.
+    #[prost(string, repeated, tag = "3")]
+    pub networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Addresses that are bound on one node, or that it keeps warm or was lent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

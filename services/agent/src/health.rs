@@ -7,7 +7,7 @@ mod unrouted;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_datapath::{Firewall, Problem, Uplink};
+use berth_datapath::{Firewall, NodeNetworks, Problem, Uplink};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -172,8 +172,11 @@ impl Checker {
     ) {
         let (settings, ranges) = (&cluster.settings, cluster.ranges());
         let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
+        let networks = NodeNetworks::read()
+            .ok()
+            .filter(|_| !uplink.addresses.is_empty());
         report.endpoint =
-            (!uplink.addresses.is_empty()).then(|| mirror::endpoint(&uplink.addresses, port));
+            networks.map(|own| mirror::endpoint(&uplink.addresses, port, &own.lans()));
         let facts = {
             // With the lock, the paths belong to this state. The facts are a copy, so that no update waits for the probes.
             let routes = cluster.routes();

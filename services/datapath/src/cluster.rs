@@ -17,6 +17,8 @@ pub struct Peer {
     pub addresses: Vec<IpAddr>,
     /// 0 = it has no overlay.
     pub vxlan_port: u16,
+    /// See [`crate::NodeNetworks::lans`].
+    pub networks: Vec<IpNet>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,6 @@
 //! Reads the networks that the node itself is attached to.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
@@ -80,12 +81,20 @@ impl NodeNetworks {
         narrowest.map(|own| own.link.as_str())
     }
 
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.all.iter().map(|own| own.address.addr())
+    /// The networks that the node shares with other machines. Those of the default routes come first.
+    pub fn lans(&self) -> Vec<IpNet> {
+        let shared = self.all.iter().filter(|own| {
+            own.kind != LinkKind::Private && own.address.prefix_len() < own.address.max_prefix_len()
+        });
+        let ranked = shared.map(|own| (own.kind != LinkKind::Default, own.address.trunc()));
+        BTreeSet::from_iter(ranked)
+            .into_iter()
+            .map(|(_, lan)| lan)
+            .collect()
     }
 
-    pub(crate) fn contains(&self, address: IpAddr) -> bool {
-        self.all.iter().any(|own| own.address.contains(&address))
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.all.iter().map(|own| own.address.addr())
     }
 }
 

@@ -15,10 +15,6 @@ use crate::{Announce, ClusterState, NodeNetworks, Settings};
 
 /// The nftables sets of [`PodRanges::pods`], for IPv4 and for IPv6.
 const PODS: [&str; 2] = ["lan_pods4", "lan_pods6"];
-/// Nodes do not report their prefix lengths. So a LAN behind a router is taken to be this large, for IPv4 and for IPv6.
-const ASSUMED_LAN_BITS: [u8; 2] = [16, 64];
-/// A larger IPv4 subnet is not taken for a range of such a LAN.
-const ASSUMED_RANGE_BITS: u8 = 20;
 
 /// Where pods' addresses are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,7 +58,8 @@ impl PodRanges {
                 return false;
             }
             let is_largest = others.all(|other| other.prefix_len() > subnet.prefix_len());
-            has_other_hosts(*subnet, state, own) || !is_largest && is_near_node(*subnet, state, own)
+            has_other_hosts(*subnet, state, own)
+                || !is_largest && is_in_nodes_prefix(*subnet, state)
         };
         let mut ranges = Self::default();
         (ranges.shared, ranges.exclusive) = subnets.iter().copied().partition(is_shared);
@@ -200,19 +197,18 @@ fn later_subnets(state: &ClusterState, settings: &Settings) -> Vec<IpNet> {
     later.into_iter().map(|(subnet, _)| *subnet).collect()
 }
 
-/// Only a guess, so it is not applied to the largest subnet, which is the cluster's own pod network.
-fn is_near_node(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> bool {
-    state.node_addresses().any(|node| {
-        let lan = IpNet::new_assert(node, ASSUMED_LAN_BITS[usize::from(node.is_ipv6())]);
-        // An address from DHCPv6 does not show its network either.
-        lan.contains(&subnet)
-            && (node.is_ipv6() || subnet.prefix_len() >= ASSUMED_RANGE_BITS && !own.contains(node))
-    })
+/// An address from DHCPv6 does not show its network, so this assumes a /64. The guess is not applied to the largest subnet, which is
+/// the cluster's own pod network.
+fn is_in_nodes_prefix(subnet: IpNet, state: &ClusterState) -> bool {
+    let mut nodes = state.node_addresses().filter(IpAddr::is_ipv6);
+    nodes.any(|node| IpNet::new_assert(node, 64).contains(&subnet))
 }
 
 fn has_other_hosts(subnet: IpNet, state: &ClusterState, own: &NodeNetworks) -> bool {
     let mut settings = state.outside.iter();
+    let mut lans = state.nodes.values().flat_map(|node| &node.networks);
     own.link_of(subnet).is_some()
+        || lans.any(|lan| lan.contains(&subnet))
         || settings.any(|(range, it)| it.announce == Announce::Link && overlap(*range, subnet))
         || state.outside.contains_key(&subnet)
             && own

@@ -12,6 +12,7 @@ use berth_datapath::{Announce, Changes, ClusterState, Location, Outside, Peer};
 use berth_proto::v1::{
     AddressLocations, BgpPeer, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
 };
+use ipnet::IpNet;
 use prost::Message;
 
 use crate::journal::{self, Journal};
@@ -63,7 +64,7 @@ impl Mirror {
     }
 
     /// The address' subnet and its settings, if it has any.
-    pub fn outside_of(&self, address: IpAddr) -> Option<(ipnet::IpNet, &Outside)> {
+    pub fn outside_of(&self, address: IpAddr) -> Option<(IpNet, &Outside)> {
         let mut all = self.state.outside.iter();
         all.find_map(|(subnet, outside)| subnet.contains(&address).then_some((*subnet, outside)))
     }
@@ -203,7 +204,7 @@ impl Mirror {
     }
 
     fn snapshot(&self) -> NetworkUpdate {
-        let subnet = |(cidr, networks): (&ipnet::IpNet, &Vec<String>)| {
+        let subnet = |(cidr, networks): (&IpNet, &Vec<String>)| {
             let settings = self.state.outside.get(cidr);
             PodSubnet {
                 cidr: cidr.to_string(),
@@ -215,7 +216,7 @@ impl Mirror {
         let node = |(id, peer): (&u64, &Peer)| PeerNode {
             id: *id,
             name: peer.name.clone(),
-            endpoint: Some(endpoint(&peer.addresses, peer.vxlan_port)),
+            endpoint: Some(endpoint(&peer.addresses, peer.vxlan_port, &peer.networks)),
         };
         let subnets = self.state.subnets.iter().map(subnet).collect();
         NetworkUpdate {
@@ -259,10 +260,11 @@ impl Mirror {
     }
 }
 
-pub fn endpoint(addresses: &[IpAddr], vxlan_port: u16) -> NodeEndpoint {
+pub fn endpoint(addresses: &[IpAddr], vxlan_port: u16, networks: &[IpNet]) -> NodeEndpoint {
     NodeEndpoint {
         addresses: addresses.iter().map(IpAddr::to_string).collect(),
         vxlan_port: vxlan_port.into(),
+        networks: networks.iter().map(IpNet::to_string).collect(),
     }
 }
 
@@ -275,6 +277,11 @@ fn peer(node: &PeerNode) -> Peer {
             .filter_map(|text| parse::address(text).ok())
             .collect(),
         vxlan_port: endpoint.vxlan_port.try_into().unwrap_or(0),
+        networks: endpoint
+            .networks
+            .iter()
+            .filter_map(|text| parse::network(text).ok())
+            .collect(),
     }
 }
 

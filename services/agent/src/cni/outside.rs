@@ -86,10 +86,11 @@ fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
     let (networks, mirror) = (node_networks()?, cluster.mirror());
     if let Some((subnet, outside)) = mirror.outside_of(address)
         && outside.interface.is_none()
-        && let Some(other) = nearer_node(&mirror.state, subnet, &networks)
+        && !is_in_networks(subnet, &networks)
+        && let Some(other) = attached_node(&mirror.state, subnet)
     {
         return Err(Error::Config(format!(
-            "vSwitch {} is announced on the link, but this node has no interface in the network of {subnet}, which seems to be that of \
+            "vSwitch {} is announced on the link, but this node has no interface in the network of {subnet}, which is that of \
              node {other}; keep the vSwitch's pods on that network's nodes with a nodeSelector. If this node is on that link too, set the \
              vSwitch's interface",
             outside.vswitch
@@ -98,17 +99,15 @@ fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
     Ok(())
 }
 
-/// A node behind a router whose address is nearer to the subnet than any of this node's. The stream has no prefix lengths, so it
-/// tries the networks around the subnet, up to the largest usual LAN.
-fn nearer_node<'a>(state: &'a ClusterState, subnet: IpNet, networks: &[IpNet]) -> Option<&'a str> {
-    let shortest = if subnet.addr().is_ipv4() { 16 } else { 64 };
-    let around = std::iter::successors(Some(subnet), IpNet::supernet)
-        .take_while(|one| one.prefix_len() >= shortest && !is_in_networks(*one, networks))
-        .last()?;
+/// Another node that has an address in the subnet's network. Without any, the router has a route to the subnet on the nodes' link.
+fn attached_node(state: &ClusterState, subnet: IpNet) -> Option<&str> {
     let mut others = state
         .nodes
         .values()
         .filter(|peer| peer.name != state.own_name);
-    let near = others.find(|peer| peer.addresses.iter().any(|at| around.contains(at)))?;
-    Some(&near.name)
+    Some(
+        &others
+            .find(|peer| is_in_networks(subnet, &peer.networks))?
+            .name,
+    )
 }

@@ -33,7 +33,7 @@ mod tests {
     use crate::command::{Command, SetNodeEndpoint};
     use crate::outcome::Refusal;
     use crate::row::NodeEndpoint;
-    use crate::version::{MACHINES, OVERLAY};
+    use crate::version::{AUDIT, MACHINES, OVERLAY};
 
     fn set(world: &World, addresses: &[&str]) -> Command {
         let addresses = addresses.iter().map(|one| one.parse().expect("an address"));
@@ -42,6 +42,7 @@ mod tests {
             endpoint: NodeEndpoint {
                 addresses: addresses.collect(),
                 vxlan_port: 4789,
+                networks: Vec::new(),
             },
         })
     }
@@ -71,6 +72,29 @@ mod tests {
             node.endpoint.as_ref().expect("kept").to_string(),
             "192.0.2.1 2001:db8::1 with VXLAN port 4789"
         );
+    }
+
+    /// Promise: a node's networks need version 7, and outlive a snapshot.
+    #[test]
+    fn networks_need_version_7() {
+        let mut world = World::new();
+        let endpoint = NodeEndpoint {
+            addresses: vec![[192, 0, 2, 1].into()],
+            vxlan_port: 0,
+            networks: vec!["192.0.2.0/24".parse().expect("a CIDR")],
+        };
+        let node = world.nodes[0];
+        let command = Command::SetNodeEndpoint(SetNodeEndpoint {
+            node,
+            endpoint: endpoint.clone(),
+        });
+        world.raise(OVERLAY);
+        let early = world.refused(command.clone());
+        assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
+        world.raise(AUDIT);
+        world.done(command);
+        let restored = Ledger::from_records(world.ledger.records()).expect("whole");
+        assert_eq!(restored.node(node).expect("there").endpoint, Some(endpoint));
     }
 
     /// Promise: an endpoint to which nobody could send is refused.

@@ -45,6 +45,7 @@ impl Command {
         match self {
             Self::CreateVSwitch(create) if create.outside.is_set() => AUDIT,
             Self::SetVSwitch(set) if set.outside.is_some() => AUDIT,
+            Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => AUDIT,
             Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => AUDIT,
             Self::CreateVSwitch(create) if create.lease => STATIC,
             Self::CreateVSwitch(create) => or_cloud(create.cloud.is_some()),

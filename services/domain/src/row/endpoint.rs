@@ -2,6 +2,7 @@
 
 use crate::outcome::Refusal;
 use crate::stored::stored;
+use ipnet::IpNet;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -13,6 +14,8 @@ stored! {
         pub addresses: Vec<IpAddr> = 1,
         /// UDP; 0 = the node has no overlay.
         pub vxlan_port: u16 = 2,
+        /// The networks that the node is attached to. From cluster version 7 on.
+        pub networks: Vec<IpNet> = 3 => late,
     }
 }
 
@@ -41,6 +44,9 @@ impl fmt::Display for NodeEndpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for address in &self.addresses {
             write!(f, "{address} ")?;
+        }
+        for network in &self.networks {
+            write!(f, "on {network} ")?;
         }
         match self.vxlan_port {
             0 => f.write_str("without overlay"),

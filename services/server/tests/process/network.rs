@@ -171,6 +171,7 @@ async fn a_renewal_brings_the_endpoint() {
         Some(v1::NodeEndpoint {
             addresses: vec![address.into()],
             vxlan_port: 4789,
+            networks: Vec::new(),
         })
     };
     let renew = async |endpoint| {

@@ -149,6 +149,33 @@ async fn settings_change_only_where_named() {
     );
 }
 
+/// Promise: an ADD's answer has the same hand-over number as the stream. A dynamic address has none (the control).
+#[tokio::test]
+async fn an_answer_has_its_handover_number() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let client = client(&[&berthd]);
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    set(&client, &[], Some(announce("bgp"))).await.expect("set");
+    claim_for_one(&client).await;
+    let number = client
+        .allocate(add("one"))
+        .await
+        .expect("an address")
+        .handover;
+    assert!(number > 0);
+    let streamed = synced(&mut watch(&client, None).await).await;
+    has(&format!("{streamed:?}"), &format!("handover: {number} "));
+    assert_eq!(
+        client
+            .allocate(add("two"))
+            .await
+            .expect("an address")
+            .handover,
+        0
+    );
+}
+
 /// Promise: no answer, refusal, event or log line has a peer's password, but the nodes' stream does (the control).
 #[tokio::test]
 async fn only_nodes_read_a_password() {
@@ -210,6 +237,19 @@ async fn only_nodes_read_a_password() {
     assert!(!all.contains(PASSWORD), "{all}");
 }
 
+async fn claim_for_one(client: &Client) {
+    let claim = v1::CreateClaimRequest {
+        cluster: "main".into(),
+        namespace: "web".into(),
+        pod: "one".into(),
+        vswitch: "pods".into(),
+        addresses: texts(&["10.0.3.9"]),
+        policy: "never".into(),
+        ..Default::default()
+    };
+    client.create_claim(claim).await.expect("a claim");
+}
+
 /// worker-1, with the static pod web/one at 10.0.3.9.
 struct Worker {
     client: Client,
@@ -221,16 +261,7 @@ impl Worker {
     async fn start(berthd: &Berthd) -> Self {
         let client = client(&[berthd]);
         world(&mut berthd.admin().await, "10.0.3.0/24").await;
-        let claim = v1::CreateClaimRequest {
-            cluster: "main".into(),
-            namespace: "web".into(),
-            pod: "one".into(),
-            vswitch: "pods".into(),
-            addresses: texts(&["10.0.3.9"]),
-            policy: "never".into(),
-            ..Default::default()
-        };
-        client.create_claim(claim).await.expect("a claim");
+        claim_for_one(&client).await;
         let request = v1::AllocateRequest {
             boot_id: "boot-of-worker-1".into(),
             ..add("one")
@@ -247,6 +278,7 @@ impl Worker {
         let endpoint = Some(v1::NodeEndpoint {
             addresses: texts(&["192.0.2.11"]),
             vxlan_port: 4789,
+            networks: Vec::new(),
         });
         self.renewal = Some(v1::RenewSessionRequest {
             endpoint,

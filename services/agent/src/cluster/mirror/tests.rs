@@ -20,7 +20,11 @@ fn snapshot(revision: u64, locations: &[(u8, u64)]) -> NetworkUpdate {
     let node = |id: u64| PeerNode {
         id,
         name: format!("node-{id}"),
-        endpoint: Some(endpoint(&[[192, 0, 2, id as u8].into()], 4789)),
+        endpoint: Some(endpoint(
+            &[[192, 0, 2, id as u8].into()],
+            4789,
+            &["192.0.2.0/24".parse().expect("a CIDR")],
+        )),
     };
     NetworkUpdate {
         begins_snapshot: true,

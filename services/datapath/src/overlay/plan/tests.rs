@@ -25,6 +25,7 @@ fn cluster() -> ClusterState {
             name: format!("node-{id}"),
             addresses: addresses.map(ip).into(),
             vxlan_port: 4789,
+            networks: vec![IpNet::new_assert(ip(addresses[0]), 24).trunc()],
         };
         state.nodes.insert(id, peer);
     }
@@ -210,6 +211,7 @@ fn other_hosts_ranges_stay_reachable() {
         ("203.0.113.0/24", Some(on_the_link()), false),
         ("203.0.113.0/24", None, true),
         ("192.0.3.0/24", None, true),
+        ("198.51.101.0/24", None, true),
     ] {
         let (mut state, to) = (cluster(), net(subnet));
         state.subnets.insert(to, vec!["pods".into()]);

@@ -18,6 +18,7 @@ fn set_endpoint(world: &mut World, address: &str) {
     let endpoint = NodeEndpoint {
         addresses: vec![ip(address)],
         vxlan_port: 0,
+        networks: Vec::new(),
     };
     world.done(Command::SetNodeEndpoint(SetNodeEndpoint {
         node: world.nodes[0],

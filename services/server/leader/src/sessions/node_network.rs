@@ -5,7 +5,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
 use berth_domain::id::{NodeId, NodeName, Principal, SessionEpoch};
 use berth_domain::row::NodeEndpoint;
-use berth_domain::version::OVERLAY;
+use berth_domain::version::{AUDIT, OVERLAY};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -19,13 +19,12 @@ pub(super) fn endpoint_change(
     node: NodeId,
     reported: Option<&NodeEndpoint>,
 ) -> Option<Command> {
-    let endpoint = reported.filter(|_| ledger.version() >= OVERLAY)?;
-    (ledger.node(node)?.endpoint.as_ref() != Some(endpoint)).then(|| {
-        Command::SetNodeEndpoint(SetNodeEndpoint {
-            node,
-            endpoint: endpoint.clone(),
-        })
-    })
+    let mut endpoint = reported.filter(|_| ledger.version() >= OVERLAY)?.clone();
+    if ledger.version() < AUDIT {
+        endpoint.networks.clear();
+    }
+    let is_new = ledger.node(node)?.endpoint.as_ref() != Some(&endpoint);
+    is_new.then_some(Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }))
 }
 
 impl NodeSessions {

@@ -216,6 +216,7 @@ async fn join(client: &Client, at: u32) -> Result<(), berth_client::Error> {
         endpoint: Some(NodeEndpoint {
             addresses: vec![nth(FIRST_NODE, at).to_string()],
             vxlan_port: 4789,
+            networks: Vec::new(),
         }),
         ..RenewSessionRequest::default()
     };

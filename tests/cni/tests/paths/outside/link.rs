@@ -317,22 +317,26 @@ fn the_link_must_be_there() {
         let pod = near.run_with(Pod::new("sip"), &from("voice"));
         assert_talks(&phone, &pod);
 
-        world.berthctl("vswitch set voice --interface voice");
-        until("the servers know where node-1 is", || {
-            world
-                .berthctl("node show node-1")
-                .to_string()
-                .contains(r#""endpoint":{"#)
-        });
-        // Last, so that a node that knows this vSwitch knows the rest too.
-        create(&world, "office", LAN_RANGE, "");
-        for (vswitch, reason) in [
-            ("office", "that of node node-1"),
-            ("voice", "no such interface"),
-        ] {
-            let answer = remote.cni(&from(vswitch), |network| network.add(&Pod::new(vswitch)));
+        let is_refused = |pod: &str, vswitch: &str, reason: &str| {
+            let answer = remote.cni(&from(vswitch), |network| network.add(&Pod::new(pod)));
             assert_refused(answer, 7, &[vswitch, reason, "nodeSelector"]);
-        }
+        };
+        until_within(patience() * 2, "the servers know node-1's networks", || {
+            let networks = &world.berthctl("node show node-1")["endpoint"]["networks"];
+            networks.to_string().contains("172.20.0.0/24")
+        });
+        // A node that knows a new vSwitch knows all earlier changes too.
+        create(&world, "office", LAN_RANGE, "");
+        is_refused("a", "office", "that of node node-1");
+        is_refused("b", "voice", "that of node node-1");
+        world.berthctl("vswitch set voice --interface voice");
+        create(
+            &world,
+            "video",
+            ["172.20.0.64/26", "fd00:20::40/122"],
+            "--interface voice",
+        );
+        is_refused("c", "video", "no such interface");
         remote.run_with(Pod::new("ordinary"), &from("pods"));
 
         ip(&near.namespace, "link del voice");

@@ -15,6 +15,7 @@ const REASON_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 900;
 /// Of each list in an `OutsideReport`: enough for 2,000 dual-stack pods on one node.
 const PREFIXES_MAX: usize = 4_096;
+const NETWORKS_MAX: usize = 32;
 const BGP_SESSIONS_MAX: usize = 256;
 const NAME_BYTES_MAX: usize = 253;
 
@@ -26,6 +27,7 @@ pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndp
     let endpoint = NodeEndpoint {
         addresses: addresses.collect::<Decoded<_>>()?,
         vxlan_port: port.try_into().map_err(no_port)?,
+        networks: prefixes(&reported.networks).take(NETWORKS_MAX).collect(),
     };
     endpoint.check().map(|()| endpoint)
 }

@@ -179,6 +179,7 @@ impl World {
                 endpoint: NodeEndpoint {
                     addresses: vec![[192, 0, 2, host].into()],
                     vxlan_port: 4789,
+                    networks: Vec::new(),
                 },
             }),
             Step::Stock(node, host) => Command::Stock(Stock {

@@ -45,6 +45,22 @@ fn set_bad_peers(world: &World) {
     }
 }
 
+fn a_distant_router_needs_multihop(site: &Site) {
+    let _router = Scripted::start(site.world.far(), greeting());
+    let set = format!(
+        "bgp set far --my-asn {NODES_ASN} --peer-asn {ROUTER_ASN} --peer-address 203.0.113.2 --node node-1"
+    );
+    site.world.berthctl(&set);
+    until("the session names the setting", || {
+        site.session("far")["error"]
+            .to_string()
+            .contains("ebgpMultiHop")
+    });
+    site.world.berthctl(&format!("{set} --ebgp-multihop true"));
+    site.wait_for_metric("session_up", "far", 1);
+    site.world.berthctl("bgp delete far");
+}
+
 fn several_ases_are_named(world: &World) {
     let words = [&NODES_ASN.to_string(), "64999", "MED"];
     assert!(!check_says(world, &["MED"]), "the control");
@@ -104,6 +120,7 @@ fn each_is_named_and_the_good_peer_goes_on() {
         for (name, ..) in PEERS {
             world.berthctl(&format!("bgp delete {name}"));
         }
+        a_distant_router_needs_multihop(&site);
         until("check is content", || !check_says(world, &["BGP"]));
         several_ases_are_named(world);
     });

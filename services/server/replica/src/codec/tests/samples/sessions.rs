@@ -59,6 +59,7 @@ pub fn node_endpoint() -> impl Strategy<Value = NodeEndpoint> {
     (addresses(), any::<u16>()).prop_map(|(addresses, vxlan_port)| NodeEndpoint {
         addresses,
         vxlan_port,
+        networks: super::outside::settings(vxlan_port.into()).exempt,
     })
 }
 
