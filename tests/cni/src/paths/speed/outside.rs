@@ -160,8 +160,9 @@ fn lost_in_restarts(world: &mut World, at: usize, pod: &Running, router: Option<
     lost_in_both_families(&far, pod, || {
         for end in [Agent::stop, Agent::kill] {
             end(&mut node.agent);
-            // A cached neighbour would hide a node that has stopped answering ARP and ND.
-            ip(gateway, "neigh flush dev eth0");
+            if router.is_none() {
+                probe_again(gateway, &pod.addresses);
+            }
             node.restart_agent();
             until("the session is back", || {
                 router.is_none_or(|router| router.is_synced(Peering::EXTERNAL, at))
@@ -169,6 +170,25 @@ fn lost_in_restarts(world: &mut World, at: usize, pod: &Running, router: Option<
             thread::sleep(AFTERMATH);
         }
     })
+}
+
+/// A cached neighbour would hide a node that has stopped answering ARP and ND. A flush of the cache would itself drop packets.
+fn probe_again(gateway: &Namespace, addresses: &[IpAddr]) {
+    for address in addresses {
+        let entry = || ip(gateway, &format!("neigh show to {address} dev eth0"));
+        let cached = entry();
+        let mac = cached
+            .split_whitespace()
+            .nth(2)
+            .expect("ADDRESS lladdr MAC");
+        ip(
+            gateway,
+            &format!("neigh replace {address} dev eth0 lladdr {mac} nud probe"),
+        );
+        until("the node answers without its agent", || {
+            entry().contains("REACHABLE")
+        });
+    }
 }
 
 fn growth_mb() -> f64 {
