@@ -1619,7 +1619,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.4.0"
+          image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1658,7 +1658,7 @@ spec:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
       containers:
         - name: agent
-          image: "localhost/berth:0.4.0"
+          image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [berth-agent]
           env:
@@ -1713,7 +1713,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.4.0"
+          image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -1806,7 +1806,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.4.0"
+          image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -1921,7 +1921,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.4.0"
+          image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:

@@ -1,5 +1,4 @@
 //! The audit with real servers, agents and pods, some of which have their addresses from `host-local`.
-#![cfg(feature = "root-tests")]
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! What becomes of a pod's address when its node's agent is killed, frozen or cut off: asked from another host on the same link.
-#![cfg(feature = "root-tests")]
 
 use std::process::{Command, Stdio};
 

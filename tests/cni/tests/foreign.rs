@@ -1,5 +1,4 @@
 //! What becomes of addresses that hosts on the link have which Berth does not know: with real servers, a real agent and real pods.
-#![cfg(feature = "root-tests")]
 
 use std::net::IpAddr;
 

@@ -1,5 +1,4 @@
 //! What the agent says of pods' interfaces, only what it has seen in their network namespaces; and whom it answers.
-#![cfg(feature = "root-tests")]
 
 use std::fs::{self, Permissions};
 use std::io::Write;

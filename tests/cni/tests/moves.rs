@@ -1,5 +1,4 @@
 //! A static pod that goes to another node, as a host outside feels it; the bench measures the other ways too.
-#![cfg(feature = "root-tests")]
 
 use berth_cni_tests::moves::{Way, moved};
 

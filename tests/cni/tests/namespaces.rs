@@ -1,5 +1,4 @@
 //! Debian's bridge, ptp and macvlan plugins with berth-cni as their address plugin, in real network namespaces.
-#![cfg(feature = "root-tests")]
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

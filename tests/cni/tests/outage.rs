@@ -1,5 +1,4 @@
 //! The drill of a lost quorum, in short: `cargo xtask outage --minutes 10` is the long one.
-#![cfg(feature = "root-tests")]
 
 use std::time::Duration;
 

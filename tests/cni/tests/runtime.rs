@@ -1,5 +1,4 @@
 //! Pods of a real containerd, through CRI as the kubelet speaks it, with addresses from Berth.
-#![cfg(feature = "root-tests")]
 
 use std::thread;
 

@@ -1,5 +1,4 @@
 //! The systemd units: what they tell a reader to type on a fresh machine works, and they never give up.
-#![cfg(feature = "root-tests")]
 
 use std::fs;
 use std::path::Path;

@@ -6,15 +6,9 @@ pub mod check;
 pub mod record;
 pub mod replay;
 
-#[cfg(feature = "root-tests")]
 pub mod ground;
-#[cfg(feature = "root-tests")]
 pub mod load;
-#[cfg(feature = "root-tests")]
 pub mod nemesis;
-#[cfg(feature = "root-tests")]
 pub mod power;
-#[cfg(feature = "root-tests")]
 pub mod run;
-#[cfg(feature = "root-tests")]
 pub mod soak;

@@ -3,9 +3,9 @@
 //! Knows nothing of how the things it starts are made inside.
 
 pub mod certificates;
-#[cfg(feature = "root-tests")]
 pub mod namespace;
 pub mod polling;
 pub mod process;
-#[cfg(feature = "root-tests")]
 pub mod shell;
+
+pub use berth_testkit_core::{random, repetitions};

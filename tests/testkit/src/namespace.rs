@@ -144,6 +144,7 @@ mod tests {
 
     /// Promise (negative control): an address that really stands on two interfaces is found, and one on one is not.
     #[test]
+    #[ignore = "needs root"]
     fn a_real_duplicate_is_found() {
         let pods = [
             Namespace::new("a"),

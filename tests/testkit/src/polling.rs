@@ -1,16 +1,29 @@
-//! How often a test checks a condition that it waits for.
+//! Waits for conditions, also in asynchronous tests.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-const SHORTEST: Duration = Duration::from_millis(20);
-const LONGEST: Duration = Duration::from_secs(1);
+pub use berth_testkit_core::polling::{Condition, PATIENCE, pause, wait_for, wait_within};
 
-/// The pause before the next check.
-///
-/// Many checks start a program, and at a fixed rate a long wait would take a whole core from the other tests. So costly checks
-/// get rarer as the wait goes on, and cheap ones stay frequent.
-pub fn pause(waited: Duration, last_check_took: Duration) -> Duration {
-    (last_check_took * 10)
-        .min(waited / 4)
-        .clamp(SHORTEST, LONGEST)
+/// [`wait_for`] without blocking the runtime.
+pub async fn eventually<C: Condition>(what: &str, check: impl AsyncFnMut() -> C) -> C::Value {
+    match eventually_within(PATIENCE, check).await {
+        Ok(value) => value,
+        Err(last) => panic!("timed out waiting for: {what}; the last check gave {last}"),
+    }
+}
+
+/// [`wait_within`] without blocking the runtime.
+pub async fn eventually_within<C: Condition>(
+    limit: Duration,
+    mut check: impl AsyncFnMut() -> C,
+) -> Result<C::Value, String> {
+    let begun = Instant::now();
+    loop {
+        let waited = begun.elapsed();
+        let result = check().await.into_result();
+        if result.is_ok() || waited >= limit {
+            return result;
+        }
+        tokio::time::sleep(pause(waited, begun.elapsed() - waited)).await;
+    }
 }

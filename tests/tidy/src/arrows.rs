@@ -98,6 +98,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         ],
     ),
     ("berth-cloud-sim", &["berth-cloud", "berth-domain"]),
+    (TESTKIT_CORE, &[]),
     ("berth-testkit", &["berth-client", "berth-proto"]),
     (
         "berth-sim",
@@ -159,6 +160,9 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
+/// It links none of Berth's code, so every package may use it.
+const TESTKIT_CORE: &str = "berth-testkit-core";
+
 /// (package, what it must never link, however far away, why)
 const NEVER_LINKED: &[(&str, &[&str], &str)] = &[
     (
@@ -210,6 +214,7 @@ pub fn between_members(tree: &Tree) -> Vec<String> {
         let all = member.dependencies.iter().chain(&member.test_dependencies);
         all.filter(|name| {
             ours.contains(name.as_str())
+                && *name != TESTKIT_CORE
                 && !allowed.contains(&row(name))
                 && row(name) != row(&member.package)
         })

@@ -16,9 +16,12 @@ pub fn of_tests(tree: &Tree) -> Vec<String> {
     findings
 }
 
-/// No test is switched off.
+/// No test is switched off. One that names what it needs is run by `cargo xtask test --remaining`.
 pub fn none_ignored(tree: &Tree) -> Vec<String> {
-    let ignored = |line: &str| line.trim().starts_with(concat!("#[ig", "nore"));
+    let ignored = |line: &str| {
+        let reason = line.trim().strip_prefix(concat!("#[ig", "nore"));
+        reason.is_some_and(|reason| !reason.starts_with(" = \"needs "))
+    };
     let mut findings = Vec::new();
     for (path, text) in tree.rust() {
         let lines = text.lines().enumerate().filter(|(_, line)| ignored(line));

@@ -1,7 +1,6 @@
 //! Promise: the Helm chart renders, refuses what cannot work, and deploy/berth.yaml is what it renders. Needs `helm`.
 //!
-//! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --features helm-tests`, and commit both.
-#![cfg(feature = "helm-tests")]
+//! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart`, and commit both.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -69,7 +68,7 @@ fn the_plain_manifest_is_the_chart() {
     let there = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         there == made,
-        "deploy/berth.yaml is stale: BERTH_REGENERATE=1 cargo test -p berth-tidy --features helm-tests"
+        "deploy/berth.yaml is stale: BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart"
     );
 }
 

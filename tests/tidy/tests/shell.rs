@@ -1,5 +1,4 @@
 //! Promise: every shell script passes `shellcheck`, which this test needs.
-#![cfg(feature = "shellcheck-tests")]
 
 use std::process::Command;
 

@@ -18,8 +18,6 @@ pub fn command(program: &Path, words: &[&str]) -> Result<Command> {
         "--locked",
         "--package",
         "berth-cni-tests",
-        "--features",
-        "root-tests",
         "--bin",
         "berth-drill",
         "--",

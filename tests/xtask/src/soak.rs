@@ -57,8 +57,6 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         "--locked",
         "--package",
         "berth-integration",
-        "--features",
-        "root-tests",
         "--bin",
         "berth-soak",
         "--",

@@ -1,5 +1,4 @@
 //! Scheduled backups in a real S3 server, SeaweedFS, on loopback. Needs `weed`.
-#![cfg(feature = "s3-tests")]
 
 use crate::backups::{FAILED, listed, next_backup, offline, one_pod};
 use crate::harness::*;
@@ -104,6 +103,7 @@ impl Drop for Seaweed {
 
 /// Promise: backups go to S3, old ones leave it, and a restore reads from it; with a wrong key the server says so and serves on.
 #[tokio::test]
+#[ignore = "needs SeaweedFS"]
 async fn backups_go_to_s3_and_come_back() {
     let (s3, data) = (Seaweed::start(), directory());
     let variables = s3.variables(SECRET);

@@ -1,5 +1,4 @@
 //! The manual's Python shim against three servers with TLS. Needs python3-venv, and the network unless `.ci/install` has run.
-#![cfg(feature = "shim-tests")]
 
 use crate::harness::{PATIENCE, directory, node, vswitch};
 use berth_client::{Client, Options};
@@ -83,6 +82,7 @@ async fn allocations(client: &Client) -> usize {
 /// Promise: the example follows a hint to the leader, and its ADD and DEL outlast that leader's death; nothing is lost or given twice.
 /// Controls: with only the dead server it fails, and so it does for another node or another pod's address.
 #[tokio::test]
+#[ignore = "needs python3-venv"]
 async fn it_survives_the_leaders_death() {
     let installer = format!("{ROOT}/deploy/shim/install.sh");
     let installed = Command::new(installer)

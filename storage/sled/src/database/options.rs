@@ -43,7 +43,7 @@ impl DatabaseOptions {
     }
 
     /// A store that loses acknowledged data at a power cut: the negative control of the power-cut test.
-    #[cfg(any(feature = "root-tests", feature = "planted"))]
+    #[cfg(feature = "planted")]
     pub fn broken_without_barrier() -> Self {
         Self {
             barrier: false,

@@ -4,7 +4,6 @@ mod credentials;
 mod deviations;
 mod direct;
 mod ends;
-#[cfg(feature = "sdk-tests")]
 mod official_sdk;
 mod preflight;
 mod process;

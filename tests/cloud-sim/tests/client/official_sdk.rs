@@ -63,6 +63,7 @@ fn drive(setup: Setup) -> Output {
 
 /// Promise: what was written for Alibaba Cloud works with the simulator without a change.
 #[test]
+#[ignore = "needs python3-venv"]
 fn the_official_sdk_drives_every_action() {
     let mut setup = Setup::built_in();
     setup.times.attach_ms = 500;
@@ -77,6 +78,7 @@ fn the_official_sdk_drives_every_action() {
 
 /// Promise: the script can fail: it finds a cloud that knows none of its instance types.
 #[test]
+#[ignore = "needs python3-venv"]
 fn the_script_finds_another_cloud() {
     let mut setup = Setup::built_in();
     setup.instance_types.clear();

@@ -2,7 +2,6 @@
 //!
 //! This program has only one test. A process that another test started would hold copies of the sockets for a moment, and delay
 //! their closing.
-#![cfg(feature = "root-tests")]
 
 mod cluster;
 mod kube_proxy;

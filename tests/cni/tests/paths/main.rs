@@ -1,5 +1,4 @@
 //! `berth-cni` as the main plugin: every data path, tested with packets.
-#![cfg(feature = "root-tests")]
 
 mod bad_input;
 mod cleanup;

@@ -18,7 +18,6 @@
 //! | R13 | a DEL that is lost for ever while its node lives, and the pod's next node | `r13_lost_del` | under seeds: `sessions.rs` |
 //!
 //! What shows that a test can fail stands beside it: the same judgement where a safeguard is missing.
-#![cfg(feature = "root-tests")]
 
 mod moving;
 mod site;

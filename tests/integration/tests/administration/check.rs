@@ -82,8 +82,8 @@ fn cluster_serves(endpoints: &str) {
 }
 
 /// Negative control: a member whose ledger goes its own way is found, by the ledgers and by the histories.
-#[cfg(feature = "root-tests")]
 #[test]
+#[ignore = "needs root"]
 fn a_member_that_goes_its_own_way_is_found() {
     let setup = berth_testkit::process::Setup::default().planted(2, "forget-repeats");
     let cluster = Cluster::start_with(3, &setup).expect("a cluster");

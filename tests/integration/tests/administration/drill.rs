@@ -133,8 +133,8 @@ fn a_restore_doubles_nothing() {
 }
 
 /// Negative control: where the ledger gives out before the nodes have spoken, the same drill finds doubles.
-#[cfg(feature = "root-tests")]
 #[test]
+#[ignore = "needs root"]
 fn grants_right_after_a_restore_are_found() {
     let planted = Setup::default().program("berthd-planted");
     let planted = planted.variable("BERTH_PLANTED", "grants-after-restore");

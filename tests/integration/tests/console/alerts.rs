@@ -363,6 +363,7 @@ fn troubles_of_members(world: &mut World, recording: &mut Recording) {
 
 /// Promise: a healthy cluster raises no alert, each trouble raises its own, and every panel of the dashboard has data.
 #[test]
+#[ignore = "needs root, Node.js and promtool"]
 fn each_trouble_raises_its_alert() {
     let (authority, folder, clock) = (
         Authority::new(),

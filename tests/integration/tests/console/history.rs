@@ -209,8 +209,8 @@ fn refused_pods_are_found_afterwards() {
 }
 
 /// Promise: a subnet below its threshold that will be full within a week is in `check` and in the metrics; a larger one is no warning.
-#[cfg(feature = "console-tests")]
 #[test]
+#[ignore = "needs root, Node.js and promtool"]
 fn a_subnet_that_runs_out_is_a_warning() {
     let clock = crate::clock::Clock::ahead(-54);
     let world = World::with(1, clock.setup(), "10.0.3.0/26");

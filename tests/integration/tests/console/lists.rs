@@ -139,8 +139,8 @@ fn contexts_and_completion() {
 }
 
 /// Promise: a long list on a terminal goes through the pager, and is printed if there is none.
-#[cfg(feature = "console-tests")]
 #[test]
+#[ignore = "needs root, Node.js and promtool"]
 fn the_pager() {
     let world = World::new("10.0.3.0/24");
     world.add_all(

@@ -119,8 +119,8 @@ fn families_and_quotas() {
 }
 
 /// Promise: a range's forecast has the growth of that range, not of its subnet.
-#[cfg(feature = "console-tests")]
 #[test]
+#[ignore = "needs root, Node.js and promtool"]
 fn a_range_runs_out_at_its_own_pace() {
     let clock = crate::clock::Clock::ahead(-60);
     let world = at_version_7(World::with(1, clock.setup(), "10.0.3.0/24"));

@@ -138,7 +138,6 @@ impl World {
     }
 
     /// As a kubelet does for a pod that waits, so that every new leader hears of it.
-    #[cfg(feature = "console-tests")]
     pub fn keep_asking(&self, pod: &str, node: &str) {
         let (client, request) = (self.client.within(Duration::from_secs(2)), add(pod, node));
         self.runtime.spawn(async move {

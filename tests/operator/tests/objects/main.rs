@@ -1,5 +1,4 @@
 //! The chart and Berth's custom resources on Kubernetes' own API server. Needs `helm`, `kubectl`, `etcd`, `kube-apiserver` and `kube-scheduler`.
-#![cfg(feature = "api-server-tests")]
 
 mod applied;
 mod chart;

@@ -1,0 +1,16 @@
+//! The part of the test kit that links none of Berth's code, so that xtask and the lowest crates can use it.
+
+pub mod polling;
+pub mod random;
+
+/// `cargo xtask test --long` sets this variable.
+pub const LONG_RUN: &str = "BERTH_LONG";
+
+/// How often a test repeats something: for every change, or in the long run.
+pub fn repetitions<T>(short: T, long: T) -> T {
+    if std::env::var_os(LONG_RUN).is_some() {
+        long
+    } else {
+        short
+    }
+}
