@@ -13,6 +13,7 @@ pub mod hand_over;
 mod imported;
 pub mod ip_allocator;
 pub mod out_of_range;
+pub mod periods;
 pub mod release_policy;
 pub mod router;
 pub mod sessions;

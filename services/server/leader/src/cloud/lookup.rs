@@ -11,6 +11,7 @@ use berth_cloud::reply::Body;
 use berth_cloud::vswitch::{CloudVSwitch, Instance};
 use berth_cloud::{Call, Error};
 use berthd_allocator::cloud::SendCall;
+use berthd_allocator::periods::PERIODS;
 use std::net::Ipv4Addr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -71,7 +72,8 @@ impl CloudQueries {
 
     pub(super) async fn describe(&self, call: Call, patience: Patience) -> Result<Body, NoAnswer> {
         let mut slot = self.slot(call, patience.max_age);
-        let filled = timeout(patience.wait, slot.wait_for(Option::is_some)).await;
+        let wait = patience.wait.max(Duration::from_millis(PERIODS.lookup_ms));
+        let filled = timeout(wait, slot.wait_for(Option::is_some)).await;
         let answer = filled.ok().and_then(|filled| filled.ok()?.clone());
         answer.map_or(Err(NoAnswer::Silent), |(_, answer)| answer)
     }

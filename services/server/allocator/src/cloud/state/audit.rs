@@ -3,6 +3,7 @@
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::compare::{Audit, Harm, Judged};
+use crate::periods::PERIODS;
 use crate::term::{CloudErrors, Drift};
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_BY_TAGS, ENIS_PER_CALL};
@@ -16,11 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Between two audits.
-const EVERY_MS: u64 = 60_000;
+/// Between two audits while the cloud fails.
 const IN_OUTAGE_MS: u64 = 10_000;
-/// The first waits until what was under way has been resumed.
-const FIRST_MS: u64 = 20_000;
 
 /// All ENIs whose tag has this value.
 fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
@@ -66,7 +64,7 @@ impl Audits {
     /// From now on; none = never.
     pub fn new(now_ms: Option<u64>) -> Self {
         Self {
-            next_ms: now_ms.map_or(u64::MAX, |now_ms| now_ms + FIRST_MS),
+            next_ms: now_ms.map_or(u64::MAX, |now_ms| now_ms + PERIODS.audit.first_ms),
             ..Self::default()
         }
     }
@@ -159,7 +157,7 @@ impl CloudState {
         if self.audits.is_out || now_ms < self.audits.next_ms {
             return;
         }
-        self.audits.next_ms = now_ms + EVERY_MS;
+        self.audits.next_ms = now_ms + PERIODS.audit.every_ms;
         if self.budget.level() == Level::Careful {
             return;
         }

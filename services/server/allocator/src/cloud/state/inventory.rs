@@ -3,6 +3,7 @@
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::capacity::InstanceTypes;
 use crate::cloud::compare::Inventory;
+use crate::periods::PERIODS;
 use berth_cloud::Call;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::{DescribeNetworkInterfaces, DescribeVSwitches};
@@ -16,9 +17,6 @@ use berth_domain::id::{InstanceType, NodeId};
 use berth_domain::row::{self, Node, Room};
 use std::collections::{BTreeMap, BTreeSet};
 
-const EVERY_MS: u64 = 60_000;
-/// Shortly before the first audit, which judges the answers.
-const FIRST_MS: u64 = 15_000;
 /// In one call, and on one page (ECS API).
 pub(super) const IDS_PER_CALL: usize = 100;
 
@@ -42,7 +40,7 @@ impl Inventories {
     /// From now on; none = never.
     pub fn new(now_ms: Option<u64>, types: InstanceTypes) -> Self {
         Self {
-            next_ms: now_ms.map(|now_ms| now_ms + FIRST_MS),
+            next_ms: now_ms.map(|now_ms| now_ms + PERIODS.inventory.first_ms),
             types,
             ..Self::default()
         }
@@ -81,7 +79,7 @@ impl CloudState {
         {
             return;
         }
-        self.inventories.next_ms = Some(now_ms + EVERY_MS);
+        self.inventories.next_ms = Some(now_ms + PERIODS.inventory.every_ms);
         let is_behind = self
             .asked
             .values()

@@ -2,6 +2,7 @@
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::foreign_addresses::ForeignAddresses;
+use crate::periods::PERIODS;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::DescribeNetworkInterfaces;
 use berth_cloud::eni::Eni as CloudEni;
@@ -10,10 +11,6 @@ use berth_domain::id::{JobId, VSwitchId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Between two rounds.
-const EVERY_MS: u64 = 600_000;
-/// The first waits until what was under way has been resumed.
-const FIRST_MS: u64 = 15_000;
 /// Load balancers and their like have addresses without an ENI that anybody is shown. Each so many rounds such an address is tried again: if it is
 /// taken still, the cloud refuses a call, and it is foreign again.
 const TRIED_EACH: u32 = 6;
@@ -44,7 +41,7 @@ impl Surveys {
     /// From now on; none = never.
     pub fn new(now_ms: Option<u64>) -> Self {
         Self {
-            next_ms: now_ms.map(|now_ms| now_ms + FIRST_MS),
+            next_ms: now_ms.map(|now_ms| now_ms + PERIODS.survey.first_ms),
             ..Self::default()
         }
     }
@@ -68,7 +65,7 @@ impl CloudState {
         if self.surveys.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;
         }
-        self.surveys.next_ms = Some(now_ms + EVERY_MS);
+        self.surveys.next_ms = Some(now_ms + PERIODS.survey.every_ms);
         if self.budget.level() != Level::Normal {
             return;
         }

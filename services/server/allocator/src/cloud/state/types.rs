@@ -2,6 +2,7 @@
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::capacity::InstanceTypes;
+use crate::periods::PERIODS;
 use berth_cloud::budget::Lane;
 use berth_cloud::error::{Cause, Error};
 use berth_cloud::id::InstanceTypeName;
@@ -13,8 +14,6 @@ use std::collections::BTreeSet;
 
 /// Types that one call may name (ECS API, DescribeInstanceTypes, `InstanceTypes.N`).
 const TYPES_PER_CALL: usize = 10;
-/// After a call that said nothing of them.
-const AGAIN_AFTER_MS: u64 = 30_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Types {
@@ -140,7 +139,7 @@ impl CloudState {
             // Its name is none. The others wait no longer for that.
             self.types.learn(&asked, Vec::new());
         } else if why.is_some() {
-            self.types.next_ms = now_ms + AGAIN_AFTER_MS;
+            self.types.next_ms = now_ms + PERIODS.types_retry_ms;
         }
         if is_refused || why.is_none() {
             out.push(Effect::Look(self.pool_of.keys().copied().collect()));

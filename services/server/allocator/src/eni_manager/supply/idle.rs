@@ -1,11 +1,9 @@
 //! Computes how many warm address sets a node should have, and which ones it returns.
 
+use crate::periods::PERIODS;
 use berth_domain::row::IdleSettings;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-
-/// What is above the maximum for so long goes back.
-pub(super) const SURPLUS_MS: u64 = 60_000;
 
 /// Since when addresses are warm, and what went back.
 #[derive(Debug, Default)]
@@ -76,9 +74,10 @@ impl Idle {
             return 0;
         }
         let since_ms = *self.too_much_since_ms.get_or_insert(now_ms);
-        match now_ms >= since_ms + SURPLUS_MS {
-            true => above,
-            false => 0,
+        if now_ms >= since_ms + PERIODS.surplus_ms {
+            above
+        } else {
+            0
         }
     }
 
@@ -126,7 +125,9 @@ impl Idle {
 
     /// When something may go back.
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        let above = self.too_much_since_ms.map(|since_ms| since_ms + SURPLUS_MS);
+        let above = self
+            .too_much_since_ms
+            .map(|since_ms| since_ms + PERIODS.surplus_ms);
         above.into_iter().chain(self.old_at_ms).min()
     }
 }
