@@ -2,6 +2,8 @@
 //!
 //! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart`, and commit both.
 
+mod shell;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -44,9 +46,10 @@ fn rendered_with(flags: &[&str], values: &[&str]) -> Result<String, String> {
         panic!("this test needs helm (https://helm.sh) on the PATH: {error}")
     });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    match output.status.success() {
-        true => Ok(text(&output.stdout)),
-        false => Err(text(&output.stderr)),
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
     }
 }
 

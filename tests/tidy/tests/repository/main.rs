@@ -1,0 +1,4 @@
+//! The checks of the repository that need no tools.
+
+mod manual;
+mod structure;
