@@ -90,11 +90,13 @@ fi
 
 # service NAME COMMAND...: started again whenever it ends, except while /run/hold/NAME exists. Its pid is in /run/NAME.pid.
 service() {
-  while sleep 1; do
-    [ ! -e "/run/hold/$1" ] || continue
-    "${@:2}" >>"$folder/log/$1.log" 2>&1 &
-    echo $! >"/run/$1.pid"
-    wait $! || true
+  while true; do
+    if [ ! -e "/run/hold/$1" ]; then
+      "${@:2}" >>"$folder/log/$1.log" 2>&1 &
+      echo $! >"/run/$1.pid"
+      wait $! || true
+    fi
+    sleep 1
   done &
 }
 

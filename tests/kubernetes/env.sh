@@ -39,13 +39,21 @@ on() { nsenter --target "$(cat "$STATE/nodes/$1/pid")" --mount --uts --ipc --net
 kubectl() { outside kubectl "$@"; }
 helm() { outside helm "$@"; }
 
-# retry SECONDS COMMAND...
+# retry SECONDS COMMAND...: most commands start kubectl, so a long wait asks less often.
 retry() {
-  local end=$((SECONDS + $1))
+  local since=$SECONDS
   until "${@:2}" >/dev/null 2>&1; do
-    if ((SECONDS > end)); then echo "not within $1 s: ${*:2}" >&2; return 1; fi
-    sleep 0.5
+    if ((SECONDS - since > $1)); then echo "not within $1 s: ${*:2}" >&2; return 1; fi
+    if ((SECONDS - since < 5)); then sleep 0.5; else sleep 1; fi
   done
+}
+
+# in_parallel WORDS COMMAND...: runs the command for each word, which becomes its last argument. Fails if one of them does.
+in_parallel() {
+  local word pid pids=() status=0
+  for word in $1; do "${@:2}" "$word" & pids+=($!); done
+  for pid in "${pids[@]}"; do wait "$pid" || status=$?; done
+  return "$status"
 }
 
 # pack_image FOLDER NAME:TAG COMMAND-AS-JSON: prints an image archive of the folder. Leaves its parts in the current folder.

@@ -10,9 +10,8 @@ trap 'rm -r "$work"' EXIT
 cd "$work"
 
 mkdir -p root/usr/{local/bin,sbin}
-for program in berthd berthctl berth-{agent,cni,operator}; do
-  strip -o "root/usr/local/bin/$program" "$programs/$program"
-done
+add_program() { strip -o "root/usr/local/bin/$1" "$programs/$1"; }
+in_parallel "berthd berthctl berth-agent berth-cni berth-operator" add_program
 cp /usr/sbin/{iptables-legacy,ip6tables-legacy} root/usr/sbin/
 cp --recursive --parents /usr/lib/*/xtables root/
 # ldd fails for a static program.

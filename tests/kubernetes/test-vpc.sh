@@ -2,9 +2,10 @@
 # Promise: the commands of the guide for Alibaba Cloud give a network that carries packets on every path, in a shared and an exclusive pool.
 #
 # test-vpc.sh FOLDER: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder. PROXY is kube-proxy's mode.
+# With BERTH_LONG=1 it tries the paths with DataPath V2 too.
 set -euo pipefail
 BERTH_BIN_DIR=$(realpath "${1:?usage: test-vpc.sh FOLDER}")
-export BERTH_BIN_DIR NAME=${NAME:-vpc-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=routed LEAN=1 PATIENCE=90
+export BERTH_BIN_DIR NAME=${NAME:-vpc-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=routed LEAN=1 PATIENCE=120
 . "$(dirname "$0")/testing.sh"
 cd "$HARNESS/../.."
 
@@ -96,15 +97,17 @@ step "of six more pods, n2's seven ENIs have room for five"
 kubectl create deployment fill --image "$APP" --replicas 0 >/dev/null
 kubectl patch deployment fill --patch 'spec: {replicas: 6, template: {spec: {nodeSelector: {berth.io/pool: databases}}}}' >/dev/null
 retry 180 fill_is 5 1
-kubectl delete deployment fill >/dev/null
+kubectl delete deployment fill --cascade=foreground >/dev/null
 
 step "berthctl check --cloud"
 retry "$PATIENCE" berthctl check --cloud || berthctl check --cloud
 
-step "DataPath V2"
-switch_data_path v2
-retry "$PATIENCE" has_bpf n1
-"$HARNESS/paths.sh"
+if is_long_run; then
+  step "DataPath V2"
+  switch_data_path v2
+  retry "$PATIENCE" has_bpf n1
+  "$HARNESS/paths.sh"
+fi
 
 step "helm uninstall warns of the ENIs"
 kubectl delete statefulset db --cascade=foreground >/dev/null

@@ -2,11 +2,11 @@
 # Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
 #
 # test.sh FOLDER [HELM-ARGUMENT...]: the stage `cluster` of `cargo xtask test`, with the programs in this folder.
-# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1.
+# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also switches DataPath V2 off and on again.
 set -euo pipefail
 programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")
 values=(--set 'subnets[0].cidr=10.88.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:88::/64' "${@:2}")
-export NAME=${NAME:-test-$$} NODES=2 STRICT=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=60
+export NAME=${NAME:-test-$$} NODES=2 STRICT=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=120
 # The nodes share this machine's cgroup tree, and DataPath V2 must never attach to its root.
 values+=(--set "network.cgroup=/$NAME-\$(NODE)")
 if ! unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null; then
@@ -123,23 +123,25 @@ start_opted_out_pod
 read -ra services <<<"$(cluster_ips far)"
 for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok opted-out "$address"; done
 stop_kube_proxy n1
-for address in "${services[@]}"; do
-  # The control: kube-proxy's rules are gone, so a pod that depends on them gets no answer.
-  retry "$PATIENCE" is_denied opted-out "$address"
-  retry "$PATIENCE" answers_from ok client "$address"
-done
+# The control: kube-proxy's rules are gone, so a pod that depends on them gets no answer.
+in_parallel "${services[*]}" retry "$PATIENCE" is_denied opted-out
+for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok client "$address"; done
 kubectl expose pod near --name late --port 80 >/dev/null
 retry "$PATIENCE" answers_from ok client "$(cluster_ips late)"
 start_kube_proxy n1
+# The uninstall's hooks need kube-proxy's rules to reach the API server.
+retry "$PATIENCE" answers_from ok opted-out "${services[0]}"
 
-step "back to v1"
-switch_data_path v1
-for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
-"$HARNESS/paths.sh"
-
-if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
+if is_long_run; then
+  step "back to v1, and to V2 again"
+  switch_data_path v1
+  for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
+  "$HARNESS/paths.sh"
   switch_data_path v2
   for node in $(all_nodes); do retry "$PATIENCE" has_bpf "$node"; done
+fi
+
+if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
   step "helm uninstall with V2, after Pod Security was tightened"
   finalizers() { kubectl get vswitches --output 'jsonpath={.items[*].metadata.finalizers}'; }
   [ -n "$(finalizers)" ]

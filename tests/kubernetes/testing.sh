@@ -1,20 +1,29 @@
 # shellcheck shell=bash
-# What test.sh, test-vpc.sh and allowlist.sh share. Sourcing it makes the script remove its cluster at the end, unless BERTH_KEEP_RUNS=1.
+# What the tests with a cluster of their own share. Sourcing it makes the script remove its cluster at the end, unless BERTH_KEEP_RUNS=1.
 . "$(dirname "${BASH_SOURCE[0]}")/env.sh"
 [ ! -e "$STATE" ] || { echo "there is a cluster $NAME already; remove it with down.sh --wipe, or choose another NAME" >&2; exit 2; }
 
+# Go collects garbage most while a heap is small, as kubectl's always is.
+export GOGC=${GOGC:-400}
+
+is_long_run() { [ -n "${BERTH_LONG+set}" ]; }
+fail() { echo "FAILED: $1" >&2; exit 1; }
 step() { printf '%4d s  %s\n' "$SECONDS" "$1"; }
 berthctl() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" kubectl berth "$@"; }
 
 show_state() {
-  kubectl get nodes,pods --all-namespaces --output wide
+  kubectl get nodes,pods,persistentvolumeclaims --all-namespaces --output wide
   kubectl get events --all-namespaces --field-selector type=Warning | tail -n 30
-  kubectl --namespace berth logs --selector app.kubernetes.io/name=berth --all-containers --prefix --tail 15
+  kubectl --namespace berth logs --selector app.kubernetes.io/name=berth --all-containers --prefix --tail 15 --ignore-errors
 }
+
+# A test that starts jobs in the background redefines it.
+stop_load() { :; }
 
 finish() {
   local status=$?
   set +e
+  stop_load
   if [ "$status" = 1 ]; then show_state; fi
   if [ -n "${BERTH_KEEP_RUNS:-}" ]; then
     echo "the cluster runs on; remove it with: NAME=$NAME $HARNESS/down.sh --wipe"
@@ -88,10 +97,8 @@ try_policy() {
   read -ra far <<<"$(kubectl get pod far --output 'jsonpath={.status.podIPs[*].ip}')"
   for address in "${far[@]}"; do retry "$PATIENCE" answers_from ok near "$address"; done
   apply_policy
-  for address in "${far[@]}"; do
-    retry "$PATIENCE" is_denied near "$address"
-    retry "$PATIENCE" answers_from ok client "$address"
-  done
+  in_parallel "${far[*]}" retry "$PATIENCE" is_denied near
+  for address in "${far[@]}"; do retry "$PATIENCE" answers_from ok client "$address"; done
   berthctl trace default/client default/far --port 80
   if berthctl trace default/near default/far --port 80; then exit 1; fi
   retry "$PATIENCE" lists_denial

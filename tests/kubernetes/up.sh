@@ -29,7 +29,7 @@ image() (
   cd "$(mktemp -d)"
   mkdir -p root/{bin,etc} && mkdir -m 1777 root/tmp
   cp "$(command -v busybox)" root/bin/
-  for applet in $(busybox --list | grep -vx busybox); do ln -s busybox "root/bin/$applet"; done
+  root/bin/busybox --install root/bin
   pack_image root "localhost/$1:1" "$2" >"$STATE/images/$1.tar"
   rm -r "$PWD"
 )
@@ -56,9 +56,7 @@ if [ ! -e "/run/netns/$NAME-outside" ]; then
   fi
 fi
 
-starts=()
-for node in $(all_nodes); do "$HARNESS/node.sh" on "$node" & starts+=($!); done
-for start in "${starts[@]}"; do wait "$start"; done
+in_parallel "$(all_nodes)" "$HARNESS/node.sh" on
 [ $# = 0 ] || "$HARNESS/load.sh" "$@"
 
 retry 300 kubectl get --raw /readyz
