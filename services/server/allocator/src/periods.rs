@@ -23,6 +23,8 @@ pub struct Periods {
     pub types_retry_ms: u64,
     /// A node returns warm addresses once it has had too many for this long.
     pub surplus_ms: u64,
+    /// A node collects new pods for this long, so that one call to the cloud serves them all.
+    pub gather_ms: u64,
     /// A command that asks the cloud waits at least this long, even if it could do without the answer.
     pub lookup_ms: u64,
 }
@@ -49,6 +51,8 @@ impl Default for Periods {
             survey: Schedule::new(15_000, 600_000),
             types_retry_ms: 30_000,
             surplus_ms: 60_000,
+            // A scheduler binds many pods in a moment; a kubelet takes longer to call for them.
+            gather_ms: 20,
             lookup_ms: 2_000,
         }
     }
@@ -67,6 +71,7 @@ impl Periods {
                 "survey" => periods.survey = Schedule::new(ms, ms),
                 "types_retry" => periods.types_retry_ms = ms,
                 "surplus" => periods.surplus_ms = ms,
+                "gather" => periods.gather_ms = ms,
                 "lookup" => periods.lookup_ms = ms,
                 _ => return None,
             }

@@ -2,6 +2,7 @@
 
 use super::granted::Granted;
 use super::state::{CloudWorld, Effect, EniManagerState, NodeSnapshot, Observation, Tag, World};
+use crate::periods::PERIODS;
 use crate::term::Term;
 use crate::term::message::{Ask, GiveBack, Grant, Purpose, Reload, Scheduled, SpareEnis, Yield};
 use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
@@ -37,8 +38,6 @@ pub struct EniManager {
 
 /// After the raft thread had no time.
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
-/// A scheduler binds many pods in a moment; a kubelet takes longer to call for them.
-const GATHER_MS: u64 = 20;
 
 thread_local! {
     /// An empty list that all nodes use in turn: a new one takes kilobytes of cold memory, three times per ADD.
@@ -242,7 +241,7 @@ impl EniManager {
     /// Many pods come at once: one look for all that have come by then.
     fn gather(&mut self, context: &mut Context<Self>) {
         if !std::mem::replace(&mut self.will_look, true) {
-            context.run_later(GATHER_MS, |actor, context| {
+            context.run_later(PERIODS.gather_ms, |actor, context| {
                 actor.will_look = false;
                 actor.work(context, EniManagerState::restock);
             });
