@@ -2,7 +2,7 @@
 //! made by the calling thread, so that it is made in that thread's network namespace.
 
 use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use berth_client::{Client, Error, Options};
 use berth_proto::v1::{
@@ -10,12 +10,12 @@ use berth_proto::v1::{
     GetVSwitchRequest, ListAllocationsRequest, ListHistoryRequest, ListSessionsRequest,
     RegisterNodeRequest, ReleaseClaimRequest, RemoveNodeRequest, Session,
 };
-use berth_testkit::polling;
+pub use berth_testkit::is_emulated;
+pub use berth_testkit::polling::PATIENCE;
+use berth_testkit::polling::wait_within;
 
 /// Every test has so few rows that one page holds them.
 const PAGE_SIZE: u32 = 500;
-/// How long something that will happen may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The administrator of one server, or of several of one cluster.
 #[derive(Clone, Debug)]
@@ -235,28 +235,17 @@ impl Admin {
 
 /// [`PATIENCE`], or more on an emulated processor, which is many times slower.
 pub fn patience() -> Duration {
-    PATIENCE * if is_emulated() { 8 } else { 1 }
-}
-
-/// Whether this process runs in the tests' virtual machine.
-pub fn is_emulated() -> bool {
-    std::env::var_os("BERTH_IN_VIRTUAL_MACHINE").is_some()
+    PATIENCE * if is_emulated() { 2 } else { 1 }
 }
 
 /// Until the condition holds; a test that waits in vain fails with what it waited for.
+#[track_caller]
 pub fn until(what: &str, holds: impl FnMut() -> bool) {
     until_within(patience(), what, holds);
 }
 
 /// The same for what takes its time.
-pub fn until_within(patience: Duration, what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    loop {
-        let checked = Instant::now();
-        if holds() {
-            return;
-        }
-        assert!(begun.elapsed() < patience, "still not so: {what}");
-        std::thread::sleep(polling::pause(begun.elapsed(), checked.elapsed()));
-    }
+#[track_caller]
+pub fn until_within(patience: Duration, what: &str, holds: impl FnMut() -> bool) {
+    assert!(wait_within(patience, holds).is_ok(), "still not so: {what}");
 }

@@ -1,14 +1,10 @@
 //! How the CNI plugin is tested: spoken to as a runtime speaks to it, under real main plugins, under a real runtime.
 //!
-//! Everything runs against real `berthd` and `berth-cni` processes. What needs root stands behind `root-tests`.
+//! Everything runs against real `berthd` and `berth-cni` processes. Only the test program `portable` needs no root.
+
+pub use berth_testkit::{agent, berthctl, plugin};
 
 pub mod admin;
-
-pub mod plugin;
-
-pub mod agent;
-
-pub mod berthctl;
 
 pub mod recorder;
 

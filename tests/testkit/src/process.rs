@@ -3,24 +3,20 @@
 mod binary;
 mod error;
 mod member;
-mod port;
 mod ready;
 mod setup;
 
-pub use binary::binary;
+pub use berth_testkit_core::port::reserve_port;
+pub use berth_testkit_core::process::{Log, Process, Signal};
+pub use binary::{binary, program};
 pub use error::Error;
 pub use member::Member;
-pub use port::reserve_port;
 pub use setup::{PeersThrough, Setup};
 
 use std::path::Path;
 
+use berth_testkit_core::berthd::{member_flags, test_defaults};
 use tempfile::TempDir;
-
-use member::{Ports, spawn};
-
-/// Ports are free when they are chosen, and may be taken before they are used.
-const ATTEMPTS: usize = 3;
 
 /// One replica, or several of one cluster, as processes.
 #[derive(Debug)]
@@ -46,28 +42,26 @@ impl Cluster {
 
     /// The same, with more to say to the replicas.
     pub fn start_with(replicas: usize, setup: &Setup) -> Result<Self, Error> {
-        let mut failure = None;
-        for _ in 0..ATTEMPTS {
-            match Self::start_once(replicas, setup) {
-                Ok(cluster) => return Ok(cluster),
-                // Only a port that somebody took is worth another attempt.
-                Err(error) if error.is_port_taken() => failure = Some(error),
-                Err(error) => return Err(error),
-            }
-        }
-        Err(failure.unwrap_or(Error::NoPorts))
-    }
-
-    fn start_once(replicas: usize, setup: &Setup) -> Result<Self, Error> {
         let folder = TempDir::with_prefix("berth-").map_err(Error::Folder)?;
-        let ports = (0..replicas).map(|_| Ok(Ports::free()?.through(setup)));
-        let ports: Result<Vec<Ports>, Error> = ports.collect();
-        let ports = ports?;
+        let mut setup = setup.clone();
+        let defaults = test_defaults(replicas).map(|(name, value)| (name.into(), value.into()));
+        setup.variables.splice(..0, defaults);
+        let servers = (0..replicas).map(|at| setup.server(at, folder.path()));
+        let servers = servers.collect::<Result<Vec<_>, _>>()?;
         let mut members = Vec::new();
-        for at in 0..replicas {
-            members.push(spawn(at, &ports, folder.path(), &setup.of(at))?);
+        for (at, mut server) in servers.iter().cloned().enumerate() {
+            let mut own = setup.of(at);
+            let mut once = Vec::new();
+            if let Some(made) = &setup.made {
+                server.data.clone_from(made);
+            } else if replicas == 1 {
+                own.flags.push("--dev".to_owned());
+            } else {
+                once.push("--bootstrap".to_owned());
+                once.extend(member_flags(&servers));
+            }
+            members.push(Member::start(server, own, &once)?);
         }
-        let setup = setup.clone();
         let mut cluster = Self {
             members,
             setup,
@@ -84,9 +78,9 @@ impl Cluster {
 
     /// One more replica, which joins beside the first and gets its vote by itself. It must lead or know who does.
     pub fn join(&mut self) -> Result<(), Error> {
-        let at = self.members.len();
-        let beside = &self.members[0];
-        let member = member::join(at, beside, self.folder.path(), &self.setup)?;
+        let server = self.setup.server(self.members.len(), self.folder.path())?;
+        let once = ["--join".to_owned(), self.members[0].server.peer_endpoint()];
+        let member = Member::start(server, self.setup.clone(), &once)?;
         self.members.push(member);
         self.wait_until_ready()
     }

@@ -1,6 +1,10 @@
 //! The part of the test kit that links none of Berth's code, so that xtask and the lowest crates can use it.
 
+pub mod berthd;
+pub mod measurement;
 pub mod polling;
+pub mod port;
+pub mod process;
 pub mod random;
 
 /// `cargo xtask test --long` sets this variable.

@@ -19,6 +19,11 @@ pub fn binary(name: &str) -> Result<PathBuf, Error> {
     Err(Error::NotBuilt { path, package })
 }
 
+/// [`binary`] for a test, which fails if the program is not built.
+pub fn program(name: &str) -> PathBuf {
+    binary(name).unwrap_or_else(|error| panic!("{error}"))
+}
+
 fn beside_the_test() -> PathBuf {
     let test = env::current_exe().unwrap_or_default();
     let folder = test.parent().unwrap_or(Path::new("."));

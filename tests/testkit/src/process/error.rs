@@ -55,15 +55,3 @@ pub enum Error {
         log: String,
     },
 }
-
-// === impl Error ===
-
-impl Error {
-    /// Somebody took the port between its choice and its use.
-    pub fn is_port_taken(&self) -> bool {
-        match self {
-            Self::Ended { log, .. } => log.to_lowercase().contains("address already in use"),
-            _ => false,
-        }
-    }
-}

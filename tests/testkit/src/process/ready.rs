@@ -1,17 +1,16 @@
 //! When a cluster serves: every replica knows a leader, and the leader answers a linearizable read.
 
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use berth_client::{Client, Options};
 use berth_proto::v1::{ClusterStatusRequest, ListNodesRequest};
 
 use super::{Error, Member, Setup};
+use crate::berthd::Listeners;
+use crate::polling::wait_within;
 
 /// A replica is ready in under a second; an emulated machine on a busy host takes minutes.
 const LIMIT: Duration = Duration::from_secs(240);
-/// Between two questions.
-const PAUSE: Duration = Duration::from_millis(20);
 /// One question; a process that has stopped must not hold the others up.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
@@ -20,43 +19,43 @@ pub(super) fn wait(members: &mut [Member], setup: &Setup) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(Error::Folder)?;
-    let until = Instant::now() + LIMIT;
-    loop {
+    let mut awaited = 0;
+    let outcome = wait_within(LIMIT, || {
+        if let Some(error) = members.iter_mut().find_map(ended) {
+            return Ok(Err(error));
+        }
         let mut leader_serves = false;
-        let mut waits_for = None;
         for (at, member) in members.iter().enumerate() {
-            // Another test's server may have taken the port: its answer is not this one's.
-            if !member.has_bound() {
-                waits_for = Some((at, "it does not listen yet".to_owned()));
-                continue;
+            awaited = at;
+            if is_starting(member) {
+                return Err("it has not written its ready line".to_owned());
             }
-            match runtime.block_on(ask(&member.endpoint(), setup)) {
-                Ok(serves) => leader_serves |= serves,
-                Err(reason) => waits_for = Some((at, reason)),
-            }
+            leader_serves |= runtime.block_on(ask(&member.endpoint(), setup))?;
         }
-        if leader_serves && waits_for.is_none() {
-            return Ok(());
+        if leader_serves {
+            Ok(Ok(()))
+        } else {
+            Err("nobody leads".to_owned())
         }
-        let (at, reason) = waits_for.unwrap_or((0, "nobody leads".to_owned()));
-        give_up(&mut members[at], until, reason)?;
-        thread::sleep(PAUSE);
-    }
-}
-
-fn give_up(member: &mut Member, until: Instant, reason: String) -> Result<(), Error> {
-    let name = member.name().to_owned();
-    if let Some(status) = member.ended() {
-        let log = member.log_tail();
-        return Err(Error::Ended { name, status, log });
-    }
-    if Instant::now() < until {
-        return Ok(());
-    }
-    Err(Error::NotReady {
-        name,
+    });
+    outcome.map_err(|reason| Error::NotReady {
+        name: members[awaited].name().to_owned(),
         seconds: LIMIT.as_secs(),
         reason,
+        log: members[awaited].log_tail(),
+    })?
+}
+
+/// Reading the log costs less than a call. A log filter hides both lines or neither.
+fn is_starting(member: &Member) -> bool {
+    let log = member.log().since_start();
+    log.contains(" listening client=") && Listeners::of_ready_line(&log).is_none()
+}
+
+fn ended(member: &mut Member) -> Option<Error> {
+    Some(Error::Ended {
+        status: member.ended()?.to_string(),
+        name: member.name().to_owned(),
         log: member.log_tail(),
     })
 }

@@ -1,14 +1,16 @@
 //! What a cluster's replicas are started with beside names, folders and ports.
 
 use berth_client::TlsFiles;
+use berth_testkit_core::berthd::{Listeners, Server};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::Error;
 use crate::certificates::Files;
 
-/// Nothing = clear text, all options at their defaults.
+/// The default is clear text, with [`test_defaults`](crate::berthd::test_defaults).
 #[derive(Clone, Debug, Default)]
 pub struct Setup {
     /// Flags of every replica.
@@ -35,14 +37,6 @@ pub struct Setup {
 #[derive(Clone)]
 pub struct PeersThrough(Arc<dyn Fn(u16) -> u16 + Send + Sync>);
 
-// === impl PeersThrough ===
-
-impl PeersThrough {
-    pub(super) fn told(&self, port: u16) -> u16 {
-        (self.0)(port)
-    }
-}
-
 impl fmt::Debug for PeersThrough {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("PeersThrough")
@@ -65,8 +59,21 @@ impl Setup {
         self
     }
 
-    pub(super) fn host(&self) -> Ipv4Addr {
-        self.address.unwrap_or(Ipv4Addr::LOCALHOST)
+    /// Elections and heartbeats as fast as in production, for a test that measures a failover or needs a quick one.
+    pub fn shipped_ticks(self) -> Self {
+        self.variable("BERTH_TICK_MS", "50")
+    }
+
+    /// Reserves the ports of the replica at this place.
+    pub(super) fn server(&self, at: usize, folder: &Path) -> Result<Server, Error> {
+        let host = self.address.unwrap_or(Ipv4Addr::LOCALHOST);
+        let mut listeners = Listeners::reserve(host).map_err(|_| Error::NoPorts)?;
+        listeners.tls = self.administrator.is_some();
+        let mut server = Server::new(&format!("berth-{}", at + 1), folder, listeners);
+        if let Some(PeersThrough(proxy)) = &self.peers {
+            server.peer_proxy = Some(SocketAddr::from((host, proxy(listeners.peer.port()))));
+        }
+        Ok(server)
     }
 
     /// One replica that goes on with a copy of a data directory.

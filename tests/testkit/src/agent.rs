@@ -1,19 +1,17 @@
 //! `berth-agent` as a process, in the calling thread's network namespace.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::fs;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use berth_testkit::process::binary;
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::admin::{patience, until_within};
+use crate::polling::{PATIENCE, wait_for, wait_within};
+use crate::process::{Process, Signal, program};
+use crate::{http, is_emulated};
 
 /// What the kernel counts a process' time in, on all that Berth runs on.
 const TICK_MS: u64 = 10;
@@ -21,7 +19,7 @@ const TICK_MS: u64 = 10;
 /// One agent with its folder; gone when its value goes.
 #[derive(Debug)]
 pub struct Agent {
-    child: Child,
+    process: Process,
     endpoint: String,
     options: Vec<String>,
     /// The command that runs it; empty = it is run as it is.
@@ -47,9 +45,9 @@ impl Agent {
             identity.to_owned(),
         ];
         all.extend(options.iter().map(|option| (*option).to_owned()));
-        let child = run(folder.path(), endpoint, &all, &[]);
+        let process = run(folder.path(), endpoint, &all, &[]);
         let mut agent = Self {
-            child,
+            process,
             endpoint: endpoint.to_owned(),
             options: all,
             through: Vec::new(),
@@ -82,44 +80,30 @@ impl Agent {
 
     /// `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
-        self.child.kill().expect("it is ours");
-        self.child.wait().expect("it ends");
+        self.process.kill().expect("it ends");
     }
 
     /// SIGTERM, and waits until it is gone, as an upgrade does.
     pub fn stop(&mut self) {
-        self.signal(Signal::TERM);
-        self.child.wait().expect("it ends");
+        self.process.stop().expect("it ends");
     }
 
     /// `berth-agent clean-up` for what it has left. Start it in the node's namespace.
     pub fn clean_up(&self, bpf_dir: &Path) -> Command {
-        let mut command = Command::new(binary("berth-agent").expect("it is built"));
+        let mut command = Command::new(program("berth-agent"));
         command.args(["clean-up", "--state-dir"]).arg(self.state());
         command.arg("--bpf-dir").arg(bpf_dir).stdout(Stdio::null());
         command
     }
 
-    /// Another signal. After STOP it waits for all threads, which run on until one of them has taken the signal.
+    /// See [`Process::signal`].
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it is ours");
-        if signal == Signal::STOP {
-            crate::admin::until("the agent has stopped", || self.is_stopped());
-        }
-    }
-
-    fn is_stopped(&self) -> bool {
-        let threads =
-            std::fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("it runs");
-        let mut states = threads
-            .flatten()
-            .flat_map(|one| std::fs::read_to_string(one.path().join("stat")));
-        states.all(|line| line.contains(") T "))
+        self.process.signal(signal).expect("it is ours");
     }
 
     /// Starts it again on what it left.
     pub fn restart(&mut self) {
-        self.child = run(
+        self.process = run(
             self.folder.path(),
             &self.endpoint,
             &self.options,
@@ -174,29 +158,27 @@ impl Agent {
     }
 
     pub fn process_id(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// All that it said, over all starts.
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).unwrap_or_default()
+        self.process.log().text()
+    }
+
+    /// The address that it has bound for `--listen`.
+    pub fn metrics_address(&self) -> String {
+        wait_for("the agent answers /metrics", || {
+            let log = self.process.log().since_start();
+            let line = log.lines().find(|line| line.contains("answers /metrics"))?;
+            let (_, rest) = line.split_once("address=")?;
+            rest.split_whitespace().next().map(str::to_owned)
+        })
     }
 
     /// What it answers at /metrics, if `--listen` says where.
     pub fn metrics(&self) -> String {
-        let log = self.log();
-        let line = log
-            .lines()
-            .rev()
-            .find(|line| line.contains("answers /metrics"));
-        let address = line.and_then(|line| line.split("address=").nth(1));
-        let address = address.and_then(|rest| rest.split_whitespace().next());
-        let mut stream = TcpStream::connect(address.expect("it listens")).expect("it answers");
-        let request = b"GET /metrics HTTP/1.1\r\nHost: agent\r\nConnection: close\r\n\r\n";
-        stream.write_all(request).expect("asked");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).expect("answered");
-        answer
+        http::get(&self.metrics_address(), "/metrics")
     }
 
     /// How many addresses of this vSwitch it could give to pods after a crash now.
@@ -209,7 +191,7 @@ impl Agent {
 
     /// What it has in memory beside the pages of its program, kilobytes.
     pub fn own_kb(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()));
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()));
         let status = status.expect("it runs");
         let line = status
             .lines()
@@ -222,7 +204,7 @@ impl Agent {
 
     /// How long processors have worked for it since it was started, by the kernel's account.
     pub fn worked_for(&self) -> Duration {
-        let account = fs::read_to_string(format!("/proc/{}/stat", self.child.id()));
+        let account = fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
         let account = account.expect("it runs");
         // The name stands in brackets, and may hold anything. Behind it user's and system's time are the 12th and the 13th; see proc_pid_stat(5).
         let (_, rest) = account.rsplit_once(')').expect("a name");
@@ -234,40 +216,29 @@ impl Agent {
     }
 
     fn wait(&mut self) {
-        let (socket, log) = (self.socket(), self.folder.path().join("log"));
-        let child = &mut self.child;
-        // Loading the eBPF programs is slow on a busy machine.
-        until_within(4 * patience(), "the agent answers", || {
-            if let Ok(Some(status)) = child.try_wait() {
-                let said = fs::read_to_string(&log).unwrap_or_default();
-                panic!("the agent ended, {status}: {said}");
-            }
-            UnixStream::connect(&socket).is_ok()
+        // Loading the eBPF programs takes minutes on an emulated processor.
+        let limit = PATIENCE * if is_emulated() { 8 } else { 1 };
+        let answers = wait_within(limit, || {
+            assert_eq!(self.process.ended(), None, "the agent ended");
+            UnixStream::connect(self.socket())
         });
+        answers.expect("the agent answers");
     }
 }
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        if self.child.kill().is_ok() {
-            let _ = self.child.wait();
-        }
         if std::thread::panicking() {
             eprintln!("the agent said:\n{}", self.log());
         }
     }
 }
 
-fn run(folder: &Path, endpoint: &str, options: &[String], through: &[String]) -> Child {
-    let log = File::options()
-        .create(true)
-        .append(true)
-        .open(folder.join("log"))
-        .expect("a log");
-    let program = binary("berth-agent").unwrap_or_else(|error| panic!("{error}"));
-    let program = program.into_os_string();
+fn run(folder: &Path, endpoint: &str, options: &[String], through: &[String]) -> Process {
+    let program = program("berth-agent").into_os_string();
     let mut words = through.iter().map(OsString::from).chain([program]);
-    Command::new(words.next().expect("the program at least"))
+    let mut command = Command::new(words.next().expect("the program at least"));
+    command
         .args(words)
         .args(["--endpoint", endpoint, "--state-dir"])
         .arg(folder.join("state"))
@@ -275,10 +246,6 @@ fn run(folder: &Path, endpoint: &str, options: &[String], through: &[String]) ->
         .arg(folder.join("agent.sock"))
         .args(options)
         // The default is the machine's root. A test of DataPath V2 names a group of its own.
-        .env("BERTH_AGENT_CGROUP", folder.join("no-cgroup"))
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(log)
-        .spawn()
-        .expect("it starts")
+        .env("BERTH_AGENT_CGROUP", folder.join("no-cgroup"));
+    Process::start(&mut command, &folder.join("log")).expect("it starts")
 }

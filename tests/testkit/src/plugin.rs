@@ -1,10 +1,12 @@
 //! The plugin as a runtime runs it: environment and stdin in, stdout and exit status out.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
+
+use crate::process::program;
+use crate::shell::output_with_input;
 
 /// What came back.
 #[derive(Clone, Debug)]
@@ -19,18 +21,32 @@ pub struct Answer {
 
 /// Runs a plugin to its end, with exactly this environment.
 pub fn run(plugin: &Path, environment: &[(String, String)], stdin: &str) -> Answer {
-    let mut child = command(plugin, environment)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the plugin starts");
-    let mut input = child.stdin.take().expect("a pipe");
-    // A plugin that refuses its environment need not read; the pipe is then closed under the writer.
-    match input.write_all(stdin.as_bytes()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => panic!("stdin: {error}"),
-        _ => drop(input),
-    }
-    answer(child.wait_with_output().expect("the plugin ends"))
+    answer(output_with_input(&mut command(plugin, environment), stdin))
+}
+
+/// Runs `berth-cni` with this network configuration.
+pub fn call(environment: &[(String, String)], configuration: &Value) -> Answer {
+    run(
+        &program("berth-cni"),
+        environment,
+        &configuration.to_string(),
+    )
+}
+
+/// What a runtime sets for eth0 of a sandbox. The pod is in the namespace "shop", and has the UID "uid-CONTAINER".
+pub fn environment(verb: &str, container: &str, pod: &str) -> Vec<(String, String)> {
+    let arguments =
+        format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME={pod};K8S_POD_UID=uid-{container}");
+    [
+        ("CNI_COMMAND", verb),
+        ("CNI_CONTAINERID", container),
+        ("CNI_NETNS", &format!("/run/netns/{container}")),
+        ("CNI_IFNAME", "eth0"),
+        ("CNI_PATH", "/opt/cni/bin"),
+        ("CNI_ARGS", &arguments),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into()
 }
 
 /// The plugin's command; stdin is a pipe.
