@@ -9,6 +9,7 @@ mod cloud;
 mod connections;
 mod health;
 mod listeners;
+mod reflection;
 mod revocations;
 mod running;
 mod signals;

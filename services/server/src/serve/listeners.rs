@@ -1,10 +1,10 @@
 //! The three listeners: clients, replicas, /metrics. Each with its own limits.
 
 use super::connections::{self, Limits};
+use super::reflection;
 use super::revocations::Revocations;
 use berth_client::Certificates;
 use berth_listener::{Acceptor, Listener, serve_http};
-use berth_proto::DESCRIPTORS;
 use berth_proto::v1::admin_server::AdminServer;
 use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_proto::v1::checks_server::ChecksServer;
@@ -40,11 +40,6 @@ pub enum Error {
     /// TLS rejects the certificate or its key.
     #[error("cannot use the server's TLS certificate and key: {0}")]
     Certificates(Box<dyn std::error::Error + Send + Sync>),
-    /// The descriptors of our own services cannot be read.
-    #[error(
-        "cannot load the API descriptors for gRPC reflection (this is a bug, please report it)"
-    )]
-    Reflection(#[from] tonic_reflection::server::Error),
 }
 
 /// A listener that is about to be served.
@@ -70,11 +65,6 @@ impl BoundListener {
         health: HealthServer<impl Health>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), Error> {
-        let reflection = || {
-            tonic_reflection::server::Builder::configure()
-                .register_encoded_file_descriptor_set(DESCRIPTORS)
-                .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        };
         let services = Services::new(backend.reads.clone());
         let direct = AllocatorService::new(backend);
         let limits = Limits {
@@ -86,10 +76,7 @@ impl BoundListener {
                 .as_ref()
                 .map_or(Duration::MAX, |_| CONNECTION_AGE_MAX),
         };
-        let routes = routes
-            .add_service(health)
-            .add_service(reflection().build_v1()?)
-            .add_service(reflection().build_v1alpha()?);
+        let routes = reflection::add_to(routes.add_service(health));
         let entry = Entry {
             without_certificate: Caller::local(),
             calls: self.calls,
