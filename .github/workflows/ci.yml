@@ -12,9 +12,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
-      CARGO_INCREMENTAL: 0
+      RUSTC_WORKSPACE_WRAPPER: clippy-driver
     steps:
       - uses: actions/checkout@v5
+      - run: cargo fmt --all --check
       - run: cargo xtask test --portable
   all:
     if: github.event_name == 'push'

@@ -6,10 +6,24 @@ on:
 permissions:
   contents: write
 jobs:
+  long:
+    # The same kind of machine as for ci.yml.
+    runs-on: [self-hosted, linux, x64]
+    timeout-minutes: 180
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v5
+      - run: |
+          # shellcheck source=/dev/null
+          . .ci/install
+          apt-get install --yes debootstrap
+          cargo xtask test --long
   draft:
+    needs: long
     # A newer system would make the programs need a newer glibc.
     runs-on: ubuntu-22.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
@@ -18,7 +32,7 @@ jobs:
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: sudo apt-get update && sudo apt-get install --yes iptables musl-tools
       - run: rustup toolchain install && rustup target add x86_64-unknown-linux-musl
-      - run: cargo xtask dist
+      - run: cargo xtask dist --profile-guided
       - run: gh release create "$GITHUB_REF_NAME" --draft --notes "See CHANGELOG.md." target/dist/*
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,5 +1,7 @@
 //! Builds the programs that people get.
 
+pub mod progress;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -31,30 +33,49 @@ pub type Paths = BTreeMap<&'static str, PathBuf>;
 
 /// Set while tests run: programs that are built already.
 const BUILT: &str = "BERTH_BIN_DIR";
+/// A test program that needs no crate that the server does not.
+const SMALL_TEST: &str = "adapters";
 
-/// Builds them, the node agent beside them, and nothing else; cargo's own messages are shown.
+/// Builds them and the node agent; cargo's own messages are shown.
 pub fn programs(release: bool, interrupt: &Interrupt) -> Result<Programs> {
     match std::env::var_os(BUILT) {
         Some(folder) if !release => return Ok(Programs::in_folder(Path::new(&folder))),
         _ => {}
     }
-    let mut cargo = cargo(&["berthd", "berth-cni", "berthctl", "berth-agent"])?;
-    match release {
-        true => cargo.arg("--release"),
-        false => cargo.args(unoptimised()),
-    };
-    run(&mut cargo, interrupt)?;
-    let folder = workspace::target()?.join(if release { "release" } else { "debug" });
-    Ok(Programs::in_folder(&folder))
+    if release {
+        // Fewer packages would have other features, and so share little with `cargo build --release`.
+        run(cargo(&PROGRAMS)?.arg("--release"), interrupt)?;
+        return Ok(Programs::in_folder(&workspace::target()?.join("release")));
+    }
+    let folder = debug_programs(&["berthd", PLUGIN, "berthctl", "berth-agent"]);
+    interrupt.check()?;
+    Ok(Programs::in_folder(&folder?))
 }
 
-/// The tests gain more from optimised crates than these cost to compile. A demo of a few seconds does not.
-fn unoptimised() -> impl Iterator<Item = String> {
-    let lines = include_str!("../../../Cargo.toml").lines();
-    let packages = lines.filter_map(|line| Some(line.split_once(".opt-level")?.0));
-    let settings = packages.map(|name| format!("package.{name}.opt-level=0"));
-    let settings = settings.chain(["incremental=false".to_owned()]);
-    settings.map(|setting| format!("--config=profile.dev.{setting}"))
+/// Every debug build selects the whole workspace and a test. Cargo then chooses the same features, and compiles nothing twice.
+pub fn debug(targets: &[&str]) -> Result<Command> {
+    let mut cargo = workspace::cargo();
+    cargo
+        .current_dir(workspace::root()?)
+        .args(["build", "--locked", "--workspace", "--test", SMALL_TEST])
+        .args(targets);
+    Ok(cargo)
+}
+
+/// Builds these programs as the tests do, and returns their folder.
+pub fn debug_programs(names: &[&str]) -> Result<PathBuf> {
+    let targets = Vec::from_iter(names.iter().flat_map(|name| ["--bin", name]));
+    if !succeeds(&mut debug(&targets)?)? {
+        return Err(Error::new("the programs do not build; see above"));
+    }
+    Ok(workspace::target()?.join("debug"))
+}
+
+/// Builds one of the tests' own programs, and returns a command that runs it in the repository's root.
+pub fn tool(name: &str) -> Result<Command> {
+    let mut command = Command::new(debug_programs(&[name])?.join(name));
+    command.current_dir(workspace::root()?);
+    Ok(command)
 }
 
 /// Builds all that people get. Runtimes' plugins are copied onto hosts with any C library, so ours is static if Rust has its musl target.
@@ -152,13 +173,8 @@ pub fn cargo(packages: &[&str]) -> Result<Command> {
 }
 
 fn succeeds(cargo: &mut Command) -> Result<bool> {
-    let status = cargo
-        .status()
-        .map_err(|error| Error::system("cannot run cargo", &error))?;
-    Ok(status.success())
+    Ok(progress::run(cargo)?.status.success())
 }
-
-// === impl Programs ===
 
 impl Programs {
     fn in_folder(folder: &Path) -> Self {

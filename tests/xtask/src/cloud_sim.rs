@@ -2,8 +2,8 @@
 
 use clap::Args;
 
+use crate::build;
 use crate::error::{Error, Result};
-use crate::workspace;
 
 /// The simulated cloud's command line; everything goes to `cloud-sim`.
 #[derive(Debug, Args)]
@@ -15,13 +15,7 @@ pub struct Arguments {
 
 /// Runs it until it ends; whether it ended well.
 pub fn run(arguments: Arguments) -> Result<bool> {
-    let mut command = workspace::cargo();
-    command
-        .current_dir(workspace::root()?)
-        .args(["run", "--locked", "--quiet"])
-        .args(["--package", "berth-cloud-sim", "--bin", "cloud-sim", "--"])
-        .args(arguments.rest);
-    let status = command.status();
-    let status = status.map_err(|error| Error::system("cannot run cargo", &error))?;
+    let status = build::tool("cloud-sim")?.args(arguments.rest).status();
+    let status = status.map_err(|error| Error::system("cannot run cloud-sim", &error))?;
     Ok(status.success())
 }

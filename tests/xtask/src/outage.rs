@@ -30,11 +30,11 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     if let Some(path) = arguments.json {
         let working =
             std::env::current_dir().map_err(|error| Error::system("no folder", &error))?;
-        // Cargo runs it in the workspace's root.
+        // It runs in the workspace's root.
         command.arg("--json").arg(working.join(path));
     }
     let status = command
         .status()
-        .map_err(|error| Error::system("cannot run cargo", &error))?;
+        .map_err(|error| Error::system("cannot run berth-drill", &error))?;
     Ok(status.success())
 }

@@ -10,7 +10,6 @@ use clap::Args;
 use crate::build;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
-use crate::workspace;
 pub use kubernetes::probe;
 
 #[derive(Debug, Args)]
@@ -50,17 +49,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     }
     // Berth-soak hears Ctrl-C itself, ends its round and shows the sums.
     let interrupt = Interrupt::listen()?;
-    let mut soak = workspace::cargo();
-    soak.current_dir(workspace::root()?).args([
-        "run",
-        "--quiet",
-        "--locked",
-        "--package",
-        "berth-integration",
-        "--bin",
-        "berth-soak",
-        "--",
-    ]);
+    let mut soak = build::tool("berth-soak")?;
     if !is_check {
         let programs = build::programs(true, &interrupt)?;
         let folder = programs
@@ -77,12 +66,12 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     let working = std::env::current_dir().map_err(|error| Error::system("no folder", &error))?;
     for (name, path) in [("--json", arguments.json), ("--check", arguments.check)] {
         if let Some(path) = path {
-            // Cargo runs it in the workspace's root.
+            // It runs in the workspace's root.
             soak.arg(name).arg(working.join(path));
         }
     }
     let status = soak
         .status()
-        .map_err(|error| Error::system("cannot run cargo", &error))?;
+        .map_err(|error| Error::system("cannot run berth-soak", &error))?;
     Ok(status.success())
 }

@@ -1,11 +1,11 @@
-//! `cargo xtask test`: everything that is checked before a change goes in, each stage timed, nothing skipped silently.
+//! `cargo xtask test`: the checks of every change, and with `--long` those of a release.
 //!
-//! Everything is built once, by clippy, which compiles what it lints. The test programs wait most of their time: they run
-//! side by side, and the simulation, which needs the processor and no clock, runs beside all this at the lowest priority.
-//! The Kubernetes cluster comes last and alone, because its programs take both cores.
+//! The test programs wait most of their time, so they run side by side. The simulation needs no clock, and runs beside them at the
+//! lowest priority. Kubernetes clusters come last and alone, because their programs take both cores.
 
 mod built;
 pub mod packages;
+mod processor;
 mod scope;
 mod side_by_side;
 mod stage;
@@ -15,172 +15,196 @@ mod times;
 use std::process::Command;
 use std::thread;
 
+use berth_testkit_core::LONG_RUN;
 use clap::{Args, ValueEnum};
 
 use crate::error::{Error, Result};
-use crate::sim;
 use crate::test::built::Program;
-use crate::test::scope::{SUITES, Scope};
+use crate::test::scope::Scope;
 use crate::test::stage::{Stage, Stages};
 use crate::workspace;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only what needs nothing but Rust and a C compiler; what is left out is listed
-    #[arg(long)]
+    /// Only the tests whose name, such as "tests/cni paths: reach::shared", contains one of these
+    filter: Vec<String>,
+    /// Only what needs nothing but Rust and a C compiler
+    #[arg(long, group = "scope")]
     portable: bool,
     /// Only what --portable leaves out
-    #[arg(long, conflicts_with = "portable")]
+    #[arg(long, group = "scope")]
     remaining: bool,
-    /// Only this stage; may be given more than once
+    /// Before a release: all tests with more repetitions, and the stages that only this runs
+    #[arg(long, group = "scope")]
+    long: bool,
+    /// Only this stage, after the build; may be given more than once
     #[arg(long, value_name = "STAGE")]
     only: Vec<Name>,
-    /// Writes the stages' times to tests/xtask/times.txt, which later runs are shown beside
+    /// Writes the slow programs' times to tests/xtask/times.txt, so that later runs start the slowest first
     #[arg(long)]
     keep_times: bool,
 }
 
-/// The stages of a whole test run.
+/// The stages, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Name {
-    /// rustfmt
-    Format,
-    /// Every program and every test, without a warning of rustc's or clippy's
+    /// The programs and the tests, without a warning
     Build,
-    /// Every test program
+    /// The test programs
     Tests,
-    /// The servers in one deterministic process, under seeds of trouble
+    /// The servers in one deterministic process, with faults drawn from seeds
     Simulation,
-    /// The same with planted bugs, each of which must be found
-    Planted,
-    /// The chart on real kubelets, with packets on every path; needs root
+    /// The chart on real kubelets, with packets on every path
     Cluster,
+    /// The same in a simulated VPC
+    Vpc,
+    /// With --long: all path tests again with DataPath V2
+    PathsV2,
+    /// With --long: the allowlist guide on real kubelets
+    Allowlist,
+    /// With --long: the servers' data are destroyed and restored under load
+    Restore,
+    /// With --long: every worker is replaced under load
+    ReplaceNodes,
+    /// With --long: five minutes of overlapping faults on real kubelets
+    Soak,
+    /// With --long: the README's two commands on a minimal Debian
+    FreshMachine,
 }
 
-/// Of the simulation: seeds, and events at least.
-const SIMULATED: [&str; 4] = ["--seeds", "60", "--events", "1500000"];
-/// The same where little time is given.
-const SIMULATED_BRIEFLY: [&str; 2] = ["--seeds", "10"];
-/// The seeds that a brief run leaves out.
-const SIMULATED_REMAINING: [&str; 6] = ["--from", "11", "--seeds", "50", "--events", "1250000"];
-/// Seeds in which each planted bug must be found; the one that found it before is tried first.
-const PLANTED: [&str; 2] = ["--planted", "500"];
+const SEEDS: &[&str] = &["--seeds", "10"];
+const SEEDS_LONG: &[&str] = &["--from", "11", "--seeds", "50", "--events", "1250000"];
 
 impl Arguments {
     fn scope(&self) -> Scope {
-        match (self.portable, self.remaining) {
-            (true, _) => Scope::Portable,
-            (_, true) => Scope::Remaining,
-            _ => Scope::All,
+        if self.portable {
+            Scope::Portable
+        } else if self.remaining {
+            Scope::Remaining
+        } else {
+            Scope::All
         }
     }
 
-    fn wants(&self, stage: Name) -> bool {
-        match self.only.is_empty() {
-            true => !(self.remaining && matches!(stage, Name::Format | Name::Planted)),
-            false => self.only.contains(&stage),
+    fn offers(&self, stage: Name) -> bool {
+        match stage {
+            Name::Build | Name::Tests => true,
+            Name::Simulation => !self.remaining,
+            Name::Cluster | Name::Vpc => !self.portable,
+            _ => self.long,
         }
+    }
+
+    fn stages(&self) -> Result<Vec<Name>> {
+        if let Some(stage) = self.only.iter().find(|stage| !self.offers(**stage)) {
+            return Err(Error::new(format!(
+                "these options leave out the stage {stage}; run `cargo xtask test --long --only {stage}`"
+            )));
+        }
+        if self.only.is_empty() && !self.filter.is_empty() {
+            return Ok(vec![Name::Tests]);
+        }
+        let mut stages = Name::value_variants().to_vec();
+        stages.retain(|stage| self.offers(*stage));
+        stages.retain(|stage| self.only.is_empty() || self.only.contains(stage));
+        Ok(stages)
+    }
+
+    fn variables(&self) -> &'static [(&'static str, &'static str)] {
+        if self.long { &[(LONG_RUN, "1")] } else { &[] }
     }
 }
 
-/// Runs every stage even if an earlier one failed; whether all of them held.
+/// Runs every stage even if an earlier one failed, and returns whether all of them held.
 pub fn run(arguments: Arguments) -> Result<bool> {
-    let full = !arguments.portable;
-    let wanted = |name: Name| arguments.wants(name);
-    if !full && arguments.only.contains(&Name::Cluster) {
-        return Err(Error::new(
-            "the stage cluster needs root: leave out --portable",
-        ));
-    }
-    let cluster = full && wanted(Name::Cluster);
-    if cluster || (full && wanted(Name::Tests)) {
+    let wanted = arguments.stages()?;
+    let needs_root = |stage: &Name| !matches!(stage, Name::Build | Name::Simulation);
+    if !arguments.portable && wanted.iter().any(needs_root) {
         packages::provide()?;
     }
+    let (build, programs) = built::build(arguments.scope())?;
+    let programs = scope::select(programs, arguments.scope(), &arguments.filter)?;
     let mut stages = Stages::default();
-    if wanted(Name::Format) {
-        let format = cargo(&["fmt", "--all", "--check"])?;
-        stages.add(Stage::run(Name::Format, format)?);
-    }
-    let tests = wanted(Name::Tests);
-    let builds = tests || cluster || wanted(Name::Build);
-    let mut programs = Vec::new();
-    if builds {
-        programs = build(arguments.scope(), &mut stages)?;
-    }
+    stages.add(build);
     thread::scope(|scope| {
-        let beside = scope.spawn(|| beside(arguments.scope(), builds, wanted));
-        if tests {
-            stages.add(side_by_side::run(&programs, full)?);
+        let simulates = wanted.contains(&Name::Simulation);
+        let simulation = simulates.then(|| scope.spawn(|| simulate(&arguments)));
+        if wanted.contains(&Name::Tests) {
+            stages.add(side_by_side::run(
+                Name::Tests,
+                &programs,
+                arguments.variables(),
+            )?);
         }
-        let beside = beside
-            .join()
-            .map_err(|_| Error::new("a stage's thread died"))?;
-        beside?.into_iter().for_each(|stage| stages.add(stage));
+        if let Some(simulation) = simulation {
+            let died = |_| Error::new("the simulation's thread died; see above");
+            stages.add(simulation.join().map_err(died)??);
+        }
         Ok::<(), Error>(())
     })?;
-    if cluster {
-        for script in ["test.sh", "test-vpc.sh"] {
-            stages.add(Stage::run(Name::Cluster, cluster_test(script)?)?);
+    for name in wanted {
+        if name == Name::PathsV2 {
+            stages.add(paths_with_v2(&programs)?);
+        } else if let Some(mut command) = exclusive(name)? {
+            command.envs(arguments.variables().iter().copied());
+            stages.add(Stage::run(name, command)?);
         }
     }
     sum_up(&stages, &arguments)?;
     Ok(stages.held())
 }
 
-/// Builds everything, and returns the programs with the tests that are to run.
-fn build(scope: Scope, stages: &mut Stages) -> Result<Vec<Program>> {
-    // Only the portable build shows which tests are portable. After a portable run it compiles nothing.
-    let done = match scope {
-        Scope::Remaining => build(Scope::Portable, &mut Stages::default())?,
-        _ => Vec::new(),
-    };
-    let (stage, mut programs) = built::build(everything(scope)?)?;
-    stages.add(stage);
-    scope::list(&mut programs)?;
-    Ok(match scope {
-        Scope::Portable => scope::portable(programs),
-        _ => scope::remaining(programs, &done),
-    })
+fn simulate(arguments: &Arguments) -> Result<Stage> {
+    let mut command = Command::new("nice");
+    command
+        .args(["-n", "19"])
+        .arg(workspace::target()?.join("debug/berth-sim"))
+        .args(if arguments.long { SEEDS_LONG } else { SEEDS });
+    side_by_side::run_one(Name::Simulation, command)
 }
 
-/// With the programs that the stage `build` has made.
-fn cluster_test(script: &str) -> Result<Command> {
-    let mut command = Command::new(workspace::root()?.join("tests/kubernetes").join(script));
-    command.arg(workspace::target()?.join("debug"));
-    Ok(command)
+/// The command of a stage that needs the machine for itself.
+fn exclusive(stage: Name) -> Result<Option<Command>> {
+    let tests = workspace::root()?.join("tests");
+    let programs = workspace::target()?.join("debug");
+    let script = |name| Command::new(tests.join("kubernetes").join(name));
+    let mut command = match stage {
+        Name::Build | Name::Tests | Name::Simulation | Name::PathsV2 => return Ok(None),
+        Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
+        Name::Cluster => script("test.sh"),
+        Name::Vpc => script("test-vpc.sh"),
+        Name::Allowlist => script("allowlist.sh"),
+        Name::Restore => script("restore"),
+        Name::ReplaceNodes => script("replace-nodes"),
+        Name::Soak => {
+            let mut soak = Command::new(programs.join("xtask"));
+            soak.args([
+                "soak",
+                "--kubernetes",
+                "--seed=1",
+                "--minutes=5",
+                "--programs",
+            ]);
+            soak
+        }
+    };
+    command.arg(programs);
+    Ok(Some(command))
 }
 
-/// What needs the processor only; if everything is built, at the lowest priority, because tests run.
-fn beside(scope: Scope, is_built: bool, wanted: impl Fn(Name) -> bool) -> Result<Vec<Stage>> {
-    let seeds: &[&str] = match scope {
-        Scope::All => &SIMULATED,
-        Scope::Portable => &SIMULATED_BRIEFLY,
-        Scope::Remaining => &SIMULATED_REMAINING,
-    };
-    let all = [(Name::Simulation, seeds), (Name::Planted, &PLANTED)];
-    let wanted = all.into_iter().filter(|(name, _)| wanted(*name));
-    let run = |(name, arguments)| match is_built {
-        true => Stage::run_beside(name, &sim::built(arguments)?),
-        false => Stage::run(name, sim::command(arguments)?),
-    };
-    wanted.map(run).collect()
+fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
+    let mut programs = programs.to_vec();
+    programs.retain(|program| program.name == "tests/cni paths");
+    side_by_side::run(Name::PathsV2, &programs, &[("BERTH_TEST_DATA_PATH", "v2")])
 }
 
 fn sum_up(stages: &Stages, arguments: &Arguments) -> Result<()> {
-    println!("\n{}", stages.table(&times::kept()?));
+    println!("\n{}", stages.table());
     if arguments.keep_times {
-        times::keep(stages)?;
+        times::keep(&stages.programs())?;
     }
     if arguments.portable {
-        println!("\nleft out by --portable, and run by --remaining:");
-        for suite in SUITES {
-            let feature = suite.feature.map(|name| format!("feature {name}; "));
-            let feature = feature.unwrap_or_default();
-            println!("  {} ({feature}needs {})", suite.what, suite.needs);
-        }
-        println!(
-            "  the chart on real kubelets (stage cluster; needs root and Kubernetes' programs)"
-        );
+        println!("{}", scope::LEFT_OUT);
     }
     for complaint in stages.complaints() {
         println!("! {complaint}");
@@ -189,27 +213,38 @@ fn sum_up(stages: &Stages, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn cargo(arguments: &[&str]) -> Result<Command> {
-    let mut command = workspace::cargo();
-    command.current_dir(workspace::root()?).args(arguments);
-    Ok(command)
-}
-
-/// A cargo command for every program and every test there is.
-fn everything(scope: Scope) -> Result<Command> {
-    cargo(&[
-        "build",
-        "--locked",
-        "--workspace",
-        "--all-targets",
-        "--features",
-        &scope.features(),
-    ])
-}
-
 fn cannot_run(command: &Command, error: &std::io::Error) -> Error {
     Error::system(
         format!("cannot run {}", command.get_program().display()),
         error,
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Parser, ValueEnum};
+
+    use super::{Arguments, Name, Result};
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        arguments: Arguments,
+    }
+
+    fn stages(line: &str) -> Result<Vec<Name>> {
+        Line::parse_from(line.split(' ')).arguments.stages()
+    }
+
+    /// Promise: CI's two runs have all stages of a plain run, --long has all there are, and a stage that would not run is refused.
+    #[test]
+    fn no_stage_is_lost() {
+        let both = ["test --portable", "test --remaining"].map(|line| stages(line).unwrap());
+        for stage in stages("test").unwrap() {
+            assert!(both.concat().contains(&stage), "{stage}");
+        }
+        assert_eq!(stages("test --long").unwrap(), Name::value_variants());
+        assert_eq!(stages("test --long --only soak").unwrap(), [Name::Soak]);
+        assert!(stages("test --portable --only cluster").is_err());
+    }
 }

@@ -90,7 +90,8 @@ impl Options {
             });
         }
         if self.programs.is_none() {
-            build::run(&mut build::cargo(&build::PROGRAMS)?, interrupt)?;
+            build::debug_programs(&build::PROGRAMS)?;
+            interrupt.check()?;
         }
         versions.push(Version {
             tag: "new",

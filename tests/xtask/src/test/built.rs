@@ -1,15 +1,16 @@
-//! Builds everything once, with clippy's lints, and learns from cargo where the test programs are.
+//! Builds the programs and the tests, and learns from cargo where the test programs are.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::process::Command;
 
 use serde_json::Value;
 
+use super::Name;
+use super::scope::Scope;
 use super::stage::{Stage, announce};
-use super::{Name, cannot_run};
-use crate::error::Result;
+use crate::build::{self, progress};
+use crate::error::{Error, Result};
 use crate::workspace;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,39 +20,51 @@ pub struct Program {
     pub path: PathBuf,
     /// Its package's folder, in which cargo would run it.
     pub folder: PathBuf,
+    /// False if its manifest says `test = false`.
+    pub is_portable: bool,
     /// The tests to run; empty until they are listed.
     pub tests: BTreeSet<String>,
 }
 
-/// Runs a `cargo build` by clippy, which compiles what it lints, so that nothing is read twice. With a warning the stage does not
-/// hold, but the tests can run.
-pub fn build(mut command: Command) -> Result<(Stage, Vec<Program>)> {
+pub fn build(scope: Scope) -> Result<(Stage, Vec<Program>)> {
+    let mut commands = vec![build::debug(&["--bins", "--tests"])?];
+    if scope != Scope::Portable {
+        commands.push(build::debug(&["--examples", "--test", "*"])?);
+    }
+    run(commands)
+}
+
+/// With a warning the stage does not hold, but the tests can run.
+fn run(commands: Vec<Command>) -> Result<(Stage, Vec<Program>)> {
     let root = workspace::root()?;
-    command
-        .arg("--message-format=json")
-        .env("RUSTC_WORKSPACE_WRAPPER", root.join("tests/xtask/compile"));
-    announce(Name::Build, &command);
-    let begun = Instant::now();
-    let output = command
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(|error| cannot_run(&command, &error))?;
-    let messages = output.stdout.split(|byte| *byte == b'\n');
-    let messages: Vec<Value> = { messages.map(serde_json::from_slice) }.flatten().collect();
-    let complaints: Vec<&str> = messages.iter().filter_map(complaint).collect();
-    eprint!("{}", complaints.concat());
-    let held = output.status.success() && complaints.is_empty();
-    let programs = messages.iter().filter_map(|one| Program::of(one, &root));
-    let stage = Stage::done(Name::Build, begun.elapsed(), held, None);
-    Ok((stage, programs.collect()))
+    let mut programs = Vec::new();
+    let stage = Stage::measure(Name::Build, || {
+        let mut held = true;
+        for mut command in commands {
+            announce(Name::Build, &command);
+            let output = progress::run(command.arg("--message-format=json"))?;
+            let lines = output.stdout.split(|byte| *byte == b'\n');
+            for message in lines.flat_map(serde_json::from_slice::<Value>) {
+                if let Some(complaint) = complaint(&message) {
+                    eprint!("{complaint}");
+                    held = false;
+                }
+                let program = Program::of(&message, &root);
+                programs.extend(program.filter(|program| !programs.contains(program)));
+            }
+            if !output.status.success() {
+                return Err(Error::new("the tests do not build; see above"));
+            }
+        }
+        Ok(held)
+    })?;
+    Ok((stage, programs))
 }
 
 /// An error or a warning, as people read it.
 fn complaint(message: &Value) -> Option<&str> {
     message["message"]["rendered"].as_str()
 }
-
-// === impl Program ===
 
 impl Program {
     /// If this message of cargo's is about one.
@@ -69,6 +82,7 @@ impl Program {
             name,
             path,
             folder: folder.to_owned(),
+            is_portable: target["test"] == true,
             tests: BTreeSet::new(),
         })
     }
@@ -76,7 +90,7 @@ impl Program {
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, build};
+    use super::{Program, run};
     use crate::test::stage::Stages;
     use std::path::Path;
     use std::process::Command;
@@ -112,7 +126,7 @@ mod tests {
         let held = |lines: &[&str]| {
             let mut command = Command::new("sh");
             command.args(["-c", &format!("printf '%s\\n' {}", quoted(lines))]);
-            let (stage, programs) = build(command).expect("sh runs");
+            let (stage, programs) = run(vec![command]).expect("sh runs");
             assert_eq!(programs.len(), 1);
             let mut stages = Stages::default();
             stages.add(stage);

@@ -1,5 +1,9 @@
-//! Which tests need more than Rust and a C compiler, and which of them a run takes.
+//! Chooses the tests of a run.
+//!
+//! A test that needs more than Rust and a C compiler is marked as ignored with what it needs, or its whole program has `test = false`
+//! in the manifest. A cargo feature would compile its package twice.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use super::built::Program;
@@ -14,180 +18,80 @@ pub enum Scope {
     Remaining,
 }
 
-/// Tests that need more than a toolchain.
-pub struct Suite {
-    /// The cargo feature that compiles them, if they have one.
-    pub feature: Option<&'static str>,
-    pub what: &'static str,
-    pub needs: &'static str,
-    /// Set for a library's feature: how the tests' full names begin. Such a feature is on in every run, because a switch would
-    /// compile the library's users again. A portable run leaves the tests out by name instead.
-    prefixes: &'static [&'static str],
-}
+pub const LEFT_OUT: &str = "\
+left out by --portable, and run by --remaining:
+  pods' packets, containerd, partitions, full disks and power cuts (need root and kube-proxy)
+  the chart and the operator on API servers and kubelets (need root, helm, etcd and Kubernetes' programs)
+  the console in a browser, forecasts and alert rules (need root, Node.js 20 and promtool)
+  the cloud's official SDK and the example shim (need python3-venv and the network)
+  backups in S3, certificate commands, shell scripts and eBPF objects (need SeaweedFS, openssl, shellcheck and clang 14)";
 
-/// With it there is `berthd-planted`, in which tests take safeguards out.
-const CONTROLS: &str = "berthd/planted";
-
-pub const SUITES: [Suite; 13] = [
-    Suite {
-        feature: None,
-        what: "the manual's commands for certificates",
-        needs: "openssl",
-        prefixes: &["services/server process: certificates::the_manuals_commands"],
-    },
-    Suite {
-        feature: Some("berth-store/root-tests"),
-        what: "power cuts and full disks, on loop devices",
-        needs: "root",
-        prefixes: &["storage/sled power_cut:", "storage/sled disk_full:"],
-    },
-    Suite {
-        feature: Some("berth-cni-tests/root-tests"),
-        what: "pods in network namespaces that ping each other, and a real containerd",
-        needs: "root and kube-proxy",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-integration/root-tests"),
-        what: "three servers in network namespaces: kills, partitions, failing disks, power cuts, each with its negative control",
-        needs: "root",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-integration/console-tests"),
-        what: "the console in a browser, HTTPS, forecasts, and the alert rules on recorded series",
-        needs: "root, Node.js 20 and promtool",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-cloud-sim/sdk-tests"),
-        what: "the simulated cloud, driven by the official Python SDK",
-        needs: "python3-venv and the network",
-        prefixes: &["tests/cloud-sim client: official_sdk::"],
-    },
-    Suite {
-        feature: Some("berthd/s3-tests"),
-        what: "scheduled backups in a real S3 server",
-        needs: "SeaweedFS",
-        prefixes: &["services/server process: backups_s3::"],
-    },
-    Suite {
-        feature: Some("berthd/shim-tests"),
-        what: "the example shim on Python's gRPC, through a leader's death",
-        needs: "python3-venv and the network",
-        prefixes: &["services/server process: example_shim::"],
-    },
-    Suite {
-        feature: Some("berth-tidy/helm-tests"),
-        what: "the Helm chart, and the plain manifest that is made from it",
-        needs: "helm",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-tidy/shellcheck-tests"),
-        what: "the shell scripts",
-        needs: "shellcheck",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-operator-tests/api-server-tests"),
-        what: "the chart and the configuration objects on Kubernetes' own API servers",
-        needs: "helm, kubectl, etcd, kube-apiserver and kube-scheduler",
-        prefixes: &[],
-    },
-    Suite {
-        feature: Some("berth-datapath/clang-tests"),
-        what: "the eBPF objects against their sources",
-        needs: "clang 14",
-        prefixes: &["services/datapath objects:"],
-    },
-    Suite {
-        feature: Some("berth-testkit/root-tests"),
-        what: "the tests' own network namespaces",
-        needs: "root",
-        prefixes: &["tests/testkit: namespace::"],
-    },
-];
-
-impl Scope {
-    /// As cargo's `--features` takes them.
-    pub fn features(self) -> String {
-        let is_on = |suite: &&Suite| self != Self::Portable || !suite.prefixes.is_empty();
-        let features = SUITES.iter().filter(is_on).flat_map(|suite| suite.feature);
-        Vec::from_iter(features.chain([CONTROLS])).join(",")
+/// Lists each program's tests. Programs without any are dropped, because one that is given no names runs all its tests.
+pub fn select(mut programs: Vec<Program>, scope: Scope, filter: &[String]) -> Result<Vec<Program>> {
+    for program in &mut programs {
+        let ignored = list(program, "--ignored")?;
+        let mut tests = list(program, "--include-ignored")?;
+        tests.retain(|test| {
+            let is_portable = program.is_portable && !ignored.contains(test);
+            scope == Scope::All || is_portable == (scope == Scope::Portable)
+        });
+        tests.retain(|test| {
+            let name = format!("{}: {test}", program.name);
+            filter.is_empty() || filter.iter().any(|part| name.contains(part))
+        });
+        program.tests = tests;
     }
+    programs.retain(|program| !program.tests.is_empty());
+    Ok(programs)
 }
 
-pub fn list(programs: &mut [Program]) -> Result<()> {
-    for program in programs {
-        let mut command = Command::new(&program.path);
-        command.args(["--list", "--format=terse"]);
-        let output = command.output();
-        let output = output.map_err(|error| cannot_run(&command, &error))?;
-        if !output.status.success() {
-            let path = program.path.display();
-            return Err(Error::new(format!(
-                "cannot list the tests; run `{path} --list` to see why"
-            )));
-        }
-        let text = String::from_utf8_lossy(&output.stdout);
-        let names = text.lines().filter_map(|line| line.strip_suffix(": test"));
-        program.tests = names.map(str::to_owned).collect();
+fn list(program: &Program, which: &str) -> Result<BTreeSet<String>> {
+    let mut command = Command::new(&program.path);
+    command.args(["--list", "--format=terse", which]);
+    let output = command.output();
+    let output = output.map_err(|error| cannot_run(&command, &error))?;
+    if !output.status.success() {
+        let path = program.path.display();
+        return Err(Error::new(format!(
+            "cannot list the tests; run `{path} --list` to see why"
+        )));
     }
-    Ok(())
-}
-
-/// The tests of a portable build that need nothing more.
-pub fn portable(programs: Vec<Program>) -> Vec<Program> {
-    without(programs, |program, test| {
-        let name = format!("{program}: {test}");
-        let mut prefixes = SUITES.iter().flat_map(|suite| suite.prefixes);
-        prefixes.any(|prefix| name.starts_with(prefix))
-    })
-}
-
-/// The tests of a full build that are not among `done`.
-pub fn remaining(programs: Vec<Program>, done: &[Program]) -> Vec<Program> {
-    without(programs, |program, test| {
-        done.iter()
-            .any(|one| one.name == program && one.tests.contains(test))
-    })
-}
-
-/// Drops programs that have no test left, because a program that is given no names runs all its tests.
-fn without(mut programs: Vec<Program>, is_out: impl Fn(&str, &str) -> bool) -> Vec<Program> {
-    programs.retain_mut(|program| {
-        program.tests.retain(|test| !is_out(&program.name, test));
-        !program.tests.is_empty()
-    });
-    programs
+    let text = String::from_utf8_lossy(&output.stdout);
+    let names = text.lines().filter_map(|line| line.strip_suffix(": test"));
+    Ok(names.map(str::to_owned).collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Program, portable, remaining};
+    use super::{Program, Scope, select};
 
-    fn program(name: &str, tests: &[&str]) -> Program {
-        Program {
-            name: name.into(),
-            path: Default::default(),
+    /// How many tests of this program, with `part` in their name, the portable, the remaining and the whole run take.
+    fn counts(is_portable: bool, part: &str) -> [usize; 3] {
+        let program = Program {
+            name: "xtask".into(),
+            path: std::env::current_exe().unwrap(),
             folder: Default::default(),
-            tests: tests.iter().map(|test| (*test).into()).collect(),
-        }
+            is_portable,
+            tests: Default::default(),
+        };
+        [Scope::Portable, Scope::Remaining, Scope::All].map(|scope| {
+            let chosen = select(vec![program.clone()], scope, &[part.into()]).unwrap();
+            chosen.iter().map(|program| program.tests.len()).sum()
+        })
     }
 
     /// Promise: the portable tests and the remaining ones are all tests, each once.
     #[test]
     fn the_two_runs_share_all_tests() {
-        let server = |tests| program("services/server process", tests);
-        let (both, power_cut) = (
-            server(&["reads::a", "backups_s3::b"]),
-            program("storage/sled power_cut", &["a"]),
-        );
-        let first = portable(vec![both.clone(), power_cut.clone()]);
-        assert_eq!(first, [server(&["reads::a"])]);
-        let paths = program("tests/cni paths", &["reads::a"]);
-        let second = remaining(vec![both, power_cut.clone(), paths.clone()], &first);
-        assert_eq!(second, [server(&["backups_s3::b"]), power_cut, paths]);
+        assert_eq!(counts(true, "the_two_runs"), [1, 0, 1]);
+        assert_eq!(counts(false, "the_two_runs"), [0, 1, 1]);
+        assert_eq!(counts(true, "the_remaining_run"), [0, 1, 1]);
+    }
+
+    /// Promise: the run that takes the marked tests is root's.
+    #[test]
+    #[ignore = "needs root"]
+    fn the_remaining_run_has_root() {
+        assert!(rustix::process::geteuid().is_root());
     }
 }

@@ -3,18 +3,16 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
-
 use super::built::Program;
-use super::stage::Stage;
+use super::stage::{Cost, Stage};
 use super::tally::Tally;
-use super::{Name, cannot_run, times};
+use super::{Name, cannot_run, processor, times};
 use crate::error::{Error, Result};
 use crate::workspace;
 
@@ -22,31 +20,26 @@ use crate::workspace;
 const QUIET_FOR: Duration = Duration::from_secs(2);
 /// How many tests of one program run at once, for each core: they wait for servers, clouds and clocks most of their time.
 const THREADS_PER_CORE: usize = 2;
-/// Its tests wait for the simulated cloud nearly all the time. Where nothing longer runs beside it, more of them wait at once.
-const PATIENT: (&str, usize) = ("tests/integration cloud", 2);
+/// Its tests wait for the simulated cloud nearly all the time, so twice as many run at once.
+const PATIENT: &str = "tests/integration cloud";
+/// These packages' tests read no clock, so they yield the processor to the tests that do.
+const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
 /// It runs one test at a time and depends on election timeouts, so it gets a higher priority than the many tests beside it.
 const PRIORITIZED: &str = "tests/integration faults";
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
-/// In which Linux tells processes their times, whatever its own clock is.
-const TICKS_PER_S: u64 = 100;
-/// How many of the slowest are named.
-const NAMED: usize = 10;
 
 #[derive(Debug)]
 struct Ran {
-    name: String,
-    took: Duration,
-    /// Of it and of everything that it started and waited for.
-    processor: Duration,
+    cost: Cost,
     success: bool,
     tally: Tally,
     output: Vec<u8>,
 }
 
 /// Runs them all, whatever fails.
-pub fn run(programs: &[Program], full: bool) -> Result<Stage> {
-    println!("\n=== tests: {} programs, side by side", programs.len());
+pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Result<Stage> {
+    println!("\n=== {name}: {} programs, side by side", programs.len());
     let begun = Instant::now();
     let built = workspace::target()?.join("debug");
     // The build leaves gigabytes unwritten. The servers' syncs would queue behind them, and their leaders be deposed.
@@ -61,15 +54,12 @@ pub fn run(programs: &[Program], full: bool) -> Result<Stage> {
     thread::scope(|scope| {
         let work = || -> Result<()> {
             while let Some(program) = next() {
-                let threads = threads
-                    * if !full && program.name == PATIENT.0 {
-                        PATIENT.1
-                    } else {
-                        1
-                    };
-                let one = Ran::of(&program.name, program.command(&built, threads))?;
-                one.show()?;
-                lock(&ran).push(one);
+                let mut command = program.command(&built, threads);
+                command.envs(variables.iter().copied());
+                let one = Ran::of(&program.name, command)?;
+                let mut ran = lock(&ran);
+                one.show(&format!("--- {} of {}:", ran.len() + 1, programs.len()))?;
+                ran.push(one);
             }
             Ok(())
         };
@@ -80,31 +70,37 @@ pub fn run(programs: &[Program], full: bool) -> Result<Stage> {
         };
         workers.into_iter().try_for_each(ended)
     })?;
-    let mut ran = ran.into_inner().unwrap_or_default();
-    ran.sort_by_key(|one| std::cmp::Reverse(one.took));
-    times::note(ran.iter().map(|one| (one.name.as_str(), one.took)))?;
-    println!("\nthe slowest test programs, and their processor time:");
-    for one in ran.iter().take(NAMED) {
-        let [took, processor] = [one.took, one.processor].map(|time| time.as_secs_f64());
-        println!("  {took:>6.1} s {processor:>6.1} s  {}", one.name);
-    }
-    let processor: Duration = ran.iter().map(|one| one.processor).sum();
-    println!(
-        "all of them: {:.0} s of processor time",
-        processor.as_secs_f64()
-    );
-    Ok(sum(&ran, begun.elapsed()))
+    let ran = ran.into_inner().unwrap_or_default();
+    Ok(sum(name, &ran, begun.elapsed()))
 }
 
-fn sum(ran: &[Ran], took: Duration) -> Stage {
+/// Runs a stage of one command beside others, and shows its output when it has ended.
+pub fn run_one(name: Name, command: Command) -> Result<Stage> {
+    let ran = Ran::of(&name.to_string(), command)?;
+    ran.show("===")?;
+    Ok(Stage::without_tests(ran.cost, ran.success))
+}
+
+fn sum(name: Name, ran: &[Ran], clock: Duration) -> Stage {
     let mut tally = Tally::default();
     for one in ran {
         tally.add(&one.tally);
         // One that died has no test that says so.
-        tally.failed += u64::from(!one.success && one.tally.failed == 0);
+        if !one.success && one.tally.failed == 0 {
+            tally.failed += 1;
+            tally.failures.push(one.cost.name.clone());
+        }
     }
-    let success = ran.iter().all(|one| one.success);
-    Stage::done(Name::Tests, took, success, Some(tally))
+    Stage {
+        cost: Cost {
+            name: name.to_string(),
+            clock,
+            processor: ran.iter().map(|one| one.cost.processor).sum(),
+        },
+        success: ran.iter().all(|one| one.success),
+        tally: Some(tally),
+        programs: ran.iter().map(|one| one.cost.clone()).collect(),
+    }
 }
 
 fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -113,17 +109,29 @@ fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-// === impl Program ===
-
 impl Program {
     /// As cargo would run it, and with the programs that were built beside it.
     fn command(&self, programs: &Path, threads: usize) -> Command {
-        let niceness = if self.name == PRIORITIZED { "-5" } else { "0" };
+        let niceness = if self.name == PRIORITIZED {
+            "-5"
+        } else if DETERMINISTIC
+            .iter()
+            .any(|package| self.name.starts_with(package))
+        {
+            "10"
+        } else {
+            "0"
+        };
+        let threads = if self.name == PATIENT {
+            2 * threads
+        } else {
+            threads
+        };
         let mut command = Command::new("nice");
         command
             .args(["-n", niceness])
             .arg(&self.path)
-            .arg("--exact")
+            .args(["--include-ignored", "--exact"])
             .args(&self.tests)
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
@@ -135,8 +143,6 @@ impl Program {
         command
     }
 }
-
-// === impl Ran ===
 
 impl Ran {
     fn of(name: &str, mut command: Command) -> Result<Self> {
@@ -182,38 +188,33 @@ impl Ran {
                 }
             }
         }
-        let processor = processor_time(&child).unwrap_or_default();
+        let processor = processor::of_child(&child).unwrap_or_default();
         let status = child.wait().map_err(|error| cannot(&error))?;
         Ok(Self {
-            name: name.to_owned(),
-            took: begun.elapsed(),
-            processor,
+            cost: Cost {
+                name: name.to_owned(),
+                clock: begun.elapsed(),
+                processor,
+            },
             success: status.success() && !is_left,
             tally,
             output,
         })
     }
 
-    fn show(&self) -> Result<()> {
+    fn show(&self, prefix: &str) -> Result<()> {
         let mut shown = io::stdout().lock();
-        let head = format!("\n--- {} ({:.1} s)\n", self.name, self.took.as_secs_f64());
+        let Cost {
+            name,
+            clock,
+            processor,
+        } = &self.cost;
+        let head = format!("\n{prefix} {name} ({clock:.1?}, processor {processor:.1?})\n");
         let written = shown.write_all(head.as_bytes());
         written
             .and_then(|()| shown.write_all(&self.output))
             .map_err(|error| Error::system("cannot write", &error))
     }
-}
-
-/// Waits for its end without reaping it, because until then Linux says how much processor time it took.
-fn processor_time(child: &Child) -> Option<Duration> {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-    waitid(WaitId::Pid(Pid::from_child(child)), options).ok()?;
-    let text = std::fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-    // The program's name, in brackets, may have any character. User and system time, own and children's, are fields 14 to 17.
-    let (_, fields) = text.rsplit_once(')')?;
-    let ticks = fields.split_whitespace().skip(11).take(4);
-    let ticks: u64 = ticks.filter_map(|field| field.parse::<u64>().ok()).sum();
-    Some(Duration::from_millis(ticks * 1_000 / TICKS_PER_S))
 }
 
 /// Read by a thread of its own, which nobody has to wait for.
@@ -231,7 +232,7 @@ fn lines_of(output: PipeReader) -> Receiver<io::Result<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Command, Duration, Ran, Stage, sum};
+    use super::{Command, Duration, Name, Ran, Stage, sum};
     use crate::test::stage::Stages;
 
     const GOOD: &str =
@@ -244,7 +245,7 @@ mod tests {
             Ran::of("a test", command).expect("sh runs")
         };
         let ran: Vec<Ran> = scripts.iter().map(ran).collect();
-        let stage: Stage = sum(&ran, Duration::ZERO);
+        let stage: Stage = sum(Name::Tests, &ran, Duration::ZERO);
         let mut stages = Stages::default();
         stages.add(stage);
         stages
@@ -264,7 +265,7 @@ mod tests {
         let processor = |script: &str| {
             let mut command = Command::new("sh");
             command.args(["-c", script]);
-            Ran::of("a test", command).expect("sh runs").processor
+            Ran::of("a test", command).expect("sh runs").cost.processor
         };
         let busy = "sh -c 'i=0; while [ $i -lt 300000 ]; do i=$((i+1)); done'; true";
         let (busy, idle) = (processor(busy), processor("sleep 1"));

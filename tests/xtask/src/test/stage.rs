@@ -1,6 +1,6 @@
 //! Stages: timed, and summed up at the end.
 
-use std::io::{self, Write};
+use std::cmp::Reverse;
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,50 +8,61 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 
 use super::tally::Tally;
-use super::{Name, cannot_run};
-use crate::error::{Error, Result};
+use super::{Name, cannot_run, processor};
+use crate::error::Result;
+
+/// How many of the dearest test programs are named.
+const NAMED: usize = 10;
 
 #[derive(Debug, Default)]
 pub struct Stages(Vec<Stage>);
 
 #[derive(Debug)]
 pub struct Stage {
-    name: Name,
-    took: Duration,
-    success: bool,
+    pub cost: Cost,
+    pub success: bool,
     /// None for a stage without tests.
-    tally: Option<Tally>,
+    pub tally: Option<Tally>,
+    pub programs: Vec<Cost>,
 }
 
-// === impl Stages ===
+/// The time that a stage or a test program took.
+#[derive(Clone, Debug)]
+pub struct Cost {
+    pub name: String,
+    pub clock: Duration,
+    pub processor: Duration,
+}
 
 impl Stages {
     pub fn add(&mut self, stage: Stage) {
         self.0.push(stage);
     }
 
-    pub fn times(&self) -> impl Iterator<Item = (String, f64)> {
-        let time = |stage: &Stage| (stage.name.to_string(), stage.took.as_secs_f64());
-        self.0.iter().map(time)
+    /// The dearest come first.
+    pub fn programs(&self) -> Vec<&Cost> {
+        let mut programs = Vec::from_iter(self.0.iter().flat_map(|stage| &stage.programs));
+        programs.sort_by_key(|cost| Reverse(cost.processor));
+        programs
     }
 
-    /// Time per stage, beside the one that is kept.
-    pub fn table(&self, kept: &[(String, f64)]) -> String {
-        let line = |stage: &Stage| {
-            let name = stage.name.to_string();
-            let kept = kept.iter().find(|(known, _)| *known == name);
-            let kept = kept.map_or_else(String::new, |(_, seconds)| format!("{seconds:.0} s"));
-            let verdict = if stage.complaint().is_none() {
-                "held"
-            } else {
-                "FAILED"
-            };
-            let took = stage.took.as_secs_f64();
-            format!("  {name:<10} {took:>7.1} s  {kept:>7}   {verdict}")
+    pub fn table(&self) -> String {
+        let section = |title: &str, costs: Vec<&Cost>| {
+            let mut text = format!("processor     clock  {title}\n");
+            for cost in costs {
+                let processor = cost.processor.as_secs();
+                let clock = cost.clock.as_secs();
+                text += &format!("{processor:>7} s {clock:>7} s  {}\n", cost.name);
+            }
+            text
         };
-        let head = format!("  {:<10} {:>9}  {:>7}", "stage", "took", "on file");
-        let lines = std::iter::once(head).chain(self.0.iter().map(line));
-        lines.collect::<Vec<_>>().join("\n")
+        let stages = section("stage", self.0.iter().map(|stage| &stage.cost).collect());
+        let mut programs = self.programs();
+        if programs.is_empty() {
+            return stages;
+        }
+        programs.truncate(NAMED);
+        format!("{stages}\n{}", section("dearest programs", programs))
     }
 
     /// Everything that did not hold, in sentences.
@@ -72,60 +83,46 @@ impl Stages {
     }
 }
 
-// === impl Stage ===
-
 impl Stage {
-    pub fn done(name: Name, took: Duration, success: bool, tally: Option<Tally>) -> Self {
+    /// For work that runs alone: its processor time is the whole machine's.
+    pub fn measure(name: Name, work: impl FnOnce() -> Result<bool>) -> Result<Self> {
+        let begun = Instant::now();
+        let before = processor::of_machine();
+        let success = work()?;
+        let cost = Cost {
+            name: name.to_string(),
+            clock: begun.elapsed(),
+            processor: processor::of_machine().saturating_sub(before),
+        };
+        Ok(Self::without_tests(cost, success))
+    }
+
+    pub fn without_tests(cost: Cost, success: bool) -> Self {
         Self {
-            name,
-            took,
+            cost,
             success,
-            tally,
+            tally: None,
+            programs: Vec::new(),
         }
     }
 
     /// Runs a command whose exit status says it all.
     pub fn run(name: Name, mut command: Command) -> Result<Self> {
         announce(name, &command);
-        let begun = Instant::now();
-        let status = command
-            .status()
-            .map_err(|error| cannot_run(&command, &error))?;
-        Ok(Self::done(name, begun.elapsed(), status.success(), None))
-    }
-
-    /// The same beside other stages: it gets the processor when they do not need it, and is shown when it has ended.
-    pub fn run_beside(name: Name, command: &Command) -> Result<Self> {
-        let mut nice = Command::new("nice");
-        nice.args(["-n", "19"])
-            .arg(command.get_program())
-            .args(command.get_args());
-        if let Some(folder) = command.get_current_dir() {
-            nice.current_dir(folder);
-        }
-        for (variable, value) in command.get_envs() {
-            match value {
-                Some(value) => nice.env(variable, value),
-                None => nice.env_remove(variable),
-            };
-        }
-        let begun = Instant::now();
-        let output = nice.output().map_err(|error| cannot_run(&nice, &error))?;
-        announce(name, command);
-        let mut shown = io::stdout().lock();
-        let written =
-            { shown.write_all(&output.stderr) }.and_then(|()| shown.write_all(&output.stdout));
-        written.map_err(|error| Error::system("cannot write", &error))?;
-        let success = output.status.success();
-        Ok(Self::done(name, begun.elapsed(), success, None))
+        Self::measure(name, || match command.status() {
+            Ok(status) => Ok(status.success()),
+            Err(error) => Err(cannot_run(&command, &error)),
+        })
     }
 
     fn complaint(&self) -> Option<String> {
-        let name = self.name;
+        let name = &self.cost.name;
         match &self.tally {
-            Some(tally) if tally.failed > 0 => {
-                Some(format!("{name}: {} tests failed, see above", tally.failed))
-            }
+            Some(tally) if tally.failed > 0 => Some(format!(
+                "{name}: {} tests failed, see above: {}",
+                tally.failed,
+                tally.failures.join(", ")
+            )),
             _ if !self.success => Some(format!("{name}: failed, see above")),
             Some(tally) if tally.ignored > 0 => Some(format!(
                 "{name}: {} tests are ignored; none may be",
@@ -136,8 +133,6 @@ impl Stage {
         }
     }
 }
-
-// === impl Name ===
 
 impl std::fmt::Display for Name {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -159,6 +154,7 @@ pub fn announce(name: Name, command: &Command) {
 #[cfg(test)]
 mod tests {
     use super::{Command, Name, Stage, Stages};
+    use crate::test::side_by_side::run_one;
 
     fn shell(script: &str) -> Command {
         let mut command = Command::new("sh");
@@ -171,8 +167,8 @@ mod tests {
     fn the_exit_status_says_it() {
         let both = |script: &str| {
             [
-                Stage::run(Name::Format, shell(script)).expect("sh runs"),
-                Stage::run_beside(Name::Simulation, &shell(script)).expect("sh runs"),
+                Stage::run(Name::Cluster, shell(script)).expect("sh runs"),
+                run_one(Name::Simulation, shell(script)).expect("sh runs"),
             ]
         };
         let held = |stage: Stage| {

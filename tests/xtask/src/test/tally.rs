@@ -6,6 +6,8 @@ pub struct Tally {
     pub passed: u64,
     pub failed: u64,
     pub ignored: u64,
+    /// The names of the failed tests.
+    pub failures: Vec<String>,
 }
 
 // === impl Tally ===
@@ -15,10 +17,15 @@ impl Tally {
         self.passed += other.passed;
         self.failed += other.failed;
         self.ignored += other.ignored;
+        self.failures.extend_from_slice(&other.failures);
     }
 
     /// Takes in one line of output; only `test result:` lines count.
     pub fn read(&mut self, line: &str) {
+        let failure = line
+            .strip_prefix("test ")
+            .and_then(|rest| rest.strip_suffix(" ... FAILED"));
+        self.failures.extend(failure.map(str::to_owned));
         let Some((_, rest)) = line.split_once("test result: ") else {
             return;
         };
@@ -51,6 +58,7 @@ mod tests {
         for line in [
             "running 3 tests",
             "test a::passed ... ok",
+            "test b ... FAILED",
             "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 9 filtered out; finished in 0.00s",
             "test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 1.50s",
         ] {
@@ -61,7 +69,8 @@ mod tests {
             Tally {
                 passed: 4,
                 failed: 2,
-                ignored: 1
+                ignored: 1,
+                failures: vec!["b".into()]
             }
         );
     }
