@@ -49,6 +49,9 @@ pub struct Arguments {
     /// Packs the programs of this folder, for instance target/debug, instead of building them; once for each architecture
     #[arg(long, value_name = "FOLDER")]
     programs: Vec<PathBuf>,
+    /// Builds the server twice more, to optimise it by a profile of itself under load; only for this machine's processor
+    #[arg(long, conflicts_with = "programs")]
+    profile_guided: bool,
     /// The image's name
     #[arg(long, value_name = "NAME:TAG", default_value_t = format!("localhost/berth:{VERSION}"))]
     image: String,
@@ -77,7 +80,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     };
     let builds = match arguments.programs.is_empty() {
         _ if arguments.only == [Package::Chart] => Vec::new(),
-        true => built(&arguments.arch)?,
+        true => built(&arguments.arch, arguments.profile_guided)?,
         false => arguments
             .programs
             .iter()
@@ -128,7 +131,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
 }
 
 /// The server is optimised by a profile only where this machine can run it.
-fn built(architectures: &[Architecture]) -> Result<Vec<build::Paths>> {
+fn built(architectures: &[Architecture], profile_guided: bool) -> Result<Vec<build::Paths>> {
     let interrupt = Interrupt::listen()?;
     let mut architectures = BTreeSet::from_iter(architectures.iter().copied());
     if architectures.is_empty() {
@@ -137,14 +140,20 @@ fn built(architectures: &[Architecture]) -> Result<Vec<build::Paths>> {
     // A missing cross compiler shows before the long native build.
     let (native, foreign): (Vec<_>, Vec<_>) =
         architectures.into_iter().partition(|one| one.is_native());
+    if profile_guided && native.is_empty() {
+        return Err(Error::new(
+            "--profile-guided must run the server; add this machine's processor to --arch, or leave the option out",
+        ));
+    }
     let mut builds = Vec::new();
     for architecture in foreign {
         builds.push(build::released(architecture, &interrupt)?);
     }
     for architecture in native {
-        let server = bench::trained_server(&interrupt)?;
+        let server = profile_guided.then(|| bench::trained_server(&interrupt));
+        let server = server.transpose()?;
         let mut paths = build::released(architecture, &interrupt)?;
-        paths.insert("berthd", server);
+        paths.extend(server.map(|server| ("berthd", server)));
         builds.push(paths);
     }
     Ok(builds)

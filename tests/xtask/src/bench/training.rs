@@ -18,17 +18,16 @@ use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 use crate::{build, workspace};
 
-/// Returns the optimised server, or the plain one if rustup cannot install the tool that merges the counters.
+/// Returns the optimised server.
 pub fn server(plain: &Programs, interrupt: &Interrupt) -> Result<PathBuf> {
     let Some(merger) = merger() else {
-        eprintln!(
-            "warning: berthd is built without a profile, and may be slower; run `rustup component add llvm-tools`"
-        );
-        return Ok(plain.berthd.clone());
+        return Err(Error::new(
+            "--profile-guided needs llvm-profdata; run `rustup component add llvm-tools`",
+        ));
     };
     let folder = workspace::target()?.join("trained");
     let counters = folder.join("counters");
-    println!("building berthd with counters, and then with their profile");
+    println!("step 1 of 3: building berthd with counters");
     let counting = Programs {
         berthd: compile(&folder, "generate", &counters, interrupt)?,
         ..plain.clone()
@@ -40,9 +39,11 @@ pub fn server(plain: &Programs, interrupt: &Interrupt) -> Result<PathBuf> {
             fs::remove_dir_all(&counters)
                 .map_err(|error| Error::system("cannot remove the last counters", &error))?;
         }
+        println!("step 2 of 3: putting it under load");
         train(&counting, &folder, interrupt)?;
         merge(&merger, &counters, &profile)?;
     }
+    println!("step 3 of 3: building berthd with the profile");
     compile(&folder, "use", &profile, interrupt)
 }
 
@@ -67,6 +68,8 @@ fn compile(folder: &Path, stage: &str, path: &Path, interrupt: &Interrupt) -> Re
     cargo
         .current_dir(workspace::root()?)
         .env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"))
+        .env("CARGO_PROFILE_RELEASE_LTO", "thin")
+        .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "3")
         .env("CARGO_TARGET_DIR", folder)
         .args(["build", "--locked", "--release", "--target", &host])
         .args(["--package", "berthd", "--bin", "berthd"]);
