@@ -135,6 +135,47 @@ groups:
           summary: "A pod's address is not announced or masqueraded as its vSwitch says ({{ $labels.reason }})."
           description: "Run `berthctl check` to see the node and the addresses, and how to fix it."
 
+      - alert: BerthAgentDisconnected
+        expr: berth_agent_session_is_open == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The agent at {{ $labels.instance }} does not reach the servers, or they refuse it."
+          description: "Read the log of its container `agent`. Ordinary pods start on that node while berth_agent_warm_addresses lasts."
+
+      - alert: BerthNodeCertificateExpiring
+        # An agent without TLS always reports 0.
+        expr: berth_agent_certificate_left_seconds < 5 * 86400 and max_over_time(berth_agent_certificate_left_seconds[1d]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the agent at {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          description: "With the Helm chart, the agent's container `node` renews it: look for the cause in its log. Otherwise replace the certificate file."
+
+      - alert: BerthNoOperatorLeads
+        # Operators that are down export nothing; BerthAuditIncomplete fires then.
+        expr: max by (job) (berth_operator_leads) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "No operator reports to Berth, so some static pods wait."
+          description: "Run `kubectl --namespace berth logs deployment/berth-operator` for the cause."
+
+      - alert: BerthInvariantViolated
+        expr: max by (job, id) (berth_invariant_violations) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Berth's ledger fails the consistency check {{ $labels.id }}."
+          description: "Run `berthctl check` for the details. This is a bug in Berth."
+
+      - alert: BerthServerMissing
+        # The leader lists the members, so this suits one, three or five servers.
+        expr: count by (job) (berth_build) < count by (job) (max by (job, member) (berth_raft_member_active))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus reaches only {{ $value }} of Berth's servers."
+          description: "Compare `kubectl --namespace berth get pods` with Prometheus's targets. If one of three servers is down, the next failure stops new pods."
+
       - alert: BerthMemberSilent
         expr: max by (job, member) (berth_raft_member_active) == 0
         for: 2m

@@ -17,6 +17,7 @@ use std::time::Duration;
 const MONITORING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/monitoring");
 /// promtool sees each scrape for so long.
 const MINUTES: usize = 15;
+const DAY: f64 = 86_400.0;
 const TIME: &str = "berth_time_seconds";
 
 type Scrape = BTreeMap<String, f64>;
@@ -91,6 +92,17 @@ impl Recording {
             ("resource_age_seconds", 1, 90.0, &["NodeStateStale"]),
             ("bgp_session_up", 1, 1.0, &[]),
             ("bgp_session_up", 1, 0.0, &["BgpSessionDown"]),
+            ("session_is_open", 1, 1.0, &[]),
+            ("session_is_open", 1, 0.0, &["AgentDisconnected"]),
+            // An agent without TLS has no certificate to expire.
+            ("certificate_left_seconds", 2, 0.0, &[]),
+            ("certificate_left_seconds", 1, 6.0 * DAY, &[]),
+            (
+                "certificate_left_seconds",
+                1,
+                4.0 * DAY,
+                &["NodeCertificateExpiring"],
+            ),
             // A cluster with v1 has no fallback.
             ("datapath_v2", 1, 0.0, &[]),
             // Nor has a node that pauses for a tunnel.
@@ -124,16 +136,39 @@ impl Recording {
         }
     }
 
+    /// No operator runs here, and no ledger is broken. A standby operator and a cluster of one server are healthy.
+    fn add_failing_control_plane(&mut self) {
+        const LEADS: &str = r#"berth_operator_leads{job="operators",instance="a"}"#;
+        const VIOLATIONS: &str = r#"berth_invariant_violations{job="small",id="A9"}"#;
+        const SECOND_MEMBER: &str = r#"berth_raft_member_active{job="small",member="2"}"#;
+        let mut scrape = Scrape::from(
+            [
+                (LEADS, 1.0),
+                (r#"berth_operator_leads{job="operators",instance="b"}"#, 0.0),
+                (VIOLATIONS, 0.0),
+                (r#"berth_build{job="small"}"#, 1.0),
+                (r#"berth_raft_member_active{job="small",member="1"}"#, 1.0),
+            ]
+            .map(|(series, value)| (series.to_owned(), value)),
+        );
+        self.scrapes.push((scrape.clone(), &[]));
+        for (series, value, alerts) in [
+            (LEADS, 0.0, &["NoOperatorLeads"]),
+            (VIOLATIONS, 1.0, &["InvariantViolated"]),
+            (SECOND_MEMBER, 1.0, &["ServerMissing"]),
+        ] {
+            scrape.insert(series.to_owned(), value);
+            self.scrapes.push((scrape.clone(), alerts));
+        }
+    }
+
     /// Growth takes days, so its series are written too; `history.rs` sees a server export them. A full subnet is not running out.
     fn add_growing_subnet(&mut self) {
         let (mut scrape, _) = self.scrapes.last().expect("a scrape").clone();
         let labels = r#"{job="berth",instance="berth-1",vswitch="growing",family="ipv4"}"#;
         for (used, days, alerts) in [(0.4, 8.0, &[][..]), (0.4, 6.0, &["SubnetRunningOut"])] {
             scrape.insert(format!("berth_vswitch_used_ratio{labels}"), used);
-            scrape.insert(
-                format!("berth_vswitch_full_in_seconds{labels}"),
-                days * 86_400.0,
-            );
+            scrape.insert(format!("berth_vswitch_full_in_seconds{labels}"), days * DAY);
             self.scrapes.push((scrape.clone(), alerts));
         }
     }
@@ -335,8 +370,10 @@ fn trouble_of_the_network(world: &World, recording: &mut Recording, tls: TlsFile
         report(problems.clone());
         check() == (Some(1), true)
     });
-    report(Vec::new());
-    assert_eq!(check(), (Some(0), false));
+    until("check passes once the problem is gone", || {
+        report(Vec::new());
+        check() == (Some(0), false)
+    });
 }
 
 fn troubles_of_members(world: &mut World, recording: &mut Recording) {
@@ -435,6 +472,7 @@ fn each_trouble_raises_its_alert() {
     recording.add_failing_agent();
     recording.add_growing_subnet();
     recording.add_findings();
+    recording.add_failing_control_plane();
     let test = json!({"interval": "1m", "input_series": recording.series(), "promql_expr_test": recording.expectations()});
     fs::write(
         &file,
