@@ -44,7 +44,7 @@ mod run;
 mod search;
 pub use run::{Plan, System, run, search};
 
-/// etcd's messages, generated; `tests/generated.rs` re-derives and compares them.
+/// etcd's messages, generated; `tests/loadtest/generated.rs` re-derives and compares them.
 #[allow(clippy::all, clippy::unwrap_used)]
 mod etcdserverpb {
     include!("gen/etcdserverpb.rs");

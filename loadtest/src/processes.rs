@@ -142,6 +142,10 @@ fn kilobytes(status: &str, key: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use rustix::time::{ClockId, clock_gettime};
+
     use super::{Sample, Watched};
 
     /// Promise: work is seen as CPU time, and our own memory is not nothing.
@@ -149,12 +153,9 @@ mod tests {
     fn work_costs() {
         let us = [Watched::ourselves()];
         let before = Sample::take(&us).unwrap();
-        let begun = std::time::Instant::now();
-        let mut sum = 0_u64;
-        while begun.elapsed().as_millis() < 200 {
-            sum = sum.wrapping_mul(31).wrapping_add(7);
-        }
-        std::hint::black_box(sum);
+        let worked = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap();
+        let begun = worked();
+        while worked() - begun < Duration::from_millis(100) {}
         let cost = &before.costs(&us, 0.2).unwrap()[0];
         assert!(cost.cpu_seconds > 0.02, "{cost:?}");
         assert!(cost.resident_bytes > 100_000 && cost.resident_peak_bytes >= cost.resident_bytes);

@@ -1,6 +1,9 @@
 //! The program as a process, without any server. (Conversations with servers are held in `tests/cni`.)
 
 use std::io::Write;
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_berth-cni");
@@ -22,15 +25,17 @@ fn a_person_is_told_what_to_use() {
 /// Promise: a caller that is gone is an exit status, not a panic: the DEL will come (containerd was killed).
 #[test]
 fn a_caller_that_is_gone_is_no_panic() {
+    // A pipe would stay open while another test's child holds a copy of its reading end.
+    let (stdout, caller) = UnixStream::pair().expect("two sockets");
+    caller.shutdown(Shutdown::Both).expect("it is connected");
     let mut child = Command::new(PROGRAM)
         .env_clear()
         .env("CNI_COMMAND", "VERSION")
         .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
+        .stdout(OwnedFd::from(stdout))
         .stderr(Stdio::piped())
         .spawn()
         .expect("it starts");
-    drop(child.stdout.take());
     let mut stdin = child.stdin.take().expect("a pipe");
     stdin
         .write_all(b"{\"cniVersion\": \"1.0.0\"}")

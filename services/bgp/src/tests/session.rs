@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use berth_testkit_core::random::Random;
+use berth_testkit_core::repetitions;
+
 use super::*;
 use crate::config::Family;
 use crate::error::{Code, Error};
@@ -344,14 +347,10 @@ fn a_flapping_session_shows_its_error() {
 fn fuzz_messages() {
     let number =
         |name, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let mut state = number("BERTH_SEED", 1);
-    println!("BERTH_SEED={state}");
-    let mut below = |limit: usize| {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % limit
-    };
+    let seed = number("BERTH_SEED", 1);
+    println!("BERTH_SEED={seed}");
+    let mut random = Random::new(seed);
+    let mut below = |limit: usize| random.below(limit as u64) as usize;
     let valid = [
         greeting(&format!("{CAPABILITIES} 4006 8078 00010180 4904 0161 0162")),
         message(UPDATE, "0002 080a 0004 40010100 080b"),
@@ -360,7 +359,7 @@ fn fuzz_messages() {
     ]
     .concat();
     let (now, export, mut codes) = (Instant::now(), export(), BTreeSet::new());
-    for _ in 0..number("BERTH_MESSAGES", 30_000) {
+    for _ in 0..number("BERTH_MESSAGES", repetitions(5_000, 30_000)) {
         let mut input = valid.clone();
         for _ in 0..=below(4) {
             let at = below(input.len());

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::time::Duration;
 
+use berth_testkit_core::polling::PATIENCE;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch::Sender;
@@ -11,8 +11,6 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{Attributes, Community, Config, Host, Status};
-
-const LIMIT: Duration = Duration::from_secs(60);
 
 type Statuses = Sender<BTreeMap<String, Option<Status>>>;
 
@@ -63,12 +61,12 @@ async fn next(stream: &mut (impl AsyncRead + Unpin), kind: u8) -> Option<Vec<u8>
             }
         }
     };
-    timeout(LIMIT, search).await.unwrap()
+    timeout(PATIENCE, search).await.unwrap()
 }
 
 /// Up to the End-of-RIB.
 async fn accept(listener: &TcpListener) -> TcpStream {
-    let (mut stream, _) = timeout(LIMIT, listener.accept()).await.unwrap().unwrap();
+    let (mut stream, _) = timeout(PATIENCE, listener.accept()).await.unwrap().unwrap();
     stream.write_all(&greeting("4002 0078")).await.unwrap();
     while next(&mut stream, UPDATE).await.unwrap() != [0; 4] {}
     stream

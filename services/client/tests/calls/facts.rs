@@ -299,11 +299,11 @@ fn an_old_leader_gets_no_services() {
             });
             let facts = [pod("web-0", false), policy("deny"), service("db", false)];
             let session = source.with_services(true).start(client, facts);
-            session.settled(PATIENCE * 4).await.expect("settled");
+            session.settled(PATIENCE).await.expect("settled");
             session.report(service("headless", true));
             session.report(service("cache", false));
             session.report(pod("web-1", false));
-            session.settled(PATIENCE * 4).await.expect("settled");
+            session.settled(PATIENCE).await.expect("settled");
             let heard = listener.heard.lock().expect("no panic");
             assert_eq!(words(&heard, stream).join(","), format!("{expected},web-1"));
         }

@@ -60,7 +60,7 @@ pub struct Fake {
 
 impl Fake {
     pub async fn start(behaviour: Behaviour) -> Self {
-        Self::start_on(([127, 0, 0, 1], 0).into(), behaviour).await
+        Self::start_on(reserved_address(), behaviour).await
     }
 
     pub async fn start_on(address: SocketAddr, behaviour: Behaviour) -> Self {
@@ -138,7 +138,7 @@ impl Fake {
         self.heart.state().seen.clone()
     }
 
-    /// Gives the port free. Connections that were accepted are cut when their task is next looked at.
+    /// Stops listening. Connections that were accepted are cut when their task is next looked at.
     pub async fn stop(self) -> SocketAddr {
         self.behave(Behaviour::Hangup);
         self.task.abort();
@@ -292,9 +292,18 @@ impl Allocator for Heart {
 }
 
 /// Nobody listens there.
-pub async fn dead_endpoint() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    format!("http://{}", listener.local_addr().expect("an address"))
+pub fn dead_endpoint() -> String {
+    format!("http://{}", reserved_address())
+}
+
+/// A socket stays bound to it, so the kernel gives the port to no other test. A listener that names the port may share it.
+fn reserved_address() -> SocketAddr {
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let address = socket.local_addr().expect("an address");
+    std::mem::forget(socket);
+    address
 }
 
 /// Answers no SYN: the queue of connections that nobody accepts is full.

@@ -7,15 +7,16 @@ mod fake;
 mod keepalive;
 mod tls;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use berth_client::{Client, Error, Options, block_on};
+use berth_client::{Client, Error, Options};
 use berth_proto::v1::*;
+use berth_testkit_core::polling::PATIENCE;
 use fake::{Behaviour, Cutter, Fake};
+use tokio::time::{Instant, sleep};
 
-/// For calls that must succeed, however busy the machine is.
-const PATIENCE_MS: u64 = 60_000;
-const PATIENCE: Duration = Duration::from_millis(PATIENCE_MS);
+const PATIENCE_MS: u64 = PATIENCE.as_millis() as u64;
+const TICK: Duration = Duration::from_millis(1);
 
 fn add() -> AllocateRequest {
     AllocateRequest {
@@ -30,52 +31,51 @@ fn client(endpoints: &[&str], deadline_ms: u64) -> Client {
     Client::new(options).expect("good options")
 }
 
+/// Runs client and servers on one thread, whose clock advances by a tick whenever all of them wait. So a stall of the process
+/// triggers no hedge, heartbeat or deadline.
 fn story<F: Future<Output = ()>>(story: F) {
-    block_on(story).expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    // Without this timer the paused clock would jump to the next deadline while bytes are on their way.
+    runtime.spawn(async {
+        loop {
+            sleep(TICK).await;
+            std::thread::sleep(TICK);
+        }
+    });
+    runtime.block_on(story);
 }
 
+/// Waits by the story's clock.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let give_up = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < give_up, "waited in vain for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        sleep(TICK).await;
     }
 }
 
-/// A call that ran into its deadline.
-struct Late {
-    error: Error,
-    deadline_ms: u64,
-    /// Those that the servers got meanwhile.
-    calls: u64,
-}
-
-/// A busy machine may not get to `calls_min` calls before a short deadline, so this doubles the deadline until it does.
-async fn miss_deadline(client: &Client, servers: &[&Fake], calls_min: u64) -> Late {
-    let count = || servers.iter().map(|one| one.calls() as u64).sum::<u64>();
-    for deadline_ms in (0..7).map(|doublings| 1_000 << doublings) {
-        let (before, begun) = (count(), Instant::now());
-        let deadline = Duration::from_millis(deadline_ms);
-        let answer = client.within(deadline).allocate(add()).await;
-        let error = answer.expect_err("no server answers");
-        assert!(begun.elapsed() >= deadline, "too early: {error:?}");
-        let calls = count() - before;
-        if calls >= calls_min {
-            return Late {
-                error,
-                deadline_ms,
-                calls,
-            };
-        }
-    }
-    panic!("the servers never got {calls_min} calls");
+async fn miss_deadline(server: &Fake, deadline_ms: u64) -> Error {
+    let begun = Instant::now();
+    let answer = client(&[server.endpoint()], deadline_ms)
+        .allocate(add())
+        .await;
+    let error = answer.expect_err("no server answers");
+    assert!(
+        begun.elapsed() >= Duration::from_millis(deadline_ms),
+        "too early: {error:?}"
+    );
+    error
 }
 
 /// Promise: a dead first endpoint is passed over, and the next call does not even try it.
 #[test]
 fn a_dead_first_endpoint_is_passed_over() {
     story(async {
-        let dead = fake::dead_endpoint().await;
+        let dead = fake::dead_endpoint();
         let leader = Fake::start(Behaviour::Answer).await;
         let client = client(&[&dead, leader.endpoint()], PATIENCE_MS);
         assert_eq!(client.allocate(add()).await.unwrap().revision, 1);
@@ -158,9 +158,7 @@ fn a_hint_loop_ends_at_the_deadline() {
         let one = Fake::start(Behaviour::Freeze).await;
         let other = Fake::start(Behaviour::Hint(one.endpoint().into())).await;
         one.behave(Behaviour::Hint(other.endpoint().into()));
-        let client = client(&[one.endpoint()], PATIENCE_MS);
-        let late = miss_deadline(&client, &[&one, &other], 3).await;
-        let error = late.error;
+        let error = miss_deadline(&one, 1_000).await;
         assert!(matches!(&error, Error::DeadlineExceeded { .. }), "{error}");
         let text = error.to_string();
         assert!(
@@ -168,8 +166,8 @@ fn a_hint_loop_ends_at_the_deadline() {
             "{text}"
         );
         assert!(text.contains("is not the leader"), "{text}");
-        let calls_per_s = 1_000 * late.calls / late.deadline_ms;
-        assert!(calls_per_s <= 60, "{calls_per_s} calls in a second");
+        let calls = one.calls() + other.calls();
+        assert!((3..=60).contains(&calls), "{calls} calls in a second");
     });
 }
 
@@ -196,8 +194,8 @@ fn an_election_is_waited_for() {
 fn the_deadline_holds_and_travels() {
     story(async {
         let frozen = Fake::start(Behaviour::Freeze).await;
-        let late = miss_deadline(&client(&[frozen.endpoint()], PATIENCE_MS), &[&frozen], 1).await;
-        let (error, deadline_ms) = (late.error, late.deadline_ms);
+        let deadline_ms = 1_000;
+        let error = miss_deadline(&frozen, deadline_ms).await;
         assert!(
             matches!(&error, Error::DeadlineExceeded { sent: true, .. }),
             "{error:?}"
@@ -210,7 +208,7 @@ fn the_deadline_holds_and_travels() {
             "{seen:?}"
         );
 
-        let error = client(&[&fake::dead_endpoint().await], 300)
+        let error = client(&[&fake::dead_endpoint()], 300)
             .allocate(add())
             .await
             .unwrap_err();
@@ -225,7 +223,7 @@ fn the_deadline_holds_and_travels() {
 #[test]
 fn nobody_listens_is_said_at_once() {
     story(async {
-        let (one, other) = (fake::dead_endpoint().await, fake::dead_endpoint().await);
+        let (one, other) = (fake::dead_endpoint(), fake::dead_endpoint());
         let mut options = Options::endpoints([one.clone(), other.clone()]);
         options.wait_for_server = false;
         options.deadline = PATIENCE;
@@ -274,9 +272,11 @@ fn busy_is_asked_again() {
             ..Default::default()
         };
         let server = Fake::start(Behaviour::Refuse(busy.clone())).await;
-        let late = miss_deadline(&client(&[server.endpoint()], PATIENCE_MS), &[&server], 4).await;
-        assert_eq!(late.error.code(), RefusalCode::Busy);
-        assert!(late.calls <= 1 + late.deadline_ms / 200, "{}", late.calls);
+        assert_eq!(
+            miss_deadline(&server, 2_000).await.code(),
+            RefusalCode::Busy
+        );
+        assert!((4..=11).contains(&server.calls()), "{}", server.calls());
     });
 }
 
@@ -311,7 +311,7 @@ fn a_restart_is_survived() {
         client.allocate(add()).await.unwrap();
         let address = server.stop().await;
         let later = async {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            sleep(Duration::from_millis(200)).await;
             Fake::start_on(address, Behaviour::Answer).await
         };
         let (answer, _server) = tokio::join!(client.allocate(add()), later);

@@ -9,30 +9,20 @@ use serde_json::Value;
 
 use super::{berthctl, text};
 
+/// The stand-in is committed, because a script cannot run while another test's child has inherited the handle that wrote it.
+const PATH: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/commands/login:/usr/bin:/bin"
+);
 /// "Y2VydGlmaWNhdGU=" is "certificate".
-const KUBECTL: &str = r#"#!/bin/sh
-cd "${0%/*}" && echo "$*" >>asked
-case "$*" in
-  "auth whoami "*) echo '{"status": {"userInfo": {"username": "eve@example.org"}}}' ;;
-  "get configmaps "*) echo '{"items": [{"metadata": {"namespace": "berth"}, "data": {"client-ca.pem": "authority"}}]}' ;;
-  "create "*) cat >request ;;
-  "certificate approve "*) test ! -e forbidden || { echo "eve may not approve" >&2; exit 1; } ;;
-  "get certificatesigningrequest "*) cat answer ;;
-  "get services "*) echo '{"items": [{"metadata": {"name": "berth-0"}, "spec": {"clusterIP": "10.0.0.7"}}, {"metadata": {"name": "berth-x"}}]}' ;;
-esac
-"#;
 const SIGNED: &str = r#"{"status": {"certificate": "Y2VydGlmaWNhdGU="}}"#;
 const DENIED: &str =
     r#"{"status": {"conditions": [{"type": "Approved"}, {"type": "Failed", "message": "no"}]}}"#;
 
 fn login(folder: &Path, answer: &str) -> Output {
-    let kubectl = folder.join("kubectl");
-    fs::write(&kubectl, KUBECTL).expect("a program");
-    fs::set_permissions(&kubectl, fs::Permissions::from_mode(0o755)).expect("ours");
     fs::write(folder.join("answer"), answer).expect("a file");
-    let path = format!("{}:/usr/bin:/bin", folder.display());
     let mut command = berthctl(&["https://127.0.0.1:9"], &["login", "--for", "2h"]);
-    command.env("PATH", path).env("XDG_CONFIG_HOME", folder);
+    command.env("PATH", PATH).env("XDG_CONFIG_HOME", folder);
     command.output().expect("berthctl runs")
 }
 

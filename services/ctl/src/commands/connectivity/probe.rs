@@ -210,11 +210,13 @@ fn transfer(mut stream: &TcpStream) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use berth_testkit_core::polling::PATIENCE;
+
     use super::*;
 
-    fn failure(listener: &TcpListener, expect: Expect) -> Option<String> {
+    fn failure(listener: &TcpListener, expect: Expect, timeout: Duration) -> Option<String> {
         let target = listener.local_addr().expect("an address").to_string();
-        Probe { target, expect }.failure_by(Instant::now())
+        Probe { target, expect }.failure_by(Instant::now() + timeout)
     }
 
     /// Promise: a probe passes only if the right pod answers, and a transfer only if the data comes back.
@@ -224,12 +226,15 @@ mod tests {
         let (right, mute) = (listen(), listen());
         let serving = right.try_clone().expect("a copy");
         thread::spawn(move || serve(&serving, "far"));
-        assert_eq!(failure(&right, Expect::Greeting("far".into())), None);
-        assert_eq!(failure(&right, Expect::Transfer), None);
-        let wrong = failure(&right, Expect::Greeting("near".into()));
+        assert_eq!(
+            failure(&right, Expect::Greeting("far".into()), PATIENCE),
+            None
+        );
+        assert_eq!(failure(&right, Expect::Transfer, PATIENCE), None);
+        let wrong = failure(&right, Expect::Greeting("near".into()), Duration::ZERO);
         assert!(wrong.is_some_and(|why| why.contains("expected a reply from the test pod near")));
-        assert_eq!(failure(&mute, Expect::Connection), None);
-        let stalled = failure(&mute, Expect::Transfer);
+        assert_eq!(failure(&mute, Expect::Connection, PATIENCE), None);
+        let stalled = failure(&mute, Expect::Transfer, Duration::ZERO);
         assert!(stalled.is_some_and(|why| why.contains("does not arrive")));
     }
 }

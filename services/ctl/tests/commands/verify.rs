@@ -1,10 +1,10 @@
 //! `berthctl cloud verify` as a process. The simulator's own tests cover each behaviour.
 
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use berth_cloud_sim::http::Server;
 use berth_cloud_sim::{Setup, Simulator};
+use berth_testkit_core::polling::wait_for;
 
 use crate::simulated;
 
@@ -71,9 +71,9 @@ fn it_cleans_up_after_ctrl_c() {
                 .unwrap()
                 .success()
     };
-    while !cloud.with(send) && child.try_wait().unwrap().is_none() {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    wait_for("the first ENI", || {
+        cloud.with(send) || child.try_wait().unwrap().is_some()
+    });
     let output = child.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     assert!(

@@ -1,13 +1,8 @@
 //! Promise: an account can be looked at before Berth uses it, with nothing but credentials.
 
-#[path = "cloud/simulated.rs"]
-mod simulated;
-#[path = "cloud/verify.rs"]
-mod verify;
-
 use std::process::{Command, Output};
 
-use simulated::cloud;
+use crate::simulated::{self, cloud};
 
 fn preflight(endpoint: &str, secret: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_berthctl"));

@@ -1,14 +1,12 @@
 //! Runs whole scenarios against a fake that is honest, and against fakes that are wrong in one way each: a load test that
 //! cannot see a fault proves nothing.
 
-mod fake;
-
 use berth_loadtest::fill::{Fill, Filled, fill};
 use berth_loadtest::report::{Correctness, Report};
 use berth_loadtest::scenario::Scenario;
 use berth_loadtest::{Cluster, Plan, System, Watched, run};
 
-use fake::{Fake, Fault};
+use crate::fake::{Fake, Fault};
 
 fn load(fault: Fault, scenario: Scenario) -> Report {
     let fake = Fake::start(fault);
@@ -23,12 +21,13 @@ fn load(fault: Fault, scenario: Scenario) -> Report {
     run(&plan, |_| {}).expect("it runs")
 }
 
-fn allocate() -> Scenario {
+/// The open loop makes about 300 calls however slow the machine is, so it meets each fault of the fake.
+fn allocate(in_flight: &[u32]) -> Scenario {
     let Ok(Scenario::Allocate(mut story)) = Scenario::load("allocate") else {
         panic!("built in");
     };
     (story.nodes, story.warm_up_seconds, story.seconds) = (4, 0, 1);
-    story.in_flight = vec![1, 8];
+    story.in_flight = in_flight.to_vec();
     story.open_loop_per_second = vec![300];
     Scenario::Allocate(story)
 }
@@ -53,7 +52,7 @@ fn correctness(report: &Report) -> &Correctness {
 /// Promise: an honest system is found correct, with every round measured and its cost known.
 #[test]
 fn an_honest_system_is_correct() {
-    let report = load(Fault::None, allocate());
+    let report = load(Fault::None, allocate(&[1, 8]));
     assert!(report.holds(), "{}", report.table());
     assert_eq!(report.rounds.len(), 3);
     assert!(
@@ -99,7 +98,7 @@ fn an_honest_churn_is_correct() {
 /// Promise (negative control): an address given twice is found.
 #[test]
 fn duplicates_are_found() {
-    let report = load(Fault::Twice, allocate());
+    let report = load(Fault::Twice, allocate(&[]));
     assert!(!report.holds());
     assert!(correctness(&report).counts.duplicates > 0);
     assert!(report.table().contains("WRONG"));
@@ -108,7 +107,7 @@ fn duplicates_are_found() {
 /// Promise (negative control): an answered ADD that the system does not have is found.
 #[test]
 fn losses_are_found() {
-    let report = load(Fault::Forgets, allocate());
+    let report = load(Fault::Forgets, allocate(&[]));
     let audit = &correctness(&report).audit;
     assert!(!report.holds() && audit.lost > 0, "{audit:?}");
 }

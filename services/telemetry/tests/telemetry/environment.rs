@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 
 use berth_telemetry::{Options, init};
@@ -19,10 +18,6 @@ use tonic::codec::CompressionEncoding;
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
-
-/// Set for the program that is started again.
-const CHILD: &str = "TELEMETRY_TEST_CHILD";
-const NAME: &str = "the_variables_are_obeyed";
 
 /// Attributes of the resource, and the caller's key, of each request.
 #[derive(Clone, Default)]
@@ -90,20 +85,13 @@ fn child() {
 
 /// What a program that runs with these variables says on stderr.
 fn run(variables: &[(&str, &str)]) -> String {
-    let program = std::env::current_exe().expect("this test");
-    let mut command = Command::new(program);
-    command.args(["--exact", NAME, "--nocapture"]).env_clear();
-    command.env(CHILD, "1").envs(variables.iter().copied());
-    let ended = command.output().expect("it runs");
-    let said = String::from_utf8_lossy(&ended.stderr).into_owned();
-    assert!(ended.status.success(), "{said}");
-    said
+    crate::run_as_child("environment::the_variables_are_obeyed", variables)
 }
 
 /// Promise: the SDKs' variables say where traces go, over TLS too, with which headers and names, and whether they go at all.
 #[test]
 fn the_variables_are_obeyed() {
-    if std::env::var_os(CHILD).is_some() {
+    if crate::is_child() {
         return child();
     }
     let folder = tempfile::tempdir().expect("a folder");

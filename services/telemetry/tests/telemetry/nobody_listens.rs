@@ -5,6 +5,10 @@ use tracing::level_filters::LevelFilter;
 
 #[test]
 fn nothing_is_made() {
+    if !crate::is_child() {
+        crate::run_as_child("nobody_listens::nothing_is_made", &[]);
+        return;
+    }
     let mut options = Options::new("berth-test");
     options.filter = Some("info".into());
     let _guard = init(options).expect("started");

@@ -1,11 +1,12 @@
 //! Promise: what is typed is what is asked, and the exit status says what became of it.
 
-#[path = "commands/login.rs"]
 mod login;
-#[path = "commands/manners.rs"]
 mod manners;
-#[path = "commands/stand_in.rs"]
+mod preflight;
+#[path = "../cloud/simulated.rs"]
+mod simulated;
 mod stand_in;
+mod verify;
 
 use std::io::Write;
 use std::process::{Command, Output, Stdio};

@@ -5,6 +5,10 @@ use berth_telemetry::{Error, Options, init};
 /// Promise: a bad filter and a bad endpoint are refused with what was given; a second start is refused.
 #[test]
 fn bad_options_are_named() {
+    if !crate::is_child() {
+        crate::run_as_child("refusals::bad_options_are_named", &[]);
+        return;
+    }
     let mut options = Options::new("berth-test");
     options.filter = Some("berthd=loud".into());
     let error = init(options.clone()).unwrap_err();

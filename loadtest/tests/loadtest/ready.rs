@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use berth_loadtest::Cluster;
 use berth_loadtest::ready::ready;
+use berth_testkit_core::polling::PATIENCE;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
@@ -58,11 +59,7 @@ fn serving_is_ready() {
     change
         .blocking_send(ServingStatus::Serving)
         .expect("it listens");
-    let error = ready(
-        &Cluster::at([format!("http://{address}")]),
-        Duration::from_secs(20),
-    )
-    .unwrap_err();
+    let error = ready(&Cluster::at([format!("http://{address}")]), PATIENCE).unwrap_err();
     // Past health: the stand-in has no vSwitches to be counted.
     assert!(error.to_string().contains("list vSwitches"), "{error}");
 }

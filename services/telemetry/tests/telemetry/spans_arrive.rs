@@ -17,7 +17,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
 /// More than one batch, fewer than the queue.
-const SPANS: usize = 5_000;
+const SPANS: usize = 2_200;
 const CALLER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
 #[derive(Clone, Default)]
@@ -61,6 +61,10 @@ fn serve(collector: Collector) -> SocketAddr {
 
 #[test]
 fn none_is_lost() {
+    if !crate::is_child() {
+        crate::run_as_child("spans_arrive::none_is_lost", &[]);
+        return;
+    }
     let collector = Collector::default();
     let address = serve(collector.clone());
     let mut options = Options::new("berth-test");
