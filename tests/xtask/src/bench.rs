@@ -3,9 +3,9 @@
 
 mod apply;
 mod berth;
-mod budget;
 mod catch_up;
-mod cold;
+mod churn;
+mod drills;
 mod etcd;
 mod failover;
 mod figures;
@@ -13,29 +13,23 @@ mod history;
 mod idle;
 mod load;
 mod machine;
-mod memory;
-mod moves;
 mod network;
-mod outside;
-mod page;
-mod paths;
-mod policy;
+mod plugins;
 mod progress;
+mod reports;
 mod restart;
-mod sections;
 mod servers;
-mod services;
 mod settings;
-mod steps;
 mod storm;
+mod systems;
 mod tls;
 mod training;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
-use serde_json::{Value, json};
+use berth_testkit_core::measurement::Section;
+use clap::{Args, ValueEnum};
 
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -47,7 +41,7 @@ use settings::{Part, Settings};
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Nearly everything, but so short that it shows little more than that it works: under five minutes, and berthd gets no profile
+    /// Nearly everything, but so short that it shows little more than that it works: under five minutes
     #[arg(long)]
     quick: bool,
     /// Only these parts
@@ -74,6 +68,9 @@ pub struct Arguments {
     /// Measures the programs in this folder, instead of building them: those that people got from elsewhere
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
+    /// Optimises berthd by a profile, as `dist --profile-guided` does; this builds it twice more
+    #[arg(long, conflicts_with = "programs")]
+    profile_guided: bool,
     /// Leaves etcd out, for a machine without a network
     #[arg(long)]
     without_etcd: bool,
@@ -91,32 +88,6 @@ pub struct Arguments {
     results: Option<PathBuf>,
 }
 
-#[derive(Debug, Default)]
-struct Reports {
-    one_replica: Vec<Value>,
-    three_replicas: Vec<Value>,
-    etcd: Vec<Value>,
-    idle: Option<Value>,
-    churn: Vec<Value>,
-    plugins: Option<Value>,
-    /// As its package says.
-    host_local: Option<String>,
-    apply: Option<Value>,
-    restart: Option<Value>,
-    failover: Option<Value>,
-    catch_up: Option<Value>,
-    storm: Option<Value>,
-    moves: Option<Value>,
-    cold: Option<Value>,
-    paths: Option<Value>,
-    policy: Option<Value>,
-    services: Option<Value>,
-    memory: Option<Value>,
-    outside: Option<Value>,
-    history: Option<Value>,
-    network: Option<Value>,
-}
-
 struct Bench<'a> {
     settings: &'a Settings,
     programs: &'a berth::Programs,
@@ -127,8 +98,6 @@ struct Bench<'a> {
     progress: &'a Progress,
     interrupt: &'a Interrupt,
 }
-
-const PAGE_TITLE: &str = "What was measured";
 
 /// Measures everything; whether every address was right.
 pub fn run(arguments: Arguments) -> Result<bool> {
@@ -144,7 +113,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         Some(folder) => berth::programs(folder)?,
         None => {
             let mut programs = berth::build(settings.has(Part::Apply), &interrupt)?;
-            if !arguments.quick {
+            if arguments.profile_guided {
                 programs.berthd = training::server(&programs, &interrupt)?;
             }
             programs
@@ -174,244 +143,59 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         progress: &progress,
         interrupt: &interrupt,
     };
-    let reports = bench.measure();
+    let sections = bench.measure();
     progress.end();
-    tell(&arguments, &settings, &folder, &machine, &reports?)
+    let json = arguments.json.unwrap_or(folder.join("report.json"));
+    figures::publish(&machine, &sections?, &json, arguments.results.as_deref())
 }
 
-/// Builds the server as it ships: optimised by a profile.
+/// Builds the server and optimises it by a profile.
 pub fn trained_server(interrupt: &Interrupt) -> Result<PathBuf> {
     training::server(&berth::build(false, interrupt)?, interrupt)
 }
 
-// === impl Bench ===
-
 impl Bench<'_> {
-    fn measure(&self) -> Result<Reports> {
-        let mut reports = Reports::default();
-        for part in &self.settings.parts {
-            match part {
-                Part::Systems => self.systems(&mut reports)?,
-                Part::Churn => self.churn(&mut reports)?,
-                Part::Plugins => self.plugins(&mut reports)?,
-                Part::Apply => self.apply(&mut reports)?,
-                Part::Restart => self.restart(&mut reports)?,
-                Part::Failover => self.failover(&mut reports)?,
-                Part::CatchUp => self.catch_up(&mut reports)?,
-                Part::Storm => self.storm(&mut reports)?,
-                Part::Cold => reports.cold = Some(self.drill("cold", cold::SECONDS)?),
-                Part::Paths => reports.paths = Some(self.drill("paths", paths::SECONDS)?),
-                Part::Policy => reports.policy = Some(self.drill("policy", policy::SECONDS)?),
-                Part::Services => {
-                    reports.services = Some(self.drill("services", services::SECONDS)?)
-                }
-                Part::Memory => reports.memory = Some(self.drill("memory", memory::SECONDS)?),
-                Part::Outside => reports.outside = Some(self.drill("outside", outside::SECONDS)?),
-                Part::History => self.history(&mut reports)?,
-                Part::Network => self.network(&mut reports)?,
-                Part::Moves => self.moves(&mut reports)?,
-            }
+    fn measure(&self) -> Result<Vec<Section>> {
+        let mut sections = Vec::new();
+        for &part in &self.settings.parts {
+            let flag = part.to_possible_value().unwrap_or_default();
+            let name = flag.get_name();
+            let seconds = self.settings.part_seconds(part);
+            sections.extend(
+                self.progress
+                    .piece(name, seconds, || self.part(part, name))?,
+            );
         }
-        Ok(reports)
+        Ok(sections)
     }
 
-    fn systems(&self, reports: &mut Reports) -> Result<()> {
-        let idle = self
-            .progress
-            .piece("berth, 3 idle replicas", idle::SECONDS, || {
-                idle::measure(self)
-            });
-        reports.idle = Some(idle?);
-        let tls = self
-            .settings
+    fn part(&self, part: Part, name: &str) -> Result<Vec<Section>> {
+        Ok(match part {
+            Part::Systems => [vec![idle::measure(self)?], systems::measure(self)?].concat(),
+            Part::Churn => vec![churn::measure(self)?],
+            Part::Plugins => vec![plugins::measure(self)?],
+            Part::Apply => vec![apply::measure(self)?],
+            Part::Restart => vec![restart::measure(self)?],
+            Part::Failover => vec![failover::measure(self)?],
+            Part::CatchUp => vec![catch_up::measure(self)?],
+            Part::Storm => vec![storm::measure(self)?],
+            Part::History => vec![history::measure(self)?],
+            Part::Network => network::measure(self)?,
+            Part::Moves => drills::moves(self)?,
+            Part::Cold
+            | Part::Paths
+            | Part::Policy
+            | Part::Services
+            | Part::Memory
+            | Part::Outside => drills::run(self, &[name])?,
+        })
+    }
+
+    /// A new one, unless the run is without TLS.
+    fn authority(&self) -> Result<Option<tls::Authority>> {
+        self.settings
             .tls
             .then(|| tls::Authority::new(self.folder))
-            .transpose()?;
-        (1..=self.settings.rounds).try_for_each(|round| self.round(round, tls.as_ref(), reports))
+            .transpose()
     }
-
-    fn round(&self, round: u32, tls: Option<&tls::Authority>, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.turn_seconds();
-        let name = |what: &str| format!("{what}, round {round} of {}", self.settings.rounds);
-        for (replicas, reports) in [
-            (1, &mut reports.one_replica),
-            (3, &mut reports.three_replicas),
-        ] {
-            let name = name(&format!("berth, {replicas} replica(s)"));
-            let start = || berth::start(self.programs, replicas, self.data, tls);
-            let turn = || self.load.allocate(start()?, tls, &[]);
-            reports.push(self.progress.piece(&name, seconds, turn)?);
-        }
-        if let Some(etcd) = self.etcd {
-            let turn = || {
-                self.load
-                    .allocate(etcd.start(self.data, tls)?, tls, &["--etcd"])
-            };
-            let name = name("etcd, 3 members");
-            reports
-                .etcd
-                .push(self.progress.piece(&name, seconds, turn)?);
-        }
-        Ok(())
-    }
-
-    fn churn(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.churn_turn_seconds();
-        for replicas in [1, 3] {
-            let turn = || {
-                self.load
-                    .churn(berth::start(self.programs, replicas, self.data, None)?)
-            };
-            let name = format!("churn, {replicas} replica(s)");
-            reports
-                .churn
-                .push(self.progress.piece(&name, seconds, turn)?);
-        }
-        Ok(())
-    }
-
-    fn plugins(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.plugins_seconds();
-        let turn = || {
-            let servers = berth::start(self.programs, 1, self.data, None)?;
-            self.load.plugins(servers, self.data)
-        };
-        let name = "berth-cni and host-local as processes";
-        reports.plugins = Some(self.progress.piece(name, seconds, turn)?);
-        let package = ["-W", "-f", "${Version}", "containernetworking-plugins"];
-        reports.host_local = Some(machine::said("dpkg-query", &package));
-        Ok(())
-    }
-
-    fn apply(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.apply_seconds();
-        let live = self.settings.live;
-        let turn = || apply::measure(self.programs, live, self.folder, self.interrupt);
-        let name = format!("the ledger alone, {live} live allocations");
-        reports.apply = Some(self.progress.piece(&name, seconds, turn)?);
-        Ok(())
-    }
-
-    fn restart(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.restart_seconds();
-        let live = self.settings.live;
-        let turn = || restart::measure(self);
-        let name = format!("restart with {live} live allocations");
-        reports.restart = Some(self.progress.piece(&name, seconds, turn)?);
-        Ok(())
-    }
-
-    fn failover(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.failover_seconds();
-        let times = self.settings.failovers;
-        let turn = || failover::measure(self);
-        let name = format!("the leader killed {times} times, and asked to hand over as often");
-        reports.failover = Some(self.progress.piece(&name, seconds, turn)?);
-        Ok(())
-    }
-
-    fn catch_up(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.catch_up_seconds();
-        let live = self.settings.live;
-        let turn = || catch_up::measure(self);
-        let name = format!("snapshots and a new member with {live} live allocations");
-        reports.catch_up = Some(self.progress.piece(&name, seconds, turn)?);
-        Ok(())
-    }
-
-    fn history(&self, reports: &mut Reports) -> Result<()> {
-        let (seconds, turn) = (history::seconds(self.settings), || history::measure(self));
-        reports.history = Some(self.progress.piece("a week of history", seconds, turn)?);
-        Ok(())
-    }
-
-    fn drill(&self, name: &str, seconds: u32) -> Result<Value> {
-        self.progress
-            .piece(name, seconds, || moves::drilled(self, &[name]))
-    }
-
-    fn network(&self, reports: &mut Reports) -> Result<()> {
-        let (seconds, turn) = (network::seconds(self.settings), || network::measure(self));
-        reports.network = Some(
-            self.progress
-                .piece("the stream to the nodes", seconds, turn)?,
-        );
-        Ok(())
-    }
-
-    fn storm(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.storm_seconds();
-        let turn = || storm::measure(self);
-        let name = "a storm: ten of fifty nodes die at once";
-        reports.storm = Some(self.progress.piece(name, seconds, turn)?);
-        Ok(())
-    }
-
-    fn moves(&self, reports: &mut Reports) -> Result<()> {
-        let seconds = self.settings.moves_seconds();
-        let turn = || moves::measure(self);
-        let name = "a static pod goes to another node, in every way";
-        reports.moves = Some(self.progress.piece(name, seconds, turn)?);
-        Ok(())
-    }
-}
-
-fn tell(
-    arguments: &Arguments,
-    settings: &Settings,
-    folder: &Path,
-    machine: &Machine,
-    reports: &Reports,
-) -> Result<bool> {
-    let page = sections::page(reports, settings, machine);
-    println!("{}", page.text());
-    if let Some(path) = &arguments.results {
-        write(path, &page.markdown(PAGE_TITLE))?;
-        println!("The page: {}", path.display());
-    }
-    let path = arguments.json.clone().unwrap_or(folder.join("report.json"));
-    let document = json!({
-        "machine": machine.document(),
-        "quick": arguments.quick,
-        "tls": settings.tls,
-        "durable": { "berth": berth::DURABLE, "etcd": etcd::DURABLE },
-        "figures": figures::document(&figures::figures(reports)),
-        "one_replica": reports.one_replica,
-        "three_replicas": reports.three_replicas,
-        "etcd": reports.etcd,
-        "idle": reports.idle,
-        "churn": reports.churn,
-        "plugins": reports.plugins,
-        "apply": reports.apply,
-        "restart": reports.restart,
-        "failover": reports.failover,
-        "catch_up": reports.catch_up,
-        "storm": reports.storm,
-        "moves": reports.moves,
-        "cold": reports.cold,
-        "paths": reports.paths,
-        "policy": reports.policy,
-        "services": reports.services,
-        "memory": reports.memory,
-        "outside": reports.outside,
-        "history": reports.history,
-        "network": reports.network,
-    });
-    write(&path, &format!("{document:#}\n"))?;
-    println!("Everything that was measured: {}", path.display());
-    let correct = figures::all_correct(reports);
-    println!(
-        "{}",
-        if correct {
-            "Every address was right."
-        } else {
-            "WRONG: see above."
-        }
-    );
-    Ok(correct)
-}
-
-fn write(path: &Path, text: &str) -> Result<()> {
-    std::fs::write(path, text)
-        .map_err(|error| Error::system(format!("cannot write {}", path.display()), &error))
 }

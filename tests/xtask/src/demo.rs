@@ -14,12 +14,13 @@ mod story;
 mod workers;
 
 use std::io::IsTerminal;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use berth_testkit_core::polling::{PATIENCE, wait_within};
 use clap::{Args, Subcommand};
 
 use crate::build;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 
 #[derive(Debug, Args)]
@@ -88,12 +89,15 @@ fn in_cloud(release: bool, interrupt: &Interrupt) -> Result<bool> {
     let programs = build::programs(release, interrupt)?;
     let status = crate::drill::command(&programs.berthd, &["cloud-demo"])?.status();
     Ok(status
-        .map_err(|error| crate::error::Error::system("cannot run cargo", &error))?
+        .map_err(|error| Error::system("cannot run cargo", &error))?
         .success())
 }
 
-/// How long anything that should take a second may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Waits for a check that starts `berthctl`. The kit spaces such checks out, which leaves the processor to the servers.
+fn poll<T>(what: &str, interrupt: &Interrupt, mut check: impl FnMut() -> Option<T>) -> Result<T> {
+    wait_within(PATIENCE, || interrupt.check().map(|()| check()).transpose())
+        .map_err(|_| Error::new(format!("timed out waiting for {what}")))?
+}
 
 fn is_watched() -> bool {
     std::io::stderr().is_terminal()

@@ -17,7 +17,6 @@ mod cloud_sim;
 mod demo;
 mod dist;
 mod outage;
-mod ports;
 mod sim;
 mod soak;
 mod test;

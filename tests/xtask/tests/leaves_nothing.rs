@@ -6,13 +6,13 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use berth_testkit_core::polling::wait_for;
 use rustix::process::{Pid, Signal};
 
-/// The build that the demo may have to do first is in it.
-const PATIENCE: Duration = Duration::from_secs(900);
-const END_WITHIN: Duration = Duration::from_secs(30);
+/// The demo may have to build the programs first.
+const BUILT_WITHIN: Duration = Duration::from_secs(900);
 
 /// The demo under way, in a directory of its own.
 struct Demo {
@@ -47,12 +47,9 @@ impl Demo {
                 drop(sender.send(line));
             }
         });
-        let begun = Instant::now();
-        while begun.elapsed() < PATIENCE {
-            match lines.recv_timeout(PATIENCE) {
-                Ok(line) if line.contains(words) => return demo,
-                Ok(_) => {}
-                Err(_) => break,
+        while let Ok(line) = lines.recv_timeout(BUILT_WITHIN) {
+            if line.contains(words) {
+                return demo;
             }
         }
         panic!("the demo never said {words:?}")
@@ -66,9 +63,9 @@ impl Demo {
 
     /// Waits for its end; the exit code.
     fn end(&mut self) -> Option<i32> {
-        eventually("the end of the demo", || {
+        wait_for("the end of the demo", || {
             self.child.try_wait().expect("our child")
-        })?
+        })
         .code()
     }
 }
@@ -102,17 +99,6 @@ fn processes_in(folder: &Path) -> Vec<Pid> {
     inside.filter_map(Pid::from_raw).collect()
 }
 
-fn eventually<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = condition() {
-            return Some(found);
-        }
-        assert!(begun.elapsed() < END_WITHIN, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn left_in(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder)
         .expect("it is there")
@@ -121,8 +107,7 @@ fn left_in(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-fn interrupted_leaves_nothing(name: &str, words: &str, signal: Signal) {
-    let mut demo = Demo::until(name, words);
+fn interrupted_leaves_nothing(mut demo: Demo, signal: Signal) {
     assert!(
         processes_in(&demo.folder).len() > 3,
         "three replicas and the demo itself run"
@@ -133,16 +118,27 @@ fn interrupted_leaves_nothing(name: &str, words: &str, signal: Signal) {
     assert_eq!(left_in(&demo.folder), Vec::<PathBuf>::new());
 }
 
-/// Promise: Ctrl-C while pods come and go leaves nothing.
+/// Promise: Ctrl-C while pods come and go leaves nothing. The servers start although xtask's file is gone, as after a build beside the demo.
 #[test]
 fn an_interrupt_leaves_nothing() {
-    interrupted_leaves_nothing("early", "three replicas run", Signal::INT);
+    let folder = fresh_folder("early");
+    let program = folder.join("xtask");
+    // If this process wrote the copy, another test's child could inherit the handle, and the copy could not run.
+    let copied = Command::new("cp")
+        .arg(env!("CARGO_BIN_EXE_xtask"))
+        .arg(&program)
+        .status();
+    assert!(copied.expect("cp runs").success());
+    let demo = Demo::of(&program, folder, "three replicas run", || {
+        fs::remove_file(&program).expect("it is there");
+    });
+    interrupted_leaves_nothing(demo, Signal::INT);
 }
 
 /// Promise: Ctrl-C while there is no leader, and calls hang, leaves nothing; a `kill` is taken the same way.
 #[test]
 fn an_interrupt_without_a_leader_leaves_nothing() {
-    interrupted_leaves_nothing("headless", "kill -9 of", Signal::TERM);
+    interrupted_leaves_nothing(Demo::until("headless", "kill -9 of"), Signal::TERM);
 }
 
 /// Promise: even `kill -9` of the demo leaves no server behind (its directory it cannot remove).
@@ -151,22 +147,9 @@ fn a_killed_demo_leaves_no_server() {
     let mut demo = Demo::until("killed", "three replicas run");
     demo.signal(Signal::KILL);
     assert_eq!(demo.end(), None);
-    eventually("the end of the servers", || {
-        processes_in(&demo.folder).is_empty().then_some(())
+    wait_for("the end of the servers", || {
+        processes_in(&demo.folder).is_empty()
     });
-}
-
-/// Promise: servers start although cargo has put another program into xtask's file meanwhile, as a build beside the demo does.
-#[test]
-fn a_replaced_program_starts_its_servers() {
-    let folder = fresh_folder("replaced");
-    let program = folder.join("xtask");
-    fs::copy(env!("CARGO_BIN_EXE_xtask"), &program).expect("a copy");
-    let mut demo = Demo::of(&program, folder, "three replicas run", || {
-        fs::remove_file(&program).expect("it is there");
-    });
-    demo.signal(Signal::INT);
-    assert_eq!(demo.end(), Some(130));
 }
 
 /// Promise (negative control): a process and a file that are left behind are seen.
@@ -179,13 +162,10 @@ fn what_is_left_is_seen() {
         .current_dir(&folder)
         .spawn()
         .expect("sleep starts");
-    let seen = eventually("sleep to be seen", || {
+    let seen = wait_for("sleep to be seen", || {
         processes_in(&folder).first().copied()
     });
-    assert_eq!(
-        seen.map(|id| id.as_raw_nonzero().get().unsigned_abs()),
-        Some(left.id())
-    );
+    assert_eq!(seen.as_raw_nonzero().get().unsigned_abs(), left.id());
     assert_eq!(left_in(&folder).len(), 1);
     left.kill().expect("ours");
     left.wait().expect("ours");

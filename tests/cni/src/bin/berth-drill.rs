@@ -1,17 +1,16 @@
 //! What `cargo xtask outage` and the bench run: drills with real processes in network namespaces.
 
-use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use berth_cni_tests::moves::{Moved, Way, moved};
+use berth_cni_tests::moves::Way;
 use berth_cni_tests::outage::drill;
 use berth_cni_tests::paths::{World, demo, speed};
 use berth_cni_tests::virtual_machine;
+use berth_testkit_core::measurement::Section;
 use clap::{Parser, Subcommand, ValueEnum};
 use serde::Serialize;
-use serde_json::json;
 
 /// Real servers, agents and plugins on one link, and a host outside that asks pods all the time. Needs root.
 #[derive(Debug, Parser)]
@@ -75,32 +74,25 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let json = arguments.json.as_deref();
     let holds = match arguments.drill {
-        Drill::Paths => report(json, Some(speed::measure())),
-        Drill::FullNode => report(json, Some(speed::full_node::measure())),
-        Drill::Overlay => report(json, speed::overlay::measure()),
-        Drill::Policy => report(json, speed::policy::measure()),
-        Drill::PodStart { runs } => {
-            let took_ms = speed::policy::measure_pod_start(runs);
-            for [with, without] in &took_ms {
-                eprintln!("  {with:.1} ms / {without:.1} ms = {:.2}", with / without);
-            }
-            write(json, &json!({ "pod_start_ms": took_ms }));
-            true
-        }
-        Drill::Memory => {
-            let stages = speed::memory::measure(|stage| eprintln!("  {stage:.0?}"));
-            let missing = json!({ "missing": "this kernel has no VXLAN" });
-            write(
-                json,
-                &stages.map_or(missing, |stages| json!({ "stages": stages })),
-            );
-            true
-        }
-        Drill::Services => report(json, Some(speed::services::measure())),
-        Drill::Outside { moves } => report(json, speed::outside::measure(moves.into())),
-        Drill::Cold => report(json, Some(speed::cold::measure())),
+        Drill::Paths => report(
+            json,
+            &[
+                speed::measure(),
+                speed::overlay::measure(),
+                speed::fast_path::measure(),
+                speed::full_node::measure(),
+            ],
+        ),
+        Drill::FullNode => report(json, &[speed::full_node::measure()]),
+        Drill::Overlay => report(json, &[speed::overlay::measure()]),
+        Drill::Policy => report(json, &[speed::policy::measure()]),
+        Drill::PodStart { runs } => report(json, &[speed::policy::measure_pod_start(runs)]),
+        Drill::Memory => report(json, &[speed::memory::measure()]),
+        Drill::Services => report(json, &[speed::services::measure()]),
+        Drill::Outside { moves } => report(json, &[speed::outside::measure(moves.into())]),
+        Drill::Cold => report(json, &[speed::cold::measure()]),
+        Drill::Moves { times, way } => report(json, &[speed::moves::measure(&way, times)]),
         Drill::CloudDemo => cloud_demo(),
-        Drill::Moves { times, way } => moves(&way, times, json),
         Drill::Outage { seconds } => outage(Duration::from_secs(seconds), json),
     };
     if holds {
@@ -110,17 +102,13 @@ fn main() -> ExitCode {
     }
 }
 
-/// Always true: the benchmark judges the figures. There are none if the kernel has no VXLAN.
-fn report(json: Option<&Path>, figures: Option<impl Serialize + Debug>) -> bool {
-    if let Some(figures) = figures {
-        eprintln!("  {figures:.2?}");
-        write(json, &figures);
-    } else {
-        let reason = "this kernel has no VXLAN";
-        eprintln!("  Not measured: {reason}.");
-        write(json, &json!({ "missing": reason }));
+/// Returns whether there was no fault.
+fn report(json: Option<&Path>, sections: &[Section]) -> bool {
+    write(json, &sections);
+    for section in sections {
+        print!("{section}");
     }
-    true
+    sections.iter().all(|section| section.faults.is_empty())
 }
 
 fn cloud_demo() -> bool {
@@ -135,25 +123,6 @@ fn cloud_demo() -> bool {
     println!("Starting a simulated VPC with three nodes, and a server outside.");
     demo::show(&World::in_vpc(&demo::POOLS));
     true
-}
-
-fn moves(ways: &[Way], times: u32, json: Option<&Path>) -> bool {
-    let mut all = Vec::new();
-    for way in ways {
-        for time in 1..=times {
-            let one = moved(*way);
-            let split = one.split;
-            eprintln!(
-                "  {way:?}, {time} of {times}: {:.0} ms, {:.0} of them after the proof",
-                split.outage_ms,
-                split.outage_ms - split.proof_ms
-            );
-            all.push(one);
-        }
-    }
-    let holds = all.iter().all(Moved::holds);
-    write(json, &json!({ "moves": all }));
-    holds
 }
 
 fn outage(lost_for: Duration, json: Option<&Path>) -> bool {

@@ -4,6 +4,7 @@ pub mod cold;
 pub mod fast_path;
 pub mod full_node;
 pub mod memory;
+pub mod moves;
 pub mod outside;
 pub mod overlay;
 pub mod policy;
@@ -15,8 +16,9 @@ use std::time::{Duration, Instant};
 
 use berth_cloud::eni::EniKind;
 use berth_cloud_sim::links::OUTSIDE_IPV4;
+use berth_testkit_core::measurement::Target::{AtLeast, AtMost};
+use berth_testkit_core::measurement::{Row, Section, median};
 use rustix::time::{ClockId, clock_gettime};
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::World;
@@ -24,29 +26,15 @@ use super::node::{Node, Running, given, succeeded};
 use super::packets::{PORT, connect};
 use crate::admin::until;
 use crate::chain::Pod;
-use fast_path::FastPathSpeed;
 
 /// One ENI's worth. They stay while packets are measured.
 const PODS: usize = 30;
 const ROUNDS: usize = 101;
 const ROUND: Duration = Duration::from_millis(30);
-
-/// What the benchmark measured; each figure is the median of its rounds.
-#[derive(Debug, Serialize)]
-pub struct Speed {
-    /// The whole process: berth-cni, ptp, bridge.
-    pub add_ms: [f64; 3],
-    /// One TCP connection to a host outside: berth-cni, ptp.
-    pub gigabits_per_s: [f64; 2],
-    /// One byte there and back: berth-cni, ptp.
-    pub round_trip_us: [f64; 2],
-    /// None = the kernel has no VXLAN.
-    pub overlay: Option<overlay::OverlaySpeed>,
-    /// Between two nodes.
-    pub fast_path: FastPathSpeed,
-    /// With 210 pods and with one.
-    pub full_node: full_node::FullNodeSpeed,
-}
+const NO_VXLAN: &str = "this kernel has no VXLAN";
+const BERTH: &str = "berth-cni";
+/// The packet rate of a pod on a shared ENI, to that of ptp's.
+const RATE_KEPT: f64 = 0.95;
 
 /// One exchange.
 #[derive(Clone, Copy)]
@@ -56,7 +44,7 @@ struct Took {
 }
 
 /// IPv4 only: with IPv6 the other plugins wait a second for duplicate address detection.
-pub fn measure() -> Speed {
+pub fn measure() -> Section {
     let world = World::in_vpc(&[
         &format!("--mode shared --min-idle {PODS}"),
         "--mode shared",
@@ -81,7 +69,7 @@ pub fn measure() -> Speed {
     let routable = routable(&world, 1, &configs[1]);
     let mut away = configs.clone();
     away[1]["ipam"]["rangeStart"] = json!("10.3.0.100");
-    let add_ms = medians(PODS, |at| {
+    let add_ms: [f64; 3] = medians(PODS, |at| {
         timed_add(&world.nodes[at], &away[at], &mut pods[at])
     });
     world
@@ -90,16 +78,25 @@ pub fn measure() -> Speed {
         .for_each(|node| node.serve(([172, 16, 0, 1], 80).into(), OUTSIDE_IPV4.into(), false));
     let mut ends = [&pods[0][PODS - 1], &routable]
         .map(|pod| connect(pod, &world.outside, (OUTSIDE_IPV4, PORT)));
-    Speed {
-        add_ms,
-        round_trip_us: medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1)),
-        gigabits_per_s: medians(ROUNDS, |at| {
-            exchanges_per_s(&mut ends[at], 60_000) * 2.0 * 60_000.0 * 8.0 / 1e9
-        }),
-        overlay: overlay::measure(),
-        fast_path: fast_path::measure(),
-        full_node: full_node::measure(),
-    }
+    let round_trip_us: [f64; 2] = medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1));
+    let gigabits_per_s: [f64; 2] = medians(ROUNDS, |at| {
+        exchanges_per_s(&mut ends[at], 60_000) * 2.0 * 60_000.0 * 8.0 / 1e9
+    });
+    let cases = [BERTH, "ptp", "bridge"];
+    let rows = [
+        Row::new("ADD, whole process", "ms", cases, add_ms)
+            .ratio(BERTH, "ptp", AtMost(1.0))
+            .ratio(BERTH, "bridge", AtMost(1.0)),
+        Row::new("TCP to a host outside", "Gbit/s", cases, gigabits_per_s).ratio(
+            BERTH,
+            "ptp",
+            AtLeast(RATE_KEPT),
+        ),
+        Row::new("round trip", "µs", cases, round_trip_us).ratio("ptp", BERTH, AtLeast(RATE_KEPT)),
+    ];
+    Section::new("The main plugin, on a shared ENI", rows).note(
+        "Medians of alternating rounds over IPv4, with 30 pods on each node of the simulated VPC.",
+    )
 }
 
 /// A pod of ptp's whose address is on its node's primary ENI, so that its packets take the same way through the VPC.
@@ -161,6 +158,25 @@ fn exchanges_per_s((client, server): &mut (TcpStream, TcpStream), bytes: usize) 
     count / begun.elapsed().as_secs_f64()
 }
 
+/// Medians of alternating rounds: the processor time of both ends and the network between them, and the time by the clock.
+fn exchange_rows<const N: usize>(
+    name: &str,
+    cases: [&str; N],
+    ends: &mut [(TcpStream, TcpStream); N],
+    bytes: usize,
+) -> [Row; 2] {
+    let rounds =
+        Vec::from_iter((0..ROUNDS).map(|_| ends.each_mut().map(|ends| exchange_us(ends, bytes))));
+    let row = |clock, read: fn(Took) -> f64| {
+        let values = (0..N).map(|at| median(rounds.iter().map(|round| read(round[at]))));
+        Row::new(format!("{name}, {clock}"), "µs", cases, values)
+    };
+    [
+        row("processor", |took| took.processor_us),
+        row("wall clock", |took| took.wall_us),
+    ]
+}
+
 fn exchange_us(ends: &mut (TcpStream, TcpStream), bytes: usize) -> Took {
     let (begun, processor_before_us) = (Instant::now(), processor_us());
     let wall_us = 1e6 / exchanges_per_s(ends, bytes);
@@ -181,9 +197,5 @@ fn medians<const N: usize>(rounds: usize, mut measure: impl FnMut(usize) -> f64)
     let all: Vec<[f64; N]> = (0..rounds)
         .map(|_| std::array::from_fn(&mut measure))
         .collect();
-    std::array::from_fn(|at| {
-        let mut own: Vec<f64> = all.iter().map(|round| round[at]).collect();
-        own.sort_by(f64::total_cmp);
-        own[rounds / 2]
-    })
+    std::array::from_fn(|at| median(all.iter().map(|round| round[at])))
 }

@@ -1,10 +1,13 @@
 //! Berth as people get it, with optimisation, one replica or three.
 
-use std::net::{IpAddr, SocketAddr};
+use std::ffi::{OsStr, OsString};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use super::servers::{Servers, free_addresses};
+use berth_testkit_core::berthd::{Server, member_flags};
+
+use super::Bench;
+use super::servers::Servers;
 use super::tls::{self, Authority};
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -28,16 +31,6 @@ pub struct Programs {
     pub berthctl: PathBuf,
     pub loadtest: PathBuf,
     pub apply_speed: PathBuf,
-}
-
-/// A replica's name and its three listeners: client, peer, metrics.
-#[derive(Clone, Debug)]
-pub struct Server {
-    pub name: String,
-    pub endpoint: String,
-    peer: String,
-    listeners: Vec<SocketAddr>,
-    folder: PathBuf,
 }
 
 /// Builds them, without a profile. With all that people get, so that a release build before or after this one shares its libraries.
@@ -67,166 +60,67 @@ pub fn programs(folder: &Path) -> Result<Programs> {
     })
 }
 
-/// Starts a new cluster of one or three; the load tester waits for its leader.
-pub fn start(
-    programs: &Programs,
+/// Starts a new cluster; the load tester waits for its leader.
+pub(super) fn start(
+    bench: &Bench<'_>,
     replicas: usize,
-    data: &Path,
-    tls: Option<&Authority>,
-) -> Result<Servers> {
-    Ok(start_all(programs, replicas, data, tls)?.0)
-}
-
-/// Starts three replicas that can be started again, one by one.
-pub fn start_three(programs: &Programs, data: &Path) -> Result<(Servers, Vec<Server>)> {
-    start_all(programs, 3, data, None)
-}
-
-/// Starts three replicas that listen for clients on this address, which nobody else may reach.
-pub fn start_three_at(
-    programs: &Programs,
-    data: &Path,
-    tls: Option<&Authority>,
-    address: IpAddr,
-) -> Result<Servers> {
-    let mut servers = Servers::new("berth", data)?;
-    let mut all = all(3, &servers, tls::scheme(tls))?;
-    for server in &mut all {
-        server.listeners[0].set_ip(address);
-        server.endpoint = format!("{}://{}", tls::scheme(tls), server.listeners[0]);
-    }
-    for server in &all {
-        let mut command = server.in_cluster(programs, &all);
-        command.args(tls::arguments(tls, ("member", &server.name), &TLS_FLAGS)?);
-        command.args(tls.is_none().then_some("--insecure-listen"));
-        servers.start(&server.name, server.endpoint.clone(), &mut command)?;
-    }
-    Ok(servers)
-}
-
-/// Starts one replica that can be started again.
-pub fn start_alone(programs: &Programs, data: &Path) -> Result<(Servers, Server)> {
-    let (servers, mut all) = start_all(programs, 1, data, None)?;
-    Ok((servers, all.remove(0)))
-}
-
-/// Starts one replica on a data directory that `write` makes.
-pub fn start_on(
-    programs: &Programs,
-    data: &Path,
-    write: impl FnOnce(&Path) -> Result<()>,
-) -> Result<(Servers, Server)> {
-    let mut servers = Servers::new("berth", data)?;
-    let server = all(1, &servers, "http")?.remove(0);
-    write(&server.folder)?;
-    servers.start(
-        &server.name,
-        server.endpoint.clone(),
-        &mut server.any(programs),
-    )?;
-    Ok((servers, server))
-}
-
-fn start_all(
-    programs: &Programs,
-    replicas: usize,
-    data: &Path,
     tls: Option<&Authority>,
 ) -> Result<(Servers, Vec<Server>)> {
-    let mut servers = Servers::new("berth", data)?;
-    let all = all(replicas, &servers, tls::scheme(tls))?;
+    start_at(bench, replicas, tls, Ipv4Addr::LOCALHOST)
+}
+
+/// The replicas listen for clients on this address, which nobody else may reach.
+pub(super) fn start_at(
+    bench: &Bench<'_>,
+    replicas: usize,
+    tls: Option<&Authority>,
+    address: Ipv4Addr,
+) -> Result<(Servers, Vec<Server>)> {
+    let (mut servers, mut all) = prepare(bench, replicas)?;
+    for server in &mut all {
+        server.listeners.client.set_ip(address.into());
+        server.listeners.tls = tls.is_some();
+    }
+    let mut flags = vec![OsString::from(if replicas == 1 {
+        "--dev"
+    } else {
+        "--bootstrap"
+    })];
+    if replicas > 1 {
+        let peer = format!("peer={}:", tls::scheme(tls));
+        flags.extend(
+            member_flags(&all)
+                .iter()
+                .map(|flag| flag.replace("peer=http:", &peer).into()),
+        );
+    }
+    if tls.is_none() && !address.is_loopback() {
+        flags.push("--insecure-listen".into());
+    }
     for server in &all {
-        let mut command = match replicas {
-            1 => server.command(programs),
-            _ => server.in_cluster(programs, &all),
-        };
-        command.args(tls::arguments(tls, ("member", &server.name), &TLS_FLAGS)?);
-        servers.start(&server.name, server.endpoint.clone(), &mut command)?;
+        let files = tls::arguments(tls, "member", &server.name, &TLS_FLAGS)?;
+        launch(bench, &mut servers, server, flags.iter().chain(&files))?;
     }
     Ok((servers, all))
 }
 
-/// Starts one replica, and says where a second one would be.
-pub fn start_alone_with_room(
-    programs: &Programs,
-    data: &Path,
-) -> Result<(Servers, Server, Server)> {
-    let mut servers = Servers::new("berth", data)?;
-    let mut all = all(2, &servers, "http")?;
-    let (second, server) = (all.remove(1), all.remove(0));
-    let mut command = server.command(programs);
-    servers.start(&server.name, server.endpoint.clone(), &mut command)?;
-    Ok((servers, server, second))
+/// Gives the replicas their folders and ports, and starts none.
+pub(super) fn prepare(bench: &Bench<'_>, replicas: usize) -> Result<(Servers, Vec<Server>)> {
+    let servers = Servers::new("berth", bench.data)?;
+    let all = Server::on_loopback(replicas, servers.root())?;
+    Ok((servers, all))
 }
 
-fn all(replicas: usize, servers: &Servers, scheme: &str) -> Result<Vec<Server>> {
-    let addresses = free_addresses(3 * replicas)?;
-    let server = |(at, listeners): (usize, &[SocketAddr])| {
-        let name = format!("berth-{}", at + 1);
-        Server {
-            endpoint: format!("{scheme}://{}", listeners[0]),
-            peer: format!("{scheme}://{}", listeners[1]),
-            listeners: listeners.to_vec(),
-            folder: servers.folder(&name),
-            name,
-        }
-    };
-    Ok(addresses.chunks(3).enumerate().map(server).collect())
-}
-
-// === impl Server ===
-
-impl Server {
-    /// As the only replica: its first start and every later one.
-    pub fn command(&self, programs: &Programs) -> Command {
-        let mut command = self.any(programs);
-        command.arg("--dev");
-        command
-    }
-
-    pub fn metrics(&self) -> SocketAddr {
-        self.listeners[2]
-    }
-
-    /// As a new member beside one that runs.
-    pub fn joining(&self, programs: &Programs, beside: &Self) -> Command {
-        let mut command = self.any(programs);
-        command.args(["--join", &beside.peer]);
-        command
-    }
-
-    /// As one of several, its first start.
-    fn in_cluster(&self, programs: &Programs, all: &[Self]) -> Command {
-        let mut command = self.again(programs, all);
-        command.arg("--bootstrap");
-        command
-    }
-
-    /// As one of several, every later start.
-    pub fn again(&self, programs: &Programs, all: &[Self]) -> Command {
-        let mut command = self.any(programs);
-        for other in all {
-            let (name, client, peer) = (&other.name, &other.endpoint, &other.peer);
-            let member = format!("name={name},client={client},peer={peer}");
-            command.args(["--member", &member]);
-        }
-        command
-    }
-
-    fn any(&self, programs: &Programs) -> Command {
-        let mut command = child::tethered(&programs.berthd);
-        let variables = std::env::vars_os().map(|(name, _)| name);
-        for variable in variables.filter(|name| name.to_string_lossy().starts_with("BERTH_")) {
-            command.env_remove(variable);
-        }
-        command
-            .args(["--name", &self.name, "--data-dir"])
-            .arg(&self.folder);
-        let options = ["--listen-client", "--listen-peer", "--listen-metrics"];
-        for (option, address) in options.iter().zip(&self.listeners) {
-            command.args([*option, &address.to_string()]);
-        }
-        command.args(["--log-filter", "warn"]);
-        command
-    }
+pub(super) fn launch(
+    bench: &Bench<'_>,
+    servers: &mut Servers,
+    server: &Server,
+    flags: impl IntoIterator<Item = impl AsRef<OsStr>>,
+) -> Result<()> {
+    let mut command = child::tethered(&bench.programs.berthd);
+    server
+        .configure(&mut command)
+        .args(["--log-filter", "warn"])
+        .args(flags);
+    servers.start(&server.name, server.endpoint(), &mut command)
 }

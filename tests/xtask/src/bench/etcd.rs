@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::servers::{Servers, free_addresses};
+use berth_testkit_core::port::reserve_port;
+
+use super::servers::Servers;
 use super::tls::{self, Authority};
 use crate::child;
 use crate::error::{Error, Result};
@@ -87,8 +89,10 @@ impl Etcd {
     /// Starts three members; the load tester waits for their leader.
     pub fn start(&self, data: &Path, tls: Option<&Authority>) -> Result<Servers> {
         let mut servers = Servers::new("etcd", data)?;
-        let addresses = free_addresses(3 * MEMBERS)?;
-        let url = |at: usize| format!("{}://{}", tls::scheme(tls), addresses[at]);
+        let ports = (0..3 * MEMBERS)
+            .map(|_| reserve_port())
+            .collect::<std::io::Result<Vec<_>>>()?;
+        let url = |at: usize| format!("{}://127.0.0.1:{}", tls::scheme(tls), ports[at]);
         let cluster = (0..MEMBERS).map(|at| format!("etcd-{}={}", at + 1, url(2 * at + 1)));
         let cluster = cluster.collect::<Vec<_>>().join(",");
         for at in 0..MEMBERS {
@@ -101,7 +105,7 @@ impl Etcd {
             command.args(["--listen-peer-urls", &peer]);
             command.args(["--initial-advertise-peer-urls", &peer]);
             if tls.is_some() {
-                command.args(tls::arguments(tls, ("member", &name), &TLS_FLAGS)?);
+                command.args(tls::arguments(tls, "member", &name, &TLS_FLAGS)?);
                 command.args(["--client-cert-auth", "--peer-client-cert-auth"]);
                 // On a TLS port that also serves HTTP, etcd's gRPC goes through a slower server.
                 command.args(["--listen-client-http-urls", &url(2 * MEMBERS + at)]);

@@ -2,18 +2,23 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section};
 
+use super::reports::Ready;
 use super::{Bench, berth};
 use crate::error::Result;
 
 pub const SECONDS: u32 = 5;
 
 /// The highest memory and processor share among the replicas.
-pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
-    let (mut servers, all) = berth::start_three(bench.programs, bench.data)?;
+pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
+    let (mut servers, all) = berth::start(bench, 3, None)?;
     for server in &all {
-        bench.load.ready(&server.endpoint)?.report(&mut servers)?;
+        bench
+            .load
+            .ready(&server.endpoint())?
+            .report::<Ready>(&mut servers)?;
     }
     let (before, begun) = (servers.cpu_ns(), Instant::now());
     let watched = Duration::from_secs(SECONDS.into());
@@ -26,5 +31,10 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Value> {
         .zip(before)
         .map(|(now, before)| now.saturating_sub(before));
     let cpu_percent = 100.0 * spent.max().unwrap_or(0) as f64 / begun.elapsed().as_nanos() as f64;
-    Ok(json!({ "cpu_percent": cpu_percent, "resident_bytes": servers.resident_bytes() }))
+    let rows = [
+        Row::single("the largest", "MB", servers.resident_bytes() as f64 / 1e6)
+            .target(AtMost(40.0)),
+        Row::single("the busiest", "% of a core", cpu_percent).target(AtMost(0.5)),
+    ];
+    Ok(Section::new("Three idle replicas", rows))
 }

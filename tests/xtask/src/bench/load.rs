@@ -5,10 +5,11 @@ use std::process::{Command, Stdio};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde::de::DeserializeOwned;
 
 use super::berth;
 use super::progress::Progress;
+use super::reports::{Filled, Run};
 use super::servers::Servers;
 use super::settings::Settings;
 use super::tls::{self, Authority};
@@ -33,13 +34,12 @@ pub struct Load<'a> {
 
 #[derive(Debug)]
 pub struct Running<'a> {
+    name: &'static str,
     process: Group,
     said: JoinHandle<()>,
     report: PathBuf,
     interrupt: &'a Interrupt,
 }
-
-// === impl Load ===
 
 impl<'a> Load<'a> {
     /// Its reports pass through a file in `folder`.
@@ -66,9 +66,9 @@ impl<'a> Load<'a> {
         mut servers: Servers,
         tls: Option<&Authority>,
         more: &[&str],
-    ) -> Result<Value> {
+    ) -> Result<Run> {
         let flags = [["--tls-ca", "--tls-cert", "--tls-key"]];
-        let tls = tls::arguments(tls, ("admin", "load"), &flags)?;
+        let tls = tls::arguments(tls, "admin", "load", &flags)?;
         self.run(&mut servers, |command| {
             self.allocate_arguments(command);
             command.args(more).args(&tls);
@@ -76,7 +76,7 @@ impl<'a> Load<'a> {
     }
 
     /// Pods that come and go; the servers end afterwards.
-    pub fn churn(&self, mut servers: Servers) -> Result<Value> {
+    pub fn churn(&self, mut servers: Servers) -> Result<Run> {
         let seconds = self.settings.churn_seconds.to_string();
         self.run(&mut servers, |command| {
             command.args(["--scenario", "churn", "--seconds", &seconds]);
@@ -84,7 +84,11 @@ impl<'a> Load<'a> {
     }
 
     /// CNI plugins as processes; the servers end afterwards.
-    pub fn plugins(&self, mut servers: Servers, data: &std::path::Path) -> Result<Value> {
+    pub fn plugins<T: DeserializeOwned>(
+        &self,
+        mut servers: Servers,
+        data: &std::path::Path,
+    ) -> Result<T> {
         let settings = self.settings;
         let running = self.start("plugins", |command| {
             command.args(["--endpoints", &servers.endpoints()]);
@@ -100,7 +104,7 @@ impl<'a> Load<'a> {
     }
 
     /// So many allocations, which stay.
-    pub fn fill(&self, servers: &mut Servers, allocations: u64) -> Result<Value> {
+    pub fn fill(&self, servers: &mut Servers, allocations: u64) -> Result<Filled> {
         let running = self.start("fill", |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--allocations", &allocations.to_string()]);
@@ -109,7 +113,7 @@ impl<'a> Load<'a> {
     }
 
     /// ADDs that arrive at this rate, one round.
-    pub fn offered(&self, servers: &mut Servers, per_second: u32, seconds: u32) -> Result<Value> {
+    pub fn offered(&self, servers: &mut Servers, per_second: u32, seconds: u32) -> Result<Run> {
         self.run(servers, |command| {
             command.args(["--scenario", "allocate", "--in-flight", ""]);
             command.args(["--open-loop", &per_second.to_string()]);
@@ -119,12 +123,12 @@ impl<'a> Load<'a> {
     }
 
     /// Changes of the leader, so many; by killing it if there are victims, "ENDPOINT=PROCESS_ID" each.
-    pub fn hand_over(
+    pub fn hand_over<T: DeserializeOwned>(
         &self,
         servers: &mut Servers,
         cycles: u32,
         victims: &[String],
-    ) -> Result<Value> {
+    ) -> Result<T> {
         let running = self.start("hand-over", |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--cycles", &cycles.to_string()]);
@@ -136,7 +140,7 @@ impl<'a> Load<'a> {
     }
 
     /// Ten of fifty nodes die at once, by this word.
-    pub fn storm(&self, servers: &mut Servers, word: &str) -> Result<Value> {
+    pub fn storm<T: DeserializeOwned>(&self, servers: &mut Servers, word: &str) -> Result<T> {
         let running = self.start("storm", |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             command.args(["--word", word]);
@@ -160,7 +164,7 @@ impl<'a> Load<'a> {
         command.args(["--open-loop", &settings.open_loop]);
     }
 
-    fn run(&self, servers: &mut Servers, say: impl Fn(&mut Command)) -> Result<Value> {
+    fn run(&self, servers: &mut Servers, say: impl Fn(&mut Command)) -> Result<Run> {
         let running = self.start("run", |command| {
             command.args(["--endpoints", &servers.endpoints()]);
             for watched in servers.watched() {
@@ -172,20 +176,31 @@ impl<'a> Load<'a> {
     }
 
     pub(super) fn start(&self, verb: &str, say: impl FnOnce(&mut Command)) -> Result<Running<'a>> {
+        let mut command = child::tethered(&self.program);
+        say(command.arg(verb));
+        self.spawn("berth-loadtest", command, verb)
+    }
+
+    /// Starts a program that writes its report to the file after `--json`.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        mut command: Command,
+        verb: &str,
+    ) -> Result<Running<'a>> {
         let report = self.folder.join(format!("{verb}.json"));
         if report.exists() {
             std::fs::remove_file(&report)
                 .map_err(|error| Error::system("cannot remove the last report", &error))?;
         }
-        let mut command = child::tethered(&self.program);
-        command.args([verb, "--json"]).arg(&report);
-        say(&mut command);
+        command.arg("--json").arg(&report);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         command.stderr(Stdio::piped());
-        let mut process = Group::start(&mut command, "berth-loadtest")?;
+        let mut process = Group::start(&mut command, name)?;
         let errors = process.child().stderr.take();
-        let errors = errors.ok_or(Error::new("the load tester has no output"))?;
+        let errors = errors.ok_or(Error::new(format!("{name} has no output")))?;
         Ok(Running {
+            name,
             process,
             said: self.progress.relay(errors),
             report,
@@ -194,25 +209,24 @@ impl<'a> Load<'a> {
     }
 }
 
-// === impl Running ===
-
 impl Running<'_> {
     /// Waits for its end. It fails for a wrong address too, and then its report says so.
-    pub fn report(mut self, servers: &mut Servers) -> Result<Value> {
-        self.interrupt.wait_for("the load tester", LIMIT, || {
-            (!self.process.is_running()).then_some(())
-        })?;
+    pub fn report<T: DeserializeOwned>(self, servers: &mut Servers) -> Result<T> {
+        self.finish(|| servers.last_words())
+    }
+
+    /// `logs` are added to the error if there is no report.
+    pub fn finish<T: DeserializeOwned>(mut self, logs: impl FnOnce() -> String) -> Result<T> {
+        let name = self.name;
+        self.interrupt
+            .wait_for(name, LIMIT, || (!self.process.is_running()).then_some(()))?;
         // What it said last is about what went wrong.
         if self.said.join().is_err() {
-            return Err(Error::new("the load tester's words could not be shown"));
+            return Err(Error::new(format!("cannot show the output of {name}")));
         }
-        let text = std::fs::read_to_string(&self.report).map_err(|_| {
-            Error::new(format!(
-                "the load tester made no report, see above{}",
-                servers.last_words()
-            ))
-        })?;
+        let text = std::fs::read_to_string(&self.report)
+            .map_err(|_| Error::new(format!("{name} made no report, see above{}", logs())))?;
         serde_json::from_str(&text)
-            .map_err(|error| Error::new(format!("the load tester's report is no JSON: {error}")))
+            .map_err(|error| Error::new(format!("cannot read the report of {name}: {error}")))
     }
 }

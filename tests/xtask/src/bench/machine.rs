@@ -6,12 +6,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::page::Section;
 use crate::error::{Error, Result};
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Machine {
     pub cores: usize,
     pub model: String,
@@ -34,8 +33,6 @@ pub struct Machine {
 const SYNCS: usize = 300;
 /// What a small log entry takes.
 const SYNCED_BYTES: usize = 4_096;
-
-// === impl Machine ===
 
 impl Machine {
     /// Looks, and measures the disk's sync in that folder.
@@ -61,7 +58,7 @@ impl Machine {
 
     pub fn line(&self) -> String {
         format!(
-            "{} cores ({}), {} GiB, Linux {}, {} on {} (an append of 4 KiB is durable in {:.2} ms, p99 {:.2} ms), {}",
+            "{} cores ({}), {} GiB, Linux {}, {} on {} (an append of 4 KiB is durable in {:.2} ms, p99 {:.2} ms), {}, commit {}, {}",
             self.cores,
             self.model,
             self.memory_gib,
@@ -70,57 +67,10 @@ impl Machine {
             self.device,
             self.sync_p50_ms,
             self.sync_p99_ms,
-            self.compiler
+            self.compiler,
+            self.commit,
+            self.date
         )
-    }
-
-    pub fn section(&self, programs: &[(String, String)]) -> Section {
-        let row = |what: &str, value: String| vec![what.to_owned(), value];
-        let or_unknown = |text: &str| match text {
-            "" => "unknown".to_owned(),
-            text => text.to_owned(),
-        };
-        let mut rows = vec![
-            row("processor", format!("{} cores, {}", self.cores, self.model)),
-            row("memory", format!("{} GiB", self.memory_gib)),
-            row("kernel", format!("Linux {}", self.kernel)),
-            row(
-                "file system",
-                format!("{} on {}", self.file_system, self.device),
-            ),
-            row(
-                "append of 4 KiB and fdatasync",
-                format!(
-                    "p50 {:.2} ms, p99 {:.2} ms",
-                    self.sync_p50_ms, self.sync_p99_ms
-                ),
-            ),
-            row("compiler", or_unknown(&self.compiler)),
-            row("commit", or_unknown(&self.commit)),
-            row("date", or_unknown(&self.date)),
-        ];
-        rows.extend(
-            programs
-                .iter()
-                .map(|(what, version)| row(what, or_unknown(version))),
-        );
-        Section::table("Measured on", &["", "this"], rows)
-    }
-
-    pub fn document(&self) -> Value {
-        json!({
-            "cores": self.cores,
-            "model": self.model,
-            "memory_gib": self.memory_gib,
-            "kernel": self.kernel,
-            "file_system": self.file_system,
-            "device": self.device,
-            "sync_p50_ms": self.sync_p50_ms,
-            "sync_p99_ms": self.sync_p99_ms,
-            "compiler": self.compiler,
-            "commit": self.commit,
-            "date": self.date,
-        })
     }
 }
 

@@ -1,32 +1,27 @@
 //! Processes under load: started together, gone together, with their data.
 
-use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use berth_testkit_core::process::Log;
 use rustix::process::Signal;
 
 use crate::child::{Group, signal_group};
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
-pub use crate::ports::free_addresses;
 
 /// The processes of one system. When it is dropped they are ended, and then their data is removed.
 #[derive(Debug)]
 pub struct Servers {
-    processes: Vec<(String, Group, PathBuf)>,
+    processes: Vec<(String, Group, Log)>,
     endpoints: Vec<String>,
     folder: PathBuf,
 }
 
 /// A server in training writes its counters when it ends in order. After this time it is killed.
 const END_WITHIN: Duration = Duration::from_secs(3);
-/// How much of a log an error shows.
-const LOG_LINES_SHOWN: usize = 8;
-
-// === impl Servers ===
 
 impl Servers {
     /// None yet; their data goes into a fresh folder under `data`.
@@ -46,6 +41,10 @@ impl Servers {
         })
     }
 
+    pub fn root(&self) -> &Path {
+        &self.folder
+    }
+
     pub fn folder(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
@@ -54,11 +53,9 @@ impl Servers {
     pub fn start(&mut self, name: &str, endpoint: String, command: &mut Command) -> Result<()> {
         let path = self.folder.join(format!("{name}.log"));
         let failed = |error| Error::system(format!("cannot write {}", path.display()), &error);
-        let log = File::create(&path).map_err(failed)?;
-        let errors = log.try_clone().map_err(failed)?;
-        command.stdin(Stdio::null()).stdout(log).stderr(errors);
+        let log = Log::attach(command, &path).map_err(failed)?;
         let group = Group::start(command, name)?;
-        self.processes.push((name.to_owned(), group, path));
+        self.processes.push((name.to_owned(), group, log));
         self.endpoints.push(endpoint);
         Ok(())
     }
@@ -140,7 +137,7 @@ impl Servers {
     }
 
     fn most_bytes(&self, field: &str) -> u64 {
-        let bytes = |(_, group, _): &(String, Group, PathBuf)| {
+        let bytes = |(_, group, _): &(String, Group, Log)| {
             let status = std::fs::read_to_string(format!("/proc/{}/status", group.id()));
             let status = status.unwrap_or_default();
             let line = status.lines().find_map(|line| line.strip_prefix(field));
@@ -156,7 +153,7 @@ impl Servers {
 
     /// "NAME=PROCESS_ID" of each.
     pub fn watched(&self) -> Vec<String> {
-        let named = |(name, group, _): &(String, Group, PathBuf)| format!("{name}={}", group.id());
+        let named = |(name, group, _): &(String, Group, Log)| format!("{name}={}", group.id());
         self.processes.iter().map(named).collect()
     }
 
@@ -173,10 +170,7 @@ impl Servers {
             if any_ended && group.is_running() {
                 continue;
             }
-            let text = std::fs::read_to_string(log).unwrap_or_default();
-            let lines: Vec<&str> = text.lines().collect();
-            let tail = &lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..];
-            words += &format!("\n{name} said last:\n  {}", tail.join("\n  "));
+            words += &format!("\n{name} said last:\n{}", log.tail());
         }
         words
     }

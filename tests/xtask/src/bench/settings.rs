@@ -90,10 +90,10 @@ pub struct Settings {
     /// Whether the map is measured in a browser.
     pub browser: bool,
     /// Nodes and pods of the two clusters whose nodes watch.
-    pub network_sizes: [(u32, u64); 2],
+    pub network_sizes: [super::network::Size; 2],
 }
 
-/// The figures are for so many.
+/// The targets are for so many live allocations.
 pub const LIVE_JUDGED: u64 = 1_000_000;
 
 /// The p99 of fewer would say nothing.
@@ -280,9 +280,13 @@ impl Settings {
 
     /// Everything, as far as it can be foreseen.
     pub fn all_seconds(&self) -> u32 {
+        self.parts.iter().map(|part| self.part_seconds(*part)).sum()
+    }
+
+    pub fn part_seconds(&self, part: Part) -> u32 {
         let systems = self.rounds * self.turn_seconds() * (2 + u32::from(self.etcd));
-        let of = |part: &Part| match part {
-            Part::Systems => systems,
+        match part {
+            Part::Systems => super::idle::SECONDS + systems,
             Part::Churn => 2 * self.churn_turn_seconds(),
             Part::Plugins => self.plugins_seconds(),
             Part::Apply => self.apply_seconds(),
@@ -290,17 +294,16 @@ impl Settings {
             Part::Failover => self.failover_seconds(),
             Part::CatchUp => self.catch_up_seconds(),
             Part::Storm => self.storm_seconds(),
-            Part::Cold => super::cold::SECONDS,
-            Part::Paths => super::paths::SECONDS,
-            Part::Policy => super::policy::SECONDS,
-            Part::Services => super::services::SECONDS,
-            Part::Memory => super::memory::SECONDS,
-            Part::Outside => super::outside::SECONDS,
+            Part::Cold => 40,
+            Part::Paths => 170,
+            Part::Policy => 90,
+            Part::Services => 60,
+            Part::Memory => 90,
+            Part::Outside => 110,
             Part::History => super::history::seconds(self),
             Part::Network => super::network::seconds(self),
             Part::Moves => self.moves_seconds(),
-        };
-        self.parts.iter().map(of).sum()
+        }
     }
 }
 

@@ -27,7 +27,8 @@ pub fn scheme(tls: Option<&Authority>) -> &'static str {
 /// Makes a certificate, and names its files to a program. Each of `flags` is for authority, certificate and key.
 pub fn arguments(
     tls: Option<&Authority>,
-    (role, name): (&str, &str),
+    role: &str,
+    name: &str,
     flags: &[[&str; 3]],
 ) -> Result<Vec<OsString>> {
     let Some(authority) = tls else {

@@ -97,7 +97,12 @@ impl Control {
     }
 
     fn run(&self, arguments: &[&str]) -> Result<Output> {
-        self.command(arguments)
+        let mut command = self.command(arguments);
+        if !arguments.contains(&"--timeout") {
+            // On a busy machine, a slow sync and an election can outlast the default.
+            command.args(["--timeout", "30s"]);
+        }
+        command
             .output()
             .map_err(|error| Error::system("cannot run berthctl", &error))
     }

@@ -12,7 +12,7 @@ use super::fleet::{Fleet, Owner, Task};
 use super::kubelet::{Kubelet, NAMESPACE};
 use super::report::{self, Step, Verdict};
 use super::scratch::Scratch;
-use super::{PATIENCE, moment, standing, workers};
+use super::{moment, poll, standing, workers};
 use crate::build::Programs;
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
@@ -260,15 +260,12 @@ impl Story {
     /// All three ledgers are the same and break no rule, and the pods hold what the ledger says.
     fn compare_replicas(&mut self) -> Result<()> {
         let control = self.cluster.control().clone();
-        let (text, holds) =
-            self.interrupt
-                .wait_for("the restarted replica to catch up", PATIENCE, || {
-                    // Until the restarted one has caught up, it differs by its index alone; then the answer is final.
-                    control
-                        .text(&["check"])
-                        .ok()
-                        .filter(|(text, _)| !text.contains("did not answer"))
-                })?;
+        let (text, holds) = poll("the restarted replica to catch up", &self.interrupt, || {
+            // Until then it is silent, or cannot be compared with the others.
+            control.text(&["check"]).ok().filter(|(text, _)| {
+                !text.contains("did not answer") && !text.contains("never at the same log index")
+            })
+        })?;
         println!("\n$ berthctl check\n{text}");
         if !holds {
             self.verdict

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use serde::Serialize;
+use berth_testkit_core::measurement::{Row, Section};
 use serde_json::Value;
 
 use crate::chain::Pod;
@@ -14,20 +14,34 @@ const ATTACH_MS: u64 = 3_000;
 /// All ENIs side by side: the create, the attach, and one call that confirms it or assigns the remaining addresses.
 const LEAST_MS: u64 = CALL_MS + ATTACH_MS + CALL_MS;
 
-#[derive(Debug, Serialize)]
-pub struct ColdStart {
-    pub pods: usize,
-    /// Until the last ADD has returned.
-    pub took_ms: u128,
-    /// What the simulated cloud allows.
-    pub least_ms: u64,
-    /// Of the cloud, meanwhile.
-    pub calls: u64,
+struct ColdStart {
+    took_ms: f64,
+    calls: f64,
 }
 
 /// One ENI's worth, and a full node.
-pub fn measure() -> [ColdStart; 2] {
-    [30, 210].map(start)
+pub fn measure() -> Section {
+    let counts = [30, 210];
+    let cases = counts.map(|count| format!("{count} pods"));
+    let starts = counts.map(start);
+    let rows = [
+        Row::new(
+            "last ADD done",
+            "ms",
+            &cases,
+            starts.iter().map(|start| start.took_ms),
+        ),
+        Row::new("least possible", "ms", &cases, [LEAST_MS as f64; 2]),
+        Row::new(
+            "cloud calls",
+            "",
+            &cases,
+            starts.iter().map(|start| start.calls),
+        ),
+    ];
+    Section::new("A cold node", rows).note(format!(
+        "All ADDs begin at once, on shared ENIs with IPv4. A call of the cloud takes {CALL_MS} ms, and an attach {ATTACH_MS} ms."
+    ))
 }
 
 fn start(count: usize) -> ColdStart {
@@ -47,7 +61,7 @@ fn start(count: usize) -> ColdStart {
     let pods: Vec<Pod> = (0..count).map(|n| Pod::new(&format!("pod-{n}"))).collect();
     let calls = || world.cloud(|cloud| cloud.ledger().calls.values().sum::<u64>());
     let (node, before, began) = (&world.nodes[0], calls(), Instant::now());
-    let running: Vec<_> = std::thread::scope(|scope| {
+    let _running: Vec<_> = std::thread::scope(|scope| {
         let adds: Vec<_> = pods
             .into_iter()
             .map(|pod| scope.spawn(move || node.add(pod, &Value::Null)))
@@ -57,9 +71,7 @@ fn start(count: usize) -> ColdStart {
             .collect()
     });
     ColdStart {
-        pods: running.len(),
-        took_ms: began.elapsed().as_millis(),
-        least_ms: LEAST_MS,
-        calls: calls() - before,
+        took_ms: began.elapsed().as_secs_f64() * 1e3,
+        calls: (calls() - before) as f64,
     }
 }

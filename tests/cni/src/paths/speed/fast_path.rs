@@ -1,61 +1,25 @@
 //! DataPath V2 between pods of two nodes, beside the same without it, `ptp`, and the nodes themselves.
 
-use std::net::TcpStream;
-
 use berth_cloud_sim::links::OUTSIDE_IPV4;
-use serde::Serialize;
+use berth_testkit_core::measurement::Section;
+use berth_testkit_core::measurement::Target::AtMost;
 use serde_json::{Value, json};
 
 use super::policy::{PODS_PER_NODE, POLICIES, cluster, name};
-use super::{PODS, ROUNDS, Took, exchange_us, medians, routable};
+use super::{PODS, exchange_rows, routable};
 use crate::chain::Pod;
 use crate::paths::node::Running;
 use crate::paths::packets::{PORT, connect};
 use crate::paths::{World, addresses};
 
-/// In this order: V2, V2 with 1,000 policies, mode `shared` without either, `ptp`, host to host.
-const CASES: usize = 5;
-
-/// Each figure is the median of all rounds.
-#[derive(Debug, Serialize)]
-pub struct FastPathSpeed {
-    /// One byte there and back.
-    pub round_trip: Times<CASES>,
-    /// 60 kB there and back.
-    pub bulk: Times<CASES>,
-}
-
-/// For each case.
-#[derive(Debug, Serialize)]
-pub struct Times<const N: usize> {
-    /// Of both ends and the network between them.
-    pub processor_us: Vec<f64>,
-    /// By the clock.
-    pub wall_us: Vec<f64>,
-}
-
-impl<const N: usize> Times<N> {
-    /// In alternating rounds.
-    pub(super) fn of(ends: &mut [(TcpStream, TcpStream); N], bytes: usize) -> Self {
-        let mut rounds: [Vec<Took>; N] = std::array::from_fn(|_| Vec::new());
-        let processor_us: [f64; N] = medians(ROUNDS, |at| {
-            let took = exchange_us(&mut ends[at], bytes);
-            rounds[at].push(took);
-            took.processor_us
-        });
-        let mut recorded = rounds.map(Vec::into_iter);
-        let wall_us: [f64; N] = medians(ROUNDS, |at| {
-            recorded[at].next().expect("one for each round").wall_us
-        });
-        Self {
-            processor_us: processor_us.into(),
-            wall_us: wall_us.into(),
-        }
-    }
-}
+const V2: &str = "V2";
+const GUARDED: &str = "V2, 1,000 policies";
+const SHARED: &str = "shared";
+const HOSTS: &str = "host to host";
+const CASES: [&str; 5] = [V2, GUARDED, SHARED, "ptp", HOSTS];
 
 /// IPv4 only. All nodes have a Service, as under kube-proxy.
-pub fn measure() -> FastPathSpeed {
+pub fn measure() -> Section {
     let pool = format!("--mode shared --min-idle {PODS}");
     let mut worlds = [(); 4].map(|()| World::in_vpc(&[&*pool; 2]));
     let [v2, guarded, ..] = &mut worlds;
@@ -80,10 +44,20 @@ pub fn measure() -> FastPathSpeed {
     let [near, far] = [0, 1].map(|node| &worlds[3].nodes[node].namespace);
     let hosts = connect(near, far, (addresses(far)[0], PORT));
     let mut ends = [v2, guarded, v1, between(&ptp[0], &ptp[1]), hosts];
-    FastPathSpeed {
-        round_trip: Times::of(&mut ends, 1),
-        bulk: Times::of(&mut ends, 60_000),
-    }
+    let [trip, trip_wall] = exchange_rows("round trip", CASES, &mut ends, 1);
+    let [bulk, bulk_wall] = exchange_rows("60 kB there and back", CASES, &mut ends, 60_000);
+    // The targets are for processor time, which other work on the machine disturbs least.
+    let rows = [
+        trip.ratio(V2, SHARED, AtMost(0.70))
+            .ratio(V2, HOSTS, AtMost(1.15))
+            .ratio(GUARDED, SHARED, AtMost(0.80)),
+        trip_wall,
+        bulk.ratio(V2, SHARED, AtMost(0.75)),
+        bulk_wall,
+    ];
+    Section::new("DataPath V2", rows).note(
+        "Medians of alternating rounds of TCP over IPv4, between pods of two nodes with 30 pods each. One thread has both ends.",
+    )
 }
 
 /// The policies let the first pods of all nodes talk, by their last rule.

@@ -11,7 +11,8 @@ use std::time::Duration;
 use berth_client::Client;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
-use serde::Serialize;
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section};
 
 use crate::admin::until_within;
 use crate::paths::kubernetes::{Kubernetes, endpoint};
@@ -22,8 +23,11 @@ use crate::paths::{World, addresses};
 use crate::site::cloud::ZONE;
 use limit::Limit;
 
+const TITLE: &str = "The agent's memory";
 /// The chart's `agent.resources.limits.memory`.
 const LIMIT_MIB: u64 = 256;
+/// A fifth of the limit stays free, for the node's pods, their connections and their policies.
+const PEAK_MAX_MIB: f64 = 205.0;
 const NODES: u32 = 5_000;
 const PODS: u32 = 150_000;
 const SERVICES: u16 = 10_000;
@@ -31,18 +35,8 @@ const POD_CIDR: &str = "10.96.0.0/13";
 const FIRST_POD: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 2);
 const FIRST_NODE: Ipv4Addr = Ipv4Addr::new(10, 79, 128, 1);
 const JOINING_AT_ONCE: u32 = 50;
-const PATIENCE: Duration = Duration::from_secs(600);
-
-/// The cgroup's account, once the agent has caught up.
-#[derive(Debug, Serialize)]
-pub struct Stage {
-    pub after: &'static str,
-    /// Of all that counts against the limit, since the first start.
-    pub peak_mib: f64,
-    /// Maps, routes and the like.
-    pub kernel_mib: f64,
-    pub heap_mib: f64,
-}
+const LOADED_WITHIN: Duration = Duration::from_secs(600);
+const PEAK: &str = "peak of the cgroup so far";
 
 type Event = (&'static str, fn(&mut World));
 
@@ -58,12 +52,14 @@ const EVENTS: [Event; 4] = [
     }),
 ];
 
-/// None if the kernel has no VXLAN.
+/// Reads the cgroup's account after each event, once the agent has caught up.
 ///
 /// # Panics
 /// If the agent does not fit.
-pub fn measure(show: impl Fn(&Stage)) -> Option<Vec<Stage>> {
-    crate::virtual_machine::has_vxlan().then_some(())?;
+pub fn measure() -> Section {
+    if !crate::virtual_machine::has_vxlan() {
+        return Section::skipped(TITLE, super::NO_VXLAN);
+    }
     let limit = Limit::new(LIMIT_MIB);
     let mut world = World::overlay(1, Underlay::Ipv4, &["--pod-cidr", POD_CIDR]);
     let agent = &mut world.nodes[0].agent;
@@ -75,18 +71,19 @@ pub fn measure(show: impl Fn(&Stage)) -> Option<Vec<Stage>> {
         agent.set_option("--cgroup", &limit.path.to_string_lossy());
     }
     let kubernetes = cluster(&world);
-    let mut stages = Vec::new();
+    let mut rows = Vec::new();
     for ((after, happen), number) in EVENTS.into_iter().zip(SERVICES + 1..) {
         happen(&mut world);
         catch_up(&world, &kubernetes, &limit, number);
-        let stage = Stage {
-            after,
-            peak_mib: limit.peak_mib(),
-            kernel_mib: limit.kernel_mib(),
-            heap_mib: limit.heap_mib(),
-        };
-        show(&stage);
-        stages.push(stage);
+        eprintln!("  caught up after {after}");
+        let values = [limit.kernel_mib(), limit.heap_mib(), limit.peak_mib()];
+        let row = Row::new(
+            format!("after {after}"),
+            "MiB",
+            ["kernel", "heap", PEAK],
+            values,
+        );
+        rows.push(row.target_of(PEAK, AtMost(PEAK_MAX_MIB)));
     }
     let shown = world.nodes[0].inspect();
     let frontends = shown.matches(&format!(":{SERVICE_PORT} -> ")).count();
@@ -94,7 +91,10 @@ pub fn measure(show: impl Fn(&Stage)) -> Option<Vec<Stage>> {
         frontends >= 2 * usize::from(SERVICES),
         "the maps have only {frontends} frontends"
     );
-    Some(stages)
+    Section::new(TITLE, rows).note(
+        "One agent with DataPath V2 in a memory cgroup of 256 MiB. The cluster has 5,000 nodes, 150,000 routes, and 10,000 Services with \
+         a TCP port, a UDP port and 15 endpoints each.",
+    )
 }
 
 fn restart_server(world: &mut World) {
@@ -119,14 +119,19 @@ fn catch_up(world: &World, kubernetes: &Kubernetes, limit: &Limit, number: u16) 
         .args(words)
         .args(["timeout", "2", "bash", "-c", &call]);
     let node = &world.nodes[0];
-    until_within(PATIENCE, "the agent has all Services and routes", || {
-        assert!(
-            !limit.has_killed(),
-            "the agent needs more than {LIMIT_MIB} MiB"
-        );
-        let called = node.namespace.inside(|| caller.output());
-        called.expect("a shell").status.success() && routes(node.agent.process_id()) >= Some(PODS)
-    });
+    until_within(
+        LOADED_WITHIN,
+        "the agent has all Services and routes",
+        || {
+            assert!(
+                !limit.has_killed(),
+                "the agent needs more than {LIMIT_MIB} MiB"
+            );
+            let called = node.namespace.inside(|| caller.output());
+            called.expect("a shell").status.success()
+                && routes(node.agent.process_id()) >= Some(PODS)
+        },
+    );
 }
 
 /// In the table for other nodes' pods.
@@ -144,7 +149,7 @@ fn cluster(world: &World) -> Kubernetes {
     // First, because a silent node that Kubernetes does not know loses its warm addresses.
     let kubernetes = Kubernetes::start(world, (0..NODES).map(node_fact).collect());
     let joining = (0..JOINING_AT_ONCE).map(|first| {
-        let client = kubernetes.client.clone().within(PATIENCE);
+        let client = kubernetes.client.clone().within(LOADED_WITHIN);
         kubernetes.runtime.spawn(async move {
             for at in (first..NODES).step_by(JOINING_AT_ONCE as usize) {
                 join(&client, at).await.expect("the node joins");

@@ -6,7 +6,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use berth_testkit::namespace::Namespace;
-use serde::Serialize;
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section, percentile};
 use serde_json::json;
 
 use crate::admin::{patience, until};
@@ -18,6 +19,7 @@ use crate::paths::packets::{PORT, lost_in_both_families};
 use crate::paths::router::{Daemon, Peering, Router, scripted};
 use crate::paths::{World, ZONE, ip};
 
+const TITLE: &str = "Addresses outside the cluster";
 const BGP_RANGE: [&str; 2] = ["10.90.0.0/24", "fd00:90::/64"];
 const ASKED_EVERY: Duration = Duration::from_millis(1);
 /// Packets are counted for so long after a restarted agent is back.
@@ -25,41 +27,47 @@ const AFTERMATH: Duration = Duration::from_secs(1);
 const ROUTES: u32 = 1_000_000;
 const ROUTES_PER_UPDATE: u32 = 10;
 
-#[derive(Debug, Serialize)]
-pub struct OutsideSpeed {
-    /// In each way.
-    pub moves: usize,
-    pub ways: [Way; 3],
-    /// The most that the agent's heap grew while a peer sent a million routes.
-    pub growth_mb: f64,
-}
-
-/// One way to announce an address.
-#[derive(Debug, Serialize)]
-pub struct Way {
-    pub name: &'static str,
-    /// From the ADD's answer until the pod has answered in both families.
-    pub p50_ms: f64,
-    pub p99_ms: f64,
+/// The result for one way to announce an address.
+struct Way {
+    took_ms: Vec<f64>,
     /// During one restart by SIGTERM and one by SIGKILL.
-    pub lost_packets: u32,
+    lost_packets: u32,
 }
 
-/// None = the kernel has no VXLAN.
-pub fn measure(moves: usize) -> Option<OutsideSpeed> {
-    let ways = [
-        ("on the link", None),
-        ("by BGP, to BIRD", Some(Daemon::Bird)),
-        ("by BGP, to FRR", Some(Daemon::Frr)),
+pub fn measure(moves: usize) -> Section {
+    if !crate::virtual_machine::has_vxlan() {
+        return Section::skipped(TITLE, super::NO_VXLAN);
+    }
+    let cases = ["on the link", "by BGP, to BIRD", "by BGP, to FRR"];
+    let ways = [None, Some(Daemon::Bird), Some(Daemon::Frr)].map(|daemon| way(daemon, moves));
+    let reached = |percent| {
+        Row::new(
+            format!("a moved address is reached, p{percent}"),
+            "ms",
+            cases,
+            ways.iter()
+                .map(|way| percentile(way.took_ms.clone(), percent)),
+        )
+    };
+    let lost = ways.iter().map(|way| way.lost_packets.into());
+    let rows = [
+        reached(50),
+        reached(99).target(AtMost(100.0)),
+        Row::new("packets lost in two restarts", "", cases, lost).target(AtMost(0.0)),
+        Row::single(
+            "the agent's growth while a peer sends a million routes",
+            "MB",
+            growth_mb(),
+        )
+        .target(AtMost(10.0)),
     ];
-    crate::virtual_machine::has_vxlan().then(|| OutsideSpeed {
-        moves,
-        ways: ways.map(|(name, daemon)| way(name, daemon, moves)),
-        growth_mb: growth_mb(),
-    })
+    Section::new(TITLE, rows).note(format!(
+        "{moves} moves each, timed from the ADD's answer until a host behind the router has the pod's answer in both families. The old \
+         node forwards nothing."
+    ))
 }
 
-fn way(name: &'static str, daemon: Option<Daemon>, moves: usize) -> Way {
+fn way(daemon: Option<Daemon>, moves: usize) -> Way {
     let mut world = World::office(2, &[]);
     let (announce, [ipv4, ipv6]) = daemon.map_or(("link", LAN_RANGE), |_| ("bgp", BGP_RANGE));
     world.berthctl(&format!(
@@ -76,13 +84,9 @@ fn way(name: &'static str, daemon: Option<Daemon>, moves: usize) -> Way {
         took_ms.push(took.as_secs_f64() * 1e3);
         pod = next;
     }
-    took_ms.sort_by(f64::total_cmp);
-    let [p50_ms, p99_ms] = [50, 99].map(|percent| took_ms[(moves * percent).div_ceil(100) - 1]);
     let lost_packets = lost_in_restarts(&mut world, moves % 2, &pod, router.as_ref());
     Way {
-        name,
-        p50_ms,
-        p99_ms,
+        took_ms,
         lost_packets,
     }
 }

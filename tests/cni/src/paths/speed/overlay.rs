@@ -1,34 +1,31 @@
 //! The overlay on both data paths, beside VXLAN that is set up by hand, and hosts without Berth.
 
 use berth_cloud_sim::links::OUTSIDE_IPV4;
-use serde::Serialize;
+use berth_testkit_core::measurement::Section;
+use berth_testkit_core::measurement::Target::AtMost;
 use serde_json::json;
 
-use super::PODS;
-use super::fast_path::Times;
+use super::{NO_VXLAN, PODS, exchange_rows};
 use crate::chain::Pod;
 use crate::paths::node::{Node, Running};
 use crate::paths::overlay::{Underlay, plain_vxlan};
 use crate::paths::packets::{PORT, connect, talk};
 use crate::paths::{World, addresses};
 
-/// In this order: Berth's overlay, a plain VXLAN device with static routes, the same behind a bridge with Flannel's rules, Berth's
-/// overlay with DataPath V2, host to host.
-const CASES: usize = 5;
+const TITLE: &str = "The overlay";
+const V1: &str = "Berth";
+/// A device with static routes.
+const PLAIN: &str = "plain VXLAN";
+/// The same behind a bridge, with Flannel's rules.
+const FLANNEL: &str = "as Flannel";
+const V2: &str = "Berth with V2";
+const HOSTS: &str = "host to host";
+const CASES: [&str; 5] = [V1, PLAIN, FLANNEL, V2, HOSTS];
 
-/// Between two nodes behind a router.
-#[derive(Debug, Serialize)]
-pub struct OverlaySpeed {
-    /// One byte there and back.
-    pub round_trip: Times<CASES>,
-    /// 60 kB there and back.
-    pub bulk: Times<CASES>,
-}
-
-/// IPv4 only. All nodes have a Service, as under kube-proxy. None = the kernel has no VXLAN.
-pub fn measure() -> Option<OverlaySpeed> {
+/// IPv4 only. All nodes have a Service, as under kube-proxy.
+pub fn measure() -> Section {
     if !crate::virtual_machine::has_vxlan() {
-        return None;
+        return Section::skipped(TITLE, NO_VXLAN);
     }
     let mut worlds = [(); 2].map(|()| World::overlay(2, Underlay::Ipv4, &[]));
     worlds[1].switch_data_path("v2");
@@ -48,10 +45,19 @@ pub fn measure() -> Option<OverlaySpeed> {
     let [(near, ..), (far, ..)] = &others[0];
     let hosts = connect(near, far, (addresses(far)[0], PORT));
     let mut ends = [v1, plain, flannel, v2, hosts];
-    Some(OverlaySpeed {
-        round_trip: Times::of(&mut ends, 1),
-        bulk: Times::of(&mut ends, 60_000),
-    })
+    let [trip, trip_wall] = exchange_rows("round trip", CASES, &mut ends, 1);
+    let [bulk, bulk_wall] = exchange_rows("60 kB there and back", CASES, &mut ends, 60_000);
+    let rows = [
+        trip.ratio(V2, PLAIN, AtMost(0.70))
+            .ratio(V2, HOSTS, AtMost(1.25)),
+        trip_wall.ratio(V1, PLAIN, AtMost(1.1)),
+        bulk.ratio(V2, HOSTS, AtMost(1.35)),
+        bulk_wall.ratio(V1, PLAIN, AtMost(1.1)),
+    ];
+    Section::new(TITLE, rows).note(
+        "Medians of alternating rounds of TCP over IPv4, between pods of two nodes behind a router, with masquerading. One thread has \
+         both ends.",
+    )
 }
 
 fn pods(world: &World, node: &Node) -> Vec<Running> {

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use berth_client::Client;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
-use serde::Serialize;
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section, percentile};
 use serde_json::json;
 
 use super::{ROUNDS, exchanges_per_s, medians};
@@ -36,21 +37,7 @@ const GROUPS: usize = PODS / 50;
 const CHANGES: usize = 200;
 const LOADS: usize = 5;
 const STARTS: usize = 31;
-
-/// Pairs are with policies, and without.
-#[derive(Debug, Serialize)]
-pub struct PolicySpeed {
-    /// Between pods of two nodes, each of which has the matching rule last.
-    pub round_trip_us: [f64; 2],
-    /// containerd's RunPodSandbox.
-    pub pod_start_ms: [f64; 2],
-    /// From the operator's report of a changed policy until a packet shows it; median.
-    pub change_ms: f64,
-    /// From the start of an agent without state or rules until a packet shows them; median.
-    pub load_ms: f64,
-    /// From the report of a policy that selects a pod on every node until the last node has it; p99.
-    pub reached_all_ms: f64,
-}
+const TITLE: &str = "NetworkPolicies";
 
 /// Datagrams that the policies forbid, unless a measurement allows them.
 struct Probe {
@@ -58,9 +45,10 @@ struct Probe {
     receiver: UdpSocket,
 }
 
-/// None if the kernel has no VXLAN.
-pub fn measure() -> Option<PolicySpeed> {
-    crate::virtual_machine::has_vxlan().then_some(())?;
+pub fn measure() -> Section {
+    if !crate::virtual_machine::has_vxlan() {
+        return Section::skipped(TITLE, super::NO_VXLAN);
+    }
     let (mut worlds, sources) = clusters();
     let pods = worlds.each_ref().map(real_pods);
     let changed_at = watch_as_other_nodes(&sources[0]);
@@ -73,26 +61,54 @@ pub fn measure() -> Option<PolicySpeed> {
     };
     let mut ends = pods.each_ref().map(|pods| pair(pods));
     let probe = Probe::new(&pods[0][1], &pods[0][PODS_PER_NODE + 1]);
-    Some(PolicySpeed {
-        round_trip_us: medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1)),
-        pod_start_ms: pod_start_ms(&worlds, &sources, 0),
-        change_ms: change_ms(&sources[0], &probe),
-        reached_all_ms: reached_all_ms(&sources[0], &probe, &changed_at),
-        load_ms: percentile_ms(
-            Vec::from_iter((0..LOADS).map(|_| load(&mut worlds[0], &probe))),
-            50,
+    let rows = [
+        cost(
+            "round trip",
+            "µs",
+            medians(ROUNDS, |at| 1e6 / exchanges_per_s(&mut ends[at], 1)),
         ),
-    })
+        cost("pod start", "ms", pod_start_ms(&worlds, &sources, 0)),
+        Row::single(
+            "a change holds on its node",
+            "ms",
+            change_ms(&sources[0], &probe),
+        )
+        .target(AtMost(50.0)),
+        Row::single(
+            "a policy has reached every node, p99",
+            "ms",
+            reached_all_ms(&sources[0], &probe, &changed_at),
+        )
+        .target(AtMost(1_000.0)),
+        Row::single(
+            "a new agent has all rules",
+            "ms",
+            percentile_ms(
+                (0..LOADS).map(|_| load(&mut worlds[0], &probe)).collect(),
+                50,
+            ),
+        )
+        .target(AtMost(1_000.0)),
+    ];
+    Section::new(TITLE, rows).note(
+        "Two real nodes of the overlay with 110 pods each, and 89 that only watch. Four policies select each pod, in both directions, \
+         and a round trip matches the last rule. A pod's start is containerd's RunPodSandbox. The other times run from the operator's \
+         report, or the agent's start, until a packet shows the new verdict. Figures are medians unless they say p99.",
+    )
 }
 
-/// Only [`PolicySpeed::pod_start_ms`], so many times in the same clusters.
-pub fn measure_pod_start(runs: usize) -> Vec<[f64; 2]> {
+fn cost(name: &str, unit: &str, values: [f64; 2]) -> Row {
+    let cases = ["1,000 policies", "none"];
+    Row::new(name, unit, cases, values).ratio(cases[0], cases[1], AtMost(1.1))
+}
+
+/// Only a pod's start, so many times in the same clusters.
+pub fn measure_pod_start(runs: usize) -> Section {
     let (worlds, sources) = clusters();
     let _pods = worlds.each_ref().map(real_pods);
     let _watchers = watch_as_other_nodes(&sources[0]);
-    (0..runs)
-        .map(|run| pod_start_ms(&worlds, &sources, run))
-        .collect()
+    let rows = (0..runs).map(|run| cost("pod start", "ms", pod_start_ms(&worlds, &sources, run)));
+    Section::new(TITLE, rows)
 }
 
 /// With policies, and without.
@@ -233,7 +249,7 @@ fn watch_as_other_nodes(kubernetes: &Kubernetes) -> ChangedAt {
             let node = format!("node-{}", at + REAL_NODES + 1);
             // All these nodes ask for their snapshot at once.
             let updates = client
-                .within(4 * PATIENCE)
+                .within(PATIENCE)
                 .watch_policies(WatchPoliciesRequest {
                     node,
                     ..Default::default()
@@ -255,7 +271,7 @@ fn watch_as_other_nodes(kubernetes: &Kubernetes) -> ChangedAt {
 /// Waits until all have had a change, and forgets it.
 fn last_change(changed_at: &ChangedAt) -> Instant {
     let all = || changed_at.lock().expect("no panic");
-    until_within(4 * PATIENCE, "all nodes have the change", || {
+    until_within(PATIENCE, "all nodes have the change", || {
         all().iter().all(Option::is_some)
     });
     let last = all().iter_mut().filter_map(Option::take).max();
@@ -326,9 +342,8 @@ fn load(world: &mut World, probe: &Probe) -> Duration {
     probe.until(false) - begun
 }
 
-fn percentile_ms(mut all: Vec<Duration>, percent: usize) -> f64 {
-    all.sort();
-    all[(all.len() * percent).div_ceil(100) - 1].as_secs_f64() * 1e3
+fn percentile_ms(all: Vec<Duration>, percent: usize) -> f64 {
+    percentile(all.iter().map(Duration::as_secs_f64), percent) * 1e3
 }
 
 impl Probe {

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::shell::run;
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section};
 use rustix::net::sockopt::set_socket_linger;
-use rustix::time::{ClockId, clock_gettime};
-use serde::Serialize;
 use serde_json::json;
 
-use super::{PODS, ROUNDS, medians};
+use super::{PODS, ROUNDS, medians, processor_us};
 use crate::admin::{PATIENCE, until};
 use crate::chain::Pod;
 use crate::paths::World;
@@ -36,17 +36,6 @@ const CHANGES: usize = 51;
 /// The backend of rules that must not be used.
 const NOWHERE: [u8; 4] = [10, 1, 15, 250];
 
-/// Each figure is the median of all rounds.
-#[derive(Debug, Serialize)]
-pub struct ServicesSpeed {
-    /// Processor time of both ends to connect, exchange a byte and close: DataPath V2, nftables, iptables.
-    pub connection_us: [f64; 3],
-    /// From the operator's report until a new connection reaches the new endpoint: among 5,000 Services, and among 10.
-    pub change_ms: [f64; 2],
-    /// The most that the agent has had resident, with 50,000 endpoints.
-    pub agent_mb: f64,
-}
-
 struct Case {
     listener: TcpListener,
     /// By node. The ones in the middle talk.
@@ -55,7 +44,7 @@ struct Case {
 }
 
 /// IPv4 only.
-pub fn measure() -> ServicesSpeed {
+pub fn measure() -> Section {
     let mut cases = [(); 3].map(|()| Case::new());
     let [v2, nftables, iptables] = &mut cases;
     let kubernetes = v2.world.translate();
@@ -74,11 +63,30 @@ pub fn measure() -> ServicesSpeed {
     let among_many_ms = change_ms(&kubernetes, v2.client(), &changing);
     v2.world.nodes.iter().for_each(Node::wait_for_fast_path);
     let agent_mb = peak_resident_mb(&v2.world.nodes[0]);
-    ServicesSpeed {
-        connection_us: medians(ROUNDS, |at| cases[at].connection_us()),
-        change_ms: [among_many_ms, among_few_ms],
-        agent_mb,
-    }
+    let connection_us: [f64; 3] = medians(ROUNDS, |at| cases[at].connection_us());
+    let rows = [
+        Row::new(
+            "new connection",
+            "µs",
+            ["V2", "nftables", "iptables"],
+            connection_us,
+        )
+        .ratio("V2", "nftables", AtMost(0.75))
+        .ratio("V2", "iptables", AtMost(0.30)),
+        Row::new(
+            "a changed endpoint holds",
+            "ms",
+            ["5,000 Services", "10 Services"],
+            [among_many_ms, among_few_ms],
+        )
+        .target(AtMost(10.0)),
+        Row::single("the agent's peak with 50,000 endpoints", "MB", agent_mb).target(AtMost(100.0)),
+    ];
+    Section::new("Services", rows).note(
+        "Medians, between pods of two nodes in mode shared, with 30 pods each and 5,000 Services. A connection's figure is the processor \
+         time of both ends to connect, exchange a byte and close. A change runs from the operator's report until a new connection \
+         reaches the new endpoint.",
+    )
 }
 
 fn name(number: u16) -> String {
@@ -161,16 +169,12 @@ impl Case {
 
     /// One thread has both ends, and the kernel delivers each packet in its time.
     fn connection_us(&self) -> f64 {
-        let now_us = || {
-            let time = clock_gettime(ClockId::ThreadCPUTime);
-            time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
-        };
         self.client().inside(|| {
             // It also warms the caches.
             until("the Service answers", || self.exchange().is_ok());
-            let begun_us = now_us();
+            let begun_us = processor_us();
             (0..CONNECTIONS_PER_ROUND).for_each(|_| self.exchange().expect("it answers"));
-            (now_us() - begun_us) / f64::from(CONNECTIONS_PER_ROUND)
+            (processor_us() - begun_us) / f64::from(CONNECTIONS_PER_ROUND)
         })
     }
 

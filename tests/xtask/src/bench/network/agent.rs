@@ -7,9 +7,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use berth_testkit_core::measurement::Target::AtMost;
+use berth_testkit_core::measurement::{Row, Section};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
-use serde_json::{Value, json};
 
+use super::Report;
 use crate::bench::Bench;
 use crate::bench::servers::Servers;
 use crate::bench::tls::{self, Authority};
@@ -17,6 +19,7 @@ use crate::child::{self, Group};
 use crate::error::{Error, Result};
 use crate::interrupt::Interrupt;
 
+pub const TITLE: &str = "One real agent in the larger cluster";
 /// The two ends of the veth.
 pub const SERVERS: Ipv4Addr = tls::VETH_ADDRESS;
 const NODE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
@@ -89,26 +92,24 @@ impl Drop for Namespaces {
 }
 
 /// Starts the agent as the spare node of `cluster`, the load tester's report, and waits for a route to every pod.
-pub fn measure(
+pub(super) fn measure(
     bench: &Bench<'_>,
     namespaces: &Namespaces,
-    (servers, tls): (&Servers, Option<&Authority>),
-    cluster: &Value,
-) -> Result<Value> {
+    servers: &Servers,
+    tls: Option<&Authority>,
+    cluster: &Report,
+) -> Result<Section> {
     if ip(
         &namespaces.node,
         "link add probe type vxlan id 1 dstport 4789",
     )
     .is_err()
     {
-        return Ok(json!({ "missing": "this kernel has no VXLAN" }));
+        return Ok(Section::skipped(TITLE, "this kernel has no VXLAN"));
     }
     ip(&namespaces.node, "link delete probe")?;
-    let text = |key: &str| cluster[key].as_str().unwrap_or_default();
-    let (name, pods) = (
-        text("spare_node"),
-        cluster["pods"].as_u64().unwrap_or_default(),
-    );
+    let name = &cluster.spare_node;
+    let pods = cluster.pods;
     let mut agent = Servers::new("agent", bench.data)?;
     let mut command = child::tethered(Path::new("nsenter"));
     command.arg(format!("--net={}", path(&namespaces.node)));
@@ -124,13 +125,14 @@ pub fn measure(
         "--node-ip",
         &NODE.to_string(),
         "--pod-cidr",
-        text("pod_cidr"),
+        &cluster.pod_cidr,
     ]);
     command.arg("--socket").arg(agent.folder("agent.sock"));
     command.arg("--state-dir").arg(agent.folder("state"));
     command.args(tls::arguments(
         tls,
-        ("node", name),
+        "node",
+        name,
         &[["--tls-ca", "--tls-cert", "--tls-key"]],
     )?);
     let begun = Instant::now();
@@ -143,14 +145,19 @@ pub fn measure(
         }
     });
     bench.interrupt.check()?;
-    Ok(match loaded.ok().flatten() {
-        Some((took, routes)) => {
-            json!({ "routes": routes, "routes_seconds": took.as_secs_f64(), "peak_bytes": agent.resident_peak_bytes() })
-        }
-        None => {
-            json!({ "fault": format!("the agent did not load its {pods} routes{}", agent.last_words()) })
-        }
-    })
+    let Some((took, routes)) = loaded.ok().flatten() else {
+        let fault = format!(
+            "the agent did not load its {pods} routes{}",
+            agent.last_words()
+        );
+        return Ok(Section::new(TITLE, []).with_faults([fault]));
+    };
+    let rows = [
+        Row::single("routes", "", routes as f64),
+        Row::single("until all are in the kernel", "s", took.as_secs_f64()).target(AtMost(10.0)),
+        Row::single("peak", "MB", agent.resident_peak_bytes() as f64 / 1e6).target(AtMost(100.0)),
+    ];
+    Ok(Section::new(TITLE, rows))
 }
 
 fn holder(interrupt: &Interrupt) -> Result<Group> {

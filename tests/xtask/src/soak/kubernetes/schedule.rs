@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use berth_testkit_core::random::Random;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
@@ -108,7 +109,7 @@ pub type Round = Vec<Planned>;
 
 /// Deals the kinds like cards, so that every four rounds have them all.
 pub fn draw(seed: u64, minutes: u64, servers: u8) -> Vec<Round> {
-    let mut random = Random(seed);
+    let mut random = Draws(Random::new(seed));
     let (mut major, mut minor) = (Vec::new(), Vec::new());
     let mut rounds = Vec::new();
     for _ in 0..minutes.div_ceil(ROUND_MINUTES) {
@@ -132,7 +133,7 @@ pub fn draw(seed: u64, minutes: u64, servers: u8) -> Vec<Round> {
 }
 
 /// Every fault of a round is under way at its 40th second.
-fn plan(kind: Kind, servers: u8, random: &mut Random) -> Planned {
+fn plan(kind: Kind, servers: u8, random: &mut Draws) -> Planned {
     let (begins, ends) = match kind {
         Kind::Upgrade | Kind::SwitchDataPath => (10..20, 41..42),
         // Late or short, so that addresses also change hands while the other faults last.
@@ -174,7 +175,7 @@ pub fn named(text: &str, servers: u8) -> Result<Round, String> {
 
 /// The endless churn of pods, policies and Services.
 pub struct Changes {
-    random: Random,
+    random: Draws,
     pods: PodId,
     steps: u64,
     steps_in_round: u64,
@@ -183,7 +184,7 @@ pub struct Changes {
 impl Changes {
     pub fn new(seed: u64) -> Self {
         Self {
-            random: Random(!seed),
+            random: Draws(Random::new(!seed)),
             pods: 0,
             steps: 0,
             steps_in_round: 0,
@@ -274,15 +275,11 @@ impl Changes {
     }
 }
 
-/// SplitMix64.
-struct Random(u64);
+struct Draws(Random);
 
-impl Random {
+impl Draws {
     fn within(&mut self, range: Range<u64>) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        range.start + (mixed ^ (mixed >> 31)) % (range.end - range.start)
+        range.start + self.0.below(range.end - range.start)
     }
 
     fn among(&mut self, range: Range<u8>) -> u8 {
