@@ -2,7 +2,7 @@
 //!
 //! `cargo run --release -p berthd --example audit_cost`
 
-#[path = "../tests/audit/world.rs"]
+#[path = "../tests/process/audit/world.rs"]
 mod world;
 
 use berthd_facts::audit::Kind;

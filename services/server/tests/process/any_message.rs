@@ -8,12 +8,12 @@ mod made;
 use crate::harness::*;
 use berth_proto::{DESCRIPTORS, v1};
 use futures::StreamExt;
-use made::{MAKERS, Random};
+use made::{Generator, MAKERS};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::str::FromStr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tonic::Code;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
@@ -65,18 +65,16 @@ fn setting<T: FromStr<Err: Debug>>(name: &str, else_: T) -> T {
 
 /// It answers, and every rule of its ledger holds.
 async fn is_sound(berthd: &mut Berthd, context: &str) {
-    let end = Instant::now() + PATIENCE;
-    let digest = loop {
+    let digest = eventually(context, async || {
         let request = v1::LedgerDigestRequest::default();
         match berthd.admin().await.ledger_digest(request).await {
-            Ok(digest) => break digest.into_inner(),
+            Ok(digest) => Ok(digest.into_inner()),
             // Calls that nobody waited for may still fill its queues.
-            Err(status) if NOT_NOW.contains(&status.code()) && Instant::now() < end => {
-                tokio::time::sleep(GLANCE).await;
-            }
+            Err(status) if NOT_NOW.contains(&status.code()) => Err(status),
             Err(status) => panic!("{context}: {status}\n{}", berthd.ended().1),
         }
-    };
+    })
+    .await;
     assert_eq!(digest.violations, Vec::<String>::new(), "{context}");
 }
 
@@ -107,7 +105,7 @@ async fn fuzz_messages() {
         .collect();
     let is_maker = |method: &&MethodDescriptor| MAKERS.contains(&method.name());
     let makers: Vec<_> = methods.iter().filter(is_maker).cloned().collect();
-    let mut random = Random::new(seed);
+    let mut random = Generator::new(seed);
     let mut carried_out = BTreeSet::new();
     for batch in 0..messages.div_ceil(BATCH) {
         let channel = berthd.channel().await;

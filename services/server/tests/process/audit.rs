@@ -1,5 +1,8 @@
 //! The audit on a real server, with Kubernetes as its witness.
 
+mod decisions;
+mod world;
+
 use crate::harness::*;
 use crate::network::client;
 use crate::network_policy::{list, pod};

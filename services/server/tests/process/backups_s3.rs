@@ -2,13 +2,12 @@
 
 use crate::backups::{FAILED, listed, next_backup, offline, one_pod};
 use crate::harness::*;
-use berth_testkit::process::reserve_port;
+use berth_testkit::process::{Process, reserve_port};
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
-use std::process::{Child, Command};
-use std::time::{Duration, Instant};
+use std::process::Command;
 use tempfile::TempDir;
 
 const KEY: &str = "berth-test";
@@ -16,7 +15,7 @@ const SECRET: &str = "berth-test-secret";
 const TO: &str = "s3://backups/prod/berth";
 
 struct Seaweed {
-    child: Child,
+    _process: Process,
     endpoint: String,
     _folder: TempDir,
 }
@@ -57,23 +56,18 @@ impl Seaweed {
             command.arg(format!("-{part}.port={http_port}"));
             command.arg(format!("-{part}.port.grpc={}", port()));
         }
-        let log = File::create(folder.path().join("log")).expect("a file");
         command
             .current_dir(folder.path())
             .env("TMPDIR", folder.path());
-        command.stdout(log.try_clone().expect("a file")).stderr(log);
         let seaweed = Self {
-            child: command
-                .spawn()
+            _process: Process::start(&mut command, &folder.path().join("log"))
                 .expect("this test needs SeaweedFS' weed on the PATH"),
             endpoint: format!("http://127.0.0.1:{s3_port}"),
             _folder: folder,
         };
-        let end = Instant::now() + PATIENCE;
-        while !create_bucket(filer_port).unwrap_or(false) {
-            assert!(Instant::now() < end, "SeaweedFS does not start");
-            std::thread::park_timeout(Duration::from_millis(200));
-        }
+        wait_for("SeaweedFS has the bucket", || {
+            create_bucket(filer_port).unwrap_or(false)
+        });
         seaweed
     }
 
@@ -92,13 +86,6 @@ fn create_bucket(filer_port: u16) -> io::Result<bool> {
     stream.set_read_timeout(Some(PATIENCE))?;
     stream.write_all(b"POST /buckets/backups/ HTTP/1.0\r\n\r\n")?;
     Ok(io::read_to_string(stream)?.starts_with("HTTP/1.0 201"))
-}
-
-impl Drop for Seaweed {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
 }
 
 /// Promise: backups go to S3, old ones leave it, and a restore reads from it; with a wrong key the server says so and serves on.

@@ -3,7 +3,6 @@
 use crate::harness::*;
 use crate::three::{Plan, leader, status, until};
 use berth_proto::v1;
-use std::time::{Duration, Instant};
 
 /// Where the new member is in the plan.
 const NEW: usize = 3;
@@ -12,12 +11,11 @@ const NEW: usize = 3;
 async fn led_by_a_new_one(plan: &Plan, present: [&Berthd; 2], through: usize) -> Berthd {
     let mut new = plan.spawn(NEW, 0, &["--join", &plan.peer(through)]);
     new.until_ready();
-    let end = Instant::now() + PATIENCE;
-    loop {
+    eventually("the new member leads", async || {
         let all = [present[0], present[1], &new];
         let first = match leader(&all).await {
             // It leads although the answer got lost.
-            2 => break,
+            2 => return Ok(()),
             place => all[place],
         };
         until(first, "the new one's vote", |status| {
@@ -30,13 +28,15 @@ async fn led_by_a_new_one(plan: &Plan, present: [&Berthd; 2], through: usize) ->
             to_member_id: to,
             reason: "drill".into(),
         };
-        match first.admin().await.transfer_leadership(request).await {
-            Ok(_) => break,
-            // The new one may not have everything at this moment, or an election was quicker.
-            Err(status) => assert!(Instant::now() < end, "{status}"),
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        // The new one may not have everything at this moment.
+        first
+            .admin()
+            .await
+            .transfer_leadership(request)
+            .await
+            .map(drop)
+    })
+    .await;
     leader(&[&new]).await;
     world(&mut new.admin().await, "10.0.3.0/24").await;
     new

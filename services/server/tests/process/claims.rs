@@ -8,7 +8,6 @@ use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::policies_client::PoliciesClient;
 use berth_proto::v1::{self, RefusalCode};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tonic::Code;
 use tonic::transport::Channel;
 
@@ -330,16 +329,17 @@ async fn policies_end_claims_by_themselves() {
             .map(|claim| claim.pod)
             .collect::<Vec<_>>()
     };
-    let patience = tokio::time::timeout(Duration::from_secs(90), async {
-        while left(&mut admin).await != ["db-0", "web-0"] {
-            // A report keeps the source alive.
-            source.say(size("web", 1)).await.expect("told");
-            tokio::time::sleep(Duration::from_millis(200)).await;
+    eventually("two claims have ended", async || {
+        // A report keeps the source alive.
+        source.say(size("web", 1)).await.expect("told");
+        let left = left(&mut admin).await;
+        if left == ["db-0", "web-0"] {
+            Ok(())
+        } else {
+            Err(left)
         }
-    });
-    if patience.await.is_err() {
-        panic!("left are {:?}", left(&mut admin).await);
-    }
+    })
+    .await;
 }
 
 /// Promise: a claim that runs out is listed as such and lasts longer if that is said; it goes over to another name with its address, and to

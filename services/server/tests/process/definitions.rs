@@ -132,18 +132,11 @@ async fn a_full_range_gets_its_addresses_back() {
         name: "quick".into(),
         stale: false,
     };
-    let is_warm = async {
-        loop {
-            let row = site.admin.get_v_switch(show.clone()).await.expect("there");
-            if row.into_inner().counts[0].idle == "4" {
-                return;
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, is_warm)
-        .await
-        .expect("four warm addresses");
+    eventually("four warm addresses", async || {
+        let row = site.admin.get_v_switch(show.clone()).await.expect("there");
+        row.into_inner().counts[0].idle == "4"
+    })
+    .await;
     let one = ("10.0.4.0/24", "10.0.4.3");
     assert_eq!(site.given(defined("a", "n", one)).await, "10.0.4.3");
     site.end(&defined("a", "n", one)).await;

@@ -1,7 +1,7 @@
 //! The facts service: a source's list, then changes, decide what an ADD becomes.
 
 use crate::harness::*;
-use berth_client::{Client, FactsSource, Options};
+use berth_client::FactsSource;
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::facts_client::FactsClient;
 use berth_proto::v1::facts_report::Report;
@@ -177,7 +177,11 @@ async fn without_fresh_facts_ordinary_pods_start() {
     let synced = Report::Synced(v1::FactsSynced {});
     source.say(pod("web-0", "never")).await.expect("taken");
     source.say(synced).await.expect("taken");
-    until_stale(&mut admin).await;
+    eventually("the facts are old", async || {
+        let findings = explained(&mut admin, "web-0").await;
+        findings.iter().any(|text| text.contains("s old"))
+    })
+    .await;
 
     let said = |own: &[(&str, &str)]| {
         let own = { own.iter() }.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
@@ -222,25 +226,13 @@ async fn explained(admin: &mut AdminClient<Channel>, pod: &str) -> Vec<String> {
     explained.into_inner().findings
 }
 
-/// Until the server says that the facts are old.
-async fn until_stale(admin: &mut AdminClient<Channel>) {
-    for _ in 0..1_000 {
-        let findings = explained(admin, "web-0").await;
-        if findings.iter().any(|text| text.contains("s old")) {
-            return;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-    }
-    panic!("the facts never grow old");
-}
-
 /// Promise: the largest object that Kubernetes keeps is a fact as any other, and holds up none behind it; a source whose cluster's name is refused
 /// hears so at once, and is not tried for ever.
 #[tokio::test]
 async fn a_large_fact_holds_up_nobody() {
     let folder = directory();
     let berthd = Berthd::dev(&folder.path().join("data"), &[]);
-    let client = Client::new(Options::endpoints([berthd.client.clone()])).expect("an endpoint");
+    let client = crate::network::client(&[&berthd]);
     let pod = |name: &str, bytes: usize| {
         Report::Pod(v1::PodFact {
             namespace: "shop".into(),

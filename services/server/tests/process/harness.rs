@@ -3,25 +3,23 @@
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::allocator_client::AllocatorClient;
 use berth_proto::v1::{self, Refusal};
+use berth_testkit::berthd::{Listeners, test_defaults, wait_until_ready};
+pub use berth_testkit::polling::{PATIENCE, eventually, wait_for};
+use berth_testkit::process::{Process, Signal};
 use prost::Message;
-use rustix::process::{Pid, Signal, kill_process};
-use std::io::{BufRead, BufReader, Read};
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use tempfile::NamedTempFile;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// Longer than anything should take on a busy machine; nothing waits for it in a run that passes.
-pub const PATIENCE: Duration = Duration::from_secs(120);
-
 /// A running berthd; killed when it is dropped.
 pub struct Berthd {
-    child: Child,
-    lines: Receiver<String>,
-    /// What it said until now.
-    pub said: Vec<String>,
+    process: Process,
+    _log: NamedTempFile,
+    /// [`Self::until`] has passed so many lines of the log.
+    lines_read: usize,
     /// "http://127.0.0.1:…"
     pub client: String,
     /// "127.0.0.1:…"
@@ -33,35 +31,19 @@ pub struct Berthd {
 // === impl Berthd ===
 
 impl Berthd {
-    /// With these flags; JSON lines, all ports free ones unless the flags say them.
+    /// With these flags, and a log of JSON lines.
     pub fn spawn(flags: &[&str]) -> Self {
-        Self::spawn_with(flags, &[])
+        let servers = if flags.contains(&"--dev") { 1 } else { 3 };
+        Self::start(command(servers).args(flags))
     }
 
-    fn spawn_with(flags: &[&str], variables: &[(&str, &str)]) -> Self {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_berthd"))
-            .args(["--log-format", "json"])
-            .args(flags)
-            .env_clear()
-            .envs(variables.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("berthd starts");
-        let stderr = child.stderr.take().expect("piped");
-        let (sender, lines) = channel();
-        std::thread::spawn(move || {
-            for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                if sender.send(line).is_err() {
-                    break;
-                }
-            }
-        });
+    /// Starts a [`command`].
+    pub fn start(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().expect("a file");
         Self {
-            child,
-            lines,
-            said: Vec::new(),
+            process: Process::start(command, log.path()).expect("berthd starts"),
+            _log: log,
+            lines_read: 0,
             client: String::new(),
             metrics: String::new(),
             peer: String::new(),
@@ -75,36 +57,21 @@ impl Berthd {
 
     /// The same, with these environment variables.
     pub fn dev_with(directory: &Path, more: &[&str], variables: &[(&str, &str)]) -> Self {
-        let directory = directory.to_str().expect("a path");
-        let ports = [
-            "--listen-client",
-            "127.0.0.1:0",
-            "--listen-peer",
-            "127.0.0.1:0",
-            "--listen-metrics",
-            "127.0.0.1:0",
-        ];
-        let mut berthd = Self::spawn_with(
-            &[&["--dev", "--data-dir", directory], &ports[..], more].concat(),
-            variables,
-        );
+        let mut command = command(1);
+        command.args(["--dev", "--data-dir"]).arg(directory);
+        command.args(Listeners::at(Ipv4Addr::LOCALHOST, [0; 3]).flags());
+        let mut berthd = Self::start(command.args(more).envs(variables.iter().copied()));
         berthd.until_ready();
         berthd
     }
 
     /// Until it says that it is ready.
     pub fn until_ready(&mut self) {
-        let line = self.until("\"ready\"");
-        let line: serde_json::Value = serde_json::from_str(&line).expect("a JSON line");
-        let field = |name: &str| line[name].as_str().expect("an address").to_owned();
-        let scheme = if self.said.iter().any(|line| line.contains("\"tls\":true")) {
-            "https"
-        } else {
-            "http"
-        };
-        self.client = format!("{scheme}://{}", field("client"));
-        self.metrics = field("metrics");
-        self.peer = field("peer");
+        self.until("\"ready\"");
+        let listeners = wait_until_ready(&mut self.process).expect("it is ready");
+        self.client = listeners.endpoint();
+        self.metrics = listeners.metrics.to_string();
+        self.peer = listeners.peer.to_string();
     }
 
     /// Until a line with this text comes; the line.
@@ -114,42 +81,28 @@ impl Berthd {
 
     /// The same with one of several texts, where it is chance which comes first.
     pub fn until_one_of(&mut self, texts: &[&str]) -> String {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            let left = end.saturating_duration_since(Instant::now());
-            match self.lines.recv_timeout(left) {
-                Ok(line) => {
-                    self.said.push(line.clone());
-                    if texts.iter().any(|text| line.contains(text)) {
-                        return line;
-                    }
-                }
-                Err(error) => panic!(
-                    "no line with {texts:?} ({error}); it said:\n{}",
-                    self.said.join("\n")
-                ),
-            }
-        }
+        let found = self.process.wait_for_log(|log| {
+            let mut unread = log.lines().enumerate().skip(self.lines_read);
+            let (at, line) =
+                unread.find(|(_, line)| texts.iter().any(|text| line.contains(text)))?;
+            Some((at, line.to_owned()))
+        });
+        let (at, line) = found.unwrap_or_else(|error| panic!("no line with {texts:?}: {error}"));
+        self.lines_read = at + 1;
+        line
     }
 
-    /// Its exit status once it has ended by itself, and everything it said.
+    pub fn log(&self) -> String {
+        self.process.log().text()
+    }
+
+    /// Waits until it has ended by itself; whether it succeeded, and its log.
     pub fn ended(&mut self) -> (bool, String) {
-        let end = Instant::now() + PATIENCE;
-        let status = loop {
-            if let Some(status) = self.child.try_wait().expect("its status") {
-                break status;
-            }
-            assert!(
-                Instant::now() < end,
-                "it does not end; it said:\n{}",
-                self.said.join("\n")
-            );
-            std::thread::park_timeout(Duration::from_millis(5));
-        };
-        while let Ok(line) = self.lines.recv_timeout(PATIENCE) {
-            self.said.push(line);
-        }
-        (status.success(), self.said.join("\n"))
+        let status = self
+            .process
+            .wait()
+            .unwrap_or_else(|error| panic!("{error}"));
+        (status.success(), self.log())
     }
 
     /// SIGTERM, then waits for the end.
@@ -160,12 +113,11 @@ impl Berthd {
 
     /// SIGKILL.
     pub fn kill(mut self) {
-        self.child.kill().expect("killed");
-        self.child.wait().expect("reaped");
+        self.process.kill().expect("killed");
     }
 
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("the signal is sent");
+        self.process.signal(signal).expect("the signal is sent");
     }
 
     /// A connection to its client port.
@@ -190,37 +142,23 @@ impl Berthd {
 
     /// The same with gauges of this moment: a server that needs two seconds to read them answers with the old ones.
     pub fn fresh_scrape(&self) -> String {
-        let end = Instant::now() + PATIENCE;
-        loop {
-            let text = self.scrape();
-            if text.contains("berth_scrape_is_stale 0.0") {
-                return text;
-            }
-            assert!(Instant::now() < end, "{text}");
-        }
+        wait_for("fresh gauges", || {
+            Some(self.scrape()).filter(|text| text.contains("berth_scrape_is_stale 0.0"))
+        })
     }
 
     /// The whole answer of its HTTP port.
     pub fn get(&self, path: &str) -> String {
-        use std::io::Write;
-        let mut stream = std::net::TcpStream::connect(&self.metrics).expect("connected");
-        let request = format!(
-            "GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n",
-            self.metrics
-        );
-        stream.write_all(request.as_bytes()).expect("asked");
-        let mut text = String::new();
-        stream.read_to_string(&mut text).expect("answered");
-        text
+        berth_testkit::http::get(&self.metrics, path)
     }
 }
 
-impl Drop for Berthd {
-    fn drop(&mut self) {
-        // It may have ended already.
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
+/// The program, with the kit's defaults for a cluster of this size.
+pub fn command(servers: usize) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_berthd"));
+    command.env_clear().envs(test_defaults(servers));
+    command.args(["--log-format", "json"]);
+    command
 }
 
 /// A fresh directory.
@@ -245,14 +183,19 @@ pub async fn refused_add(
 pub async fn refused_call<T: std::fmt::Debug>(
     mut call: impl AsyncFnMut() -> Result<T, Status>,
 ) -> Status {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    let timed_out = [
+        v1::RefusalCode::OutcomeUnknown,
+        v1::RefusalCode::DeadlineTooShort,
+    ];
+    eventually("the reason for a refusal", async || {
         let status = call().await.expect_err("the call is refused");
-        if refusal(&status).code() != v1::RefusalCode::OutcomeUnknown {
-            return status;
+        if timed_out.contains(&refusal(&status).code()) {
+            Err(status)
+        } else {
+            Ok(status)
         }
-        assert!(Instant::now() < end, "{status:?}");
-    }
+    })
+    .await
 }
 
 /// A vSwitch "pods" of this CIDR in zone "a", and node "worker-1" there.
@@ -311,7 +254,8 @@ pub fn add(container: &str) -> v1::AllocateRequest {
         node: "worker-1".into(),
         boot_id: "boot-1".into(),
         invoked_at_ms: 1_000,
-        deadline_ms: 10_000,
+        // Below the default cooling time, so that no ADD waits for a released address.
+        deadline_ms: 25_000,
         ..Default::default()
     }
 }

@@ -110,16 +110,11 @@ impl Machine {
             name: format!("main/web/{claim}"),
             stale: false,
         };
-        let held = async {
-            loop {
-                let claim = self.site.admin.get_claim(request.clone()).await;
-                if claim.is_ok_and(|claim| claim.get_ref().holder_pod == pod) {
-                    return;
-                }
-                tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, held).await.expect(claim);
+        eventually(claim, async || {
+            let claim = self.site.admin.get_claim(request.clone()).await;
+            claim.is_ok_and(|claim| claim.get_ref().holder_pod == pod)
+        })
+        .await;
     }
 
     /// Returns the target's ADD.

@@ -4,7 +4,6 @@ use crate::harness::*;
 use crate::three::Plan;
 use crate::tls::Authority;
 use berth_testkit::process::reserve_port;
-use std::time::{Duration, Instant};
 
 /// Three servers whose peer endpoints all have the host 127.0.0.1, wherever they listen.
 struct Site {
@@ -41,7 +40,6 @@ impl Site {
             format!("--initial-cluster-state={state}"),
             "--listen-client=127.0.0.1:0".into(),
             "--listen-metrics=127.0.0.1:0".into(),
-            "--ballast-mib=0".into(),
         ]);
         flags.extend(self.ports[..members].iter().enumerate().map(|(place, port)| {
             format!("--member=name=berth-{place},client=http://127.0.0.1:1,peer=https://127.0.0.1:{port}")
@@ -57,11 +55,9 @@ impl Site {
 
 fn until_it_votes(berthd: &mut Berthd) {
     berthd.until_ready();
-    let end = Instant::now() + PATIENCE;
-    while !berthd.get("/readyz?voter").contains("200 OK") {
-        assert!(Instant::now() < end, "{}", berthd.get("/readyz?voter"));
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_for("its vote", || {
+        berthd.get("/readyz?voter").contains("200 OK")
+    });
 }
 
 /// Promise: two empty servers that meet each other's unserved port say so, and both join once a member is there.

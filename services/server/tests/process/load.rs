@@ -3,6 +3,7 @@
 use crate::harness::*;
 use berth_client::{Client, Options};
 use berth_proto::v1;
+use berth_testkit::repetitions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,10 +12,8 @@ use tokio::task::JoinHandle;
 
 /// Each asks, waits for the answer, and asks again.
 const CLIENTS: usize = 3;
-/// Between two questions of one client: the processes of a debug build share a core or two.
-const PAUSE: Duration = Duration::from_millis(5);
-/// What a runtime gives an ADD at least; clients repeat within it.
-const DEADLINE: Duration = Duration::from_secs(15);
+/// Clients repeat an ADD within this time, which allows for several of the tests' slow elections.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A running load.
 pub struct Load {
@@ -62,14 +61,9 @@ impl Load {
 
     /// Waits until so many more requests were answered: what is going on goes on under load.
     pub async fn goes_on(&self, requests: u64) {
-        let (from, end) = (
-            self.answered.load(Ordering::SeqCst),
-            Instant::now() + PATIENCE,
-        );
-        while self.answered.load(Ordering::SeqCst) < from + requests {
-            assert!(Instant::now() < end, "the load stands still");
-            tokio::time::sleep(PAUSE).await;
-        }
+        let answered = || self.answered.load(Ordering::SeqCst);
+        let enough = answered() + requests;
+        eventually("the load goes on", async || answered() >= enough).await;
     }
 
     /// Ends the load and asks again for everything that was acknowledged. Panics if anything failed, was lost, or is held
@@ -98,7 +92,7 @@ impl Load {
     }
 }
 
-fn client(endpoints: &[String]) -> Client {
+pub fn client(endpoints: &[String]) -> Client {
     let options = Options {
         deadline: DEADLINE,
         ..Options::endpoints(endpoints)
@@ -127,7 +121,7 @@ async fn ask(
         }
         told.longest = told.longest.max(begun.elapsed());
         answered.fetch_add(1, Ordering::SeqCst);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(Duration::from_millis(repetitions(50, 5))).await;
     }
     told
 }

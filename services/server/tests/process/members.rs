@@ -4,7 +4,6 @@ use crate::harness::*;
 use crate::three::{Plan, leader, status, until};
 use berth_proto::v1::{self, RefusalCode};
 use rustix::process::Signal;
-use std::time::{Duration, Instant};
 use tonic::Code;
 
 fn change(reason: &str) -> Option<v1::Change> {
@@ -22,27 +21,19 @@ async fn members(berthd: &Berthd) -> Vec<v1::Member> {
 
 /// Asks whoever leads until it is done: a leader that is to leave hands over first.
 async fn removed(all: &[&Berthd], member: &str) {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    let done = eventually("the removal", async || {
         let request = v1::RemoveMemberRequest {
             change: change("drill"),
             member: member.into(),
             force: false,
         };
         let leader = all[leader(all).await];
-        match leader.admin().await.remove_member(request).await {
-            Ok(done) => {
-                let left = done.into_inner().members;
-                assert!(left.iter().all(|row| row.name != member), "{left:?}");
-                return;
-            }
-            Err(status) => {
-                assert_eq!(status.code(), Code::Unavailable, "{status}");
-                assert!(Instant::now() < end, "{status}");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
+        let answer = leader.admin().await.remove_member(request).await;
+        answer.inspect_err(|status| assert_eq!(status.code(), Code::Unavailable, "{status}"))
+    })
+    .await;
+    let left = done.into_inner().members;
+    assert!(left.iter().all(|row| row.name != member), "{left:?}");
 }
 
 fn named<'a>(members: &'a [v1::Member], name: &str) -> &'a v1::Member {
@@ -65,19 +56,15 @@ async fn a_standby_takes_a_members_place() {
             .any(|member| member.name == "berth-3" && member.matched_index >= status.commit_index)
     };
     until(&all[first], "the standby catching up", caught_up).await;
-    let end = Instant::now() + PATIENCE;
-    let learner = loop {
-        let listed = members(&all[first]).await;
-        let row = named(&listed, "berth-3").clone();
-        if row.history_revision > 0 || Instant::now() > end {
-            break row;
-        }
-    };
+    let learner = eventually("the standby is active and has history", async || {
+        let row = named(&members(&all[first]).await, "berth-3").clone();
+        (row.history_revision > 0 && row.recently_active).then_some(row)
+    })
+    .await;
     assert_eq!(
         (learner.role.as_str(), learner.stays_learner),
         ("learner", true)
     );
-    assert!(learner.history_revision > 0 && learner.recently_active);
 
     let old = (first + 1) % 3;
     let promote = v1::PromoteMemberRequest {
@@ -89,16 +76,11 @@ async fn a_standby_takes_a_members_place() {
         replaces: format!("berth-{old}"),
     };
     let mut admin = all[first].admin().await;
-    let done = loop {
-        match admin.promote_member(promote.clone()).await {
-            Ok(done) => break done,
-            // Its history may be a little behind.
-            Err(status) => {
-                assert!(status.message().contains("wait"), "{status}");
-                assert!(Instant::now() < end, "{status}");
-            }
-        }
-    };
+    let done = eventually("the standby's history has caught up", async || {
+        let answer = admin.promote_member(promote.clone()).await;
+        answer.inspect_err(|status| assert!(status.message().contains("wait"), "{status}"))
+    })
+    .await;
     let now = done.into_inner().members;
     assert_eq!(named(&now, "berth-3").role, "voter");
     assert!(

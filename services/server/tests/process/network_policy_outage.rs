@@ -10,7 +10,8 @@ use berth_proto::v1::facts_report::Report;
 /// Binds all addresses of a small subnet: the first to "front", the second to "other". Returns those two.
 async fn fill_subnet(client: &Client) -> [String; 2] {
     let small = v1::CreateVSwitchRequest {
-        cooling_ms: 2_000,
+        // The leader notes who still admits an address while it cools, so this must outlast a stall.
+        cooling_ms: 8_000,
         ..vswitch("pods", "10.0.3.0/29")
     };
     client.create_vswitch(small).await.expect("a vSwitch");
@@ -74,14 +75,7 @@ async fn until_free(client: &Client, count: u64) {
             .expect("a list");
         listed.vswitches[0].counts[0].free == count.to_string()
     };
-    let cooled = async {
-        while !is_free().await {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, cooled)
-        .await
-        .expect("in time");
+    eventually("the addresses have cooled", is_free).await;
 }
 
 /// Promise: a restore without the operator takes no rights from a pod that is younger than the backup. One that its node does not

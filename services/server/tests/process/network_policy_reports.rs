@@ -6,7 +6,6 @@ use crate::network_policy::{ENFORCE, Node, bind, list, pod, policy, shop};
 use berth_client::Client;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{self, NetworkPolicyMode};
-use std::time::{Duration, Instant};
 
 async fn trace(
     client: &Client,
@@ -41,18 +40,15 @@ async fn troubles(client: &Client) -> Vec<String> {
 }
 
 async fn until_trouble(client: &Client, text: &str) {
-    let (end, mut polls) = (
-        Instant::now() + PATIENCE,
-        tokio::time::interval(Duration::from_millis(200)),
-    );
-    loop {
-        polls.tick().await;
+    eventually(text, async || {
         let troubles = troubles(client).await;
         if troubles.iter().any(|one| one.contains(text)) {
-            return;
+            Ok(())
+        } else {
+            Err(troubles)
         }
-        assert!(Instant::now() < end, "no {text:?} in {troubles:?}");
-    }
+    })
+    .await;
 }
 
 /// Promise: a trace finds pods by name and by address, names the deciding rule, and says what is wrong with a question.

@@ -4,7 +4,6 @@ use crate::harness::*;
 use crate::network::{agent, client};
 use berth_client::Client;
 use berth_proto::v1;
-use std::time::{Duration, Instant};
 
 fn problem(reason: &str, message: &str, peer: &str) -> v1::NetworkProblem {
     v1::NetworkProblem {
@@ -29,7 +28,7 @@ async fn events(client: &Client) -> Vec<String> {
 #[tokio::test]
 async fn problems_show_while_their_peer_is_alive() {
     let folder = directory();
-    let berthd = Berthd::dev(folder.path(), &["--session-ttl-s", "10"]);
+    let berthd = Berthd::dev(folder.path(), &["--session-ttl-s", "20"]);
     let client = client(&[&berthd]);
     for name in ["worker-1", "worker-2"] {
         client.register_node(node(name)).await.expect("a node");
@@ -52,26 +51,20 @@ async fn problems_show_while_their_peer_is_alive() {
     ];
     let firewall = "Node worker-1 Firewall: open  it";
     let unreachable = "Node worker-1 PeerUnreachable: allow UDP 4789";
-    // An agent counts as silent six seconds after its renewal, so on a stalled machine both renew again.
-    let end = Instant::now() + PATIENCE;
-    loop {
+    eventually("both problems show", async || {
         client.renew_session(peer.clone()).await.expect("renewed");
         report(problems.clone()).await;
-        let (shown, scrape) = (events(&client).await, berthd.scrape());
-        if shown == [firewall, unreachable]
-            && scrape.contains("berth_nodes_with_network_problems 1")
-        {
-            break;
-        }
-        assert!(Instant::now() < end, "{shown:?}\n{scrape}");
-    }
-
-    let end = Instant::now() + PATIENCE;
-    while events(&client).await != [firewall] {
-        assert!(Instant::now() < end, "a silent peer's problem stays");
+        events(&client).await == [firewall, unreachable]
+            && berthd
+                .scrape()
+                .contains("berth_nodes_with_network_problems 1")
+    })
+    .await;
+    eventually("the problem with a silent peer is hidden", async || {
         report(problems.clone()).await;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        events(&client).await == [firewall]
+    })
+    .await;
     report(vec![problem("Firewall", &"€".repeat(400), ""); 30]).await;
     let listed = client
         .list_sessions(Default::default())

@@ -73,15 +73,15 @@ async fn peers(client: &Client) -> v1::ListBgpPeersResponse {
 
 /// Once it has this text.
 async fn history(client: &Client, with: &str) -> String {
-    let end = Instant::now() + PATIENCE;
-    loop {
+    eventually(with, async || {
         let all = format!("{:?}", client.list_history(Default::default()).await);
         if all.contains(with) {
-            return all;
+            Ok(all)
+        } else {
+            Err(all)
         }
-        assert!(Instant::now() < end, "{with:?} is not in: {all}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    })
+    .await
 }
 
 /// Promise: settings are read as people type them, and a call changes only those that it names.
@@ -292,8 +292,7 @@ impl Worker {
 
     /// Renews until the leader has exactly these findings, and explains the pod with these words.
     async fn shows(&mut self, reasons: &[&str], words: &str) {
-        let end = Instant::now() + PATIENCE;
-        loop {
+        eventually(&format!("{reasons:?} and {words:?}"), async || {
             if let Some(renewal) = self.renewal.clone() {
                 let renewal = v1::RenewSessionRequest {
                     outside: self.report.clone(),
@@ -333,14 +332,11 @@ impl Worker {
             if found.iter().map(|one| &one.reason).eq(reasons)
                 && explained.join(" ").contains(words)
             {
-                return;
+                return Ok(());
             }
-            assert!(
-                Instant::now() < end,
-                "wanted {reasons:?} and {words:?}: {found:?} {explained:?}"
-            );
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
+            Err((found, explained))
+        })
+        .await;
     }
 }
 

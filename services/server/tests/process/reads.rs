@@ -206,7 +206,7 @@ async fn an_empty_gc_needs_a_quorum() {
     };
     allocator.collect(request.clone()).await.expect("a quorum");
     for step in [1, 2] {
-        all[(first + step) % 3].signal(Signal::KILL);
+        all[(first + step) % 3].signal(Signal::STOP);
     }
     let answer = allocator.collect(request).await;
     assert_eq!(answer.expect_err("no quorum").code(), Code::Unavailable);

@@ -1,9 +1,9 @@
 //! Clusters that change under load: no request fails that its client repeats within its deadline, and nothing is lost.
 
 use crate::harness::*;
-use crate::load::Load;
+use crate::load::{Load, client};
 use crate::three::{Plan, leader, status, until};
-use berth_client::{Client, Options};
+use berth_client::Client;
 use berth_proto::v1;
 
 /// So many requests are answered between two changes.
@@ -80,7 +80,7 @@ async fn one_three_five_three_under_load() {
         all.push(next);
         load.goes_on(BETWEEN).await;
     }
-    let client = Client::new(Options::endpoints(endpoints(&plan, 5))).expect("endpoints");
+    let client = client(&endpoints(&plan, 5));
     let leads = leader(&all.iter().collect::<Vec<_>>()).await;
     for place in [leads, (leads + 1) % 5] {
         remove(&client, place).await;
@@ -121,7 +121,7 @@ async fn a_claim_outlives_every_server() {
     let mut second = plan.spawn(1, 0, &["--join", &plan.peer(0)]);
     second.until_ready();
     voters(&first, 2).await;
-    let client = Client::new(Options::endpoints(endpoints(&plan, 2))).expect("endpoints");
+    let client = client(&endpoints(&plan, 2));
     remove(&client, 0).await;
     let (success, said) = first.ended();
     assert!(!success && said.contains("removed from"), "{said}");
@@ -180,19 +180,17 @@ async fn a_dead_member_is_replaced_under_load() {
     let join = ["--join", &plan.peer(others), "--learner"];
     let mut new = plan.spawn(3, 0, &[&join[..], &SMALL[..]].concat());
     new.until_ready();
-    let client = Client::new(Options::endpoints(endpoints(&plan, 4))).expect("endpoints");
+    let client = client(&endpoints(&plan, 4));
     let request = v1::PromoteMemberRequest {
         change: change(),
         member: "berth-3".into(),
         replaces: format!("berth-{leads}"),
     };
-    let end = std::time::Instant::now() + PATIENCE;
-    while let Err(refused) = client.promote_member(request.clone()).await {
-        let text = refused.to_string();
-        assert!(text.contains("wait"), "{text}");
-        assert!(std::time::Instant::now() < end, "{text}");
-        load.goes_on(1).await;
-    }
+    eventually("the learner has caught up", async || {
+        let promoted = client.promote_member(request.clone()).await;
+        promoted.inspect_err(|refused| assert!(refused.to_string().contains("wait"), "{refused}"))
+    })
+    .await;
     voters(&all[second], 3).await;
     let (success, said) = plan.spawn(leads, 3, &[]).ended();
     assert!(

@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, stream};
 use rustix::process::Signal;
 use std::fs;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tower::ServiceExt;
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -56,7 +56,7 @@ fn hex(certificate: &str) -> String {
 fn start(folder: &std::path::Path, flags: &[String]) -> Berthd {
     let data = folder.join("data").display().to_string();
     // On 127.0.0.1 the metrics port speaks clear text; this spelling of it gets TLS.
-    let fixed = "--dev --session-ttl-s 10 --listen-client 127.0.0.1:0 --listen-peer 127.0.0.1:0 --listen-metrics [::ffff:127.0.0.1]:0 --data-dir";
+    let fixed = "--dev --session-ttl-s 20 --listen-client 127.0.0.1:0 --listen-peer 127.0.0.1:0 --listen-metrics [::ffff:127.0.0.1]:0 --data-dir";
     let flags = fixed
         .split(' ')
         .chain([data.as_str()])
@@ -151,20 +151,10 @@ impl Site {
         opened.expect("a session");
     }
 
-    /// Makes a call with a certificate that expires after six seconds. A busy machine may need several certificates.
-    async fn before_expiry<T, E>(
-        &self,
-        name: &str,
-        call: impl AsyncFn(Client) -> Result<T, E>,
-    ) -> T {
-        let life = Duration::from_secs(6);
-        for _ in 0..PATIENCE.as_secs() / life.as_secs() {
-            let client = self.client(&self.authority.issue_for(&uri(name), life));
-            if let Ok(Ok(answer)) = timeout(life, call(client)).await {
-                return answer;
-            }
-        }
-        panic!("{name} was never served with a certificate that expires soon");
+    /// A certificate that outlasts a stall, and expires before a session does.
+    fn issue_expiring(&self, name: &str) -> Pair {
+        self.authority
+            .issue_for(&uri(name), Duration::from_secs(15))
     }
 
     async fn channel(&self, address: &str, name: &str) -> tonic::transport::Channel {
@@ -283,7 +273,7 @@ async fn a_revoked_identity_is_locked_out() {
 async fn one_certificate_ends_alone() {
     let site = Site::new().await;
     let [by_serial, by_crl, other] = [(); 3].map(|()| site.issue("node/worker-1"));
-    let expiring = site.before_expiry("node/worker-1", watch).await;
+    let expiring = site.watch(&site.issue_expiring("node/worker-1")).await;
     let (first, second) = (site.watch(&by_serial).await, site.watch(&by_crl).await);
     site.revoke("node/worker-1", &hex(&by_serial.0))
         .await
@@ -343,12 +333,11 @@ async fn forced_silence_ends_no_session() {
     for name in names {
         site.admin.register_node(node(name)).await.expect("a node");
         let identity = format!("node/{name}");
-        if name == "expired" {
-            let open = async |client| open_session(client, name).await;
-            site.before_expiry(&identity, open).await;
-            continue;
-        }
-        let pair = site.authority.issue_for(&uri(&identity), DAY);
+        let pair = if name == "expired" {
+            site.issue_expiring(&identity)
+        } else {
+            site.authority.issue_for(&uri(&identity), DAY)
+        };
         site.open_session(name, &pair).await;
         match name {
             "revoked" => drop(site.revoke("node/revoked", "").await.expect("done")),
@@ -356,23 +345,15 @@ async fn forced_silence_ends_no_session() {
             _ => {}
         }
     }
-    let until_one_ends = async {
-        loop {
-            let all = site
-                .admin
-                .list_sessions(Default::default())
-                .await
-                .expect("listed");
-            let ended = all.sessions.into_iter().filter(|one| one.state != "open");
-            let ended: Vec<String> = ended.map(|one| one.node).collect();
-            if !ended.is_empty() {
-                return ended;
-            }
-            sleep(Duration::from_millis(200)).await;
-        }
-    };
-    assert_eq!(
-        timeout(PATIENCE, until_one_ends).await.expect("in time"),
-        ["silent"]
-    );
+    let ended = eventually("a session has ended", async || {
+        let all = site
+            .admin
+            .list_sessions(Default::default())
+            .await
+            .expect("listed");
+        let ended = all.sessions.into_iter().filter(|one| one.state != "open");
+        let ended: Vec<String> = ended.map(|one| one.node).collect();
+        (!ended.is_empty()).then_some(ended)
+    });
+    assert_eq!(ended.await, ["silent"]);
 }

@@ -4,11 +4,6 @@ use crate::claims::claim;
 use crate::harness::*;
 use berth_proto::v1;
 use berth_proto::v1::sessions_client::SessionsClient;
-use std::time::{Duration, Instant};
-
-/// The longest wait here is a session of ten seconds and its drift.
-const PATIENCE: Duration = Duration::from_secs(60);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 fn opening(identity: &str) -> v1::OpenSessionRequest {
     v1::OpenSessionRequest {
@@ -124,7 +119,7 @@ async fn an_agent_speaks_for_its_node() {
 #[tokio::test]
 async fn a_silent_nodes_claim_says_how_long() {
     let directory = directory();
-    let berthd = Berthd::dev(directory.path(), &["--session-ttl-s", "10"]);
+    let berthd = Berthd::dev(directory.path(), &["--session-ttl-s", "20"]);
     let (mut admin, mut allocator) = (berthd.admin().await, berthd.allocator().await);
     let mut pods = vswitch("pods", "10.0.3.0/24");
     pods.fencing = "lease".into();
@@ -144,19 +139,13 @@ async fn a_silent_nodes_claim_says_how_long() {
         name: "main/web/db-0".into(),
         stale: false,
     };
-    let mut left_ms = None;
-    let ends = Instant::now() + PATIENCE;
-    while left_ms.is_none() {
-        assert!(Instant::now() < ends, "nobody says how long");
-        tokio::time::sleep(LOOK_EVERY).await;
+    let left_ms = eventually("the claim says how long", async || {
         let claim = admin.get_claim(request.clone()).await.expect("there");
-        left_ms = claim.into_inner().awaits_ms;
-    }
+        claim.into_inner().awaits_ms
+    })
+    .await;
     // The session's time and the drift, half of it gone.
-    assert!(
-        left_ms.is_some_and(|left_ms| left_ms <= 12_500),
-        "{left_ms:?}"
-    );
+    assert!(left_ms <= 25_000, "{left_ms:?}");
     let request = v1::ExplainPodRequest {
         cluster: "main".into(),
         namespace: "web".into(),
@@ -173,11 +162,7 @@ async fn a_silent_nodes_claim_says_how_long() {
     assert!(explained.findings.iter().any(says), "{explained:?}");
     // Then the session ends. A dynamic address stays, and is counted.
     let counted = "berth_allocations_on_silent_nodes 1.0";
-    let ends = Instant::now() + PATIENCE;
-    while !berthd.scrape().contains(counted) {
-        assert!(Instant::now() < ends, "{}", berthd.scrape());
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+    eventually(counted, async || berthd.scrape().contains(counted)).await;
 }
 
 /// Promise: a claim says what another sandbox of its pod waits for; an administrator's word, with its reason in the history, ends the wait,

@@ -2,68 +2,49 @@
 
 use crate::harness::*;
 use berth_proto::v1::{self, RefusalCode};
-use berth_testkit::process::reserve_port;
+use berth_testkit::berthd::{Listeners, Server, member_flags};
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// A cluster's ports, and the flags of each of its replicas.
-pub struct Plan {
-    folder: tempfile::TempDir,
-    ports: Vec<[u16; 3]>,
-}
+/// These tests call the leader directly, so it must stay the leader through a stall. An election begins after 6 to 12 s.
+const TICK_MS: &str = "600";
 
-// === impl Plan ===
+/// The replicas that a test may start.
+pub struct Plan {
+    servers: Vec<Server>,
+    _folder: tempfile::TempDir,
+}
 
 impl Plan {
     pub fn new(count: usize) -> Self {
-        let three = |_| [(); 3].map(|()| reserve_port().expect("a port"));
-        let ports = (0..count).map(three).collect();
+        let folder = directory();
+        let server = |place| {
+            let listeners = Listeners::reserve(Ipv4Addr::LOCALHOST).expect("ports");
+            Server::new(&format!("berth-{place}"), folder.path(), listeners)
+        };
         Self {
-            folder: directory(),
-            ports,
+            servers: (0..count).map(server).collect(),
+            _folder: folder,
         }
     }
 
     pub fn data(&self, place: usize) -> String {
-        self.folder
-            .path()
-            .join(format!("data-{place}"))
-            .display()
-            .to_string()
+        self.servers[place].data.display().to_string()
     }
 
     /// Replica `place`; `members` of the plan are in its list.
     pub fn spawn(&self, place: usize, members: usize, more: &[&str]) -> Berthd {
-        let [client, peer, metrics] = self.ports[place].map(|port| format!("127.0.0.1:{port}"));
-        let (name, data) = (format!("berth-{place}"), self.data(place));
-        let list: Vec<String> = (0..members)
-            .map(|place| {
-                let [client, peer, _] = self.ports[place];
-                format!("name=berth-{place},client=http://127.0.0.1:{client},peer=http://127.0.0.1:{peer}")
-            })
-            .collect();
-        let mut flags = vec![
-            "--name",
-            &name,
-            "--data-dir",
-            &data,
-            "--listen-client",
-            &client,
-            "--listen-peer",
-            &peer,
-            "--listen-metrics",
-            &metrics,
-            "--ballast-mib",
-            "0",
-        ];
-        flags.extend(list.iter().flat_map(|member| ["--member", member]));
-        flags.extend(more);
-        Berthd::spawn(&flags)
+        let mut command = command(self.servers.len());
+        command.env("BERTH_TICK_MS", TICK_MS);
+        command.args(self.servers[place].flags());
+        command.args(member_flags(&self.servers[..members]));
+        Berthd::start(command.args(more))
     }
 
     pub fn begin(&self) -> Vec<Berthd> {
@@ -75,26 +56,25 @@ impl Plan {
     }
 
     pub fn peer(&self, place: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[place][1])
+        self.servers[place].peer_endpoint()
     }
 
     pub fn client(&self, place: usize) -> String {
-        format!("http://127.0.0.1:{}", self.ports[place][0])
+        self.servers[place].endpoint()
     }
 }
 
 /// The place of the leader among these, once they have one that serves: as a balancer would ask, by its health.
 pub async fn leader(all: &[&Berthd]) -> usize {
-    let end = Instant::now() + PATIENCE;
-    while Instant::now() < end {
+    eventually("a leader", async || {
         for (place, berthd) in all.iter().enumerate() {
             if leads(berthd).await == Some(true) {
-                return place;
+                return Some(place);
             }
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("no leader");
+        None
+    })
+    .await
 }
 
 /// Whether it leads and its actors are there; a new leader has its role a moment before it serves.
@@ -127,16 +107,11 @@ pub async fn until(
     what: &str,
     holds: impl Fn(&v1::ClusterStatusResponse) -> bool,
 ) {
-    let end = Instant::now() + PATIENCE;
-    let mut last = None;
-    while Instant::now() < end {
-        last = status(berthd).await;
-        if last.as_ref().is_some_and(&holds) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    panic!("{what} never came; last {last:?}");
+    eventually(what, async || match status(berthd).await {
+        Some(status) if holds(&status) => Ok(()),
+        other => Err(other),
+    })
+    .await;
 }
 
 /// Promise: followers name the leader; after a kill -9 of the leader another serves, and nothing acknowledged is lost.
@@ -205,10 +180,10 @@ async fn a_leader_is_killed() {
 async fn a_client_may_know_only_a_fresh_follower() {
     let plan = Plan::new(3);
     let mut all: Vec<Berthd> = (0..3)
-        .map(|place| plan.spawn(place, 3, &["--bootstrap"]))
+        .map(|place| plan.spawn(place, 3, &["--bootstrap", "--tick-ms=50"]))
         .collect();
     for (place, berthd) in all.iter_mut().enumerate() {
-        berthd.client = format!("http://127.0.0.1:{}", plan.ports[place][0]);
+        berthd.client = plan.client(place);
     }
     let (follower, then) = loop {
         let mut follower = None;
@@ -222,7 +197,7 @@ async fn a_client_may_know_only_a_fresh_follower() {
         if let Some(follower) = follower {
             break follower;
         }
-        tokio::task::yield_now().await;
+        tokio::time::sleep(Duration::from_millis(2)).await;
     };
     let refused = follower.allocator().await.allocate(add("one")).await;
     let hint = refusal(&refused.expect_err("it does not lead"));
@@ -238,6 +213,7 @@ async fn a_client_may_know_only_a_fresh_follower() {
     let options = berth_client::Options::endpoints([&follower.client]);
     let client = berth_client::Client::new(options).expect("an endpoint");
     client
+        .within(PATIENCE)
         .register_node(node("worker-1"))
         .await
         .expect("the leader is found");

@@ -361,13 +361,9 @@ fn a_replica_with_a_wrong_certificate_is_not_heard() {
     drop(other);
     let mut foreign = pair.spawn(1, &Authority::new(), "berth-1", &[]);
     foreign.until("no connection to another server");
-    assert!(
-        !good
-            .said
-            .iter()
-            .chain(&foreign.said)
-            .any(|line| line.contains("\"ready\""))
-    );
+    for berthd in [good, foreign] {
+        assert!(!berthd.log().contains("\"ready\""));
+    }
 }
 
 /// Promise: a certificate file that is not there, or is no PEM file, is named by its option and path, and nothing is served.

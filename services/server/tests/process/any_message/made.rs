@@ -210,35 +210,26 @@ fn usual(method: &str, number: u64, invoked_at_ms: u64) -> Option<Vec<u8>> {
 }
 
 /// Splitmix64: the same seed makes the same messages everywhere.
-pub struct Random {
-    state: u64,
+pub struct Generator {
+    numbers: berth_testkit::random::Random,
     /// Requests; the clock of the runtimes that they are of.
     made: u64,
 }
 
-// === impl Random ===
-
-impl Random {
+impl Generator {
     pub fn new(seed: u64) -> Self {
         Self {
-            state: seed,
+            numbers: berth_testkit::random::Random::new(seed),
             made: 0,
         }
     }
 
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     pub fn one_in(&mut self, times: u64) -> bool {
-        self.next().is_multiple_of(times)
+        self.numbers.any().is_multiple_of(times)
     }
 
     pub fn of<'a, T>(&mut self, list: &'a [T]) -> &'a T {
-        &list[(self.next() % list.len() as u64) as usize]
+        self.numbers.pick(list)
     }
 
     fn number(&mut self) -> u64 {
@@ -250,8 +241,10 @@ impl Random {
 
     fn text(&mut self, field: &str) -> String {
         let known = WORDS.iter().find(|(end, _)| field.ends_with(end));
-        match (self.next() % 20, known) {
-            (0, _) => ["", "x/y", "é\u{0}", &"x".repeat(300)][(self.next() % 4) as usize].into(),
+        match (self.numbers.any() % 20, known) {
+            (0, _) => {
+                ["", "x/y", "é\u{0}", &"x".repeat(300)][(self.numbers.any() % 4) as usize].into()
+            }
             (1, _) | (_, None) => {
                 let (_, words) = self.of(WORDS);
                 self.of(words).to_string()
@@ -291,7 +284,7 @@ impl Random {
     /// What `method` is called with.
     pub fn request(&mut self, method: &MethodDescriptor) -> DynamicMessage {
         self.made += 1;
-        let usual = usual(method.name(), self.next() % 8, self.made);
+        let usual = usual(method.name(), self.numbers.any() % 8, self.made);
         let usual = usual.filter(|_| !self.one_in(4));
         let Some(usual) = usual else {
             return self.message(method.input(), 0);
@@ -305,7 +298,7 @@ impl Random {
     fn field(&mut self, field: &FieldDescriptor, depth: usize) -> Value {
         let count = match self.one_in(50) {
             true => 300,
-            false => self.next() % 3,
+            false => self.numbers.any() % 3,
         };
         let count = if depth > 4 { 0 } else { count };
         if let (true, Kind::Message(entry)) = (field.is_map(), field.kind()) {

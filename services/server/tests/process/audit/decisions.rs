@@ -1,13 +1,11 @@
 //! The audit's decisions, against a real ledger and in simulated time.
 
-mod world;
-
+use super::world::{World, node, pod, seen, status};
 use berth_domain::command::*;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{AddressState, Policy};
 use berthd_facts::audit::{Audit, Kind, Kubernetes, PodReport, Reason, Sighting};
 use std::net::IpAddr;
-use world::{World, node, pod, seen, status};
 
 fn ip(last: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, last])
