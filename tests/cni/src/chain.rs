@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 
-use berth_testkit::process::{Cluster, binary};
+use berth_testkit::process::{Cluster, program};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -128,7 +128,7 @@ impl Node {
     /// Holds the server as it is, or lets it go on.
     pub fn signal_server(&mut self, signal: Signal) {
         for member in self.cluster.members() {
-            signal_process(member.process_id(), signal);
+            member.signal(signal).expect("it is ours");
         }
     }
 }
@@ -149,7 +149,7 @@ pub fn plugins() -> TempDir {
         let name = path.file_name().expect("a name");
         symlink(&path, folder.path().join(name)).expect("a link");
     }
-    let ours = binary("berth-cni").unwrap_or_else(|error| panic!("{error}"));
+    let ours = program("berth-cni");
     symlink(ours, folder.path().join("berth-cni")).expect("a link");
     folder
 }

@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use berth_testkit::namespace::Namespace;
+use berth_testkit::polling::wait_within;
 
 use crate::chain::Pod;
 pub use record::{Answer, Record};
@@ -23,8 +24,8 @@ const NUMBER_BYTES: usize = 8;
 const NAME_BYTES_MAX: usize = 120;
 /// How soon an echo notices that it is to end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Answers that are still on their way at the end arrive in this time.
-const ON_THE_WAY: Duration = Duration::from_secs(1);
+/// How long the answer to the last question is awaited. An echo answers in order, but its thread may stall.
+const ON_THE_WAY: Duration = Duration::from_secs(15);
 
 /// Answers in a pod, until its value goes.
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl Asker {
         let (ended, written) = (Arc::clone(&ends), Arc::clone(&record));
         let thread = thread::spawn(move || {
             Namespace::enter_path(Path::new(&namespace));
-            ask(&socket(0), (address, every), &ended, &written);
+            ask(&socket(0), address, every, &ended, &written);
         });
         Self {
             ends,
@@ -103,6 +104,11 @@ impl Asker {
     /// Whether this sandbox has answered.
     pub fn has_heard(&self, voice: &str) -> bool {
         locked(&self.record).first_of(voice).is_some()
+    }
+
+    /// How many questions it has begun to send.
+    pub fn questions(&self) -> u64 {
+        locked(&self.record).questions
     }
 
     /// Asks no more. Several that are told so first end together.
@@ -120,7 +126,8 @@ impl Asker {
 
 fn ask(
     socket: &UdpSocket,
-    (address, every): (IpAddr, Duration),
+    address: IpAddr,
+    every: Duration,
     ended: &AtomicBool,
     record: &Mutex<Record>,
 ) {
@@ -133,7 +140,15 @@ fn ask(
         next += every;
         listen(socket, next, record);
     }
-    listen(socket, Instant::now() + ON_THE_WAY, record);
+    // If the answer never comes, the record shows the loss.
+    let _ = wait_within(ON_THE_WAY, || {
+        listen(socket, Instant::now() + LOOK_EVERY, record);
+        let record = locked(record);
+        record
+            .answers
+            .iter()
+            .any(|answer| answer.number + 1 == record.questions)
+    });
 }
 
 /// Writes down what comes until then.

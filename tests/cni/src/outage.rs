@@ -9,10 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use berth_testkit::namespace::apart;
-use berth_testkit::process::binary;
-use serde_json::Value;
+use serde_json::json;
 
 use crate::admin::until;
+use crate::berthctl;
 use crate::link::network;
 use crate::site::{Plan, Site};
 use cast::Cast;
@@ -25,7 +25,7 @@ const ROUNDS_MIN: usize = 2;
 /// Between two rounds after these: minutes need no more.
 const PAUSE: Duration = Duration::from_secs(10);
 /// What a runtime gives a DEL.
-const DEL_DEADLINE_MS: u64 = 10_000;
+const DEL_DEADLINE_MS: u64 = 30_000;
 
 /// Loses the quorum for at least so long; longer if the agents are not through.
 pub fn drill(lost_for: Duration, say: impl Fn(&str) + Send) -> Survived {
@@ -143,27 +143,11 @@ impl Drill {
             self.cast.differs(&self.site.admin.allocations()).is_empty()
         });
         self.survived.delivered_after_s = back.elapsed().as_secs_f64();
-        let endpoints = self.site.cluster.endpoints().join(",");
-        let mut findings = Value::Null;
+        let endpoints = self.site.cluster.endpoints();
         until("berthctl check finds nothing", || {
-            findings = check(&endpoints);
-            findings.as_array().is_some_and(Vec::is_empty)
+            let answer = berthctl::call(&endpoints, &["check"]);
+            answer.exit == 0 && answer.json["findings"] == json!([])
         });
         self.survived.is_clean = true;
-    }
-}
-
-/// What `berthctl check` finds; null if it could not look.
-fn check(endpoints: &str) -> Value {
-    let program = binary("berthctl").unwrap_or_else(|error| panic!("{error}"));
-    let output = std::process::Command::new(program)
-        .env("BERTH_ENDPOINTS", endpoints)
-        .args(["-o", "json", "check"])
-        .output()
-        .expect("it runs");
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    match output.status.success() {
-        true => report["findings"].clone(),
-        false => Value::Null,
     }
 }

@@ -3,7 +3,7 @@
 
 mod services;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -15,11 +15,12 @@ use berth_proto::v1::{
     AllocateRequest, CollectRequest, NodeAllocation, OpenSessionRequest, ReleaseRequest,
     RenewSessionRequest,
 };
+use berth_testkit::polling::wait_for;
+use berth_testkit::process::reserve_port;
 use tokio::sync::oneshot;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
-use crate::admin::until;
 use services::Services;
 
 /// What one call said, in the order of their coming.
@@ -49,6 +50,8 @@ pub struct Behaviour {
     pub next: u8,
     /// ADDs are heard and never answered.
     pub holds_adds: bool,
+    /// Renewals get an error that does not end the session.
+    pub fails_renewals: bool,
     /// The session ends as the next ADD arrives. At any earlier moment, a renewal could tell the agent first.
     pub ends_session_at_add: bool,
     /// As a server of an older release, which knows no sessions.
@@ -95,6 +98,7 @@ impl Default for Behaviour {
             dual_stack: false,
             next: 7,
             holds_adds: false,
+            fails_renewals: false,
             ends_session_at_add: false,
             is_older: false,
             denies: "",
@@ -107,7 +111,9 @@ impl Default for Behaviour {
 impl Recorder {
     /// Serves at once.
     pub fn start(behaviour: Behaviour) -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        // No other test may get the port while this server is away.
+        let port = reserve_port().expect("a port");
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("a free port");
         let state = RecorderState {
             behaviour,
             heard: Vec::new(),
@@ -143,12 +149,8 @@ impl Recorder {
 
     /// Serves again, with all that it had.
     pub fn come_back(&mut self) {
-        let mut listener = None;
-        until("the port is free again", || {
-            listener = TcpListener::bind(self.address).ok();
-            listener.is_some()
-        });
-        self.serve(listener.expect("it was free"));
+        let listener = wait_for("the port is free again", || TcpListener::bind(self.address));
+        self.serve(listener);
     }
 
     /// From now on.
@@ -160,13 +162,16 @@ impl Recorder {
         self.state().heard.clone()
     }
 
-    /// The DELs among it.
+    /// The DELs among it, each once: an agent repeats a DEL that is not answered within two seconds.
     pub fn releases(&self) -> Vec<ReleaseRequest> {
         let release = |heard: Heard| match heard {
             Heard::Release(release) => Some(release),
             _ => None,
         };
-        self.heard().into_iter().filter_map(release).collect()
+        let mut seen = HashSet::new();
+        let all = self.heard().into_iter().filter_map(release);
+        all.filter(|one| seen.insert((one.attachment.clone(), one.invoked_at_ms)))
+            .collect()
     }
 
     /// The `traceparent` of each ADD; empty = it had none.

@@ -78,6 +78,10 @@ impl Site {
         ground.enter();
         let cloud = (plan.in_cloud > 0).then(|| Cloud::start(plan.in_cloud));
         let mut setup = Setup::default();
+        if plan.replicas > 1 {
+            // The drill reports what users see of a lost quorum.
+            setup = setup.shipped_ticks();
+        }
         if let Some(ttl_s) = plan.session_ttl_s {
             setup = setup.flag("--session-ttl-s", &ttl_s.to_string());
         }

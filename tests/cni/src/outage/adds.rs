@@ -14,8 +14,8 @@ pub(super) const WARM: u32 = 16;
 const AFTER_A_CRASH: usize = 8;
 /// On each node, at each time.
 const AT_ONCE: usize = 2;
-/// The agent is not to need more.
-const DEADLINE_MS: u64 = 10_000;
+/// The plugin's default.
+const DEADLINE_MS: u64 = 30_000;
 
 /// What an ordinary pod has got.
 pub struct Served {

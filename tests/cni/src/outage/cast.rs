@@ -20,8 +20,8 @@ const GOING: usize = 2;
 const ASKED_EVERY: Duration = Duration::from_millis(50);
 /// What a runtime gives an ADD.
 const DEADLINE_MS: u64 = 30_000;
-/// So long the canary is cut off.
-const CUT_OFF: Duration = Duration::from_millis(500);
+/// The canary is cut off for so many questions.
+const CUT_OFF: u64 = 10;
 
 pub(super) struct Cast {
     nodes: Vec<OnNode>,
@@ -101,11 +101,15 @@ impl Cast {
         let name = canary.namespace.name().to_owned();
         let mut apart = OnNode::default();
         apart.run(site, 0, canary);
-        self.nodes.push(apart);
         let link = |state: &str| run("ip", &["-n", &name, "link", "set", "eth0", state]);
         link("down");
-        thread::sleep(CUT_OFF);
+        let asker = &apart.askers[0];
+        let enough = asker.questions() + CUT_OFF;
+        until("the canary was asked in vain", || {
+            asker.questions() >= enough
+        });
         link("up");
+        self.nodes.push(apart);
     }
 
     /// One of each node, as long as there are some.

@@ -211,6 +211,9 @@ impl Sessions for Services {
         let request = request.into_inner();
         let epoch = request.epoch;
         let (mut state, revision) = self.hear(Heard::Renew(request));
+        if state.behaviour.fails_renewals {
+            return Err(Status::unavailable("this server fails renewals"));
+        }
         if epoch != state.epoch {
             return Err(session_over());
         }

@@ -2,19 +2,20 @@
 
 use berth_cni_tests::admin::{Admin, until};
 use berth_cni_tests::agent::Agent;
-use berth_cni_tests::chain::{Network, Pod, addresses_in, plugins, signal_process};
+use berth_cni_tests::chain::{Network, Pod, addresses_in, plugins};
 use berth_cni_tests::lan::{self, Lan};
 use berth_cni_tests::link::network;
 use berth_cni_tests::witness::Witness;
 use berth_proto::v1::CreateVSwitchRequest;
 use berth_testkit::namespace::Namespace;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::{Cluster, Setup};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// The shortest there is: silent after three seconds, ended after five.
-const SESSION_TTL_S: &str = "4";
+/// Renewed every three seconds, silent after nine, ended after fifteen: a stall does not end a living node's session.
+const SESSION_TTL_S: &str = "12";
 /// The servers' number on the link; the third host's; the first node's.
 const SERVERS: u8 = 1;
 const THIRD: u8 = 50;
@@ -92,7 +93,11 @@ impl Site {
         let (servers, third) = (lan.host("servers", SERVERS), lan.host("third", THIRD));
         servers.enter();
         let at = lan::address(SERVERS).parse().expect("an address");
-        let setup = wanted.setup.clone().listening_at(at);
+        let mut setup = wanted.setup.clone().listening_at(at);
+        if wanted.replicas > 1 {
+            // These races replace leaders anyway.
+            setup = setup.shipped_ticks();
+        }
         let setup = setup
             .flag("--session-ttl-s", SESSION_TTL_S)
             .flag("--cluster-version-hold-off-s", "0");
@@ -130,6 +135,7 @@ impl Site {
     pub fn network(&self, node: usize) -> Network<'_> {
         let mut network = network(&self.plugins, &self.nodes[node].agent, "bridge");
         network.config()["ipam"]["vswitch"] = "zone-a".into();
+        network.config()["ipam"]["deadline_ms"] = 60_000.into();
         network
     }
 
@@ -173,6 +179,26 @@ impl Site {
         Ok(bare(&addresses_in(&result).remove(0)))
     }
 
+    /// Asserts that the pod gets no address, for this reason. An ADD that waits hears the reason only just before its deadline, so
+    /// a stall can hide it. Then the runtime asks again, and must be refused again.
+    #[track_caller]
+    pub fn assert_refused(&self, node: usize, pod: &Pod, reason: &str) {
+        wait_for(reason, || {
+            let refusal = self.add_within(node, pod, 1_500).expect_err(reason);
+            if refusal.contains(reason) {
+                Ok(())
+            } else {
+                Err(refusal)
+            }
+        });
+    }
+
+    /// Waits until the servers have this sandbox's DEL. The agent acknowledges it earlier if they are slow.
+    #[track_caller]
+    pub fn await_released(&self, pod: &Pod) {
+        until("the DEL is delivered", || self.held_by(pod).is_empty());
+    }
+
     /// DEL, which never fails.
     pub fn del(&self, node: usize, pod: &Pod) {
         self.del_by(node, pod, &self.network(node));
@@ -195,17 +221,14 @@ impl Site {
     pub fn leader(&self) -> usize {
         let endpoints = self.cluster.endpoints();
         let leads = |endpoint: &String| Admin::new(endpoint).leads();
-        let mut found = None;
-        until("a leader", || {
-            found = endpoints.iter().position(leads);
-            found.is_some()
-        });
-        found.expect("it was found")
+        wait_for("a leader", || endpoints.iter().position(leads))
     }
 
     /// Holds one server as it is, or lets it go on.
     pub fn signal_server(&mut self, at: usize, signal: Signal) {
-        signal_process(self.cluster.members()[at].process_id(), signal);
+        self.cluster.members()[at]
+            .signal(signal)
+            .expect("it is ours");
     }
 
     /// Until every server knows who leads, and that one serves.

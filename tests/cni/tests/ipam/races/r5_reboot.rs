@@ -3,7 +3,7 @@
 use berth_cni_tests::chain::Pod;
 use berth_testkit::namespace::apart;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// Promise: after a reboot a pod has its address back at once, nobody need say that the old sandbox is gone, and the DEL of that, which has
 /// no network namespace any more, takes nothing away.
@@ -34,6 +34,7 @@ fn r5_a_del_of_the_boot_before_frees_nothing() {
             let network = site.network(0);
             let deleted = site.nodes[0].host.inside(|| network.del(pod, "", None));
             assert_eq!(deleted.exit, 0, "{deleted:?}");
+            site.await_released(pod);
         }
         for (pod, address) in again.iter().zip(&given) {
             assert_eq!(site.held_by(pod), [address.as_str()]);
@@ -41,6 +42,6 @@ fn r5_a_del_of_the_boot_before_frees_nothing() {
         }
         assert_eq!(site.admin.allocations().len(), 2, "the old ones leak");
         site.del(0, &again[0]);
-        assert!(site.held_by(&again[0]).is_empty(), "the control");
+        site.await_released(&again[0]);
     });
 }

@@ -3,8 +3,8 @@
 
 use berth_testkit::namespace::apart;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// No node probes an address before its first use: what the old node does alone is judged.
 fn unprobed(fencing: &'static str) -> Wanted {

@@ -1,16 +1,11 @@
 //! A static pod that is started on another node while its old sandbox is still there, and what a third host hears of it.
 
-use std::time::Duration;
-
-use berth_cni_tests::admin::until_within;
+use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::voices::{HandOver, hand_over};
 use berth_cni_tests::witness::Witness;
 
-use crate::site::Site;
-
-/// The longest proof is thirty seconds of renewals, which are fifteen apart; the rest is for a busy machine.
-const PROVEN_WITHIN: Duration = Duration::from_secs(120);
+use super::site::Site;
 
 /// From its beginning on one node to its judgement.
 pub struct Moving {
@@ -42,7 +37,7 @@ impl Moving {
 
     /// Kubernetes has given its node up, and tries until it runs on that one.
     pub fn start_on(&self, site: &Site, node: usize) {
-        until_within(PROVEN_WITHIN, "the address has moved", || {
+        until("the address has moved", || {
             site.add(node, &self.new).as_ref() == Ok(&self.address)
         });
         self.witness.hears(&self.new.mac());

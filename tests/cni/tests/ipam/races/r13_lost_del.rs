@@ -8,8 +8,8 @@ use berth_cni_tests::berthctl::Facts;
 use berth_cni_tests::chain::Pod;
 use berth_testkit::namespace::{Namespace, apart};
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// The agent has to miss the sandbox for so long.
 const AGREED_AFTER_S: u64 = 30;
@@ -63,12 +63,10 @@ fn r13_a_sandbox_that_is_missed_is_gone() {
         println!("after {waited_s} s");
         assert!(waited_s >= AGREED_AFTER_S, "{waited_s} s are no proof");
         let heard = lost.judge(&site);
-        let refused = site.add_within(1, &hidden.new, 1_500);
+        site.assert_refused(1, &hidden.new, "held by sandbox hidden-old");
         hidden.hears_the_old();
         drop(inhabitant);
         heard.unwrap_or_else(|heard| panic!("{heard}"));
-        let refused = refused.expect_err("the control: it lives");
-        assert!(refused.contains("held by sandbox hidden-old"), "{refused}");
     });
 }
 
@@ -89,9 +87,9 @@ fn r13_a_restarted_agent_misses_ordinary_sandboxes() {
         let node = &mut site.nodes[0];
         node.agent.kill();
         lost.namespace = Namespace::new("nobody");
+        let since = Instant::now();
         node.host.inside(|| node.agent.restart());
         let _nobody = Facts::report(&site.cluster.endpoints(), &[]);
-        let since = Instant::now();
         until_within(FREE_WITHIN + COOLING, "its address is free", || {
             site.held_by(&lost).is_empty() && !site.admin.cools("zone-a")
         });

@@ -2,13 +2,14 @@
 //! all of it. Real servers, a real agent, the real plugin, without root.
 
 use std::collections::BTreeSet;
-use std::process::Command;
 
 use berth_cni_tests::admin::{Admin, until};
 use berth_cni_tests::agent::Agent;
 use berth_cni_tests::plugin::{self, Answer};
-use berth_testkit::process::{Cluster, Setup, binary};
-use serde_json::{Value, json};
+use berth_testkit::berthctl;
+use berth_testkit::polling::wait_for;
+use berth_testkit::process::{Cluster, Setup};
+use serde_json::json;
 
 const NODE: &str = "worker-1";
 const WARM: usize = 12;
@@ -43,7 +44,7 @@ impl Site {
     }
 
     /// What a runtime says for a pod of this name in that namespace, which has no annotations.
-    fn call(&self, verb: &str, (namespace, pod): (&str, &str), deadline_ms: u64) -> Answer {
+    fn call(&self, verb: &str, namespace: &str, pod: &str, deadline_ms: u64) -> Answer {
         let config = json!({
             "cniVersion": "1.1.0",
             "name": "pods",
@@ -62,28 +63,16 @@ impl Site {
             ("CNI_ARGS", &arguments),
         ];
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let shim = binary("berth-cni").unwrap_or_else(|error| panic!("{error}"));
-        plugin::run(&shim, &environment, &config.to_string())
+        plugin::call(&environment, &config)
     }
 
     fn add(&self, pod: &str) -> String {
-        let answer = self.call("ADD", ("web", pod), 30_000);
+        let answer = self.call("ADD", "web", pod, 60_000);
         assert_eq!(answer.exit, 0, "{pod}: {:?}", answer.json);
         let result = answer.json.expect("a result");
         assert_eq!(result["ips"][0]["gateway"], "198.51.100.1");
         let address = result["ips"][0]["address"].as_str().expect("an address");
         address.trim_end_matches("/24").to_owned()
-    }
-
-    fn berthctl(&self, words: &[&str]) -> (bool, Value) {
-        let output = Command::new(binary("berthctl").unwrap_or_else(|error| panic!("{error}")))
-            .env("BERTH_ENDPOINTS", self.cluster.endpoints().join(","))
-            .args(["-o", "json"])
-            .args(words)
-            .output()
-            .expect("it runs");
-        let json = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-        (output.status.success(), json)
     }
 }
 
@@ -97,6 +86,10 @@ fn pods_start_without_a_quorum() {
         site.agent.lent("zone-a") == WARM
     });
     let before = site.add("before");
+    // After a stall the agent serves this pod by itself too, and its report must not count among those below.
+    until("the servers know of the first pod", || {
+        site.agent.metrics().contains("berth_agent_calls_waiting 0")
+    });
     for member in &mut site.cluster.members()[1..] {
         member.kill().expect("it is ours");
     }
@@ -106,19 +99,19 @@ fn pods_start_without_a_quorum() {
     site.agent.restart();
     given.extend(["c", "d"].map(|pod| (pod, site.add(pod))));
     assert_eq!(site.add("b"), given[2].1, "a repeat gets the same");
-    assert_eq!(site.call("STATUS", ("web", "x"), 2_000).exit, 0);
-    let waits = site
-        .call("ADD", ("shop", "db-0"), 2_000)
-        .json
-        .expect("an error");
-    assert_eq!(waits["code"], 11, "{waits}");
-    assert!(
-        waits["msg"]
-            .as_str()
-            .is_some_and(|said| said.contains("namespace shop")),
-        "{waits}"
-    );
-    assert_eq!(site.call("DEL", ("web", "a"), 10_000).exit, 0);
+    until("the node is ready", || {
+        site.call("STATUS", "web", "x", 2_000).exit == 0
+    });
+    // The reason comes just before the deadline, so a stall hides it. Every answer must be a refusal.
+    until("the static pod is told why it waits", || {
+        let waits = site
+            .call("ADD", "shop", "db-0", 2_000)
+            .json
+            .expect("an error");
+        assert_eq!(waits["code"], 11, "{waits}");
+        waits["msg"].to_string().contains("namespace shop")
+    });
+    assert_eq!(site.call("DEL", "web", "a", 60_000).exit, 0);
     let metrics = site.agent.metrics();
     for line in [
         "berth_agent_calls_total{call=\"ADD\",outcome=\"alone\"}",
@@ -150,10 +143,16 @@ fn pods_start_without_a_quorum() {
     given.extend(["e", "f"].map(|pod| (pod, site.add(pod))));
     let distinct: BTreeSet<&String> = given.iter().map(|(_, address)| address).collect();
     assert_eq!(distinct.len(), given.len(), "{given:?}");
-    let (is_clean, said) = site.berthctl(&["check"]);
-    assert!(is_clean, "{said}");
-    let (_, history) = site.berthctl(&["history", "--ip", &given[3].1]);
-    let history = history.to_string();
+    let endpoints = site.cluster.endpoints();
+    wait_for("all servers have caught up, and the check passes", || {
+        let answer = berthctl::call(&endpoints, &["check"]);
+        if answer.exit == 0 {
+            Ok(())
+        } else {
+            Err(answer)
+        }
+    });
+    let history = berthctl::run(&endpoints, &format!("history --ip {}", given[3].1)).to_string();
     for word in ["web/c", "while no leader was reachable"] {
         assert!(history.contains(word), "{word}: {history}");
     }

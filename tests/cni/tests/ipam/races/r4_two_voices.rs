@@ -6,8 +6,8 @@ use berth_cni_tests::link::stop_time;
 use berth_testkit::namespace::apart;
 use rustix::process::Signal;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 const SESSION_OPEN: &str = "the session is open";
 
@@ -75,13 +75,9 @@ fn r4_who_cannot_fence_keeps_its_address() {
         let pod = Moving::begin(&site, 0, "unfenced");
         site.nodes[0].agent.kill();
         until("its session has ended", || {
-            !site.admin.has_session("worker-1")
+            !site.admin.has_session(&site.nodes[0].name)
         });
-        let given = site.add_within(1, &pod.new, 4_000);
-        println!(
-            "{}",
-            given.expect_err("nobody knows that the old one is gone")
-        );
+        site.assert_refused(1, &pod.new, "held by sandbox unfenced-old");
         pod.hears_the_old();
     });
 }

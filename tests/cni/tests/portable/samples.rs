@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use berth_cni_tests::plugin;
-use berth_testkit::process::binary;
 use jsonschema::Validator;
 use serde_json::{Value, json};
 
@@ -53,6 +52,7 @@ fn samples_fit_the_schema() {
 /// Promise: the schema takes a minimal definition and the ranges of Whereabouts and host-local, and finds keys that the servers refuse.
 #[test]
 fn the_schema_knows_other_plugins_keys() {
+    let schema = schema();
     let cidr = "10.0.0.0/24";
     for (mut ipam, is_valid) in [
         (json!({"subnet": cidr}), true),
@@ -72,7 +72,7 @@ fn the_schema_knows_other_plugins_keys() {
     ] {
         ipam["type"] = json!("berth-cni");
         assert_eq!(
-            schema().is_valid(&changed("/plugins/0/ipam", &ipam)),
+            schema.is_valid(&changed("/plugins/0/ipam", &ipam)),
             is_valid,
             "{ipam}"
         );
@@ -108,7 +108,6 @@ fn changed(pointer: &str, value: &Value) -> Value {
 #[test]
 fn mistakes_are_found_by_schema_and_plugin_alike() {
     let schema = schema();
-    let plugin = binary("berth-cni").unwrap_or_else(|error| panic!("{error}"));
     for (pointer, value) in bad_changes() {
         let config = changed(pointer, &value);
         assert!(!schema.is_valid(&config), "{pointer} {value}");
@@ -126,7 +125,7 @@ fn mistakes_are_found_by_schema_and_plugin_alike() {
         ];
         let environment = environment.map(|pair| pair.split_once('=').expect("a pair"));
         let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let answer = plugin::run(&plugin, &environment, &one.to_string());
+        let answer = plugin::call(&environment, &one);
         let code = answer.json.and_then(|error| error["code"].as_u64());
         assert!(matches!(code, Some(1 | 7)), "{pointer} {value}: {code:?}");
     }

@@ -7,8 +7,8 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::late::Late;
 use berth_testkit::namespace::apart;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// Promise: a GC ends what was there when it began and is not listed, and nothing that came after; the node knows both.
 /// Negative control: the next GC with the same list ends the new sandbox too.

@@ -4,7 +4,7 @@ use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_testkit::namespace::apart;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// Plenty of IPv4, and six of IPv6.
 const UNEQUAL: (&str, &str) = ("198.51.100.0/24,fd00:51::/125", "198.51.100.1,fd00:51::1");
@@ -39,7 +39,7 @@ fn r9_both_families_or_none() {
         let mut pods = Vec::new();
         let refused = loop {
             let pod = Pod::new(&format!("web-{}", pods.len()));
-            match site.add_within(0, &pod, 5_000) {
+            match site.add(0, &pod) {
                 Ok(_) => pods.push(pod),
                 Err(refused) => break (pod, refused),
             }

@@ -5,8 +5,8 @@ use std::thread;
 use berth_cni_tests::late::Late;
 use berth_testkit::namespace::apart;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// Promise: a DEL that comes after an administrator's word, or after a hand-over, changes nothing for who has the address now.
 /// Negative control: the new sandbox's own DEL ends what it has.
@@ -30,6 +30,7 @@ fn r3_a_del_of_the_former_holder_frees_nothing() {
         let heard = pod.judge(&site);
         heard.unwrap_or_else(|heard| panic!("{heard}"));
         site.del(1, &pod.new);
+        site.await_released(&pod.new);
         assert!(site.admin.allocations().is_empty(), "the control");
     });
 }

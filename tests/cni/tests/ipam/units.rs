@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use berth_testkit::process::binary;
+use berth_testkit::process::program;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/systemd");
 
@@ -30,8 +30,9 @@ client = "http://127.0.0.1:7400"
 peer = "http://127.0.0.1:7401"
 MEMBERS
 until_ready() {
-  "$@" > /etc/said 2>&1 &
-  for _ in $(seq 300); do
+  : > /etc/said
+  "$@" >> /etc/said 2>&1 &
+  for _ in $(seq 1200); do
     if grep -q ' ready ' /etc/said; then kill -TERM $!; wait $! || true; return; fi
     kill -0 $! || break
     sleep 0.1
@@ -60,10 +61,7 @@ fn the_first_start_works_as_it_is_written() {
             FRESH_MACHINE,
         ])
         .current_dir(folder.path())
-        .env(
-            "BERTHD",
-            binary("berthd").unwrap_or_else(|error| panic!("{error}")),
-        )
+        .env("BERTHD", program("berthd"))
         .env("UNITS", FOLDER)
         .output()
         .expect("unshare runs");

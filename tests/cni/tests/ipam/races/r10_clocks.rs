@@ -11,7 +11,7 @@ use berth_testkit::namespace::apart;
 use berth_testkit::process::Setup;
 use tempfile::TempDir;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// Debian's libfaketime. The monotonic clock is left alone: it cannot jump.
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
@@ -65,12 +65,11 @@ fn small(clock: &Clock, setup: Setup) -> Wanted {
 fn jump_while_one_rests(site: &Site, clock: &Clock) {
     let pods: Vec<Pod> = (0..)
         .map(|at| Pod::new(&format!("web-{at}")))
-        .take(5)
+        .take(5 - site.admin.allocations().len())
         .collect();
-    let full = pods
-        .iter()
-        .take_while(|pod| site.add_within(0, pod, 1_500).is_ok());
-    assert!(full.count() >= 4, "there are so many");
+    for pod in &pods {
+        site.add(0, pod).expect("there are so many");
+    }
     let short = CreateVSwitchRequest {
         name: "short".to_owned(),
         zone: "a".to_owned(),
@@ -83,9 +82,11 @@ fn jump_while_one_rests(site: &Site, clock: &Clock) {
     network.config()["ipam"]["vswitch"] = "short".into();
     let brief = Pod::new("brief");
     site.add_by(0, &brief, &network).expect("there are many");
-    site.del_by(0, &brief, &network);
     site.del(0, &pods[0]);
+    site.await_released(&pods[0]);
     clock.set("+10800");
+    site.del_by(0, &brief, &network);
+    site.await_released(&brief);
     until("it is free again", || !site.admin.cools("short"));
 }
 
@@ -114,9 +115,7 @@ fn r10_no_wall_clock_counts() {
         assert_eq!(site.add(1, &new).as_ref(), Ok(&address));
         witness.hears(&new.mac());
         jump_while_one_rests(&site, &clock);
-        let refused = site.add_within(1, &Pod::new("next"), 1_500);
-        let refused = refused.expect_err("it rests");
-        assert!(refused.contains("\"code\":101"), "{refused}");
+        site.assert_refused(1, &Pod::new("next"), "\"code\":101");
         witness.listen();
         assert!(!is_shared(&witness.voices()));
     });
@@ -131,8 +130,6 @@ fn r10_by_the_wall_clock_it_is_too_early() {
         let site = Site::new(&small(&clock, planted));
         jump_while_one_rests(&site, &clock);
         let next = Pod::new("next");
-        until("it is given out", || {
-            site.add_within(1, &next, 1_500).is_ok()
-        });
+        until("it is given out", || site.add(1, &next).is_ok());
     });
 }

@@ -9,7 +9,7 @@ use berth_cni_tests::site::{Plan, ROUTED, Site};
 use berth_proto::v1::{AddressState, GetVSwitchRequest, WhoHasRequest};
 use berth_testkit::namespace::apart;
 
-const PATIENCE_MS: u64 = 20_000;
+const DEADLINE_MS: u64 = 60_000;
 
 fn address(last: u8) -> IpAddr {
     IpAddr::from([198, 51, 100, last])
@@ -51,12 +51,12 @@ fn foreign(site: &Site) -> Vec<String> {
 fn what_strangers_have_is_found_once() {
     apart(|| {
         let site = site_with_strangers(&[2, 3, 4, 5, 6]);
-        let given = site.add(0, &Pod::new("web-0"), PATIENCE_MS);
+        let given = site.add(0, &Pod::new("web-0"), DEADLINE_MS);
         assert_eq!(given, Ok(address(7)));
         let taken: Vec<String> = (2..=6).map(|last| address(last).to_string()).collect();
         assert_eq!(foreign(&site), taken);
         let before = site.admin.revision();
-        let given = site.add(0, &Pod::new("web-1"), PATIENCE_MS);
+        let given = site.add(0, &Pod::new("web-1"), DEADLINE_MS);
         assert_eq!(given, Ok(address(8)));
         let since = site.admin.history_after(before);
         assert_eq!(
@@ -92,14 +92,14 @@ fn a_claims_address_stays_its_own() {
         let site = site_with_strangers(&[2]);
         site.admin.create_claim("db-0", ROUTED);
         let pod = Pod::new("db-0");
-        let refused = site.add(0, &pod, PATIENCE_MS).expect_err("it is taken");
+        let refused = site.add(0, &pod, DEADLINE_MS).expect_err("it is taken");
         assert!(refused.contains("198.51.100.2 is used by"), "{refused}");
         assert!(refused.contains("keeps this static address"), "{refused}");
         assert!(foreign(&site).is_empty());
         site.outside
             .ip(&["addr", "del", "198.51.100.2/32", "dev", "lo"]);
         let again = Pod::of("db-0", "db-0-again");
-        assert_eq!(site.add(0, &again, PATIENCE_MS), Ok(address(2)));
+        assert_eq!(site.add(0, &again, DEADLINE_MS), Ok(address(2)));
     });
 }
 
@@ -111,7 +111,7 @@ fn unasked_a_strangers_address_is_given() {
         let endpoints = site.cluster.endpoints().join(",");
         site.agents[0].stop();
         site.agents[0] = Agent::start("worker-1", &endpoints, &["--probe-ms", "0"]);
-        let given = site.add(0, &Pod::new("web-0"), PATIENCE_MS);
+        let given = site.add(0, &Pod::new("web-0"), DEADLINE_MS);
         assert_eq!(given, Ok(address(2)));
     });
 }
@@ -142,7 +142,7 @@ fn a_strangers_warm_address_is_found() {
             until("the agent has warm addresses", || {
                 site.agents[0].log().contains(asked) && site.agents[0].lent(ROUTED) > 2
             });
-            let given = site.add(0, &Pod::new(pod), PATIENCE_MS).expect("one");
+            let given = site.add(0, &Pod::new(pod), DEADLINE_MS).expect("one");
             let is_theirs = [address(2), address(3)].contains(&given);
             assert_eq!(is_theirs, gets_theirs, "{pod} has {given}");
         }
@@ -156,7 +156,7 @@ fn who_answers_for_everybody_is_no_stranger() {
         let site = site_with_strangers(&[2]);
         let nodes_own = "198.51.100.1/32";
         site.outside.ip(&["addr", "add", nodes_own, "dev", "eth0"]);
-        let given = site.add(0, &Pod::new("web-0"), PATIENCE_MS);
+        let given = site.add(0, &Pod::new("web-0"), DEADLINE_MS);
         assert_eq!(given, Ok(address(2)));
     });
 }

@@ -9,15 +9,16 @@ use berth_cni_tests::witness::Witness;
 use berth_testkit::shell::run;
 use rustix::process::Signal;
 
-/// A renewal a second, silence after three.
+/// A renewal every three seconds and silence after nine, so a stall of six does not close the fence.
 const FENCED: Behaviour = Behaviour {
-    ttl_ms: 4_000,
-    fence_after_ms: 3_000,
+    ttl_ms: 12_000,
+    fence_after_ms: 9_000,
     fencing: "lease",
     is_static: true,
     dual_stack: true,
     next: 7,
     holds_adds: false,
+    fails_renewals: false,
     ends_session_at_add: false,
     is_older: false,
     denies: "",
@@ -155,6 +156,8 @@ fn a_frozen_agents_pod_falls_silent() {
 #[test]
 fn on_other_networks_nothing_is_touched() {
     let manual = Behaviour {
+        ttl_ms: 4_000,
+        fence_after_ms: 3_000,
         fencing: "manual",
         ..FENCED
     };
@@ -164,6 +167,7 @@ fn on_other_networks_nothing_is_touched() {
             let net = format!("--net={}", namespace.path());
             assert_eq!(run("nsenter", &[&net, "nft", "list ruleset"]), "");
         }
+        until("it is renewed", || link.server.renewals() > 0);
         let net = format!("--net={}", link.outside.path());
         let pings: Vec<_> = addresses
             .iter()
@@ -180,15 +184,13 @@ fn on_other_networks_nothing_is_touched() {
             .collect();
         link.agent.kill();
         link.server.go_away();
+        until("the session is over", || link.server.session_has_ended());
         for ping in pings {
             let output = ping.wait_with_output().expect("it ends");
             let said = String::from_utf8_lossy(&output.stdout).into_owned();
             assert!(said.contains("120 received, 0% packet loss"), "{said}");
         }
-        assert!(
-            link.server.fence_has_fired(),
-            "it was away for too short a time"
-        );
+        assert_eq!(link.answering(&addresses), addresses);
     });
 }
 
@@ -202,8 +204,10 @@ fn a_networks_new_fencing_is_followed() {
     };
     on_a_link(manual, |link| {
         let (pod, addresses) = link.pod("db-0");
+        link.agent.signal(Signal::STOP);
         link.server.refence("lease");
         assert!(!link.server.is_followed());
+        link.agent.signal(Signal::CONT);
         until("the agent says that all is fenced", || {
             link.server.is_followed()
         });

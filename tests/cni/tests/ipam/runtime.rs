@@ -67,25 +67,26 @@ fn pods_live_and_go() {
 fn the_deadline_passes_in_mid_add() {
     on_a_changing_node(CIDR, GATEWAY, |node| {
         let endpoint = node.cluster.endpoints().remove(0);
-        let server = node.cluster.members()[0].process_id();
-        let node = &*node;
         let containerd = Containerd::start(node);
         let cri = &containerd.cri;
         let first = cri
             .run(&Pod::new("first", "uid-first", 0))
             .expect("a sandbox");
-        let before = connections_to(&endpoint);
-        berth_cni_tests::chain::signal_process(server, Signal::STOP);
+        until("earlier calls have ended", || {
+            connections_to(&endpoint) == 0
+        });
+        node.signal_server(Signal::STOP);
         thread::scope(|scope| {
-            let patience = std::time::Duration::from_secs(2);
+            // Long enough for a busy containerd to start the plugin, and shorter than the plugin's own deadline.
+            let patience = std::time::Duration::from_secs(15);
             let try_one =
                 scope.spawn(move || cri.run_within(&Pod::new("web-0", "uid-0", 0), patience));
             until("the plugin waits for the server", || {
-                connections_to(&endpoint) > before
+                connections_to(&endpoint) > 0
             });
             let refused = try_one.join().expect("no panic");
             // The request is still in the server's hands; what it makes of it must not outlive the sandbox.
-            berth_cni_tests::chain::signal_process(server, Signal::CONT);
+            node.signal_server(Signal::CONT);
             refused.expect_err("the deadline passed");
         });
         until("the runtime has cleaned up", || {

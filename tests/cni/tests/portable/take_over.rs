@@ -4,11 +4,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use berth_cni_tests::admin::Admin;
 use berth_cni_tests::plugin::{self, Answer};
-use berth_testkit::process::{Cluster, binary};
+use berth_testkit::berthctl;
+use berth_testkit::process::Cluster;
 use serde_json::{Value, json};
 
 const NODE: &str = "worker-1";
@@ -28,8 +28,7 @@ fn call(cluster: &Cluster, verb: &str, container: &str) -> Answer {
         ("CNI_PATH", "/opt/cni/bin"),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let shim = binary("berth-cni").unwrap_or_else(|error| panic!("{error}"));
-    plugin::run(&shim, &environment, &config.to_string())
+    plugin::call(&environment, &config)
 }
 
 fn add(cluster: &Cluster, container: &str) -> String {
@@ -42,19 +41,23 @@ fn add(cluster: &Cluster, container: &str) -> String {
 
 /// Each address with what became of it, and whether the exit status is success.
 fn import(cluster: &Cluster, directory: &Path, more: &[&str]) -> (Vec<(String, String)>, bool) {
-    let output = Command::new(binary("berthctl").unwrap_or_else(|error| panic!("{error}")))
-        .env("BERTH_ENDPOINTS", cluster.endpoints().join(","))
-        .args(["-o", "json", "import", "host-local", "--node", NODE])
-        .arg(directory)
-        .args(more)
-        .output()
-        .expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    let json: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{said}"));
+    let directory = directory.to_str().expect("a path");
+    let words = [
+        "import",
+        "host-local",
+        "--timeout=100s",
+        "--node",
+        NODE,
+        directory,
+    ];
+    let answer = berthctl::call(&cluster.endpoints(), &[&words, more].concat());
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let rows = json["addresses"].as_array().expect("a list").iter();
+    let rows = answer.json["addresses"]
+        .as_array()
+        .expect(&answer.stderr)
+        .iter();
     let rows = rows.map(|row| (text(&row["address"]), text(&row["outcome"])));
-    (rows.collect(), output.status.success())
+    (rows.collect(), answer.exit == 0)
 }
 
 /// Promise: no new pod gets an address that a pod has from `host-local`; the DEL of that pod frees it; what two have is said. A dry run changes

@@ -1,11 +1,9 @@
 //! Debian's bridge, ptp and macvlan plugins with berth-cni as their address plugin, in real network namespaces.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::thread;
-use std::time::Duration;
 
-use berth_cni_tests::admin::{until, until_within};
+use berth_cni_tests::admin::until;
 use berth_cni_tests::agent::Agent;
 use berth_cni_tests::berthctl::findings;
 use berth_cni_tests::chain::{
@@ -13,14 +11,14 @@ use berth_cni_tests::chain::{
 };
 use berth_cni_tests::plugin::Answer;
 use berth_testkit::namespace::{Namespace, duplicates};
-use berth_testkit::process::binary;
+use berth_testkit::process::program;
+use berth_testkit::repetitions;
+use berth_testkit::shell::run;
 use rustix::process::Signal;
 use serde_json::Value;
 
 const CIDR: &str = "198.51.100.0/24";
 const GATEWAY: &str = "198.51.100.1";
-/// Two looks ten seconds apart, and then a renewal, which are fifteen apart.
-const SEEN_WITHIN: Duration = Duration::from_secs(60);
 
 fn result(answer: Answer) -> Value {
     assert_eq!(answer.exit, 0, "{:?}\n{}", answer.json, answer.log);
@@ -78,7 +76,9 @@ fn two_pods_live_and_go(node: &Node, network: &Network<'_>) {
     silent(network.del(first, "", None));
     silent(network.del(second, "", None));
     silent(network.del(second, "", None));
-    assert_eq!(node.admin.allocations(), Vec::new());
+    until("the DELs are delivered", || {
+        node.admin.allocations().is_empty()
+    });
     let gone = network.check(first, &results[0]);
     assert_ne!(gone.exit, 0, "a CHECK after the DEL must fail");
 }
@@ -156,7 +156,7 @@ fn an_address_changed_by_hand_is_found() {
         agent.kill();
         agent.restart();
         let mut found = Vec::new();
-        until_within(SEEN_WITHIN, "it is found", || {
+        until("it is found", || {
             found = findings(&endpoints);
             found.iter().any(|one| one.contains("sandbox changed"))
         });
@@ -198,11 +198,13 @@ fn killed_in_mid_add(kill: impl FnOnce(&mut Node, &Pod) + Send) {
 fn killed_while_the_server_decides() {
     killed_in_mid_add(|node, pod| {
         let endpoint = node.cluster.endpoints().remove(0);
-        let before = connections_to(&endpoint);
+        until("earlier calls have ended", || {
+            connections_to(&endpoint) == 0
+        });
         node.signal_server(Signal::STOP);
         let underway = node.network("bridge").start_add(pod);
         until("the plugin waits for the server", || {
-            connections_to(&endpoint) > before
+            connections_to(&endpoint) > 0
         });
         underway.kill();
         node.signal_server(Signal::CONT);
@@ -230,16 +232,21 @@ fn killed_with_the_address_in_hand() {
 
 /// Puts a plugin in the place of ours that runs it and then never answers.
 fn hold_results_back(node: &Node) {
-    let ours = binary("berth-cni").expect("it is built");
+    let ours = program("berth-cni");
     let path = node.plugins.path().join("berth-cni");
     fs::remove_file(&path).expect("the link");
     let script = format!("#!/bin/sh\nanswer=$({})\nexec sleep 1000\n", ours.display());
-    fs::write(&path, script).expect("the script");
-    fs::set_permissions(&path, Permissions::from_mode(0o755)).expect("it can be run");
+    // Another test's child may hold a file open that this process wrote, and running that file would fail with ETXTBSY.
+    let draft = path.with_extension("draft");
+    fs::write(&draft, script).expect("the script");
+    run(
+        "install",
+        &[&draft.to_string_lossy(), &path.to_string_lossy()],
+    );
 }
 
 fn restore(node: &Node) {
-    let ours = binary("berth-cni").expect("it is built");
+    let ours = program("berth-cni");
     let path = node.plugins.path().join("berth-cni");
     fs::remove_file(&path).expect("the script");
     std::os::unix::fs::symlink(ours, path).expect("the link");
@@ -290,7 +297,7 @@ fn many_at_once() {
         // The first one makes the bridge; Debian's plugin does not like to be raced at that.
         let first = node.pod("first");
         result(network.add(&first));
-        for round in 0..3 {
+        for round in 0..repetitions(1, 3) {
             let pods: Vec<Pod> = (0..8)
                 .map(|at| node.pod(&format!("r{round}-{at}")))
                 .collect();

@@ -2,8 +2,8 @@
 
 use berth_testkit::namespace::apart;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// The word is said while everything lives, and the pod is started on the other node.
 fn said_wrongly(say: impl Fn(&Site) + Sync) {

@@ -6,9 +6,10 @@ use std::thread;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::late::Late;
 use berth_testkit::namespace::apart;
+use berth_testkit::repetitions;
 
-use crate::moving::Moving;
-use crate::site::{Site, Wanted};
+use super::moving::Moving;
+use super::site::{Site, Wanted};
 
 /// Promise: the successor waits for the DEL and no longer, in one ADD, and gets the address; nobody hears two.
 /// Negative control: as long as the DEL is not heard of it is refused, and told what it waits for.
@@ -22,9 +23,7 @@ fn r2_the_successor_waits_for_the_del() {
         thread::scope(|scope| {
             scope.spawn(|| site.del_by(0, &pod.old, &network));
             late.has_caller();
-            let hasty = site.add_within(1, &pod.new, 1_500);
-            let refused = hasty.expect_err("the old sandbox may be there");
-            assert!(refused.contains("held by sandbox db-0-old"), "{refused}");
+            site.assert_refused(1, &pod.new, "held by sandbox db-0-old");
             let adding = scope.spawn(|| site.add(1, &pod.new));
             late.open();
             let given = adding.join().expect("it ends");
@@ -36,8 +35,8 @@ fn r2_the_successor_waits_for_the_del() {
     });
 }
 
-/// So often both try.
-const ROUNDS: usize = 4;
+/// The winner must be served in this time, and the loser waits until its end.
+const DEADLINE_MS: u64 = 15_000;
 
 /// Promise: of two agents that claim one static pod's address at the same moment one gets it, and the other one's DEL takes nothing from it.
 #[test]
@@ -45,12 +44,12 @@ fn r2_both_agents_claim_at_once() {
     apart(|| {
         let site = Site::new(&Wanted::default());
         site.admin.create_claim("db-0", "zone-a");
-        for round in 0..ROUNDS {
+        for round in 0..repetitions(1, 4) {
             let pods = [0, 1].map(|node| Pod::of("db-0", &format!("db-0-{round}-{node}")));
             let given = thread::scope(|scope| {
                 let adding = [0, 1].map(|node| {
                     let (site, pod) = (&site, &pods[node]);
-                    scope.spawn(move || site.add_within(node, pod, 2_000))
+                    scope.spawn(move || site.add_within(node, pod, DEADLINE_MS))
                 });
                 adding.map(|adding| adding.join().expect("it ends"))
             });

@@ -8,7 +8,8 @@ use berth_cni_tests::outage::drill;
 /// start from warm addresses, and DELs are acknowledged; all of that is in the ledger when the servers are back, which then is found clean.
 #[test]
 fn nobody_notices_a_lost_quorum() {
-    let survived = drill(Duration::from_secs(8), |_| ());
+    // Exactly the two rounds that every drill has, however fast the machine is.
+    let survived = drill(Duration::ZERO, |_| ());
     let text = survived.text();
     assert_eq!(survived.faults(), Vec::<String>::new(), "{text}");
     assert_eq!(

@@ -4,7 +4,7 @@ use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_testkit::namespace::apart;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// Five addresses, which are free again at once.
 fn small() -> Wanted {
@@ -36,9 +36,9 @@ fn r8_the_last_ordinal_finds_its_address() {
         }
         let ([.., last], given) = three(&site);
         site.del(0, &last);
+        site.await_released(&last);
         site.add(1, &Pod::new("stranger-1")).expect("one is left");
-        let refused = site.add_within(1, &Pod::new("stranger-2"), 1_000);
-        assert!(refused.is_err(), "{refused:?} is kept");
+        site.assert_refused(1, &Pod::new("stranger-2"), "EXHAUSTED");
         let back = Pod::of("web-2", "web-2-again");
         assert_eq!(site.add(1, &back).as_ref(), Ok(&given[2]));
         site.witness(&given[2]).hears(&back.mac());
@@ -52,6 +52,7 @@ fn r8_without_a_claim_a_stranger_has_it() {
         let site = Site::new(&small());
         let ([.., last], given) = three(&site);
         site.del(0, &last);
+        site.await_released(&last);
         site.add(1, &Pod::new("stranger-1")).expect("one is left");
         let stranger = Pod::new("stranger-2");
         until("it is free again", || site.add(1, &stranger).is_ok());

@@ -1,15 +1,15 @@
 //! What the agent says of pods' interfaces, only what it has seen in their network namespaces; and whom it answers.
 
 use std::fs::{self, Permissions};
-use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::link::{Link, on_a_link};
 use berth_cni_tests::recorder::{Behaviour, Heard};
-use berth_testkit::process::binary;
+use berth_testkit::process::program;
+use berth_testkit::shell::{output_with_input, run};
 use serde_json::json;
 
 fn static_addresses() -> Behaviour {
@@ -104,14 +104,18 @@ fn a_vanished_sandbox_is_named() {
 #[test]
 fn others_are_not_answered() {
     on_a_link(Behaviour::default(), |link| {
-        let (socket, shim) = (
-            link.agent.socket(),
-            binary("berth-cni").expect("it is built"),
-        );
+        let socket = link.agent.socket();
         let folder = socket.parent().expect("a folder").to_owned();
         // Where everybody may run it, unlike the folder of a build.
         let everybodys = folder.join("berth-cni");
-        fs::copy(shim, &everybodys).expect("a copy");
+        // If this process wrote the file, another test's child could hold it open, and running it would fail with ETXTBSY.
+        run(
+            "cp",
+            &[
+                &program("berth-cni").to_string_lossy(),
+                &everybodys.to_string_lossy(),
+            ],
+        );
         for path in [&folder, &socket, &everybodys] {
             fs::set_permissions(path, Permissions::from_mode(0o777)).expect("they are ours");
         }
@@ -119,23 +123,19 @@ fn others_are_not_answered() {
             let mut config = json!({ "cniVersion": "1.1.0", "name": "pods", "type": "bridge" });
             config["ipam"] = json!({ "type": "berth-cni", "endpoints": [link.agent.endpoint()], "deadline_ms": 1_000 });
             let setpriv = ["--reuid", user, "--clear-groups"];
-            let mut child = Command::new("setpriv")
+            let mut command = Command::new("setpriv");
+            command
                 .args(setpriv)
                 .arg(&everybodys)
-                .env("CNI_COMMAND", "STATUS")
-                .stdin(Stdio::piped())
-                .stdout(Stdio::null())
-                .spawn()
-                .expect("setpriv is in util-linux");
-            let mut stdin = child.stdin.take().expect("a pipe");
-            stdin
-                .write_all(config.to_string().as_bytes())
-                .expect("it reads");
-            drop(stdin);
-            child.wait().expect("it ends").success()
+                .env("CNI_COMMAND", "STATUS");
+            output_with_input(&mut command, &config.to_string())
+                .status
+                .success()
         };
-        assert!(status("0"));
-        assert!(!status("65534"));
-        assert!(link.agent.log().contains("rejected a connection"));
+        until("root is answered", || status("0"));
+        until("the agent has met the other user", || {
+            assert!(!status("65534"));
+            link.agent.log().contains("rejected a connection")
+        });
     });
 }

@@ -9,7 +9,7 @@ use berth_cni_tests::voices::is_shared;
 use berth_testkit::namespace::apart;
 use rustix::process::Signal;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// When the leader is killed.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use berth_cni_tests::late::Late;
 use berth_cni_tests::voices::is_shared;
 use berth_testkit::namespace::apart;
 
-use crate::site::{Site, Wanted};
+use super::site::{Site, Wanted};
 
 /// Promise: the late DEL ends its own sandbox and no other, and nothing leaks.
 /// Negative control: the second one's own DEL does free its address.
@@ -30,10 +30,12 @@ fn r1_a_late_del_frees_only_its_own() {
             late.open();
             address
         });
+        site.await_released(&first);
         assert_eq!(site.admin.allocations().len(), 1, "the first one leaks");
         assert_eq!(site.held_by(&second), [address.as_str()]);
         site.witness(&address).hears(&second.mac());
         site.del(0, &second);
+        site.await_released(&second);
         assert!(site.admin.allocations().is_empty(), "the control");
     });
 }

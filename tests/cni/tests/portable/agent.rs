@@ -10,13 +10,12 @@ use berth_cni_tests::agent::Agent;
 use berth_cni_tests::plugin::{self, Answer};
 use berth_cni_tests::recorder::{Behaviour, Heard, Recorder};
 use berth_proto::v1::{AllocateRequest, AttachmentKey, RefusalCode};
-use berth_testkit::process::binary;
+use berth_testkit::process::program;
+use berth_testkit::repetitions;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 const NODE: &str = "worker-1";
-/// So many are timed.
-const CHECKS: usize = 50;
 /// How long a quiet agent is watched.
 const QUIET_FOR: Duration = Duration::from_secs(5);
 const TRACE: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
@@ -41,8 +40,7 @@ fn call(agent: &Agent, verb: &str, container: &str, more: Value) -> Answer {
         ("TRACEPARENT", TRACE),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let shim = binary("berth-cni").unwrap_or_else(|error| panic!("{error}"));
-    plugin::run(&shim, &environment, &config.to_string())
+    plugin::call(&environment, &config)
 }
 
 fn add(agent: &Agent, container: &str) -> Value {
@@ -67,6 +65,15 @@ fn released(server: &Recorder) -> Vec<String> {
     releases
         .filter_map(|release| release.attachment.map(container))
         .collect()
+}
+
+/// The agent acknowledges a DEL before its delivery if the server is slow.
+#[track_caller]
+fn await_released(server: &Recorder, containers: &[&str]) {
+    until("the DELs are delivered", || {
+        released(server).len() >= containers.len()
+    });
+    assert_eq!(released(server), containers);
 }
 
 /// Promise: an ADD comes to the servers as the node's own, by its session; CHECK is answered without them, and knows what is held.
@@ -97,7 +104,7 @@ fn an_add_is_the_nodes_own() {
     assert_eq!(code(&check(&other)), Some(112));
     del(&agent, "a");
     assert_eq!(code(&check(&result)), Some(112));
-    assert_eq!(released(&server), ["a"]);
+    await_released(&server, &["a"]);
 }
 
 /// Promise: CHECK asks no server: there is none, and it knows what is held all the same. How long it takes is printed, not judged.
@@ -111,7 +118,8 @@ fn a_check_asks_no_server() {
     other["ips"][0]["address"] = json!("198.51.100.8/24");
     let check = |previous: &Value| call(&agent, "CHECK", "a", json!({ "prevResult": previous }));
     let mut took: Vec<Duration> = Vec::new();
-    for _ in 0..CHECKS {
+    let checks = repetitions(3, 50);
+    for _ in 0..checks {
         let begun = Instant::now();
         let answer = check(&result);
         took.push(begun.elapsed());
@@ -120,9 +128,9 @@ fn a_check_asks_no_server() {
     assert_eq!(code(&check(&other)), Some(112));
     took.sort_unstable();
     println!(
-        "of {CHECKS} CHECKs, each with the plugin's start, half took less than {:?}, the slowest {:?}",
-        took[CHECKS / 2],
-        took[CHECKS - 1]
+        "of {checks} CHECKs, each with the plugin's start, half took less than {:?}, the slowest {:?}",
+        took[checks / 2],
+        took[checks - 1]
     );
 }
 
@@ -144,8 +152,7 @@ fn a_del_outlives_servers_and_agent() {
     del(&agent, "c");
     assert_eq!(released(&server), Vec::<String>::new());
     server.come_back();
-    until("the DELs are delivered", || released(&server).len() >= 3);
-    assert_eq!(released(&server), ["b", "a", "c"]);
+    await_released(&server, &["b", "a", "c"]);
     until("the agent knows what the node holds", || {
         call(&agent, "CHECK", "kept", json!({ "prevResult": kept })).exit == 0
     });
@@ -175,7 +182,7 @@ fn a_pod_ends_without_its_agent() {
     fs::remove_dir(&occupied).expect("it is empty");
     assert_eq!(released(&server), Vec::<String>::new());
     agent.restart();
-    until("the DEL is delivered", || released(&server) == ["a"]);
+    await_released(&server, &["a"]);
     until("the agent knows what the node holds", || {
         call(&agent, "CHECK", "kept", json!({ "prevResult": kept })).exit == 0
     });
@@ -191,16 +198,17 @@ fn a_late_del_ends_no_later_add() {
     del(&agent, "a");
     let left = fs::read(agent.left("a")).expect("the DEL");
     agent.restart();
-    until("the DEL is delivered", || released(&server) == ["a"]);
+    await_released(&server, &["a"]);
     let again = add(&agent, "a");
+    let before = server.heard().len();
     fs::write(agent.left("a"), left).expect("it comes once more");
     until("the agent has seen it", || !agent.left("a").exists());
     let check = call(&agent, "CHECK", "a", json!({ "prevResult": again }));
-    assert_eq!(
-        (check.exit, released(&server).len()),
-        (0, 1),
-        "{}",
-        check.log
+    assert_eq!(check.exit, 0, "{}", check.log);
+    let since = &server.heard()[before..];
+    assert!(
+        !since.iter().any(|heard| matches!(heard, Heard::Release(_))),
+        "{since:?}"
     );
 }
 
@@ -234,6 +242,8 @@ fn a_frozen_agent_knows_that_it_slept() {
     });
     let agent = Agent::start(NODE, &server.endpoint(), &[]);
     add(&agent, "before");
+    // An agent that is frozen just before a renewal sends it when it wakes, and a confirmation would revive its session.
+    server.behave(|behaviour| behaviour.fails_renewals = true);
     agent.signal(Signal::STOP);
     let (frozen_at, before) = (Instant::now(), server.heard().len());
     until("the session has ended", || {
@@ -277,8 +287,8 @@ fn older_servers_are_served() {
     let agent = Agent::start(NODE, &server.endpoint(), &[]);
     add(&agent, "a");
     del(&agent, "a");
+    await_released(&server, &["a"]);
     assert_eq!(server.releases()[0].session_epoch, 0);
-    assert_eq!(released(&server), ["a"]);
 }
 
 /// Promise: a DEL ends the ADD of the same attachment that is still under way, and comes after it.
@@ -300,11 +310,11 @@ fn a_del_comes_after_its_add() {
         del(&agent, "a");
         assert_eq!(code(&adding.join().expect("it ends")), Some(110));
     });
+    await_released(&server, &["a"]);
     assert!(matches!(
         server.heard().last(),
         Some(Heard::Release(_) | Heard::Renew(_))
     ));
-    assert_eq!(released(&server), ["a"]);
 }
 
 /// Promise: an ADD that began more than two minutes ago is refused: the tombstone of its DEL may be gone.
@@ -398,7 +408,9 @@ fn gc_and_status() {
     };
     assert_eq!(check("lives", lives).exit, 0);
     assert_eq!(code(&check("lost", lost)), Some(112));
-    assert_eq!(call(&agent, "STATUS", "x", json!({})).exit, 0);
+    until("the node is ready", || {
+        call(&agent, "STATUS", "x", json!({})).exit == 0
+    });
     server.go_away();
     let orphan = Agent::start(NODE, &server.endpoint(), &[]);
     assert_eq!(code(&call(&orphan, "STATUS", "x", json!({}))), Some(50));
@@ -410,7 +422,9 @@ fn there_is_one_agent() {
     let server = Recorder::start(Behaviour::default());
     let agent = Agent::start(NODE, &server.endpoint(), &[]);
     let state = agent.socket().with_file_name("state");
-    let second = std::process::Command::new(binary("berth-agent").expect("it is built"))
+    let second = std::process::Command::new(program("berth-agent"))
+        .args(["--endpoint", &server.endpoint(), "--socket"])
+        .arg(agent.socket().with_file_name("second.sock"))
         .arg("--state-dir")
         .arg(state)
         .output()
@@ -422,9 +436,10 @@ fn there_is_one_agent() {
     );
 }
 
-/// Promise: an agent whose node is full of pods has less than 5 MB in memory beside its own program.
+/// Promise: an agent whose node is full of pods has less than 5 MB in memory beside its own program. With nothing to do it takes less
+/// than a twentieth of a processor, which a loop that never waits would take whole.
 #[test]
-fn it_is_small() {
+fn it_is_small_and_quiet() {
     let server = Recorder::start(Behaviour::default());
     let agent = Agent::start(NODE, &server.endpoint(), &[]);
     for at in 0..200 {
@@ -432,17 +447,8 @@ fn it_is_small() {
     }
     let own_kb = agent.own_kb();
     assert!((500..5_000).contains(&own_kb), "{own_kb} kB");
-}
-
-/// Promise: an agent that has nothing to do does next to nothing: less than a twentieth of a processor, which a loop that never waits would take whole.
-#[test]
-fn it_is_quiet() {
-    let server = Recorder::start(Behaviour::default());
-    let agent = Agent::start(NODE, &server.endpoint(), &[]);
-    for at in 0..100 {
-        add(&agent, &format!("pod-{at}"));
-    }
-    let (before, since) = (agent.worked_for(), Instant::now());
+    let before = agent.worked_for();
+    let since = Instant::now();
     assert!(before > Duration::ZERO, "the control: its work is counted");
     until("it was watched for long enough", || {
         since.elapsed() >= QUIET_FOR

@@ -12,7 +12,7 @@ use berth_proto::v1::{AddressState, WhoHasRequest};
 use berth_testkit::namespace::apart;
 use serde_json::json;
 
-const PATIENCE_MS: u64 = 20_000;
+const DEADLINE_MS: u64 = 60_000;
 const FOUND_WITHIN: Duration = Duration::from_secs(180);
 
 fn address(last: u8) -> IpAddr {
@@ -36,7 +36,7 @@ fn site(warm: u32) -> Site {
 }
 
 fn host_local(site: &Site) -> Network<'_> {
-    let mut network = site.network(0, PATIENCE_MS);
+    let mut network = site.network(0, DEADLINE_MS);
     network.config()["ipam"] = json!({"type": "host-local", "subnet": "198.51.100.0/24", "dataDir": site.plugins.path().join("leases")});
     network
 }
@@ -70,7 +70,7 @@ fn host_locals_pods_keep_their_addresses() {
         assert_eq!(taken, [2, 3, 4].map(address));
         let new = ["web-0", "web-1", "web-2"].map(Pod::new);
         for pod in &new {
-            let given = site.add(0, pod, PATIENCE_MS).expect("an address");
+            let given = site.add(0, pod, DEADLINE_MS).expect("an address");
             assert!(!taken.contains(&given), "{given}");
         }
         until_within(FOUND_WITHIN, "all are withheld", || {
@@ -102,7 +102,7 @@ fn two_users_fail_the_check() {
     apart(|| {
         let (site, [web, sound, second]) = (site(0), ["web", "sound", "second"].map(Pod::new));
         assert_eq!(
-            [&web, &sound].map(|pod| site.add(0, pod, PATIENCE_MS)),
+            [&web, &sound].map(|pod| site.add(0, pod, DEADLINE_MS)),
             [Ok(address(2)), Ok(address(3))]
         );
         let (network, revision) = (host_local(&site), site.admin.revision());
