@@ -2,34 +2,36 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
+use std::path::Path;
 use std::time::Duration;
 
-use berth_cni_tests::admin::until_within;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, endpoint, gone, policy, service};
 use berth_cni_tests::paths::node::Running;
-use berth_cni_tests::paths::overlay::{Underlay, sysctl};
+use berth_cni_tests::paths::overlay::{Underlay, machine, sysctl};
 use berth_cni_tests::paths::packets::{PORT, talk};
 use berth_cni_tests::paths::services::cluster_ips;
-use berth_cni_tests::paths::{World, addresses};
+use berth_cni_tests::paths::{World, addresses, ip};
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
+use berth_testkit::polling::wait_for;
 use berth_testkit::shell::run;
 
 use crate::kube_proxy::KubeProxy;
 use crate::objects::{allow, key, slice};
+use crate::ports;
 use crate::sequence::{Event, HOSTS, Host, Peers};
 
-const PATIENCE: Duration = Duration::from_secs(180);
 /// The first of two Services, one for each node, that only kube-proxy knows.
 const PROXY_MARKERS: u16 = 1;
 /// The same for Berth. Only eBPF can translate these.
 const BERTH_MARKERS: u16 = 3;
-/// Without rate limits, pacing and TIME_WAIT, what a call does is independent of when it is made.
+/// Without rate limits, pacing, loss probes, TIME_WAIT and expiring path MTUs, what a call does is independent of when it is made.
 const NO_TIMERS: &str = "ipv4/icmp_ratemask=0 ipv6/icmp/ratemask=\n ipv4/tcp_invalid_ratelimit=0 \
-    ipv4/tcp_congestion_control=reno ipv4/tcp_no_metrics_save=1 ipv4/tcp_max_tw_buckets=0";
+    ipv4/tcp_congestion_control=reno ipv4/tcp_no_metrics_save=1 ipv4/tcp_max_tw_buckets=0 ipv4/tcp_early_retrans=0 \
+    ipv4/route/mtu_expires=86400 ipv6/route/mtu_expires=86400";
 /// A node's large datagram to a node port teaches it the pods' MTU as the path MTU of that node. That would shrink the tunnel for all
 /// sequences, and fast packets ignore it, as the manual lists.
-const FIXED_PATH_MTU: &str = "ipv4/route/min_pmtu=1500 ipv4/route/mtu_expires=86400";
+const FIXED_PATH_MTU: &str = "ipv4/route/min_pmtu=1500";
 const CONNTRACK_TIMEOUTS: [&str; 5] = [
     "udp_timeout",
     "udp_timeout_stream",
@@ -52,12 +54,27 @@ pub struct Cluster {
     world: World,
 }
 
+/// kube-proxy starts before the agent. Its chains and Berth's share priorities, so their order of creation decides, for example,
+/// whether a forbidden call of a Service without endpoints is refused or dropped.
+fn add_node(world: &mut World, number: u8, data_path: &str) -> KubeProxy {
+    let host = machine(&world.outside, number);
+    // kube-proxy sets it at some point, and it changes the source address that a pod sees from its node.
+    sysctl(&host, "ipv4/conf/all/route_localnet=1");
+    host.inside(ports::use_other_ports);
+    let proxy = KubeProxy::start(&host, &format!("node-{number}"));
+    ports::confine_masquerading(&host);
+    let option = format!("--data-path={data_path}");
+    world.join_overlay(
+        host,
+        &["--overlay=vxlan", "--network-policy=enforce", &option],
+    );
+    proxy
+}
+
 impl Cluster {
     pub fn start(data_path: &str) -> Self {
-        let option = format!("--data-path={data_path}");
-        let world = World::overlay(2, Underlay::Ipv4, &["--network-policy=enforce", &option]);
-        let proxies = [0, 1]
-            .map(|at| KubeProxy::start(&world.nodes[at].namespace, &format!("node-{}", at + 1)));
+        let mut world = World::overlay(0, Underlay::Ipv4, &[]);
+        let proxies = [1, 2].map(|number| add_node(&mut world, number, data_path));
         let kubernetes = Kubernetes::start(
             &world,
             vec![policy("marker", "marker", Some(Vec::new()), None)],
@@ -87,8 +104,11 @@ impl Cluster {
                 .expect("one of each family");
             self.addresses.push((host, both));
             sysctl(self.namespace(host), NO_TIMERS);
+            self.namespace(host).inside(ports::use_other_ports);
         }
         sysctl(&self.world.outside, NO_TIMERS);
+        // IPv4's "network unreachable" has another rate limit, which no namespace can switch off.
+        ip(&self.world.outside, "route add blackhole default");
         for node in &self.world.nodes {
             sysctl(&node.namespace, FIXED_PATH_MTU);
             for name in CONNTRACK_TIMEOUTS {
@@ -107,6 +127,12 @@ impl Cluster {
                 for ip in both {
                     talk(self.namespace(from), self.namespace(*to), (*ip, PORT));
                 }
+            }
+        }
+        // A stall must not let one cluster alone send lost data again. Linux has this setting from 6.11 on.
+        if Path::new("/proc/sys/net/ipv4/tcp_rto_min_us").exists() {
+            for host in HOSTS {
+                sysctl(self.namespace(host), "ipv4/tcp_rto_min_us=30000000");
             }
         }
     }
@@ -260,7 +286,7 @@ impl Cluster {
         let listen = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).ok();
         let mut listener = None;
         self.namespace(from).inside(|| {
-            until_within(PATIENCE, &format!("node {at} has {what}"), || {
+            wait_for(&format!("node {at} has {what}"), || {
                 // A process that is just being started may hold the last listener.
                 listener = listener.take().or_else(|| self.markers[at].inside(listen));
                 TcpStream::connect_timeout(&(ip, port).into(), Duration::from_millis(5)).is_ok()

@@ -12,6 +12,8 @@ use berth_cni_tests::paths::{POD_CIDRS, addresses};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{EndpointSliceFact, IpProtocol, ServiceFact};
 use berth_testkit::namespace::Namespace;
+use berth_testkit::polling::wait_for;
+use berth_testkit::shell::run;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -38,6 +40,7 @@ struct Api {
 }
 
 impl KubeProxy {
+    /// Returns when its base chains exist.
     pub fn start(node: &Namespace, name: &str) -> Self {
         let api = Arc::new(Api::default());
         let own = addresses(node)
@@ -83,7 +86,23 @@ impl KubeProxy {
         let child = node
             .inside(|| command.spawn())
             .expect("this test needs kube-proxy on the PATH");
-        Self { child, api, log }
+        let proxy = Self { child, api, log };
+        for family in ["ip", "ip6"] {
+            wait_for("kube-proxy has made its chains", || {
+                let chains = node.inside(|| run("nft", &["list", "chains", family]));
+                [
+                    "filter hook forward",
+                    "filter hook input",
+                    "filter hook output",
+                    "nat hook prerouting",
+                    "nat hook output",
+                    "nat hook postrouting",
+                ]
+                .iter()
+                .all(|hook| chains.contains(hook))
+            });
+        }
+        proxy
     }
 
     /// Takes the Services and EndpointSlices among these facts.

@@ -6,7 +6,8 @@ use crate::sequence::{CALLS_PER_ROUND, Call, Event, Sequence, Target, events};
 /// What explains the only difference after this call.
 pub fn find(
     sequence: &Sequence,
-    (round, step): (usize, usize),
+    round: usize,
+    step: usize,
     v1: &Seen,
     v2: &Seen,
 ) -> Option<&'static str> {

@@ -56,9 +56,10 @@ impl Lockstep {
         }
     }
 
-    /// The seeds must be of one batch. Returns those that differ, with their transcripts.
-    pub fn run(&mut self, seeds: &[u64]) -> BTreeMap<u64, String> {
-        let (mut plays, mut flows_since) = (self.prepare(seeds), Instant::now());
+    /// The seeds must be of one batch. Returns the transcripts of those that differ, after the first round that has any.
+    pub fn run(&mut self, seeds: &[u64]) -> Vec<String> {
+        let mut plays = self.prepare(seeds);
+        let mut flows_since = Instant::now();
         for (round, event) in events(seeds[0]).into_iter().enumerate() {
             self.begin_round(&mut plays, round, event);
             if flows_since.elapsed() > FLOWS_LAST {
@@ -70,6 +71,9 @@ impl Lockstep {
             }
             let before = (round == 0).then(|| self.clusters[1].fast_packets());
             self.make_calls(&mut plays, round);
+            if plays.iter().any(|play| play.differs) {
+                break;
+            }
             if let Some([to_pods, to_tunnel]) = before {
                 let after = self.clusters[1].fast_packets();
                 *self.counts.entry("fast to a pod").or_default() += (after[0] - to_pods) as usize;
@@ -78,9 +82,7 @@ impl Lockstep {
             }
         }
         let differing = plays.into_iter().filter(|play| play.differs);
-        differing
-            .map(|play| (play.sequence.seed, play.transcript))
-            .collect()
+        differing.map(|play| play.transcript).collect()
     }
 
     pub fn prepare(&mut self, seeds: &[u64]) -> Vec<Play> {
@@ -189,7 +191,7 @@ impl Play {
             self.transcript += &format!(" -> {}\n", show(&v1));
             return v1.iter().map(|(what, _)| *what).collect();
         }
-        let listed = listed::find(&self.sequence, (round, step), &v1, &v2);
+        let listed = listed::find(&self.sequence, round, step, &v1, &v2);
         self.differs = listed.is_none();
         self.transcript += &format!(
             " {}\n    V1: {}\n    V2: {}\n",

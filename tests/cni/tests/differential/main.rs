@@ -8,18 +8,20 @@ mod kube_proxy;
 mod listed;
 mod lockstep;
 mod objects;
+mod ports;
 mod program;
 mod sequence;
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
+use berth_testkit::repetitions;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use lockstep::Lockstep;
 use sequence::{BATCH, Event, Host, SERVICES, Service};
 
-const SHORT_RUN: u64 = 100;
+const SHORT_RUN: u64 = 40;
+const LONG_RUN: u64 = 1_000;
 /// A run that lacks one of these has compared too little, or has not used eBPF.
 const EXPECTED: [&str; 8] = [
     "accepted by",
@@ -37,13 +39,15 @@ const EXPECTED: [&str; 8] = [
 #[test]
 fn programs_see_the_same_on_both_paths() {
     let first = setting("BERTH_SEED");
-    let count = setting("BERTH_SEEDS").unwrap_or(first.map_or(SHORT_RUN, |_| 1));
+    let count =
+        setting("BERTH_SEEDS").unwrap_or(first.map_or(repetitions(SHORT_RUN, LONG_RUN), |_| 1));
     let seeds = Vec::from_iter((first.unwrap_or(0)..).take(count as usize));
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files).expect("up to the hard limit");
 
-    let (began, mut lockstep, mut differing) = (Instant::now(), Lockstep::start(), Vec::new());
+    let began = Instant::now();
+    let mut lockstep = Lockstep::start();
     wrong_backends_are_found(&mut lockstep);
     for batch in seeds.chunk_by(|one, next| one / BATCH == next / BATCH) {
         println!(
@@ -52,19 +56,18 @@ fn programs_see_the_same_on_both_paths() {
             batch.len(),
             batch[0]
         );
-        differing.extend(differences(&mut lockstep, batch).into_keys());
+        let transcripts = lockstep.run(batch);
+        if !transcripts.is_empty() {
+            // Else the failure would bury the transcripts under the agents' logs.
+            drop(lockstep);
+            panic!(
+                "V2 differs from V1; BERTH_SEED plays one seed alone:\n{}",
+                transcripts.join("\n")
+            );
+        }
     }
-    let counts = std::mem::take(&mut lockstep.counts);
-    // Else a failure would bury the transcripts under the agents' logs.
-    drop(lockstep);
-    println!(
-        "{} of {count} sequences differ; seen: {counts:#?}",
-        differing.len()
-    );
-    assert!(
-        differing.is_empty(),
-        "V2 differs from V1; replay one of these with BERTH_SEED: {differing:?}"
-    );
+    let counts = &lockstep.counts;
+    println!("{count} sequences agree; seen: {counts:#?}");
     for what in EXPECTED.iter().filter(|_| count >= SHORT_RUN) {
         assert!(counts.get(what) >= Some(&10), "too few of \"{what}\"");
     }
@@ -72,19 +75,6 @@ fn programs_see_the_same_on_both_paths() {
 
 fn setting(name: &str) -> Option<u64> {
     Some(std::env::var(name).ok()?.trim().parse().expect("a number"))
-}
-
-/// Random ports can collide, and a stall can let a timer run out, in one cluster alone. So a difference must repeat.
-fn differences(lockstep: &mut Lockstep, seeds: &[u64]) -> BTreeMap<u64, String> {
-    let found = lockstep.run(seeds);
-    found
-        .values()
-        .for_each(|transcript| println!("{transcript}"));
-    if found.is_empty() || seeds.len() == 1 {
-        return found;
-    }
-    *lockstep.counts.entry("played again").or_default() += found.len();
-    lockstep.run(&Vec::from_iter(found.into_keys()))
 }
 
 /// Berth gets another backend than kube-proxy, in both clusters. That shows only where eBPF translates.

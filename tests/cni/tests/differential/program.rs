@@ -13,6 +13,7 @@ use rustix::net::{
 
 use crate::cluster::Cluster;
 use crate::objects::Lane;
+use crate::ports;
 use crate::sequence::{Call, Family, HOSTS, Host, SOCKETS, Sequence, Socket, Target};
 
 pub const CALLERS_PORT: &str = "caller's port";
@@ -25,6 +26,7 @@ pub type Seen = Vec<(&'static str, String)>;
 pub struct Program {
     lane: Lane,
     client_port: u16,
+    ephemeral_base: u16,
     /// The sequences of a lane share them, and take turns.
     servers: Arc<[Server]>,
     clients: [Option<Client>; SOCKETS],
@@ -78,6 +80,7 @@ impl Program {
         Self {
             lane,
             client_port: lane.client_port(seed),
+            ephemeral_base: ports::ephemeral_base(seed),
             servers,
             clients: Default::default(),
             may_bind: true,
@@ -112,15 +115,30 @@ impl Program {
             _ => {}
         }
         if let Some(client) = &self.clients[number] {
-            let error = self.try_call(cluster, client, call).err();
+            let make_call = || self.try_call(cluster, client, call).err();
+            let error = if matches!(client.host, Host::Node(_)) {
+                make_call()
+            } else {
+                cluster.namespace(client.host).enter();
+                ports::with_ephemeral_port(self.ephemeral_port(), make_call)
+            };
             self.seen
                 .extend(error.map(|error| ("returns", error.to_string())));
         }
     }
 
+    fn ephemeral_port(&self) -> u16 {
+        self.ephemeral_base + u16::from(self.calls)
+    }
+
     fn client(&self, cluster: &Cluster, like: Socket, is_tcp: bool) -> Client {
         cluster.namespace(like.host).enter();
-        let port = (like.is_bound && self.may_bind).then_some(self.client_port);
+        let port = if like.is_bound && self.may_bind {
+            Some(self.client_port)
+        } else {
+            // A node's range of ports cannot be narrowed, because its agent opens sockets too.
+            matches!(like.host, Host::Node(_)).then(|| self.ephemeral_port())
+        };
         let socket = open(like.family, is_tcp, port).expect("a socket");
         Client {
             socket,
@@ -248,7 +266,14 @@ impl Program {
             note("server reads", self.read_stream(peer));
         }
         if client.is_tcp {
-            note("client reads", self.read_stream(&client.socket));
+            let mut read = self.read_stream(&client.socket);
+            // An ICMP error that arrives during `connect` fails the socket only at the second SYN. SO_ERROR has it at once.
+            if client.peer.is_none() && read == Err(Errno::AGAIN) {
+                read = sockopt::socket_error(&client.socket)
+                    .expect("a socket")
+                    .and(read);
+            }
+            note("client reads", read);
         } else {
             let read = self.read_datagram(&client.socket);
             note(

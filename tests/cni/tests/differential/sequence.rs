@@ -1,5 +1,7 @@
 //! What a seed stands for: a Service, its policies and a program's socket calls, round by round.
 
+use berth_testkit::random::Random;
+
 pub const ROUNDS: usize = 8;
 pub const CALLS_PER_ROUND: usize = 12;
 pub const SOCKETS: usize = 4;
@@ -119,13 +121,12 @@ pub struct Sequence {
     pub rounds: Vec<Round>,
 }
 
-/// SplitMix64.
-struct Random(u64);
+struct Dice(Random);
 
 struct Generator {
-    random: Random,
+    random: Dice,
     /// The same for all sequences of a Service.
-    shared: Random,
+    shared: Dice,
     /// Most sockets are like this one, so that their flows meet.
     usual: Socket,
     service: Service,
@@ -151,7 +152,7 @@ impl Host {
 
 /// Each kind once, in a random round after the first.
 pub fn events(seed: u64) -> [Event; ROUNDS] {
-    let mut random = Random(!(seed / BATCH));
+    let mut random = Dice::new(!(seed / BATCH));
     let [one, two, three] =
         [Event::Restart, Event::Crash, Event::V2Off].map(|event| event(random.below(2)));
     let (mut events, mut free) = ([Event::Nothing; ROUNDS], Vec::from_iter(1..ROUNDS));
@@ -163,8 +164,8 @@ pub fn events(seed: u64) -> [Event; ROUNDS] {
 
 impl Sequence {
     pub fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
-        let mut shared = Random((seed - seed % BATCH + seed % SERVICES) ^ (1 << 63));
+        let mut random = Dice::new(seed);
+        let mut shared = Dice::new((seed - seed % BATCH + seed % SERVICES) ^ (1 << 63));
         let without_server = shared.one_in(4).then(|| shared.host());
         let mut generator = Generator {
             usual: random.socket(),
@@ -273,12 +274,13 @@ impl Generator {
     }
 }
 
-impl Random {
+impl Dice {
+    fn new(seed: u64) -> Self {
+        Self(Random::new(seed))
+    }
+
     fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) as usize % limit
+        self.0.below(limit as u64) as usize
     }
 
     fn one_in(&mut self, count: usize) -> bool {
