@@ -24,6 +24,7 @@ use berth_cloud_sim::setup::SecurityGroup;
 use berth_cloud_sim::{ECS, Simulator};
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::{Cluster, Setup};
+use berth_testkit::shell::run;
 use serde_json::Value;
 
 use crate::berthctl;
@@ -65,7 +66,7 @@ enum Ground {
 
 /// The addresses of a host or a pod, IPv4 first.
 pub fn addresses(host: &Namespace) -> Vec<IpAddr> {
-    let shown = host.ip(&["-brief", "addr", "show", "eth0", "scope", "global"]);
+    let shown = ip(host, "-brief addr show eth0 scope global");
     shown
         .split_whitespace()
         .filter_map(|word| word.split('/').next()?.parse().ok())
@@ -74,7 +75,8 @@ pub fn addresses(host: &Namespace) -> Vec<IpAddr> {
 
 /// `ip` with these words.
 pub fn ip(host: &Namespace, line: &str) -> String {
-    host.ip(&line.split_whitespace().collect::<Vec<_>>())
+    // This is cheaper than `ip -n`, which copies the mount namespace and mounts /sys.
+host.inside(|| run("ip", &Vec::from_iter(line.split_whitespace())))
 }
 
 impl World {

@@ -15,8 +15,8 @@ use super::World;
 use super::node::{Node, Running};
 use crate::admin::until;
 
-/// With the value "v2", all nodes start with DataPath V2, and their pods are on the fast path when they have started.
-pub const DATA_PATH_VARIABLE: &str = "BERTH_TEST_DATA_PATH";
+/// The value "v2" selects DataPath V2 for all tests that do not choose their data path themselves.
+const DATA_PATH_VARIABLE: &str = "BERTH_TEST_DATA_PATH";
 
 /// The group that this process is in while it has nodes, and how many it has.
 static GROUP: Mutex<Option<(Group, usize)>> = Mutex::new(None);
@@ -31,18 +31,29 @@ pub struct Bpf {
 #[derive(Clone)]
 struct Group(PathBuf);
 
-/// See [`DATA_PATH_VARIABLE`].
+/// Whether the calling test's nodes start with DataPath V2, and wait until each new pod is on the fast path.
+/// Call it on the test's own thread, which has the test's name.
 pub fn all_nodes_have_v2() -> bool {
-    std::env::var(DATA_PATH_VARIABLE).is_ok_and(|version| version == "v2")
+    let thread = std::thread::current();
+    match thread.name().and_then(|test| test.split("::").next()) {
+        Some("with_v2") => true,
+        // These tests prepare nodes under V1, and then switch.
+        Some("fast_path" | "services" | "debian_kernel") => false,
+        _ => std::env::var(DATA_PATH_VARIABLE).is_ok_and(|version| version == "v2"),
+    }
 }
 
 /// Without it, a pod becomes fast only after its first traffic.
 pub fn has_tcx() -> bool {
+    kernel_is_at_least(6, 6)
+}
+
+pub fn kernel_is_at_least(major: u32, minor: u32) -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").expect("a kernel with /proc");
     let version = release
         .split('.')
         .map_while(|number| number.parse::<u32>().ok());
-    version.ge([6, 6])
+    version.ge([major, minor])
 }
 
 impl Bpf {

@@ -42,6 +42,14 @@ impl World {
         }
     }
 
+    /// Like [`Self::enforce`], and the same restart switches to DataPath V2. Each start with V2 loads the programs, which is costly.
+    pub fn enforce_with_v2(&mut self) -> Kubernetes {
+        for node in &mut self.nodes {
+            node.agent.set_option("--data-path", "v2");
+        }
+        self.enforce()
+    }
+
     /// Switches policies on, and reports a cluster that has none yet.
     pub fn enforce(&mut self) -> Kubernetes {
         self.switch_policies("enforce");
@@ -110,7 +118,7 @@ impl Kubernetes {
     }
 
     /// What the policies say by the model.
-    pub fn allows(&self, from: IpAddr, to: IpAddr, (protocol, port): (IpProtocol, u16)) -> bool {
+    pub fn allows(&self, from: IpAddr, to: IpAddr, protocol: IpProtocol, port: u16) -> bool {
         let request = TraceRequest {
             from: from.to_string(),
             to: to.to_string(),

@@ -25,6 +25,7 @@ pub struct Node {
     /// The node's network namespace.
     pub namespace: Namespace,
     plugins: TempDir,
+    waits_for_fast_path: bool,
     /// Keys of its pods' configuration, beside the usual ones.
     pub keys: Value,
     /// For DataPath V2. Last, so that it outlives the agent.
@@ -78,6 +79,13 @@ pub fn service_rules(service: SocketAddr, backend: IpAddr, masquerade: bool) -> 
     )
 }
 
+/// Shortens a line of `ip -brief link`. A kernel worker sets that state some time after the link has come up.
+fn without_operational_state(line: &str) -> String {
+    let mut words = Vec::from_iter(line.split_whitespace());
+    words.remove(1);
+    words.join(" ").replace("NO-CARRIER,", "")
+}
+
 /// Nearly everything that is done with a pod is done in its namespace.
 impl std::ops::Deref for Running {
     type Target = Namespace;
@@ -115,6 +123,7 @@ impl Node {
             agent,
             namespace,
             plugins: plugins(),
+            waits_for_fast_path: all_nodes_have_v2(),
             keys: Value::Null,
             bpf,
         }
@@ -161,7 +170,7 @@ impl Node {
             .into_iter()
             .flatten();
         let mut names = interfaces.filter_map(|one| one["name"].as_str());
-        if all_nodes_have_v2() && names.any(|name| name.starts_with("berth")) {
+        if self.waits_for_fast_path && names.any(|name| name.starts_with("berth")) {
             until("the pod is on the fast path", || self.is_fast(&running));
         }
         running
@@ -220,8 +229,8 @@ impl Node {
         let mut lines: Vec<String> = all
             .lines()
             .filter(|line| !line.contains("proto kernel"))
-            .chain(links)
             .map(str::to_owned)
+            .chain(links.map(without_operational_state))
             .collect();
         lines.sort();
         lines

@@ -1,6 +1,6 @@
 //! Who reaches whom, by real packets.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -30,7 +30,7 @@ fn try_connect(
     rustix::net::sockopt::set_socket_timeout(
         &listener,
         rustix::net::sockopt::Timeout::Recv,
-        Some(patience()),
+        Some(limit),
     )
     .expect("a timeout");
     Some((client, listener.accept().ok()?.0))
@@ -100,11 +100,21 @@ fn datagrams(host: &Namespace, address: IpAddr) -> UdpSocket {
     socket
 }
 
+/// `recv_from` that goes on after a signal. On a socket with a timeout, even the SIGCHLD of another test's child can interrupt it.
+pub fn receive(socket: &UdpSocket, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+    loop {
+        match socket.recv_from(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            result => return result,
+        }
+    }
+}
+
 fn passes(sender: &UdpSocket, receiver: &UdpSocket) -> bool {
     sender
         .send_to(&[1], receiver.local_addr().expect("bound"))
         .is_ok()
-        && receiver.recv(&mut [0]).is_ok()
+        && receive(receiver, &mut [0]).is_ok()
 }
 
 /// How many datagrams are lost between two hosts during `work`. One goes each way every two milliseconds.

@@ -14,7 +14,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::World;
 use super::kubernetes::{self, Kubernetes, endpoint, slice};
 use super::node::Running;
-use super::packets::{PORT, listen};
+use super::packets::{PORT, listen, receive};
 use crate::admin::until;
 
 /// Of every Service.
@@ -129,7 +129,7 @@ pub fn ask_by_udp(socket: &UdpSocket, at: Option<SocketAddr>) -> io::Result<Answ
         None => socket.send(&[1])?,
     };
     let mut text = [0; 200];
-    let (length, peer) = socket.recv_from(&mut text)?;
+    let (length, peer) = receive(socket, &mut text)?;
     parse(&text[..length], peer)
 }
 

@@ -5,6 +5,7 @@ use std::net::UdpSocket;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use berth_cni_tests::paths::packets::receive;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::apart;
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
@@ -227,7 +228,7 @@ impl Barrier {
         for _ in 0..HOPS {
             self.0
                 .send(&[0])
-                .and_then(|_| self.0.recv(&mut [0]))
+                .and_then(|_| receive(&self.0, &mut [0]))
                 .expect("the loopback delivers");
         }
     }

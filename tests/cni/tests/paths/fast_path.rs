@@ -7,17 +7,16 @@ mod tunnel;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use berth_cni_tests::admin::{PATIENCE, until};
-use berth_cni_tests::paths::bpf::{DATA_PATH_VARIABLE, has_tcx};
+use berth_cni_tests::paths::bpf::has_tcx;
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::overlay::{Underlay, script};
-use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, talk};
+use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
-use berth_cni_tests::virtual_machine::{self, with_vxlan};
+use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::try_run;
 use serde_json::json;
 
@@ -48,7 +47,7 @@ fn talks_and_pings(from: &Running, to: &Running) {
     }
 }
 
-fn bypasses_the_stack(world: World) {
+pub fn bypasses_the_stack(world: World) {
     let mut world = with_v2(world);
     let [pod, near, far] = three_pods(&world);
     world.nodes.iter().for_each(|node| close_stack(node, ""));
@@ -136,18 +135,15 @@ fn bound(pod: &Running, family: usize, port: u16) -> UdpSocket {
 fn is_answered(client: &UdpSocket, server: &UdpSocket, at: SocketAddr, bytes: usize) -> bool {
     let mut buffer = vec![0; bytes];
     client.send_to(&[1], at).expect("sent");
-    let Ok((_, caller)) = server.recv_from(&mut buffer) else {
+    let Ok((_, caller)) = receive(server, &mut buffer) else {
         return false;
     };
     server.send_to(&buffer, caller).expect("sent");
-    client
-        .recv_from(&mut buffer)
-        .is_ok_and(|answer| answer == (bytes, at))
+    receive(client, &mut buffer).is_ok_and(|answer| answer == (bytes, at))
 }
 
-fn hard_packets_arrive(world: World) {
-    let mut world = with_v2(world);
-    let kubernetes = world.enforce();
+pub fn hard_packets_arrive(mut world: World) {
+    let kubernetes = world.enforce_with_v2();
     kubernetes.report([
         policy("web", "web", only([]), None),
         policy("db", "db", only([app("web")]), only([])),
@@ -157,6 +153,11 @@ fn hard_packets_arrive(world: World) {
     for node in &world.nodes {
         node.wait_for_fast_path();
         node.nft("table inet proxy { chain forward { type filter hook forward priority 0; ct state invalid drop; }; }");
+    }
+    for (node, name) in world.nodes.iter().zip(["web", "db"]) {
+        until(&format!("{name} is isolated"), || {
+            node.inspect().contains("isolated for ingress")
+        });
     }
     talks_and_pings(&web, &db);
     for family in [0, 1] {
@@ -168,7 +169,7 @@ fn hard_packets_arrive(world: World) {
         server.connect(at).expect("it hears only itself");
         client.connect(at).expect("a route");
         client.send(&[1]).expect("sent");
-        let refused = client.recv(&mut [0]).expect_err("nobody listens");
+        let refused = receive(&client, &mut [0]).expect_err("nobody listens");
         assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
         let traced = web.inside(|| try_run("ping", &["-c1", "-W20", "-t1", &at.ip().to_string()]));
         assert!(
@@ -274,43 +275,4 @@ fn a_guest_behind_a_bridge_is_reached() {
     for caller in [&near, &far] {
         talk(caller, &guest, (own, PORT));
     }
-}
-
-/// Promise: Linux 6.1 accepts the programs, and they forward and judge there as here.
-#[test]
-fn on_debians_kernel() {
-    if !virtual_machine::is_inside() {
-        return virtual_machine::run_test_again();
-    }
-    virtual_machine::load_vxlan();
-    bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));
-    hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
-}
-
-/// Promise: every other test of paths and policies passes on this kernel with DataPath V2 too.
-#[test]
-fn all_other_tests_pass_with_it() {
-    // The child makes its cgroup inside that of this process, which lasts only while this process has a node.
-    let _keeps_the_cgroup = World::routed(1);
-    let program = std::env::current_exe().expect("a path");
-    let mut command = Command::new(program);
-    // The first two have V2 already, also on Debian's kernel. The others would boot it again.
-    for name in [
-        "fast_path::",
-        "services::",
-        "stacked::",
-        "on_debians_kernel",
-    ] {
-        command.args(["--skip", name]);
-    }
-    command.args(["--test-threads", "5"]);
-    let output = command
-        .env(DATA_PATH_VARIABLE, "v2")
-        .output()
-        .expect("it starts");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(
-        output.status.success() && said.contains("reach::shared ... ok"),
-        "{said}"
-    );
 }

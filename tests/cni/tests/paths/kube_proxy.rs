@@ -44,7 +44,7 @@ struct Paths<'a> {
 
 /// Promise: shared and exclusive pods have every path under kube-proxy's NAT rules, and policies hold through Services.
 #[test]
-fn every_path_works_under_nat() {
+pub fn every_path_works_under_nat() {
     let mut world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
     let kubernetes = world.enforce();
     let pods = [(0, "shared-1"), (0, "shared-2"), (1, "own-1"), (1, "own-2")];

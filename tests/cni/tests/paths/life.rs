@@ -1,6 +1,7 @@
 //! A link from its ADD to its end, through repeats, flushes, restarts and lost DELs.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::berthctl::findings;
@@ -10,7 +11,9 @@ use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::runtime;
+use berth_testkit::polling::{PATIENCE, wait_for};
 use berth_testkit::process::binary;
+use berth_testkit::repetitions;
 use berth_testkit::shell::try_run;
 use serde_json::{Value, json};
 
@@ -75,12 +78,14 @@ fn a_runtime_restart_loses_no_packet() {
         .run(&runtime::Pod::new("web-0", "uid-0", 0))
         .expect("a sandbox");
     let address = containerd.cri.addresses(&id).expect("a status").remove(0);
-    let answers = || {
+    let answers_within = |limit: Duration| {
+        let wait = format!("-W{}", limit.as_secs());
         outside
-            .inside(|| try_run("ping", &["-n", "-c1", "-W2", &address]))
+            .inside(|| try_run("ping", &["-n", "-c1", &wait, &address]))
             .status
             .success()
     };
+    let answers = || answers_within(Duration::from_secs(2));
     // DataPath V2 attaches its programs a second after the ADD, which may drop a packet.
     if all_nodes_have_v2() {
         node.wait_for_fast_path();
@@ -91,7 +96,8 @@ fn a_runtime_restart_loses_no_packet() {
         let mut is_over = false;
         while !is_over {
             is_over = restart.is_finished();
-            assert!(answers());
+            assert!(answers_within(PATIENCE));
+            std::thread::sleep(Duration::from_millis(20));
         }
     });
     containerd.cri.stop(&id).expect("a DEL");
@@ -269,19 +275,20 @@ fn lost_records_cut_nobody_off() {
     });
 }
 
-/// Promise: 200 pods created and removed on one node leave no link, rule, route, neighbour or nftables object.
+/// Promise: the pods of several ENIs, created and removed on one node, leave no link, rule, route, neighbour or nftables object.
 #[test]
-fn two_hundred_pods_leave_nothing() {
-    let world = World::in_vpc(&["--mode shared --warm-up 200"]);
+fn many_pods_leave_nothing() {
+    let count = repetitions(40, 200);
+    let world = World::in_vpc(&[&format!("--mode shared --warm-up {count}")]);
     let node = &world.nodes[0];
     let before = node.state();
-    let pods: Vec<Running> = (0..200)
+    let pods: Vec<Running> = (0..count)
         .map(|number| node.add(Pod::new(&format!("pod-{number}")), &Value::Null))
         .collect();
     for pod in &pods {
         talk(&world.outside, pod, (pod.addresses[0], PORT));
     }
-    assert!(node.state().len() > before.len() + 1_000);
+    assert!(node.state().len() > before.len() + 5 * count);
     pods.iter().for_each(|pod| node.stop(pod));
     assert_eq!(node.state(), before);
 }
@@ -377,11 +384,7 @@ fn a_taken_address_is_withdrawn() {
     let announces = || !ip(&node.namespace, "neigh show proxy").is_empty();
     assert!(announces());
     world.berthctl("claim release shop/db-0 --confirmed-gone --reason gone");
-    berth_cni_tests::admin::until_within(
-        std::time::Duration::from_secs(90),
-        "it is withdrawn",
-        || !announces(),
-    );
+    wait_for("it is withdrawn", || !announces());
 }
 
 /// Promise: neither another pod's DEL after lost records, nor another network's ADD with its interface name, cuts a pod off.

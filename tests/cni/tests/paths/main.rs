@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod cleanup;
+mod debian_kernel;
 mod enis;
 mod fast_path;
 mod faults;
@@ -18,3 +19,4 @@ mod restore;
 mod services;
 mod stacked;
 mod terway;
+mod with_v2;

@@ -208,7 +208,7 @@ fn the_route_follows_the_guest(world: &World, mode: &str) {
 
 /// Promise: on the overlay both pods have the address and the MAC, packets go where the guest runs, and the source's DEL breaks nothing.
 #[test]
-fn on_the_overlay() {
+pub fn on_the_overlay() {
     with_vxlan(|| the_route_follows_the_guest(&World::overlay(3, Underlay::Ipv4, &[]), "overlay"));
 }
 

@@ -2,4 +2,4 @@
 
 mod bgp;
 mod link;
-mod routes;
+pub mod routes;

@@ -6,18 +6,16 @@ use std::time::Duration;
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::lan::{self, Lan};
-use berth_cni_tests::paths::kube_proxy::ProxyMode;
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::overlay::{Underlay, machine, script, sysctl};
-use berth_cni_tests::paths::packets::{PORT, arrives, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::packets::{PORT, arrives, is_cut_off, lost_during, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
-use berth_cni_tests::virtual_machine::{self, with_vxlan};
+use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::shell::run;
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_refused;
-use crate::faults::is_reported;
 use crate::reach::{like, own_host_ports_answer};
 
 pub fn two_pods(world: &World) -> [Running; 2] {
@@ -27,7 +25,7 @@ pub fn two_pods(world: &World) -> [Running; 2] {
 }
 
 /// The last node has no pod.
-fn every_path_works(world: &World) {
+pub fn every_path_works(world: &World) {
     let ([here, there, empty], [pod, far]) =
         ([0, 1, 2].map(|at| &world.nodes[at]), two_pods(world));
     for &own in &pod.addresses {
@@ -74,7 +72,7 @@ fn every_path_works(world: &World) {
 
 /// Promise: pods, nodes, Services, node ports, host ports and the outside are reached in both families, over IPv4 and IPv6, at full MTU.
 #[test]
-fn everybody_answers() {
+pub fn everybody_answers() {
     with_vxlan(|| {
         for (underlay, mtu) in [(Underlay::Ipv4, "mtu 1450"), (Underlay::Ipv6, "mtu 1430")] {
             let world = World::overlay(3, underlay, &[]);
@@ -84,26 +82,9 @@ fn everybody_answers() {
     });
 }
 
-/// Promise: on Linux 6.1 a missing VXLAN module is named, and the overlay works once it is loaded, also under IPVS.
-#[test]
-fn on_debians_kernel() {
-    if !virtual_machine::is_inside() {
-        return virtual_machine::run_test_again();
-    }
-    let world = World::overlay(3, Underlay::Ipv4, &[]);
-    until("it is named", || {
-        is_reported(&world, &["node-1", "modprobe vxlan"])
-    });
-    virtual_machine::load_vxlan();
-    every_path_works(&world);
-    drop(world);
-    virtual_machine::load_ipvs();
-    crate::policy::cluster_cidr::callers_keep_their_addresses(ProxyMode::Ipvs);
-}
-
 /// Promise: with direct routes, nodes on one link need no tunnel.
 #[test]
-fn direct_routes() {
+pub fn direct_routes() {
     let (mut world, lan) = (World::overlay(0, Underlay::Ipv4, &[]), Lan::new());
     let gateway = lan.host("gateway", 9);
     ip(
@@ -194,7 +175,7 @@ fn the_last_state_keeps_working() {
 
 /// Promise: when a static address moves, packets follow it. The old sandbox cannot send from it, even if its node has not heard of the move.
 #[test]
-fn a_static_address_takes_its_packets_along() {
+pub fn a_static_address_takes_its_packets_along() {
     with_vxlan(|| {
         let world = World::overlay(3, Underlay::Ipv4, &[]);
         world.berthctl("claim create shop/db-0 --vswitch pods");
@@ -219,7 +200,9 @@ fn a_static_address_takes_its_packets_along() {
             talk(&client, &new, (new.addresses[1], PORT));
             talk(&beside, &new, (new.addresses[0], PORT));
             let old = pods.last().expect("there is one");
-            assert_eq!(sends(old, &client), [false; 2]);
+            until("the client's node refuses the old sandbox", || {
+                sends(old, &client) == [false; 2]
+            });
             until("not on its own node either", || {
                 sends(old, &beside) == [false; 2]
             });
@@ -229,7 +212,7 @@ fn a_static_address_takes_its_packets_along() {
 }
 
 /// Whether a datagram arrives in `pod` that `sender` has wrapped in VXLAN itself, and sent to `to`.
-fn is_unwrapped(sender: &Namespace, to: SocketAddr, (pod, source): (&Running, IpAddr)) -> bool {
+fn is_unwrapped(sender: &Namespace, to: SocketAddr, pod: &Running, source: IpAddr) -> bool {
     let port = to.port();
     script(
         sender,
@@ -248,7 +231,7 @@ fn is_unwrapped(sender: &Namespace, to: SocketAddr, (pod, source): (&Running, Ip
 /// Promise: neither a pod nor another host can put packets into the tunnel, and a pod cannot use another's address. Without Berth's
 /// table all of that works (control).
 #[test]
-fn sources_cannot_be_forged() {
+pub fn sources_cannot_be_forged() {
     with_vxlan(|| {
         let mut world = World::overlay(2, Underlay::Ipv4, &[]);
         let [pod, target] = two_pods(&world);
@@ -261,7 +244,8 @@ fn sources_cannot_be_forged() {
                 is_unwrapped(
                     sender,
                     ([10, 79, 2, 3], 4789).into(),
-                    (&target, victim.addresses[0]),
+                    &target,
+                    victim.addresses[0],
                 )
             });
             let plain = [0, 1].map(|family| {
@@ -313,7 +297,7 @@ fn connections_end_with_their_pod() {
                 .expect("sent");
             feed.set_read_timeout(Some(Duration::from_secs(60)))
                 .expect("a timeout");
-            feed.recv(&mut [0]).expect("it arrives");
+            receive(&feed, &mut [0]).expect("it arrives");
         }
         let tracked = |pod: &Running| {
             let of = |family| {

@@ -1,9 +1,9 @@
 //! NetworkPolicies, by real packets.
 
 pub mod cluster_cidr;
-mod life;
+pub mod life;
 mod outage;
-mod reports;
+pub mod reports;
 pub mod verdicts;
 
 use std::io::{Read, Write};
@@ -16,7 +16,7 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, app, gone, only, pod, policy};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::overlay::{Underlay, sysctl};
-use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, listen, talk};
+use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, listen, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
@@ -27,7 +27,7 @@ use serde_json::json;
 const SILENT_FOR: Duration = Duration::from_secs(1);
 
 /// Waits until a policy has reached the node.
-fn until_cut_off(from: &Namespace, to: &Running) {
+pub fn until_cut_off(from: &Namespace, to: &Running) {
     until("the policy holds", || is_cut_off(from, to, to.addresses[0]));
 }
 
@@ -50,7 +50,7 @@ fn is_delivered(to: &Running, send: impl FnOnce()) -> bool {
         .set_read_timeout(Some(SILENT_FOR))
         .expect("a timeout");
     send();
-    receiver.recv(&mut [0]).is_ok()
+    receive(&receiver, &mut [0]).is_ok()
 }
 
 pub fn is_answered(from: &Namespace, to: &Namespace, at: SocketAddr) -> bool {
@@ -62,7 +62,7 @@ pub fn is_answered(from: &Namespace, to: &Namespace, at: SocketAddr) -> bool {
 /// Promise: a Service, a host port and the overlay change no verdict. The own node's probes, a pod's call to itself and ICMP errors pass;
 /// another node and the pod's egress to its own node do not.
 #[test]
-fn verdicts_hold_on_every_way() {
+pub fn verdicts_hold_on_every_way() {
     with_vxlan(|| {
         let mut world = World::overlay(2, Underlay::Ipv4, &[]);
         let kubernetes = world.enforce();
@@ -149,7 +149,10 @@ pub fn services_show_the_caller(
     until_cut_off(web, other);
     for (family, service) in services().into_iter().enumerate() {
         node.serve(service, db.addresses[family], false);
-        assert_eq!(talk(web, db, service), web.addresses[family]);
+        // The node's table may change later than the one inside the pod.
+        until("the backend sees the pod", || {
+            talk(web, db, service) == web.addresses[family]
+        });
         assert!(!is_answered(other, db, service));
         node.serve(service, other.addresses[family], false);
         assert!(!is_answered(web, other, service));
@@ -167,14 +170,14 @@ fn assert_refused_by_icmp(from: &Running, to: IpAddr) {
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.connect((to, 9)).expect("a route");
     socket.send(&[1]).expect("sent");
-    let error = socket.recv(&mut [0]).expect_err("nobody listens");
+    let error = receive(&socket, &mut [0]).expect_err("nobody listens");
     assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
 }
 
 /// Promise: a connection that stays allowed survives changes, also one from before the first policy. One that becomes forbidden stops in
 /// both directions.
 #[test]
-fn only_forbidden_connections_end() {
+pub fn only_forbidden_connections_end() {
     for mut world in [World::routed(2), World::in_vpc(&["--mode exclusive"; 2])] {
         let kubernetes = world.enforce();
         let db = kubernetes.run(&world, 1, "db", "db");
@@ -193,7 +196,7 @@ fn only_forbidden_connections_end() {
                     .set_read_timeout(Some(patience))
                     .expect("a timeout");
                 sender.write_all(&[7]).expect("sent");
-                assert_eq!(receiver.read(&mut [0]).is_ok(), patience == PATIENCE);
+                assert_eq!(receiver.read_exact(&mut [0]).is_ok(), patience == PATIENCE);
             }
         }
     }
@@ -201,7 +204,7 @@ fn only_forbidden_connections_end() {
 
 /// Promise: a pod gets no other pod's rights by its address. While there is no policy, nothing but a strict rp_filter stops it (control).
 #[test]
-fn a_pod_cannot_borrow_an_address() {
+pub fn a_pod_cannot_borrow_an_address() {
     let mut world = World::routed(1);
     let kubernetes = world.enforce();
     let [db, web, thief] = ["db", "web", "thief"].map(|name| kubernetes.run(&world, 0, name, name));
@@ -302,6 +305,15 @@ fn send_frame(from: &Running, to: IpAddr) {
 
 /// `db` on the last node admits only `web`; `other` beside `web` is cut off.
 fn guarded(world: &World, kubernetes: &Kubernetes) -> [Running; 3] {
+    let [db, web, other] = start_guarded(world, kubernetes);
+    // An ADD waits only a second for its rules. Until they come, the pod is open or closed to all.
+    until_cut_off(&other, &db);
+    reaches(&web, &db);
+    [db, web, other]
+}
+
+/// Starts the pods of [`guarded`], and sends no packet.
+fn start_guarded(world: &World, kubernetes: &Kubernetes) -> [Running; 3] {
     kubernetes.report([policy("db", "db", only([app("web")]), None)]);
     let last = world.nodes.len() - 1;
     // `db` starts last: its ADD waits for the node's rules, which then have the address of `web`.

@@ -142,7 +142,7 @@ fn the_path_works(world: &World) {
 
 /// Promise: a pod on a shared ENI talks to pods, nodes, Services, host ports, node-local DNS and the outside, in both families or one.
 #[test]
-fn shared() {
+pub fn shared() {
     the_path_works(&World::in_vpc(&["--mode shared", "--mode exclusive"]));
 }
 
@@ -154,7 +154,7 @@ fn exclusive() {
 
 /// Promise: so does a routed pod, also to a node that has no pod.
 #[test]
-fn routed() {
+pub fn routed() {
     the_path_works(&World::routed(3));
 }
 
@@ -215,7 +215,7 @@ fn is_limited(world: &World, pod: &Running) {
 
 /// Promise: a static pod is reached on its new node, whether routed, on a shared ENI or on its own.
 #[test]
-fn static_pods_move() {
+pub fn static_pods_move() {
     for world in [
         World::routed(2),
         World::in_vpc(&["--mode shared"; 2]),
@@ -235,7 +235,7 @@ fn static_pods_move() {
 
 /// Promise: with ipMasq a routed pod reaches hosts that have no route to pods, and other pods still see its own address.
 #[test]
-fn masquerade() {
+pub fn masquerade() {
     let world = World::routed(2);
     ip(&world.outside, &format!("route del {}", POD_CIDRS[0]));
     let outside = addresses(&world.outside)[0];

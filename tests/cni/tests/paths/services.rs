@@ -3,7 +3,7 @@
 mod beside_kube_proxy;
 mod expiry;
 mod life;
-mod own_eni;
+pub mod own_eni;
 mod pages;
 
 use std::collections::BTreeSet;
@@ -58,9 +58,10 @@ fn apply(world: &World, kubernetes: &Kubernetes, facts: impl IntoIterator<Item =
         kubernetes.report([fact]);
         for node in &world.nodes {
             until("the node has the update", || {
-                match is_translated(&node.namespace) {
-                    true => is_refused(&node.namespace, frontends(999)[0]) == exists,
-                    false => node.inspect().contains("shop/marker") == exists,
+                if is_translated(&node.namespace) {
+                    is_refused(&node.namespace, frontends(999)[0]) == exists
+                } else {
+                    node.inspect().contains("shop/marker") == exists
                 }
             });
         }

@@ -1,4 +1,4 @@
-//! Trunk members, ipvlan and IPVS, under Debian's kernel. One test, because each would boot a machine.
+//! Trunk members, ipvlan and IPVS, under Debian's kernel.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
+use berth_cni_tests::paths::bpf::kernel_is_at_least;
 use berth_cni_tests::paths::kube_proxy::ProxyMode;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, app, policy};
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
@@ -29,13 +30,9 @@ use crate::reach::{
     everybody_answers, host_port_answers, ipv6_only, local_dns_answers, second_interface_answers,
 };
 
-/// Promise: a kernel without VLAN or ipvlan is named. With them such pods talk to everybody whom their security groups and
+/// A kernel without VLAN or ipvlan is named. With them such pods talk to everybody whom their security groups and
 /// NetworkPolicies admit, also by SCTP. Under IPVS, pods on every kind of ENI have every path.
-#[test]
-fn trunk_and_ipvlan() {
-    if !virtual_machine::is_inside() {
-        return virtual_machine::run_test_again();
-    }
+pub fn trunk_and_ipvlan() {
     let mut world = World::in_vpc(&demo::POOLS);
     let [trunking, _, accelerated] = &world.nodes[..] else {
         panic!("three nodes")
@@ -145,7 +142,8 @@ fn policies_hold(world: &World, kubernetes: &Kubernetes) {
         [(0, "a"), (2, "b"), (2, "c")].map(|(at, name)| kubernetes.run(world, at, name, name));
     assert!(ip(&pods[0], "-details link show eth0").contains("vlan protocol"));
     agree_with_the_model(kubernetes, &pods, None, 2);
-    if has_egress_hook() {
+    // Only from then on does nftables see the frames that leave a link.
+    if kernel_is_at_least(5, 16) {
         a_new_pod_has_source_checks(world, kubernetes, &pods[1]);
     }
     services_show_the_caller(world, kubernetes, 2, pods.each_ref());
@@ -180,15 +178,6 @@ fn policies_hold(world: &World, kubernetes: &Kubernetes) {
         is_cut_off(admitted, server, server.addresses[0]),
         "TCP is not"
     );
-}
-
-/// nftables sees the frames that leave a link from Linux 5.16 on.
-fn has_egress_hook() -> bool {
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("a release");
-    let numbers = release
-        .split('.')
-        .map_while(|part| part.parse::<u32>().ok());
-    numbers.ge([5, 16])
 }
 
 fn a_new_pod_has_source_checks(world: &World, kubernetes: &Kubernetes, neighbour: &Running) {

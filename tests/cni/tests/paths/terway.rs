@@ -101,7 +101,7 @@ fn refusals_change_nothing(kubernetes: &Kubernetes, terway: &Terway) {
 /// Promise: Terway's shared pods are adopted without a lost packet, obey policies from then on, and leave nothing behind. Before that they
 /// ignore policies, which is reported, and nothing is changed (the controls). Their node's other ENIs stay untouched.
 #[test]
-fn shared_pods_are_adopted_while_they_run() {
+pub fn shared_pods_are_adopted_while_they_run() {
     let mut world = World::in_vpc(&["--mode shared", "--mode shared"]);
     world.switch_policies("enforce");
     let terway = Terway::install(&mut world);

@@ -8,7 +8,7 @@ use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::{Underlay, sysctl};
-use berth_cni_tests::paths::packets::{PORT, connect, listen};
+use berth_cni_tests::paths::packets::{PORT, connect, listen, receive};
 use berth_cni_tests::paths::services::service;
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
@@ -67,11 +67,11 @@ fn shares_a_port(pod: &Running, backend: &Running, port: u16, targets: [SocketAd
     let callers = targets.map(|to| {
         assert!(is_answered(&client, &server, to, 1), "{targets:?}");
         client.send_to(&[1], to).expect("sent");
-        server.recv_from(&mut [0]).expect("received").1
+        receive(&server, &mut [0]).expect("received").1
     });
     for (caller, dialed) in callers.into_iter().zip(targets) {
         server.send_to(&[1], caller).expect("sent");
-        assert_eq!(client.recv_from(&mut [0]).expect("received").1, dialed);
+        assert_eq!(receive(&client, &mut [0]).expect("received").1, dialed);
     }
 }
 
@@ -165,7 +165,7 @@ impl Subscription {
         self.server
             .send_to(&[7], self.client.local_addr().expect("bound"))
             .expect("sent");
-        self.client.recv(&mut [0]).is_ok() && self.hears_tcp()
+        receive(&self.client, &mut [0]).is_ok() && self.hears_tcp()
     }
 
     fn is_fast(&self, node: &Node) -> bool {
@@ -273,7 +273,7 @@ fn conntrack_follows_udp_by_samples() {
                 let mut received = [0; 4];
                 sent += 1;
                 client.send(&sent.to_ne_bytes()).expect("sent");
-                server.recv(&mut received).expect("received");
+                receive(&server, &mut received).expect("received");
                 assert_eq!(received, sent.to_ne_bytes());
                 std::thread::sleep(Duration::from_millis(5));
             }
@@ -284,7 +284,7 @@ fn conntrack_follows_udp_by_samples() {
             .set_read_timeout(Some(Duration::from_millis(500)))
             .expect("a timeout");
         until("the stream ends", || {
-            client.send(&[1]).is_ok() && server.recv(&mut [0]).is_err()
+            client.send(&[1]).is_ok() && receive(&server, &mut [0]).is_err()
         });
     });
 }

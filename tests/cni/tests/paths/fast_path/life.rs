@@ -16,6 +16,7 @@ use berth_testkit::shell::run;
 use super::{close_stack, talks_and_pings, with_v2};
 use crate::faults::is_reported;
 use crate::life::wait_for_upkeep;
+use crate::policy::until_cut_off;
 
 pub fn tc(node: &Node, line: &str) -> String {
     node.namespace
@@ -36,8 +37,8 @@ pub fn exchange((client, server): &(TcpStream, TcpStream)) {
 #[test]
 fn a_restart_loses_no_packet() {
     with_vxlan(|| {
-        let mut world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
-        let kubernetes = world.enforce();
+        let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+        let kubernetes = world.enforce_with_v2();
         kubernetes.report([
             policy("far", "far", only([app("pod")]), None),
             policy("pod", "pod", only([app("far")]), None),
@@ -48,6 +49,7 @@ fn a_restart_loses_no_packet() {
         for node in &world.nodes {
             close_stack(node, "meta l4proto udp accept;");
         }
+        until_cut_off(&other, &far);
         talks_and_pings(&pod, &far);
         talks_and_pings(&far, &pod);
         let open = connect(&pod, &far, (far.addresses[0], PORT));
@@ -177,7 +179,7 @@ fn a_fence_holds() {
 }
 
 /// The agent takes it for an earlier run's.
-fn make_tiny_map(node: &Node, name: &str, (key, value): (u32, u32)) {
+fn make_tiny_map(node: &Node, name: &str, key: u32, value: u32) {
     let folder = node.bpf.folder().join("forward");
     std::fs::create_dir_all(&folder).expect("a bpf file system");
     let path = folder.join(name);
@@ -192,16 +194,15 @@ fn make_tiny_map(node: &Node, name: &str, (key, value): (u32, u32)) {
 #[test]
 fn a_full_map_changes_no_verdict() {
     with_vxlan(|| {
-        for (name, sizes) in [
+        for (name, (key, value)) in [
             ("members", (32, 4)),
             ("rules", (16, 24)),
             ("routes", (16, 24)),
             ("pods", (16, 224)),
         ] {
             let mut world = World::overlay(2, Underlay::Ipv4, &["--listen", "127.0.0.1:0"]);
-            make_tiny_map(&world.nodes[1], name, sizes);
-            world.switch_data_path("v2");
-            let kubernetes = world.enforce();
+            make_tiny_map(&world.nodes[1], name, key, value);
+            let kubernetes = world.enforce_with_v2();
             kubernetes.report([policy("db", "db", only([app("web"), app("api")]), None)]);
             let pods = [(1, "db"), (0, "web"), (0, "api"), (0, "other")];
             let [db, web, api, other] =

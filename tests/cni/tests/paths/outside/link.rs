@@ -7,7 +7,7 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::office::{LAN_RANGE, node_number, on_lan};
 use berth_cni_tests::paths::overlay::{machine, script, sysctl};
-use berth_cni_tests::paths::packets::{PORT, lost_during, talk};
+use berth_cni_tests::paths::packets::{PORT, lost_during, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
@@ -264,7 +264,7 @@ fn addresses_in_use_are_skipped() {
             .send_to(&[1], (on_lan(12)[1], PORT))
             .expect("sent");
         assert_eq!(
-            receiver.recv_from(&mut [0]).expect("it arrives").1.ip(),
+            receive(&receiver, &mut [0]).expect("it arrives").1.ip(),
             pod.addresses[1]
         );
         assert!(pod.addresses[0] > on_lan(12)[0], "{:?}", pod.addresses);

@@ -228,7 +228,7 @@ fn run_in(node: &Node, vswitch: &str, name: &str) -> Running {
 /// Promise: pods take addresses from a range of the nodes' LAN, or from all of it. Its other hosts stay reachable and see masqueraded pods
 /// as their node, while pods see each other's addresses, also through a Service.
 #[test]
-fn pods_share_the_lan_with_its_hosts() {
+pub fn pods_share_the_lan_with_its_hosts() {
     let whole = (
         ["192.168.50.0/24", "fd00:50::/64"],
         "192.168.50.2-192.168.50.200,fd00:50::2-fd00:50::c8",

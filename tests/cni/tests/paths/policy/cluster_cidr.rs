@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kube_proxy::{Frontend, ProxyMode};
-use berth_cni_tests::paths::kubernetes::{app, only, pod, policy};
+use berth_cni_tests::paths::kubernetes::{Kubernetes, app, only, pod, policy};
 use berth_cni_tests::paths::node::service_rules;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::talk;
@@ -19,20 +19,23 @@ use super::{is_answered, services, until_cut_off};
 /// Promise: kube-proxy's cluster CIDR changes no verdict. Hairpins, outside backends and node ports are still masqueraded (control).
 #[test]
 fn the_cluster_cidr_changes_no_verdict() {
-    with_vxlan(|| callers_keep_their_addresses(ProxyMode::Nat));
+    with_vxlan(|| {
+        let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+        let kubernetes = world.enforce();
+        callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Nat);
+    });
 }
 
-pub fn callers_keep_their_addresses(mode: ProxyMode) {
-    let mut world = World::overlay(2, Underlay::Ipv4, &[]);
+/// The world must have two overlay nodes.
+pub fn callers_keep_their_addresses(world: &mut World, kubernetes: &Kubernetes, mode: ProxyMode) {
     world.nodes[0].keys["ipMasq"] = json!(false);
-    let kubernetes = world.enforce();
     let [web, other, near, far] = [
         (0, "web", "web"),
         (0, "other", "other"),
         (0, "near", "db"),
         (1, "far", "db"),
     ]
-    .map(|(at, name, app)| kubernetes.run(&world, at, name, app));
+    .map(|(at, name, app)| kubernetes.run(world, at, name, app));
     let node = &world.nodes[0];
     let (own, outside) = (addresses(&node.namespace), addresses(&world.outside));
     let service = |family: usize, port| SocketAddr::new(services()[family].ip(), port);

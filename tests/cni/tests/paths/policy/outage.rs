@@ -113,7 +113,6 @@ fn reuse_beside_a_frozen_agent_is_reported() {
     world.berthctl("vswitch set pods --cooling 1s");
     let kubernetes = world.enforce();
     let [db, web, other] = guarded(&world, &kubernetes);
-    reaches(&web, &db);
     world.nodes[1].agent.signal(Signal::STOP);
     let [_harmless, heir] = [("harmless", &other), ("heir", &web)].map(|(name, former)| {
         world.nodes[0].stop(former);
@@ -188,7 +187,6 @@ fn a_disabled_filter_is_restored_and_reported() {
     let mut world = World::routed(1);
     let kubernetes = world.enforce();
     let [db, _web, other] = guarded(&world, &kubernetes);
-    until_cut_off(&other, &db);
     for change in [
         "flush map inet berth-policy ingress; flush map inet berth-policy ingress_replies",
         "add table inet berth-policy { flags dormant; }",

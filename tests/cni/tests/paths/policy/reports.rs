@@ -7,13 +7,14 @@ use berth_cni_tests::paths::kubernetes::{Kubernetes, only, pod, policy};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::packets::{PORT, is_cut_off};
 use berth_proto::v1::facts_report::Report;
+use berth_testkit::shell::run;
 use serde_json::json;
 
-use super::{guarded, reaches};
+use super::{reaches, start_guarded};
 use crate::faults::is_reported;
 
 /// Tries until the server lists the connection, in both families.
-fn until_listed(kubernetes: &Kubernetes, (from, to): (&Running, &Running), audited: bool) {
+fn until_listed(kubernetes: &Kubernetes, from: &Running, to: &Running, audited: bool) {
     for &address in &to.addresses {
         let wanted = (
             "shop/other",
@@ -42,17 +43,26 @@ fn until_listed(kubernetes: &Kubernetes, (from, to): (&Running, &Running), audit
 
 /// Promise: an audit lists what would be denied, and lets it pass. Enforcing lists it and drops it. Allowed connections are not listed.
 #[test]
-fn denials_are_listed_with_their_pods() {
+pub fn denials_are_listed_with_their_pods() {
     for mut world in [World::routed(2), World::in_vpc(&["--mode exclusive"; 2])] {
         world.switch_policies("audit");
         let kubernetes = Kubernetes::start(&world, Vec::new());
-        let [db, web, other] = guarded(&world, &kubernetes);
+        let [db, web, other] = start_guarded(&world, &kubernetes);
+        // A call before that would be listed as denied.
+        until("the rules of db admit web", || {
+            let rules =
+                world.nodes[1].nft("list ruleset") + &db.inside(|| run("nft", &["list ruleset"]));
+            let words = Vec::from_iter(rules.split([' ', ',', '\n', '\t']));
+            web.addresses
+                .iter()
+                .all(|address| words.contains(&&*address.to_string()))
+        });
         reaches(&web, &db);
-        until_listed(&kubernetes, (&other, &db), true);
+        until_listed(&kubernetes, &other, &db, true);
         reaches(&other, &db);
 
         world.switch_policies("enforce");
-        until_listed(&kubernetes, (&other, &db), false);
+        until_listed(&kubernetes, &other, &db, false);
         assert!(is_cut_off(&other, &db, db.addresses[0]));
         let denials = kubernetes.denials();
         assert!(

@@ -14,6 +14,8 @@ use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{IpProtocol, PolicyPeer, PolicyPort, PolicyRule};
 use berth_testkit::namespace::Namespace;
+use berth_testkit::random::Random;
+use berth_testkit::repetitions;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, socket_with};
 
 const APPS: [&str; 3] = ["a", "b", "c"];
@@ -24,7 +26,6 @@ const PORTS: [(IpProtocol, u16); 3] = [
 ];
 /// How long a probe waits for its answer. A round that misses one is repeated.
 const PROBE: Duration = Duration::from_millis(50);
-const SEEDS: u64 = 8;
 
 /// A pod, or a host outside, that listens on all of [`PORTS`].
 struct Host<'a> {
@@ -47,7 +48,11 @@ enum Sent {
     Udp(UdpSocket),
 }
 
-struct Random(u64);
+struct Generator(Random);
+
+fn seeds() -> u64 {
+    repetitions(4, 16)
+}
 
 /// Promise: packets between routed pods, and of a host outside, get the model's verdicts.
 #[test]
@@ -55,26 +60,26 @@ fn routed_pods() {
     let mut world = World::routed(2);
     let kubernetes = world.enforce();
     let pods = four_pods(&world, &kubernetes);
-    agree_with_the_model(&kubernetes, &pods, Some(&world.outside), SEEDS);
+    agree_with_the_model(&kubernetes, &pods, Some(&world.outside), seeds());
 }
 
 /// Promise: the same through the overlay.
 #[test]
-fn overlay_pods() {
+pub fn overlay_pods() {
     with_vxlan(|| {
         let mut world = World::overlay(2, Underlay::Ipv4, &[]);
         let kubernetes = world.enforce();
-        agree_with_the_model(&kubernetes, &four_pods(&world, &kubernetes), None, SEEDS);
+        agree_with_the_model(&kubernetes, &four_pods(&world, &kubernetes), None, seeds());
     });
 }
 
 /// Promise: the same for pods on shared and on exclusive ENIs.
 #[test]
-fn pods_on_enis() {
+pub fn pods_on_enis() {
     let mut world = World::in_vpc(&["--mode shared", "--mode exclusive"]);
     let kubernetes = world.enforce();
     let pods = four_pods(&world, &kubernetes);
-    agree_with_the_model(&kubernetes, &pods, Some(&world.outside), SEEDS);
+    agree_with_the_model(&kubernetes, &pods, Some(&world.outside), seeds());
 }
 
 fn four_pods(world: &World, kubernetes: &Kubernetes) -> [Running; 4] {
@@ -99,10 +104,11 @@ pub fn agree_with_the_model(
     until_verdicts(&hosts, &probes, &vec![true; probes.len()], &[]);
     let (mut denied, mut policies) = (0, Vec::new());
     for seed in 1..=seeds {
-        let mut random = Random(seed);
+        let mut random = Generator(Random::new(seed));
         policies = Vec::from_iter((0..3).map(|at| random.policy(at, &hosts)));
         kubernetes.report(policies.clone());
-        let allows = |probe: &Probe| kubernetes.allows(probe.source, probe.to, probe.port);
+        let allows =
+            |probe: &Probe| kubernetes.allows(probe.source, probe.to, probe.port.0, probe.port.1);
         let expected = Vec::from_iter(probes.iter().map(allows));
         until_verdicts(&hosts, &probes, &expected, &policies);
         denied += expected.iter().filter(|is_allowed| !**is_allowed).count();
@@ -226,13 +232,9 @@ impl<'a> Host<'a> {
     }
 }
 
-impl Random {
+impl Generator {
     fn below(&mut self, count: usize) -> usize {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % count
+        self.0.below(count as u64) as usize
     }
 
     fn some<T>(&mut self, at_most: usize, mut make: impl FnMut(&mut Self) -> T) -> Vec<T> {
@@ -257,9 +259,10 @@ impl Random {
 
     fn peer(&mut self, hosts: &[Host<'_>]) -> PolicyPeer {
         let address = hosts[self.below(hosts.len())].addresses[self.below(2)];
-        let (all, one) = match address.is_ipv6() {
-            true => ("::/0", format!("{address}/128")),
-            false => ("0.0.0.0/0", format!("{address}/32")),
+        let (all, one) = if address.is_ipv6() {
+            ("::/0", format!("{address}/128"))
+        } else {
+            ("0.0.0.0/0", format!("{address}/32"))
         };
         let (cidr, except) = match self.below(5) {
             0 => (one, Vec::new()),

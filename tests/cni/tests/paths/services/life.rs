@@ -1,6 +1,7 @@
 //! Changes, restarts, and the cases in which kube-proxy takes over.
 
 use std::thread;
+use std::time::Duration;
 
 use berth_cni_tests::admin::{patience, until, until_within};
 use berth_cni_tests::paths::World;
@@ -29,6 +30,8 @@ fn always_answers(from: &Namespace, backends: &[&str], work: impl FnOnce() + Sen
             if is_last {
                 break;
             }
+            // Without a pause the calls would take a whole core from the restarts.
+            thread::sleep(Duration::from_micros(500));
         }
     });
 }

@@ -42,12 +42,8 @@ fn exclusive() {
     calls_by_its_own_eni(&world, &kubernetes, &pod, &backend);
 }
 
-/// Promise: the same for trunk members and ipvlan, under their own security groups; and Debian's kernel runs all of the programs.
-#[test]
-fn trunk_and_ipvlan() {
-    if !virtual_machine::is_inside() {
-        return virtual_machine::run_test_again();
-    }
+/// The same for trunk members and ipvlan, under their own security groups; and Debian's kernel runs all of the programs.
+pub fn trunk_and_ipvlan() {
     virtual_machine::load_vlan_and_ipvlan();
     let mut world = World::in_vpc(&["--mode trunk", "--mode shared --acceleration"]);
     let kubernetes = world.translate();

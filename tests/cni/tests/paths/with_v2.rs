@@ -1,0 +1,37 @@
+//! Runs again with DataPath V2 the tests whose packets it carries differently. `all_nodes_have_v2` goes by this module's name.
+//!
+//! The long run repeats the other tests too, with `BERTH_TEST_DATA_PATH=v2`.
+
+macro_rules! repeat {
+    ($($test:ident in $module:path,)*) => {$(
+        /// Promise: the test of this name passes with DataPath V2 too.
+        #[test]
+        fn $test() {
+            use $module as original;
+            assert!(berth_cni_tests::paths::bpf::all_nodes_have_v2());
+            original::$test();
+        }
+    )*};
+}
+
+repeat! {
+    every_path_works_under_nat in crate::kube_proxy,
+    on_the_overlay in crate::migration,
+    pods_share_the_lan_with_its_hosts in crate::outside::routes,
+    a_static_address_takes_its_packets_along in crate::overlay,
+    direct_routes in crate::overlay,
+    everybody_answers in crate::overlay,
+    sources_cannot_be_forged in crate::overlay,
+    a_pod_cannot_borrow_an_address in crate::policy,
+    only_forbidden_connections_end in crate::policy,
+    verdicts_hold_on_every_way in crate::policy,
+    the_next_holder_inherits_nothing in crate::policy::life,
+    denials_are_listed_with_their_pods in crate::policy::reports,
+    overlay_pods in crate::policy::verdicts,
+    pods_on_enis in crate::policy::verdicts,
+    masquerade in crate::reach,
+    routed in crate::reach,
+    shared in crate::reach,
+    static_pods_move in crate::reach,
+    shared_pods_are_adopted_while_they_run in crate::terway,
+}
