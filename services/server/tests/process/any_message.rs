@@ -7,6 +7,7 @@ mod made;
 
 use crate::harness::*;
 use berth_proto::{DESCRIPTORS, v1};
+use berth_testkit::repetitions;
 use futures::StreamExt;
 use made::{Generator, MAKERS};
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
@@ -19,8 +20,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-/// Some seconds; for an hour it takes a few millions.
-const MESSAGES: usize = 3_000;
 /// After so many the ledger's rules are looked at.
 const BATCH: usize = 500;
 /// So many callers send messages at the same time.
@@ -81,10 +80,8 @@ async fn is_sound(berthd: &mut Berthd, context: &str) {
 /// Promise: no message ends the server or breaks a rule of its ledger, and what they leave behind is read at the next start.
 #[tokio::test]
 async fn fuzz_messages() {
-    let (messages, seed) = (
-        setting("BERTH_MESSAGES", MESSAGES),
-        setting("BERTH_SEED", 1),
-    );
+    let messages: usize = setting("BERTH_MESSAGES", repetitions(1_000, 3_000));
+    let seed = setting("BERTH_SEED", 1);
     let directory = directory();
     let mut berthd = Berthd::dev(directory.path(), &[]);
     world(&mut berthd.admin().await, "10.0.3.0/28").await;

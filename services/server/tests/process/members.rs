@@ -1,7 +1,7 @@
 //! Members that come, get their vote, take another's place, and go.
 
 use crate::harness::*;
-use crate::three::{Plan, leader, status, until};
+use crate::three::{Plan, assert_no_quorum, leader, status, until};
 use berth_proto::v1::{self, RefusalCode};
 use rustix::process::Signal;
 use tonic::Code;
@@ -185,6 +185,7 @@ async fn the_leader_is_removed() {
     let refused = second.admin().await.remove_member(request).await;
     let refused = refused.expect_err("no quorum would be left");
     let is_known = [
+        RefusalCode::OutcomeUnknown,
         RefusalCode::Membership,
         RefusalCode::Unavailable,
         RefusalCode::NotLeader,
@@ -282,7 +283,7 @@ async fn a_second_change_is_refused() {
         "{text}"
     );
     for lost in [one, repeat] {
-        assert_eq!(lost.code(), Code::Unavailable, "{lost}");
+        assert_no_quorum(&lost);
         assert_ne!(refusal(&lost).code(), RefusalCode::Membership, "{lost}");
     }
     until(&all[first], "a leader again", |status| {

@@ -1,11 +1,10 @@
 //! Who answers a read, and how old the answer may be.
 
 use crate::harness::*;
-use crate::three::{Plan, leader, status, until};
+use crate::three::{Plan, assert_no_quorum, leader, status, until};
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::{self, RefusalCode};
 use rustix::process::Signal;
-use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -167,20 +166,15 @@ async fn a_leader_without_a_quorum_answers_stale_reads_only() {
         .collect();
     others.iter().for_each(|other| other.signal(Signal::STOP));
     let admin = all[first].admin().await;
-    let (fresh, stale) = tokio::join!(
-        // Not answered at all is fine too.
-        tokio::time::timeout(Duration::from_secs(30), reads(&admin, false)),
-        reads(&admin, true)
-    );
+    let (fresh, stale) = tokio::join!(reads(&admin, false), reads(&admin, true));
     let check = v1::CheckRequest {
         attachment: key("one"),
         ..Default::default()
     };
     let check = all[first].allocator().await.check(check).await;
     others.iter().for_each(|other| other.signal(Signal::CONT));
-    for (name, answer) in fresh.unwrap_or_default() {
-        let refused = answer.expect_err(name);
-        assert_eq!(refused.code(), Code::Unavailable, "{name}: {refused}");
+    for (name, answer) in fresh {
+        assert_no_quorum(&answer.expect_err(name));
     }
     assert_eq!(check.expect_err("no quorum").code(), Code::Unavailable);
     for (name, answer) in stale {
@@ -209,7 +203,7 @@ async fn an_empty_gc_needs_a_quorum() {
         all[(first + step) % 3].signal(Signal::STOP);
     }
     let answer = allocator.collect(request).await;
-    assert_eq!(answer.expect_err("no quorum").code(), Code::Unavailable);
+    assert_no_quorum(&answer.expect_err("no quorum"));
 }
 
 /// Promise: what looks at no ledger is answered by any server: the capacity of a type, and the findings of a plan.

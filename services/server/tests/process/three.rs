@@ -88,6 +88,16 @@ async fn leads(berthd: &Berthd) -> Option<bool> {
     Some(status == ServingStatus::Serving)
 }
 
+/// A call to a leader without a quorum ends when that steps down, or at the server's time limit. With these ticks either may be first.
+#[track_caller]
+pub fn assert_no_quorum(status: &tonic::Status) {
+    let timed_out = refusal(status).code() == RefusalCode::OutcomeUnknown;
+    assert!(
+        timed_out || status.code() == tonic::Code::Unavailable,
+        "{status}"
+    );
+}
+
 pub async fn status(berthd: &Berthd) -> Option<v1::ClusterStatusResponse> {
     let channel = Endpoint::from_shared(berthd.client.clone())
         .expect("an endpoint")
