@@ -7,6 +7,7 @@
 use berth_raft::log_store::{Batch, Entry, HardState, LogStore};
 use berth_store::history::{self, Order, Query, Record};
 use berth_store::{DatabaseOptions, SledLog};
+use berth_testkit_core::random::Random;
 use bytes::Bytes;
 use std::error::Error;
 use std::fs;
@@ -283,12 +284,10 @@ fn record(revision: u64) -> Record {
 
 /// Bytes that do not compress and are the same on every run.
 fn noise(seed: u64, count: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mut random = Random::new(seed);
     let mut bytes = Vec::with_capacity(count + 8);
     while bytes.len() < count {
-        state = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        state = (state ^ (state >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) ^ (state >> 31);
-        bytes.extend_from_slice(&state.to_le_bytes());
+        bytes.extend_from_slice(&random.any().to_le_bytes());
     }
     bytes.truncate(count);
     bytes

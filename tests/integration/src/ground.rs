@@ -9,19 +9,12 @@ pub use disturb::{Cut, Disturbed};
 pub use member::{Member, Setup};
 pub use network::{Network, address};
 
-use berth_testkit::process::Error;
+use berth_testkit::polling::{Condition, PATIENCE, wait_within};
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
 
 /// How many servers a cluster has here.
 pub const MEMBERS: usize = 3;
-/// How long something may take that takes a second on a quiet machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// A running cluster. The members go before the network.
 pub struct Ground {
@@ -44,6 +37,8 @@ pub struct View {
     pub history: u64,
     /// Who takes part, as it knows, and whether with a vote.
     pub votes: BTreeMap<u64, bool>,
+    /// How many members its ledger has registered, each with its store.
+    pub registered: usize,
     /// A change of who votes is half done: those before and those after have to agree.
     pub changing: bool,
 }
@@ -52,37 +47,35 @@ pub struct View {
 
 impl Ground {
     /// A new cluster whose data and logs are in `folder`; each member with its own setup.
-    pub fn start(folder: &Path, setup: impl Fn(usize) -> Setup) -> Result<Self, Error> {
-        let ground = Self::begin(folder, setup, true)?;
-        ground.until("a leader that all know", || {
-            let leader = ground.leader().map_or(u64::MAX, |(_, id)| id);
-            let views = ground.views();
-            views
-                .iter()
-                .all(|view| view.as_ref().is_some_and(|view| view.leader == leader))
+    pub fn start(folder: &Path, setup: impl Fn(usize) -> Setup) -> Self {
+        let ground = Self::begin(folder, setup, &["--bootstrap"]);
+        // Before that, an emptied member could pass for a new one.
+        ground.until("all members to know each other's stores", || {
+            let mut views = ground.views().into_iter();
+            views.all(|view| view.is_some_and(|view| view.registered == MEMBERS))
         });
-        Ok(ground)
+        ground
     }
 
     /// One that was begun before, on its data. Nothing is waited for.
-    pub fn resume(folder: &Path, setup: impl Fn(usize) -> Setup) -> Result<Self, Error> {
-        Self::begin(folder, setup, false)
+    pub fn resume(folder: &Path, setup: impl Fn(usize) -> Setup) -> Self {
+        Self::begin(folder, setup, &[])
     }
 
-    fn begin(folder: &Path, setup: impl Fn(usize) -> Setup, is_new: bool) -> Result<Self, Error> {
+    fn begin(folder: &Path, setup: impl Fn(usize) -> Setup, flags: &[&str]) -> Self {
         let network = Network::new();
         let mut members = Vec::new();
         for number in 1..=MEMBERS {
             let mut member = Member::new(number, network.namespace(number), folder, setup(number));
-            member.start(is_new)?;
+            member.start(flags);
             members.push(member);
         }
         let folder = folder.to_owned();
-        Ok(Self {
+        Self {
             members,
             network,
             folder,
-        })
+        }
     }
 
     /// Where clients live.
@@ -103,35 +96,38 @@ impl Ground {
         })
     }
 
-    /// (Number of the member, its id) of the leader of the newest term that somebody leads.
-    pub fn leader(&self) -> Option<(usize, u64)> {
-        let views = self.views();
-        let leaders = views.iter().enumerate().filter_map(|(place, view)| {
-            let view = view
-                .as_ref()
-                .filter(|view| view.leader == view.id && view.id != 0)?;
-            Some((view.term, place + 1, view.id))
-        });
-        leaders.max().map(|(_, number, id)| (number, id))
+    /// The number and the view of the leader of the newest term that somebody leads.
+    pub fn leader(&self) -> Option<(usize, View)> {
+        let views = (1..).zip(self.views());
+        views
+            .filter_map(|(number, view)| Some((number, view?)))
+            .filter(|(_, view)| view.leader == view.id && view.id != 0)
+            .max_by_key(|(_, view)| view.term)
+    }
+
+    pub fn is_led_by(&self, number: usize) -> bool {
+        self.leader().is_some_and(|(leader, _)| leader == number)
+    }
+
+    /// Whether there is a leader, and it is not this member.
+    pub fn is_led_by_other_than(&self, number: usize) -> bool {
+        self.leader().is_some_and(|(leader, _)| leader != number)
     }
 
     /// The leader's number, waited for.
     pub fn await_leader(&self) -> usize {
-        let mut found = None;
-        self.until("a leader", || {
-            found = self.leader();
-            found.is_some()
-        });
-        found.map_or(1, |(number, _)| number)
+        self.until("a leader", || self.leader()).0
+    }
+
+    /// Asks a member to hand its leadership to another. Only the views show whether it did.
+    pub fn ask_for_transfer(&self, from: usize, to: usize) {
+        self.network.ask(|| network::transfer(from, to));
     }
 
     /// Until all members run, know one leader, are as far as it was, and all of them vote, and nobody else, those before no more: a
     /// member that joined in the place of another is no help before that.
     pub fn await_whole(&self) {
-        let leader = self.await_leader();
-        let target = self.views()[leader - 1]
-            .as_ref()
-            .map_or(0, |view| view.revision);
+        let target = self.until("a leader", || self.leader()).1.revision;
         self.until("all members caught up, each with a vote", || {
             let views: Option<Vec<View>> = self.views().into_iter().collect();
             let views = views.unwrap_or_default();
@@ -146,38 +142,21 @@ impl Ground {
 
     /// Waits for a condition; panics with what the members said last.
     #[track_caller]
-    pub fn until(&self, what: &str, holds: impl FnMut() -> bool) {
-        if !self.holds_within(PATIENCE, holds) {
-            let tails: Vec<String> = self.members.iter().map(Member::log_tail).collect();
-            panic!(
-                "waited in vain for {what}; they said:\n{}",
-                tails.join("\n---\n")
-            );
-        }
-    }
-
-    /// Whether a condition comes to hold within this time.
-    pub fn holds_within(&self, patience: Duration, mut holds: impl FnMut() -> bool) -> bool {
-        let begun = Instant::now();
-        while !holds() {
-            if begun.elapsed() >= patience {
-                return false;
+    pub fn until<C: Condition>(&self, what: &str, check: impl FnMut() -> C) -> C::Value {
+        match wait_within(PATIENCE, check) {
+            Ok(value) => value,
+            Err(last) => {
+                let tails: Vec<String> = self.members.iter().map(Member::log_tail).collect();
+                panic!(
+                    "timed out waiting for {what}; the last check gave {last}; the members said:\n{}",
+                    tails.join("\n---\n")
+                );
             }
-            thread::sleep(LOOK_EVERY);
         }
-        true
     }
 
     /// Member by number, 1 to 3.
     pub fn member(&mut self, number: usize) -> &mut Member {
         &mut self.members[number - 1]
-    }
-}
-
-/// A file of a run.
-pub(crate) fn io_error(path: &Path, source: io::Error) -> Error {
-    Error::File {
-        path: path.to_owned(),
-        source,
     }
 }

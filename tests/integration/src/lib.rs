@@ -11,4 +11,5 @@ pub mod load;
 pub mod nemesis;
 pub mod power;
 pub mod run;
+pub mod script;
 pub mod soak;

@@ -2,18 +2,18 @@
 
 mod administrator;
 mod caller;
-mod chance;
 mod nodes;
 mod pods;
 mod recorder;
 mod statics;
 
-pub use chance::Chance;
+pub(crate) use caller::Caller;
+pub(crate) use pods::BOOT;
 pub use recorder::Recorder;
 
 use crate::ground::{MEMBERS, address};
 use crate::record::{Answer, Record, Write};
-use caller::Caller;
+use berth_testkit::random::Random;
 use nodes::Nodes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) nodes: Nodes,
     pub(crate) stop: Arc<AtomicBool>,
-    pub(crate) seed: u64,
+    seed: u64,
 }
 
 // === impl Load ===
@@ -52,15 +52,10 @@ impl Load {
     /// Begins in the namespace at this path: makes vSwitch, nodes and claims, then pods come and go.
     /// Returns when all of it is made.
     pub fn start(clients: PathBuf, seed: u64, recorder: Recorder) -> Self {
-        let recorder = Arc::new(recorder);
-        let stop = Arc::new(AtomicBool::new(false));
+        let shared = Arc::new(Shared::new(seed, recorder));
+        let recorder = Arc::clone(&shared.recorder);
+        let stop = Arc::clone(&shared.stop);
         let (made, is_made) = std::sync::mpsc::channel();
-        let shared = Arc::new(Shared {
-            recorder: Arc::clone(&recorder),
-            nodes: Nodes::new(),
-            stop: Arc::clone(&stop),
-            seed,
-        });
         let run = move || {
             berth_testkit::namespace::Namespace::enter_path(Path::new(&clients));
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -69,7 +64,7 @@ impl Load {
             let runtime = runtime.expect("a runtime");
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, async move {
-                prepare(&shared).await;
+                prepare(&shared, COOLING_MS).await;
                 made.send(()).expect("somebody waits");
                 everybody(shared).await;
             });
@@ -123,12 +118,13 @@ pub(crate) fn endpoints() -> Vec<String> {
         .collect()
 }
 
-async fn prepare(shared: &Arc<Shared>) {
+/// Makes the vSwitch, the nodes and the claims.
+pub(crate) async fn prepare(shared: &Arc<Shared>, cooling_ms: u64) {
     let mut caller = Caller::new(shared, "administrator", 0);
     let vswitch = Write::CreateVSwitch {
         name: "pods".into(),
         cidr: CIDR.into(),
-        cooling_ms: COOLING_MS,
+        cooling_ms,
     };
     let nodes = shared.nodes.names().map(|name| Write::RegisterNode {
         name: name.to_owned(),
@@ -181,6 +177,20 @@ async fn everybody(shared: Arc<Shared>) {
 // === impl Shared ===
 
 impl Shared {
+    pub(crate) fn new(seed: u64, recorder: Recorder) -> Self {
+        Self {
+            recorder: Arc::new(recorder),
+            nodes: Nodes::new(),
+            stop: Arc::default(),
+            seed,
+        }
+    }
+
+    /// Each client draws from a stream of its own.
+    fn random(&self, stream: u64) -> Random {
+        Random::new(self.seed ^ (stream << 32))
+    }
+
     pub(crate) fn goes_on(&self) -> bool {
         !self.stop.load(Ordering::Relaxed)
     }

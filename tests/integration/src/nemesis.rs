@@ -5,11 +5,11 @@ mod data;
 mod packets;
 mod processes;
 
-pub use data::{RolledBack, rejoin, roll_back, wipe};
+pub use data::{assert_refused, copy_data, rejoin, roll_back, wipe};
 
-use crate::ground::{Cut, Disturbed, Ground};
-use crate::load::Chance;
+use crate::ground::{Cut, Disturbed};
 use crate::run::Run;
+use berth_testkit::random::Random;
 use std::fmt;
 use std::thread;
 use std::time::Duration;
@@ -25,6 +25,8 @@ pub enum Fault {
     KillAll,
     /// The leader is stopped for longer than an election, and then goes on.
     PauseLeader,
+    /// The same, as if its whole machine were: what its peers sent meanwhile is lost.
+    SuspendLeader,
     /// A follower is stopped and goes on.
     PauseFollower,
     /// The leader cannot talk to its peers; clients still reach it.
@@ -54,11 +56,12 @@ pub enum Fault {
 }
 
 /// All of them, by kind: processes, packets, disks, data.
-pub const ALL: [Fault; 17] = [
+pub const ALL: [Fault; 18] = [
     Fault::KillLeader,
     Fault::KillFollower,
     Fault::KillAll,
     Fault::PauseLeader,
+    Fault::SuspendLeader,
     Fault::PauseFollower,
     Fault::CutLeaderFromPeers,
     Fault::CutLeader,
@@ -86,23 +89,24 @@ pub struct Struck {
 
 impl Fault {
     /// Lets it happen and go over. Panics if what must be refused is not, or nobody serves again.
-    pub fn strike(self, run: &mut Run, chance: &mut Chance) -> Struck {
+    pub fn strike(self, run: &mut Run, random: &mut Random) -> Struck {
         let leader = run.ground.await_leader();
-        let follower = *chance.pick(&others(leader));
+        let follower = *random.pick(&others(leader));
         let served_after = match self {
             Self::KillLeader => processes::kill(run, &[leader]),
             Self::KillFollower => processes::kill(run, &[follower]),
             Self::KillAll => processes::kill(run, &[1, 2, 3]),
-            Self::PauseLeader => processes::pause(run, leader, chance),
-            Self::PauseFollower => processes::pause(run, follower, chance),
-            Self::FailedSync => processes::fail_syncs(run, *chance.pick(&[leader, follower])),
+            Self::PauseLeader => processes::pause(run, leader, false, random),
+            Self::SuspendLeader => processes::pause(run, leader, true, random),
+            Self::PauseFollower => processes::pause(run, follower, random.chance(500), random),
+            Self::FailedSync => processes::fail_syncs(run, *random.pick(&[leader, follower])),
             Self::SlowSync => {
-                let delay_ms = chance.between(100, 400);
-                slow_syncs(run, *chance.pick(&[leader, follower]), delay_ms)
+                let delay_ms = random.between(100, 400);
+                slow_syncs(run, *random.pick(&[leader, follower]), delay_ms)
             }
             Self::Wipe => data::wipe_and_rejoin(run, follower),
             Self::RollBack => data::roll_back_and_rejoin(run, follower),
-            cut => packets::cut(run, &cut.cuts(leader, follower, chance), chance),
+            cut => packets::cut(run, &cut.cuts(leader, follower, random), random),
         };
         run.ground.await_whole();
         Struck {
@@ -111,7 +115,7 @@ impl Fault {
         }
     }
 
-    fn cuts(self, leader: usize, follower: usize, chance: &mut Chance) -> Vec<(usize, Cut)> {
+    fn cuts(self, leader: usize, follower: usize, random: &mut Random) -> Vec<(usize, Cut)> {
         let [one, other] = others(leader);
         match self {
             Self::CutLeaderFromPeers => vec![(leader, Cut::Peers)],
@@ -124,8 +128,8 @@ impl Fault {
                 vec![(one, Cut::Peers), (other, Cut::Peers), (leader, Cut::Peers)]
             }
             _ => {
-                let percent = u32::try_from(chance.between(10, 33)).unwrap_or(10);
-                vec![(*chance.pick(&[leader, follower]), Cut::Loss(percent))]
+                let percent = u32::try_from(random.between(10, 33)).unwrap_or(10);
+                vec![(*random.pick(&[leader, follower]), Cut::Loss(percent))]
             }
         }
     }
@@ -149,9 +153,4 @@ fn slow_syncs(run: &mut Run, victim: usize, delay_ms: u64) -> Duration {
     thread::sleep(Duration::from_millis(delay_ms * 4));
     drop(slow);
     served_after
-}
-
-/// Waits until this member's process has ended by itself.
-pub fn await_end(ground: &mut Ground, victim: usize) -> Option<std::process::ExitStatus> {
-    ground.member(victim).ended_within(crate::ground::PATIENCE)
 }

@@ -7,28 +7,23 @@
     dead_code,
     reason = "the store's own tests share it: there an unwrap is the failure"
 )]
-#[path = "../../../storage/sled/tests/power_cut/disk.rs"]
+#[path = "../../../storage/sled/tests/root/disk.rs"]
 pub mod disk;
 
 use crate::check::{Verdict, check};
 use crate::ground::{Ground, Setup};
-use crate::load::{Chance, Load, Recorder};
+use crate::load::{Load, Recorder};
 use crate::record::{self, Answer, Record};
 use crate::run::{Folder, try_fetch};
-use berth_testkit::process::Error;
-use disk::{Event, Mounted, RecordingDisk, survivor};
+use berth_testkit::polling::{PATIENCE, wait_within};
+use berth_testkit::random::Random;
+use disk::{Event, Mounted, RecordingDisk, write_survivor};
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-
-/// The memory file system, where there is one: every cut writes three whole disks.
-const FAST_DIRECTORY: &str = "/dev/shm";
-
-/// A cluster that is not whole by then does not come back.
-const COMES_BACK_WITHIN: Duration = Duration::from_secs(20);
+use std::time::Duration;
 
 /// When each call began and was answered, on the disks' clock.
 #[derive(Clone, Debug, Default)]
@@ -52,8 +47,33 @@ pub struct Recording {
 // === impl Recording ===
 
 impl Recording {
-    /// Runs a cluster under load for so long.
+    /// Runs a cluster under load for so long after its first allocation.
     pub fn make(seed: u64, setup: &Setup, length: Duration) -> Self {
+        Self::until(seed, setup, |recorder, moments, _| {
+            let first_us = recorder.allocations_since(0).last()?.began_us;
+            let is_over = Duration::from_micros(recorder.now_us() - first_us) >= length;
+            moments.answered.values().copied().max().filter(|_| is_over)
+        })
+    }
+
+    /// Ends with the answer to an allocation during which no disk was flushed. Only a broken cluster gives one.
+    pub fn until_unflushed_allocation(seed: u64, setup: &Setup) -> Self {
+        Self::until(seed, setup, |recorder, moments, disks| {
+            let flushes: Vec<u64> = disks.iter().flat_map(RecordingDisk::flushes).collect();
+            let allocations = recorder.allocations_since(0);
+            allocations.iter().find_map(|call| {
+                let during = *moments.begun.get(&call.id)?..*moments.answered.get(&call.id)?;
+                (!flushes.iter().any(|at| during.contains(at))).then_some(during.end)
+            })
+        })
+    }
+
+    /// Records until `last_moment` names one.
+    fn until(
+        seed: u64,
+        setup: &Setup,
+        last_moment: impl Fn(&Recorder, &Moments, &[RecordingDisk]) -> Option<u64>,
+    ) -> Self {
         let clock: Arc<AtomicU64> = Arc::default();
         let moments: Arc<Mutex<Moments>> = Arc::default();
         let disks: Vec<_> = (0..3)
@@ -73,13 +93,16 @@ impl Recording {
         let folder = Folder::new(seed);
         let data = |number: usize| disks[number - 1].path().join("data");
         let ground = Ground::start(folder.path(), |number| on(setup, data(number)));
-        let ground = ground.unwrap_or_else(|error| panic!("the cluster does not start: {error}"));
         let clients = ground.network().clients().path().into();
         let load = Load::start(clients, seed, recorder);
         let ready = clock.load(Ordering::SeqCst);
-        let begun = Instant::now();
-        ground.until("the length of the run", || begun.elapsed() >= length);
-        let end = clock.load(Ordering::SeqCst);
+        let end = 1 + ground.until("the end of the recording", || {
+            let moments = moments
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .clone();
+            last_moment(load.recorder(), &moments, &disks)
+        });
         let record = load.finish();
         drop(ground);
         let disks = disks
@@ -103,22 +126,25 @@ impl Recording {
     }
 
     /// Cuts power at a moment of the load and looks at what the cluster is after that.
-    pub fn cut(&self, chance: &mut Chance) -> Verdict {
-        let moment = chance.between(self.ready, self.end);
+    pub fn cut(&self, random: &mut Random) -> Verdict {
+        self.cut_at(random.between(self.ready, self.end), Some(random))
+    }
+
+    /// Cuts power at the end of the recording. Only what was flushed survives.
+    pub fn cut_at_the_end(&self) -> Verdict {
+        self.cut_at(self.end, None)
+    }
+
+    fn cut_at(&self, moment: u64, mut random: Option<&mut Random>) -> Verdict {
         let mut record = self.known_at(moment);
-        let place = match Path::new(FAST_DIRECTORY).is_dir() {
-            true => PathBuf::from(FAST_DIRECTORY),
-            false => std::env::temp_dir(),
-        };
-        let images = tempfile::tempdir_in(place).expect("a folder for the images");
+        let images = Folder::in_memory();
         let mounted: Result<Vec<Mounted>, String> = (0..)
             .zip(&self.disks)
             .map(|(number, (events, moments))| {
                 let before = moments.partition_point(|at| *at < moment);
-                let image = survivor(&events[..before], || chance.between(0, u64::MAX));
                 let file = images.path().join(format!("disk-{number}"));
                 let target = images.path().join(format!("mounted-{number}"));
-                fs::write(&file, image).expect("room for an image");
+                write_survivor(&file, &events[..before], random.as_deref_mut());
                 fs::create_dir(&target).expect("a folder");
                 Mounted::try_mount(&file, &target)
             })
@@ -130,15 +156,10 @@ impl Recording {
         let logs = self.folder.path().join(format!("cut-{moment}"));
         fs::create_dir_all(&logs).expect("a folder for logs");
         let data = |number: usize| mounted[number - 1].path.join("data");
-        let ground = Ground::resume(&logs, |number| on(&self.setup, data(number)));
-        let verdict = match ground.and_then(whole) {
-            Ok(ground) => {
-                let fetched = try_fetch(&ground, &mut record, COMES_BACK_WITHIN);
-                drop(ground);
-                fetched.map_or_else(Verdict::unusable, |()| check(&record))
-            }
-            Err(error) => Verdict::unusable(error.to_string()),
-        };
+        let mut ground = Ground::resume(&logs, |number| on(&self.setup, data(number)));
+        let fetched = comes_back(&mut ground).and_then(|()| try_fetch(&ground, &mut record));
+        drop(ground);
+        let verdict = fetched.map_or_else(Verdict::unusable, |()| check(&record));
         if !verdict.violations.is_empty() {
             let saved = record::save(&record, &logs.join(record::FILE_NAME));
             saved.unwrap_or_else(|error| panic!("{}: {error}", logs.display()));
@@ -192,34 +213,22 @@ fn on(setup: &Setup, data: PathBuf) -> Setup {
     }
 }
 
-/// All three, or why not.
-fn whole(mut ground: Ground) -> Result<Ground, Error> {
-    let begun = Instant::now();
-    while begun.elapsed() < COMES_BACK_WITHIN {
+/// Waits until all members know a leader. The error says why they do not.
+fn comes_back(ground: &mut Ground) -> Result<(), String> {
+    let outcome = wait_within(PATIENCE, || {
         for member in &mut ground.members {
             if !member.runs() {
-                let (name, log) = (format!("member {}", member.number()), member.log_tail());
-                return Err(Error::Ended {
-                    name,
-                    status: "an error".into(),
-                    log,
-                });
+                return Some(Err(format!(
+                    "member {} ended:\n{}",
+                    member.number(),
+                    member.log_tail()
+                )));
             }
         }
-        let views = ground.views();
-        if views
-            .iter()
-            .all(|view| view.as_ref().is_some_and(|view| view.leader != 0))
-        {
-            return Ok(ground);
-        }
-    }
-    let (name, reason) = ("the cluster".into(), "no leader that all know".into());
-    let seconds = COMES_BACK_WITHIN.as_secs();
-    Err(Error::NotReady {
-        name,
-        seconds,
-        reason,
-        log: String::new(),
-    })
+        let mut views = ground.views().into_iter();
+        views
+            .all(|view| view.is_some_and(|view| view.leader != 0))
+            .then_some(Ok(()))
+    });
+    outcome.map_err(|_| "there is no leader that all members know")?
 }

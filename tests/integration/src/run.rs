@@ -3,21 +3,20 @@
 
 mod fetch;
 
-pub use fetch::{fetch, fetch_what_is_there, try_fetch};
+pub use fetch::{fetch, fetch_from_leader, try_fetch};
 
 use crate::check::{Verdict, check};
 use crate::ground::{Ground, MEMBERS, Setup};
 use crate::load::{Load, Recorder};
-use crate::record::{self, Record};
+use crate::record::{self, Operation, Record};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// A cluster under load.
 pub struct Run {
-    /// The cluster.
-    pub ground: Ground,
-    /// Its users.
+    /// Dropped first, so that its last calls are answered.
     pub load: Load,
+    pub ground: Ground,
     folder: Folder,
 }
 
@@ -52,7 +51,6 @@ impl Run {
     pub fn start(seed: u64, recorder: Recorder, setup: impl Fn(usize) -> Setup) -> Self {
         let folder = Folder::new(seed);
         let ground = Ground::start(&folder.path, setup);
-        let ground = ground.unwrap_or_else(|error| panic!("the cluster does not start: {error}"));
         let clients = ground.network().clients().path().into();
         let load = Load::start(clients, seed, recorder);
         Self {
@@ -66,12 +64,19 @@ impl Run {
     pub fn await_service(&self) -> Duration {
         let recorder = self.load.recorder();
         let since = recorder.now_us();
-        let mut served = None;
-        self.ground.until("a served ADD", || {
-            served = recorder.served_since(since);
-            served.is_some()
-        });
-        Duration::from_micros(served.unwrap_or(since) - since)
+        let served = self
+            .ground
+            .until("a served ADD", || recorder.served_since(since));
+        Duration::from_micros(served - since)
+    }
+
+    /// Waits until at least so many ADDs that began after now have made an allocation, and returns them.
+    pub fn await_allocations(&self, count: usize) -> Vec<Operation> {
+        let recorder = self.load.recorder();
+        let since = recorder.now_us();
+        self.ground.until("new allocations", || {
+            Some(recorder.allocations_since(since)).filter(|made| made.len() >= count)
+        })
     }
 
     /// Everything is over: the load ends, all members must come to the same end, and the record is checked.
@@ -89,34 +94,10 @@ impl Run {
     }
 }
 
-// === impl Run: negative controls ===
-
-impl Run {
-    /// The same for a cluster that may be broken for good: whoever answers is asked.
-    pub fn finish_anyhow(self) -> Ended {
-        let Self {
-            ground,
-            load,
-            folder,
-        } = self;
-        let mut record = load.finish();
-        let fetched = fetch_what_is_there(&ground, &mut record);
-        drop(ground);
-        match fetched {
-            Ok(()) => Ended::of(record, folder),
-            Err(why) => Ended {
-                verdict: Verdict::unusable(why),
-                record,
-                folder,
-            },
-        }
-    }
-}
-
 // === impl Ended ===
 
 impl Ended {
-    fn of(record: Record, folder: Folder) -> Self {
+    pub(crate) fn of(record: Record, folder: Folder) -> Self {
         let verdict = check(&record);
         let mut ended = Self {
             verdict,
@@ -132,12 +113,6 @@ impl Ended {
     /// Nothing was violated, and there was something that could have been.
     pub fn is_good(&self) -> bool {
         self.verdict.violations.is_empty() && self.verdict.served > 0
-    }
-
-    /// For a negative control: it is bad as expected, so nothing is kept.
-    pub fn expected_bad(mut self) -> Verdict {
-        self.folder.is_kept = false;
-        self.verdict
     }
 
     fn keep(&mut self) {
@@ -169,10 +144,21 @@ impl Ended {
 impl Folder {
     /// In the system's folder for temporary files.
     pub fn new(seed: u64) -> Self {
-        let folder = tempfile::Builder::new();
-        let made = { folder }
-            .prefix(&format!("berth-faults-{seed}-"))
-            .tempdir();
+        Self::within(&std::env::temp_dir(), &format!("berth-faults-{seed}-"))
+    }
+
+    /// In the memory file system, where there is one.
+    pub fn in_memory() -> Self {
+        let memory = Path::new("/dev/shm");
+        if memory.is_dir() {
+            Self::within(memory, "berth-faults-")
+        } else {
+            Self::new(0)
+        }
+    }
+
+    fn within(parent: &Path, prefix: &str) -> Self {
+        let made = tempfile::Builder::new().prefix(prefix).tempdir_in(parent);
         let path = made.expect("a temporary folder").keep();
         Self {
             path,

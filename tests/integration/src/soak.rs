@@ -7,10 +7,10 @@ pub use report::Report;
 
 use crate::check::Verdict;
 use crate::ground::Setup;
-use crate::load::Chance;
 use crate::nemesis::{ALL, Fault, Struck};
 use crate::power::Recording;
 use crate::run::{Ended, Run};
+use berth_testkit::random::Random;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -80,14 +80,14 @@ impl Soak<'_> {
     }
 
     fn round(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed, 9);
+        let mut random = Random::new(seed);
         let mut run = Run::shipped(seed);
         for _ in 0..FAULTS {
             if !self.goes_on() {
                 break;
             }
-            let fault = draw(&mut chance);
-            let struck = fault.strike(&mut run, &mut chance);
+            let fault = draw(&mut random);
+            let struck = fault.strike(&mut run, &mut random);
             self.report.struck(struck);
             self.say(&struck);
         }
@@ -101,13 +101,13 @@ impl Soak<'_> {
     }
 
     fn cuts(&mut self, seed: u64) {
-        let mut chance = Chance::new(seed, 10);
+        let mut random = Random::new(seed);
         let mut recording = Recording::make(seed, &Setup::shipped(), RECORDING);
         for _ in 0..CUTS {
             if !self.goes_on() {
                 break;
             }
-            let verdict: Verdict = recording.cut(&mut chance);
+            let verdict: Verdict = recording.cut(&mut random);
             let is_bad = !verdict.violations.is_empty();
             let kept: Option<PathBuf> = is_bad.then(|| recording.keep().to_owned());
             println!("  power cut: {verdict}");
@@ -134,10 +134,10 @@ impl Soak<'_> {
 }
 
 /// Kills and partitions more often than what takes a member away for good.
-fn draw(chance: &mut Chance) -> Fault {
-    let fault = *chance.pick(&ALL);
+fn draw(random: &mut Random) -> Fault {
+    let fault = *random.pick(&ALL);
     match fault {
-        Fault::Wipe | Fault::RollBack | Fault::FailedSync if chance.percent(50) => {
+        Fault::Wipe | Fault::RollBack | Fault::FailedSync if random.chance(500) => {
             Fault::KillLeader
         }
         fault => fault,

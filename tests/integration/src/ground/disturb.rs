@@ -1,14 +1,14 @@
 //! What can be done to a member from outside: packets, disk calls, clock. Each is taken back when its value goes.
 
 use super::member::PEER_PORT;
-use super::{LOOK_EVERY, Member, PATIENCE, address};
+use super::{Member, address};
+use berth_testkit::polling::wait_for;
 use berth_testkit::shell::try_run;
 use std::fs;
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::Instant;
+use std::time::Duration;
 
 /// Which packets a member does not get, or send.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,21 +65,22 @@ impl Disturbed {
         Self::calls(member, "fdatasync", "error=EIO")
     }
 
-    /// From now on what the member writes reaches its file so much later.
-    pub fn slow_writes(member: &Member, delay_ms: u64) -> Self {
+    /// From now on the syncs that vouch for what is acknowledged take so much longer; sled's own do not.
+    pub fn slow_barrier(member: &Member, delay: Duration) -> Self {
         Self::calls(
             member,
-            "pwrite64",
-            &format!("delay_enter={}", delay_ms * 1_000),
+            "fdatasync",
+            &format!("delay_exit={}ms", delay.as_millis()),
         )
     }
 
+    /// From now on nothing that the member writes reaches its files.
+    pub fn held_writes(member: &Member) -> Self {
+        Self::calls(member, "pwrite64", "delay_enter=1000s")
+    }
+
     fn calls(member: &Member, calls: &str, injection: &str) -> Self {
-        let process = member
-            .process()
-            .expect("it runs")
-            .as_raw_nonzero()
-            .to_string();
+        let process = member.process_id().expect("it runs").to_string();
         let trace = format!("trace={calls}");
         let inject = format!("inject={calls}:{injection}");
         let mut strace = Command::new("strace");
@@ -96,13 +97,9 @@ impl Disturbed {
             &process,
         ]);
         let strace = strace.process_group(0).stderr(Stdio::null()).spawn();
-        let strace = strace.expect("strace is in apt-packages.txt");
-        let begun = Instant::now();
-        while !all_threads_traced(&process) {
-            assert!(begun.elapsed() < PATIENCE, "strace does not attach");
-            thread::sleep(LOOK_EVERY);
-        }
-        Self::Calls(strace)
+        let strace = Self::Calls(strace.expect("strace is in apt-packages.txt"));
+        wait_for("strace to attach", || all_threads_traced(&process));
+        strace
     }
 }
 
@@ -112,7 +109,10 @@ fn all_threads_traced(process: &str) -> bool {
         .flatten()
         .flatten();
     let mut statuses = threads.map(|thread| fs::read_to_string(thread.path().join("status")));
-    statuses.all(|status| status.is_ok_and(|status| !status.contains("TracerPid:\t0\n")))
+    // An injected error may have ended the process already.
+    let is_traced =
+        |status: String| !status.contains("TracerPid:\t0\n") || status.contains("State:\tZ");
+    statuses.all(|status| status.is_ok_and(is_traced))
 }
 
 impl Drop for Disturbed {

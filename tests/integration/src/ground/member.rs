@@ -1,20 +1,19 @@
 //! One `berthd` in its namespace.
 
-use super::{MEMBERS, address, io_error};
+use super::{MEMBERS, address};
+use berth_testkit::berthd::{Listeners, Server, member_flags};
 use berth_testkit::namespace::{Namespace, apart};
-use berth_testkit::process::{Error, binary};
-use rustix::process::{Pid, Signal, kill_process};
-use std::fs::{self, File};
+use berth_testkit::polling::wait_within;
+use berth_testkit::process::{Log, Process, Signal, program};
+use std::net::IpAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 pub(super) const CLIENT_PORT: u16 = 7400;
 pub(super) const PEER_PORT: u16 = 7401;
-/// How much of a log is shown.
-const LOG_LINES_SHOWN: usize = 15;
+const METRICS_PORT: u16 = 7402;
 
 /// What a member is started with beside its place.
 #[derive(Clone, Debug, Default)]
@@ -23,9 +22,9 @@ pub struct Setup {
     pub program: String,
     /// Where the data is; none = in the run's folder.
     pub data: Option<PathBuf>,
-    /// More flags.
-    pub flags: Vec<String>,
-    /// More environment.
+    /// The length of a tick until the first restart, if not the usual one.
+    pub first_tick: Option<Duration>,
+    /// Of two variables with one name, the later counts.
     pub environment: Vec<(String, String)>,
 }
 
@@ -36,9 +35,11 @@ pub struct Member {
     /// To enter it again at each start.
     path: PathBuf,
     setup: Setup,
-    data: PathBuf,
-    log: PathBuf,
-    child: Option<Child>,
+    server: Server,
+    member_flags: Vec<String>,
+    /// None once it was waited for.
+    process: Option<Process>,
+    log: Option<Log>,
 }
 
 // === impl Setup ===
@@ -46,21 +47,15 @@ pub struct Member {
 impl Setup {
     /// The shipped program, with ticks as shipped for production, and snapshots so often that a run sees many.
     pub fn shipped() -> Self {
-        let flags = [
-            ("--tick-ms", "50"),
-            ("--snapshot-every-entries", "400"),
-            ("--snapshot-keep-entries", "100"),
-            ("--ballast-mib", "1"),
-            ("--disk-low-mib", "1"),
-        ];
-        let flags = flags
-            .iter()
-            .flat_map(|(name, value)| [name.to_string(), value.to_string()]);
         Self {
             program: "berthd".into(),
-            flags: flags.collect(),
             ..Self::default()
         }
+        .with("BERTH_TICK_MS", "50")
+        .with("BERTH_SNAPSHOT_EVERY_ENTRIES", "400")
+        .with("BERTH_SNAPSHOT_KEEP_ENTRIES", "100")
+        .with("BERTH_BALLAST_MIB", "1")
+        .with("BERTH_DISK_LOW_MIB", "1")
     }
 
     /// The program with a safeguard taken out, by name.
@@ -83,18 +78,20 @@ impl Setup {
 
 impl Member {
     pub(super) fn new(number: usize, namespace: &Namespace, folder: &Path, setup: Setup) -> Self {
-        let data = setup
-            .data
-            .clone()
-            .unwrap_or_else(|| folder.join(format!("member-{number}")));
+        let servers: Vec<Server> = (1..=MEMBERS).map(|number| server(number, folder)).collect();
+        let mut server = servers[number - 1].clone();
+        if let Some(data) = &setup.data {
+            server.data.clone_from(data);
+        }
         Self {
             number,
             namespace: namespace.name().to_owned(),
             path: namespace.path().into(),
             setup,
-            data,
-            log: folder.join(format!("member-{number}.log")),
-            child: None,
+            server,
+            member_flags: member_flags(&servers),
+            process: None,
+            log: None,
         }
     }
 
@@ -105,7 +102,7 @@ impl Member {
 
     /// Its data directory.
     pub fn data(&self) -> &Path {
-        &self.data
+        &self.server.data
     }
 
     pub fn namespace(&self) -> &str {
@@ -114,143 +111,73 @@ impl Member {
 
     /// "http://10.77.0.1:7400"
     pub fn endpoint(&self) -> String {
-        format!("http://{}:{CLIENT_PORT}", address(self.number))
+        self.server.endpoint()
     }
 
-    /// Starts the process; a new cluster is begun once.
-    pub fn start(&mut self, is_new: bool) -> Result<(), Error> {
-        let begin: &[&str] = if is_new { &["--bootstrap"] } else { &[] };
-        self.start_with(begin)
-    }
-
-    /// The same with flags for this once.
-    pub fn start_with(&mut self, flags: &[&str]) -> Result<(), Error> {
-        let log = File::options().create(true).append(true).open(&self.log);
-        let log = log.map_err(|source| io_error(&self.log, source))?;
-        let both = log
-            .try_clone()
-            .map_err(|source| io_error(&self.log, source))?;
-        let mut command = Command::new(binary(&self.setup.program)?);
+    /// Starts the process, with these flags for this once.
+    pub fn start(&mut self, flags: &[&str]) {
+        let mut command = Command::new(program(&self.setup.program));
         command
-            .args(self.arguments())
+            .arg("--insecure-listen")
+            .args(&self.member_flags)
             .args(flags)
-            .args(&self.setup.flags);
-        command.envs(
-            self.setup
-                .environment
-                .iter()
-                .map(|(name, value)| (name, value)),
-        );
+            .envs(self.setup.environment.clone());
+        if let Some(tick) = self.setup.first_tick.take() {
+            command.env("BERTH_TICK_MS", tick.as_millis().to_string());
+        }
         // Ctrl-C is for the harness.
         command.process_group(0);
-        command.stdin(Stdio::null()).stdout(log).stderr(both);
-        let path = &self.path;
-        let started = apart(move || {
-            Namespace::enter_path(path);
-            command.spawn()
+        let process = apart(|| {
+            Namespace::enter_path(&self.path);
+            self.server.start(&mut command).expect("berthd starts")
         });
-        self.child = Some(started.map_err(|source| self.failed(source))?);
-        Ok(())
+        self.log = Some(process.log().clone());
+        self.process = Some(process);
     }
 
-    fn failed(&self, source: std::io::Error) -> Error {
-        Error::Process {
-            name: self.name(),
-            source,
-        }
-    }
-
-    fn name(&self) -> String {
-        format!("berth-{}", self.number)
-    }
-
-    fn arguments(&self) -> Vec<String> {
-        let own = address(self.number);
-        let mut arguments = vec![
-            "--insecure-listen".to_owned(),
-            "--name".to_owned(),
-            self.name(),
-        ];
-        for (flag, port) in [
-            ("client", CLIENT_PORT),
-            ("peer", PEER_PORT),
-            ("metrics", 7402),
-        ] {
-            arguments.push(format!("--listen-{flag}"));
-            arguments.push(format!("{own}:{port}"));
-        }
-        arguments.push("--data-dir".to_owned());
-        arguments.push(self.data.to_string_lossy().into_owned());
-        for number in 1..=MEMBERS {
-            let at = address(number);
-            arguments.push("--member".to_owned());
-            arguments.push(format!(
-                "name=berth-{number},client=http://{at}:{CLIENT_PORT},peer=http://{at}:{PEER_PORT}"
-            ));
-        }
-        arguments
-    }
-
-    /// The process' id; none = it does not run.
-    pub fn process(&self) -> Option<Pid> {
-        let child = self.child.as_ref()?;
-        i32::try_from(child.id()).ok().and_then(Pid::from_raw)
+    /// The id of its process, unless that was waited for.
+    pub fn process_id(&self) -> Option<u32> {
+        self.process.as_ref().map(Process::id)
     }
 
     /// Sends a signal, if it runs.
     pub fn signal(&self, signal: Signal) {
-        if let Some(process) = self.process() {
-            kill_process(process, signal).expect("our own process");
+        if let Some(process) = &self.process {
+            process.signal(signal).expect("our own process");
         }
     }
 
-    /// `kill -9`, without waiting.
-    pub fn kill(&self) {
-        self.signal(Signal::KILL);
-    }
-
-    /// Waits until it has ended, however it does.
-    pub fn wait(&mut self) -> Option<ExitStatus> {
-        let mut child = self.child.take()?;
-        child.wait().ok()
+    /// `kill -9`, and waits for the end.
+    pub fn kill(&mut self) {
+        self.process = None;
     }
 
     /// Its status, if it ends by itself within this time.
     pub fn ended_within(&mut self, limit: Duration) -> Option<ExitStatus> {
-        let begun = Instant::now();
-        while begun.elapsed() < limit {
-            let child = self.child.as_mut()?;
-            if let Ok(Some(status)) = child.try_wait() {
-                self.child = None;
-                return Some(status);
-            }
-            thread::sleep(super::LOOK_EVERY);
-        }
-        None
+        let process = self.process.as_mut()?;
+        let status = wait_within(limit, || process.ended()).ok()?;
+        self.process = None;
+        Some(status)
     }
 
     /// Whether the process is there.
     pub fn runs(&mut self) -> bool {
-        let child = self.child.as_mut();
-        child.is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.process.is_some() && self.ended_within(Duration::ZERO).is_none()
     }
 
+    /// Its log since its last start.
     pub fn said(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        self.log.as_ref().map(Log::since_start).unwrap_or_default()
     }
 
-    /// The end of what it said.
+    /// The end of its log.
     pub fn log_tail(&self) -> String {
-        let text = self.said();
-        let lines: Vec<&str> = text.lines().collect();
-        lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n")
+        self.log.as_ref().map(Log::tail).unwrap_or_default()
     }
 }
 
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.signal(Signal::CONT);
-        self.kill();
-        self.wait();
-    }
+fn server(number: usize, folder: &Path) -> Server {
+    let host: IpAddr = address(number).parse().expect("an address");
+    let listeners = Listeners::at(host, [CLIENT_PORT, PEER_PORT, METRICS_PORT]);
+    Server::new(&format!("berth-{number}"), folder, listeners)
 }

@@ -1,14 +1,14 @@
 //! A bridge in a namespace of its own, and a namespace on it for each member and for the clients.
 
 use super::{MEMBERS, View};
-use berth_proto::v1::ClusterStatusRequest;
 use berth_proto::v1::admin_client::AdminClient;
+use berth_proto::v1::{ClusterStatusRequest, TransferLeadershipRequest};
 use berth_testkit::namespace::{Namespace, apart};
 use berth_testkit::shell::{run, try_run};
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::Path;
 use std::time::Duration;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 
 /// Clients' place; members have their numbers.
 const CLIENTS: usize = 100;
@@ -90,14 +90,15 @@ fn sweep() {
         if !is_left {
             continue;
         }
-        for process in run("ip", &["netns", "pids", name]).lines() {
+        // Another run may remove the namespace at any moment.
+        let processes = try_run("ip", &["netns", "pids", name]).stdout;
+        for process in String::from_utf8_lossy(&processes).lines() {
             let process = process.trim().parse().ok().and_then(Pid::from_raw);
             if let Some(process) = process {
                 // It may have ended meanwhile.
                 kill_process(process, Signal::KILL).unwrap_or_default();
             }
         }
-        // Another run may be at it too.
         try_run("ip", &["netns", "del", name]);
     }
 }
@@ -114,15 +115,28 @@ fn join(bridge: &Namespace, namespace: &Namespace, number: usize) {
     namespace.ip(&["link", "set", "eth0", "up"]);
 }
 
-/// What this member says of itself.
-pub(super) async fn view(number: usize) -> Option<View> {
+async fn admin(number: usize) -> Option<AdminClient<Channel>> {
     let endpoint = format!("http://{}:{}", address(number), super::member::CLIENT_PORT);
     let endpoint = Endpoint::from_shared(endpoint)
         .ok()?
         .connect_timeout(VIEW_WITHIN)
         .timeout(VIEW_WITHIN);
-    let mut admin = AdminClient::new(endpoint.connect().await.ok()?);
-    let status = admin
+    Some(AdminClient::new(endpoint.connect().await.ok()?))
+}
+
+pub(super) async fn transfer(from: usize, to: usize) -> Option<()> {
+    let request = TransferLeadershipRequest {
+        to_member_id: view(to).await?.id,
+        reason: "a test".into(),
+    };
+    let answer = admin(from).await?.transfer_leadership(request).await;
+    answer.ok().map(drop)
+}
+
+/// What this member says of itself.
+pub(super) async fn view(number: usize) -> Option<View> {
+    let status = admin(number)
+        .await?
         .cluster_status(ClusterStatusRequest {})
         .await
         .ok()?
@@ -132,6 +146,11 @@ pub(super) async fn view(number: usize) -> Option<View> {
         votes: votes
             .map(|member| (member.id, member.role == "voter"))
             .collect(),
+        registered: status
+            .members
+            .iter()
+            .filter(|member| !member.name.is_empty())
+            .count(),
         changing: status.changing,
         id: status.member_id,
         leader: status.leader_id,

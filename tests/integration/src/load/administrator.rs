@@ -12,14 +12,14 @@ pub(super) async fn live(shared: Arc<Shared>) {
     let mut made: Vec<String> = Vec::new();
     let mut round = 0;
     while shared.goes_on() {
-        let pause = caller.chance.between(10, 60);
+        let pause = caller.random.between(10, 60);
         rest(&shared, pause).await;
         round += 1;
-        match caller.chance.between(0, 100) {
+        match caller.random.below(100) {
             0..3 => {
                 let name = format!("default/shop/extra-{round}");
-                let address = format!("10.9.0.{}", caller.chance.between(2, 31));
-                let addresses = if caller.chance.percent(50) {
+                let address = format!("10.9.0.{}", caller.random.between(2, 30));
+                let addresses = if caller.random.chance(500) {
                     vec![address]
                 } else {
                     Vec::new()
@@ -46,8 +46,8 @@ pub(super) async fn live(shared: Arc<Shared>) {
 }
 
 async fn look(caller: &mut Caller) {
-    let number = caller.chance.between(0, STATICS as u64 + 1);
-    let read = match caller.chance.between(0, 6) {
+    let number = caller.random.below(STATICS as u64 + 1);
+    let read = match caller.random.below(6) {
         0 => Read::Claim {
             name: format!("default/shop/db-{number}"),
         },
@@ -55,17 +55,17 @@ async fn look(caller: &mut Caller) {
             name: "pods".into(),
         },
         3 => Read::Allocations {
-            node: format!("worker-{}", caller.chance.between(1, 5)),
+            node: format!("worker-{}", caller.random.between(1, 4)),
         },
         4 => Read::WhoHas {
-            address: format!("10.9.0.{}", caller.chance.between(2, 31)),
+            address: format!("10.9.0.{}", caller.random.between(2, 30)),
         },
         _ => Read::Stale,
     };
     match read {
         // Of any member: each must have been right once.
         Read::Stale => {
-            let place = usize::try_from(caller.chance.between(0, 3)).unwrap_or(0);
+            let place = usize::try_from(caller.random.below(3)).unwrap_or(0);
             caller
                 .at(place, Call::Read(Read::Stale), 0, TRY_WITHIN)
                 .await;

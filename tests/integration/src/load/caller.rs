@@ -2,10 +2,10 @@
 
 mod wire;
 
-use super::chance::Chance;
 use super::{Shared, endpoints, rest};
 use crate::record::{Answer, Call, Write};
 use berth_client::{Client, Options};
+use berth_testkit::random::Random;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
@@ -26,7 +26,7 @@ pub(crate) struct Caller {
     shipped: Client,
     /// Who answered last, or whom a hint named.
     preferred: usize,
-    pub(crate) chance: Chance,
+    pub(crate) random: Random,
 }
 
 // === impl Caller ===
@@ -52,14 +52,14 @@ impl Caller {
             members: endpoints().into_iter().map(channel).collect(),
             shipped: Client::new(options).expect("endpoints"),
             preferred: 0,
-            chance: Chance::new(shared.seed, stream),
+            random: shared.random(stream),
         }
     }
 
     /// One try at one member: whoever answered last, now and then another.
     pub(crate) async fn once(&mut self, call: Call, invoked_at_ms: u64) -> Answer {
-        let place = match self.chance.percent(10) {
-            true => usize::try_from(self.chance.between(0, self.members.len() as u64)).unwrap_or(0),
+        let place = match self.random.chance(100) {
+            true => usize::try_from(self.random.below(self.members.len() as u64)).unwrap_or(0),
             false => self.preferred,
         };
         self.at(place, call, invoked_at_ms, TRY_WITHIN).await
@@ -136,7 +136,7 @@ impl Caller {
             if !is_temporary(&answer) || !self.shared.goes_on() {
                 return answer;
             }
-            let pause = self.chance.between(PAUSE_MS / 2, PAUSE_MS * 2);
+            let pause = self.random.between(PAUSE_MS / 2, PAUSE_MS * 2);
             rest(&self.shared, pause).await;
         }
     }

@@ -1,10 +1,9 @@
 //! The simulated nodes: which sandboxes their runtimes know, and the garbage collection that rests on it.
 
 use super::caller::Caller;
-use super::chance::Chance;
 use super::{Shared, rest};
 use crate::record::{Answer, Call};
-use std::cell::RefCell;
+use berth_testkit::random::Random;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::RwLock;
@@ -37,8 +36,8 @@ impl Nodes {
         self.0.iter().map(|node| node.name)
     }
 
-    pub(super) fn any(&self, chance: &mut Chance) -> &Node {
-        chance.pick(&self.0)
+    pub(super) fn any(&self, random: &mut Random) -> &Node {
+        random.pick(&self.0)
     }
 }
 
@@ -71,12 +70,12 @@ impl Node {
 
 /// Now and then a runtime tells what it knows; the rest goes.
 pub(super) async fn collect(shared: Arc<Shared>) {
-    let chance = RefCell::new(Chance::new(shared.seed, 2_000));
+    let mut random = shared.random(2_000);
     let mut caller = Caller::new(&shared, "collector", 2_001);
     while shared.goes_on() {
-        let pause = chance.borrow_mut().between(700, 1_500);
+        let pause = random.between(700, 1_500);
         rest(&shared, pause).await;
-        let node = shared.nodes.any(&mut chance.borrow_mut());
+        let node = shared.nodes.any(&mut random);
         let _alone = node.adding.write().await;
         let invoked_at_ms = shared.recorder.boot_clock_ms();
         let call = Call::Collect {

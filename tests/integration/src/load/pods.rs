@@ -7,7 +7,7 @@ use crate::record::{Answer, Attachment, Call, Read};
 use std::sync::Arc;
 
 /// No node of these is ever booted anew.
-pub(super) const BOOT: &str = "boot-1";
+pub(crate) const BOOT: &str = "boot-1";
 /// A runtime gives an ADD up after so many tries.
 const TRIES: usize = 40;
 /// Between two tries.
@@ -21,7 +21,7 @@ pub(super) async fn live(shared: Arc<Shared>, number: usize) {
     let mut round = 0;
     while shared.goes_on() {
         round += 1;
-        let node = shared.nodes.any(&mut caller.chance);
+        let node = shared.nodes.any(&mut caller.random);
         let sandbox = Sandbox {
             shared: &shared,
             node,
@@ -36,7 +36,7 @@ pub(super) async fn live(shared: Arc<Shared>, number: usize) {
             },
         };
         sandbox.live(&mut caller).await;
-        let pause = caller.chance.between(20, 150);
+        let pause = caller.random.between(20, 150);
         rest(&shared, pause).await;
     }
 }
@@ -56,22 +56,22 @@ impl Sandbox<'_> {
         if bound.is_some() {
             self.use_it(caller).await;
         }
-        if caller.chance.percent(4) {
+        if caller.random.chance(40) {
             // The runtime was wiped: nobody says DEL, the collection finds it.
             self.shared.recorder.stops(&self.attachment.key);
             self.node.forgets(&self.attachment.key);
             return;
         }
         self.delete(caller).await;
-        if caller.chance.percent(10) {
+        if caller.random.chance(100) {
             let invoked = self.shared.recorder.boot_clock_ms();
             caller.once(self.del(), invoked).await;
         }
-        if caller.chance.percent(8) {
+        if caller.random.chance(80) {
             // The ADD's duplicate, which was long on its way.
             let invoked = self.attachment.invoked_at_ms;
             caller.once(self.call(), invoked).await;
-        } else if caller.chance.percent(10) {
+        } else if caller.random.chance(100) {
             // Some runtimes restart a sandbox under its id.
             self.attachment.invoked_at_ms = self.shared.recorder.boot_clock_ms();
             if self.add(caller, false).await.is_some() {
@@ -101,7 +101,7 @@ impl Sandbox<'_> {
         for _ in 0..TRIES {
             let answer = {
                 let _adding = self.node.adding.read().await;
-                match caller.chance.between(0, 100) {
+                match caller.random.below(100) {
                     _ if self.is_shipped => caller.shipped(self.call(), invoked).await,
                     0..12 => caller.twice(self.call(), invoked).await,
                     _ => caller.once(self.call(), invoked).await,
@@ -116,7 +116,7 @@ impl Sandbox<'_> {
             if !is_temporary(&answer) && !is_static || !self.shared.goes_on() {
                 return None;
             }
-            let pause = caller.chance.between(PAUSE_MS.0, PAUSE_MS.1);
+            let pause = caller.random.between(PAUSE_MS.0, PAUSE_MS.1);
             rest(self.shared, pause).await;
         }
         None
@@ -124,12 +124,12 @@ impl Sandbox<'_> {
 
     /// For a while; it may be asked of, and added again.
     pub(super) async fn use_it(&self, caller: &mut Caller) {
-        let moments = caller.chance.between(1, 4);
+        let moments = caller.random.between(1, 3);
         for _ in 0..moments {
-            let pause = caller.chance.between(10, 200);
+            let pause = caller.random.between(10, 200);
             rest(self.shared, pause).await;
             let invoked = self.attachment.invoked_at_ms;
-            match caller.chance.between(0, 100) {
+            match caller.random.below(100) {
                 0..30 => {
                     let read = Read::Check {
                         key: self.attachment.key.clone(),
@@ -166,7 +166,7 @@ impl Sandbox<'_> {
             if !is_temporary(&answer) || !self.shared.goes_on() {
                 break;
             }
-            let pause = caller.chance.between(PAUSE_MS.0, PAUSE_MS.1);
+            let pause = caller.random.between(PAUSE_MS.0, PAUSE_MS.1);
             rest(self.shared, pause).await;
         }
         self.node.forgets(&self.attachment.key);

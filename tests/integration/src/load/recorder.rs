@@ -158,6 +158,25 @@ impl Recorder {
         served.filter_map(|operation| operation.ended_us).min()
     }
 
+    /// The calls that began at or after this moment and are wanted, newest first.
+    pub fn since(&self, since_us: u64, is_wanted: impl Fn(&Operation) -> bool) -> Vec<Operation> {
+        let seen = self.seen();
+        seen.operations
+            .iter()
+            .rev()
+            .take_while(|operation| operation.began_us >= since_us)
+            .filter(|operation| is_wanted(operation))
+            .cloned()
+            .collect()
+    }
+
+    /// The ADDs that began at or after this moment and made an allocation. A repeated ADD is served too, but writes nothing.
+    pub fn allocations_since(&self, since_us: u64) -> Vec<Operation> {
+        self.since(since_us, |operation| {
+            matches!(operation.answer, Answer::Bound { created: true, .. })
+        })
+    }
+
     /// How many calls there were.
     pub fn count(&self) -> usize {
         self.seen().operations.len()

@@ -13,7 +13,7 @@ pub(super) async fn live(shared: Arc<Shared>, number: usize) {
     let mut round = 0;
     while shared.goes_on() {
         let uid = format!("uid-{name}-{round}");
-        let node = shared.nodes.any(&mut caller.chance);
+        let node = shared.nodes.any(&mut caller.random);
         let sandbox = |round: u64| Sandbox {
             shared: &shared,
             node,
@@ -31,7 +31,7 @@ pub(super) async fn live(shared: Arc<Shared>, number: usize) {
         let first = sandbox(round);
         if first.add(&mut caller, true).await.is_some() {
             first.use_it(&mut caller).await;
-            if caller.chance.percent(30) {
+            if caller.random.chance(300) {
                 // The kubelet makes the same pod's sandbox anew; the old one's DEL comes late.
                 round += 1;
                 shared.recorder.stops(&first.attachment.key);
@@ -45,7 +45,7 @@ pub(super) async fn live(shared: Arc<Shared>, number: usize) {
             }
         }
         first.delete(&mut caller).await;
-        let pause = caller.chance.between(20, 200);
+        let pause = caller.random.between(20, 200);
         rest(&shared, pause).await;
     }
 }

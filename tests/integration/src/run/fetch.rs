@@ -1,31 +1,31 @@
 //! The histories and digests of all members, when nothing goes on any more.
 
-use crate::ground::{Ground, Member, PATIENCE};
+use crate::ground::{Ground, Member};
 use crate::record::{Group, Record};
 use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::{LedgerDigestRequest, ListNodesRequest, WatchHistoryRequest};
+use berth_testkit::polling::{PATIENCE, wait_within};
 use std::time::Duration;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
 /// One question; a member that is stuck must not hold the others up.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// A broken cluster is not waited for as long as a whole one.
-const BROKEN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Fetches them into the record. All members must run, and must come to one end.
 pub fn fetch(ground: &Ground, record: &mut Record) {
-    try_fetch(ground, record, PATIENCE).unwrap_or_else(|why| panic!("{why}"));
+    try_fetch(ground, record).unwrap_or_else(|why| panic!("{why}"));
 }
 
 /// The same of a cluster that may be broken for good; Err = how.
-pub fn try_fetch(ground: &Ground, record: &mut Record, patience: Duration) -> Result<(), String> {
-    let target = read_revision(ground, patience).ok_or("nobody answers a read")?;
-    let are_there = ground.holds_within(patience, || {
+pub fn try_fetch(ground: &Ground, record: &mut Record) -> Result<(), String> {
+    let (_, target) =
+        wait_within(PATIENCE, || read_revision(ground)).map_err(|_| "nobody answers a read")?;
+    let are_there = wait_within(PATIENCE, || {
         let mut views = ground.views().into_iter();
         views.all(|view| view.is_some_and(|view| view.history >= target))
     });
-    if !are_there {
+    if are_there.is_err() {
         return Err(format!(
             "not all members come to revision {target}: {:?}",
             ground.views()
@@ -38,7 +38,7 @@ pub fn try_fetch(ground: &Ground, record: &mut Record, patience: Duration) -> Re
             .insert(format!("member {}", member.number()), groups);
     }
     // Housekeeping may go on; they are asked until they stand at the same entry.
-    let agreed = ground.holds_within(patience, || {
+    let agreed = wait_within(PATIENCE, || {
         let endpoints = ground.members.iter().map(Member::endpoint).collect();
         let Ok(digests) = ground.network().ask(|| digests(endpoints)) else {
             return false;
@@ -51,53 +51,44 @@ pub fn try_fetch(ground: &Ground, record: &mut Record, patience: Duration) -> Re
         record.digests = named.collect();
         agreed
     });
-    match agreed {
-        true => Ok(()),
-        false => Err(format!(
+    agreed.map_err(|_| {
+        format!(
             "the members do not come to stand at one entry: {:?}",
             record.digests
-        )),
-    }
+        )
+    })
 }
 
-/// Of a cluster that is broken: the history of its leader, if that answers a read.
-pub fn fetch_what_is_there(ground: &Ground, record: &mut Record) -> Result<(), String> {
-    let target = read_revision(ground, BROKEN_PATIENCE).ok_or("nobody answers a read")?;
-    let (number, _) = ground.leader().ok_or("nobody leads")?;
-    let groups = fetch_history(ground, &ground.members[number - 1], target)?;
-    record.histories.insert(format!("member {number}"), groups);
-    Ok(())
+/// Fetches only the leader's history, for a cluster whose other members may be broken.
+pub fn fetch_from_leader(ground: &Ground, record: &mut Record) {
+    let (leader, target) = ground.until("a served read", || read_revision(ground));
+    let groups = fetch_history(ground, leader, target).unwrap_or_else(|why| panic!("{why}"));
+    record
+        .histories
+        .insert(format!("member {}", leader.number()), groups);
 }
 
-/// What a read that asks a quorum says: a leader that has just been elected may not have applied all that is committed.
-fn read_revision(ground: &Ground, patience: Duration) -> Option<u64> {
-    let mut read = None;
-    ground.holds_within(patience, || {
-        let Some((leader, _)) = ground.leader() else {
-            return false;
+/// The leader, and the revision of a read that asks a quorum: a new leader may not have applied all that is committed.
+fn read_revision(ground: &Ground) -> Option<(&Member, u64)> {
+    let leader = &ground.members[ground.leader()?.0 - 1];
+    let endpoint = leader.endpoint();
+    let answer = ground.network().ask(|| async {
+        let question = async {
+            admin(endpoint)
+                .await?
+                .list_nodes(ListNodesRequest::default())
+                .await
         };
-        let endpoint = ground.members[leader - 1].endpoint();
-        let answer = ground.network().ask(|| async {
-            let question = async {
-                let nodes = admin(endpoint)
-                    .await?
-                    .list_nodes(ListNodesRequest::default())
-                    .await?;
-                Ok::<_, Status>(nodes.into_inner().revision)
-            };
-            tokio::time::timeout(ANSWER_WITHIN, question).await
-        });
-        read = answer.ok().and_then(Result::ok);
-        read.is_some()
+        tokio::time::timeout(ANSWER_WITHIN, question).await
     });
-    read
+    Some((leader, answer.ok()?.ok()?.into_inner().revision))
 }
 
 fn fetch_history(ground: &Ground, member: &Member, target: u64) -> Result<Vec<Group>, String> {
     let endpoint = member.endpoint();
     let asked = ground.network().ask(|| async {
         let groups = history(endpoint, target);
-        tokio::time::timeout(ANSWER_WITHIN, groups).await
+        tokio::time::timeout(PATIENCE, groups).await
     });
     let why = match asked {
         Ok(Ok(groups)) => return Ok(groups),

@@ -1,13 +1,13 @@
 //! Wall clocks that jump.
 
-use crate::turns::{assert_found, turn};
+use crate::turns::turn;
 use berth_integration::ground::Setup;
 use berth_integration::load::Recorder;
+use berth_integration::record::{Answer, Call};
 use berth_integration::run::Run;
+use berth_integration::script::{FOLLOWERS, LEADER, Script, add};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Duration;
 use tempfile::TempDir;
 
 /// Debian's libfaketime; it asks the linker's own search path.
@@ -40,18 +40,17 @@ impl Clocks {
         set.expect("a small file");
     }
 
-    fn run(&self, setup: &Setup) -> Run {
-        Run::start(41, Recorder::default(), |number| {
-            let with = setup.clone().with("LD_PRELOAD", LIBRARY);
-            let with = with.with(
-                "FAKETIME_TIMESTAMP_FILE",
-                &self.file(number).to_string_lossy(),
-            );
-            // Only the wall clock: the monotonic one cannot jump.
-            let with = with.with("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-            with.with("FAKETIME_NO_CACHE", "1")
-                .with("DONT_FAKE_MONOTONIC", "1")
-        })
+    /// The setup of a member that reads its clock here.
+    fn apply(&self, setup: Setup, number: usize) -> Setup {
+        let with = setup.with("LD_PRELOAD", LIBRARY);
+        let with = with.with(
+            "FAKETIME_TIMESTAMP_FILE",
+            &self.file(number).to_string_lossy(),
+        );
+        // Only the wall clock: the monotonic one cannot jump.
+        let with = with.with("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        with.with("FAKETIME_NO_CACHE", "1")
+            .with("DONT_FAKE_MONOTONIC", "1")
     }
 }
 
@@ -63,13 +62,13 @@ const SERVED: usize = 6;
 fn jumping_clocks_violate_nothing() {
     let _turn = turn();
     let clocks = Clocks::new();
-    let run = clocks.run(&Setup::shipped());
+    let run = Run::start(41, Recorder::default(), |number| {
+        clocks.apply(Setup::shipped(), number)
+    });
     for offset in ["+3600", "-3600", "+0"] {
         for number in 1..=3 {
             clocks.set(number, offset);
-            for _ in 0..SERVED {
-                run.await_service();
-            }
+            run.await_allocations(SERVED);
         }
     }
     let ended = run.finish();
@@ -94,21 +93,29 @@ fn jumping_clocks_violate_nothing() {
     ended.assert_good();
 }
 
-/// Longer than a cooling.
-const A_WHILE: Duration = Duration::from_secs(3);
-
 /// Negative control: where the wall clock drives what expires, addresses are used again too soon.
 #[test]
 fn expiry_by_the_wall_clock_is_found() {
-    let _turn = turn();
-    assert_found(&["A11"], || {
-        let clocks = Clocks::new();
-        let run = clocks.run(&Setup::planted("wall-clock"));
-        thread::sleep(A_WHILE);
-        for number in 1..=3 {
-            clocks.set(number, "+3600");
-        }
-        thread::sleep(A_WHILE);
-        run.finish_anyhow()
-    });
+    let clocks = Clocks::new();
+    let mut script = Script::start(|number| clocks.apply(Setup::planted("wall-clock"), number));
+    let first = script.sandbox();
+    let Answer::Bound { addresses, .. } = script.call(&[LEADER], &add(&first)) else {
+        panic!("an ADD is answered with addresses");
+    };
+    script.recorder().uses(&first.key, &addresses, false);
+    script.recorder().stops(&first.key);
+    script.call(&[LEADER], &Call::Delete { attachment: first });
+    clocks.set(LEADER, "+3600");
+    script.write();
+    // The leader's timer for the cooling is monotonic. The next leader goes by the time of the last entry.
+    script.ground.member(LEADER).kill();
+    script.allow_elections();
+    let second = script.sandbox();
+    let same_address = Call::Add {
+        attachment: second.clone(),
+        requested: addresses.clone(),
+    };
+    script.call(&FOLLOWERS, &same_address);
+    script.recorder().uses(&second.key, &addresses, false);
+    script.assert_breaks("A11");
 }

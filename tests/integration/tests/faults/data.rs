@@ -1,12 +1,18 @@
 //! Data directories that are emptied or set back while the others go on.
 
-use crate::turns::{assert_found, turn};
-use berth_integration::ground::{Cut, Disturbed, PATIENCE, Setup};
-use berth_integration::load::{Chance, Recorder};
-use berth_integration::nemesis::{Fault, RolledBack, others, rejoin, roll_back, wipe};
+use crate::turns::turn;
+use berth_integration::ground::{Cut, Disturbed, Setup};
+use berth_integration::nemesis::{Fault, assert_refused, copy_data, rejoin, roll_back, wipe};
 use berth_integration::run::Run;
-use std::thread;
-use std::time::{Duration, Instant};
+use berth_integration::script::{ANY_MEMBER, FOLLOWERS, LEADER, Script, read};
+use berth_testkit::polling::{PATIENCE, wait_for};
+use berth_testkit::random::Random;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+/// The follower that loses data, and the other one.
+const VICTIM: usize = FOLLOWERS[0];
+const OTHER: usize = FOLLOWERS[1];
 
 /// Promise: an emptied member, and one whose data is an old copy, are refused under their old id, say `--rejoin`, and then
 /// join as new members; nothing is violated meanwhile.
@@ -14,86 +20,79 @@ use std::time::{Duration, Instant};
 fn emptied_and_rolled_back_members_join_anew() {
     let _turn = turn();
     let mut run = Run::shipped(31);
-    let mut chance = Chance::new(31, 9);
-    Fault::Wipe.strike(&mut run, &mut chance);
-    Fault::RollBack.strike(&mut run, &mut chance);
+    let mut random = Random::new(31);
+    Fault::Wipe.strike(&mut run, &mut random);
+    Fault::RollBack.strike(&mut run, &mut random);
     let ended = run.finish();
     println!("{}", ended.verdict);
     ended.assert_good();
+}
+
+/// The leader's only follower returns on a copy that lacks an ADD. Gives its exit status, or none if it is part of a quorum again.
+fn roll_back_a_voter(script: &mut Script) -> Option<ExitStatus> {
+    let copy = copy_data(script.ground.member(VICTIM));
+    script.ground.member(OTHER).kill();
+    script.add(&[LEADER], &script.sandbox());
+    roll_back(script.ground.member(VICTIM), &copy);
+    let mut ended = None;
+    wait_for("the member's end, or a read that it confirms", || {
+        ended = script.ground.member(VICTIM).ended_within(Duration::ZERO);
+        ended.is_some() || script.try_call(&[LEADER], &read()).is_ok()
+    });
+    ended
+}
+
+/// Promise: a member that has lost what it acknowledged to its leader ends and says so, even if that ends the quorum.
+#[test]
+fn a_rolled_back_member_ends() {
+    let mut script = Script::start(|_| Setup::shipped());
+    let ended = roll_back_a_voter(&mut script);
+    assert_refused(script.ground.member(VICTIM), ended, "rolled back");
 }
 
 /// Negative control: a member that does not mind what it has lost goes on under its old id.
 #[test]
 fn a_rolled_back_member_that_goes_on_is_found() {
-    let _turn = turn();
-    let mut run = Run::planted(32, "ignore-rollback");
-    let leader = run.ground.await_leader();
-    let (_, verdict) = roll_back(&mut run, others(leader)[0], Duration::from_secs(10));
-    assert_ne!(verdict, RolledBack::Refused, "the control controls nothing");
-    run.finish_anyhow().expected_bad();
+    let mut script = Script::start(|_| Setup::planted("ignore-rollback"));
+    assert_eq!(roll_back_a_voter(&mut script), None);
 }
 
-/// Leader and one follower have everything, the other follower nothing new. The leader dies; the follower that has
-/// everything is emptied and comes back under its old id. Together the two that are left must not forget.
-fn emptied_voter(setup: &Setup) -> Run {
-    let mut run = Run::start(33, Recorder::default(), |_| setup.clone());
-    run.await_service();
-    let leader = run.ground.await_leader();
-    let [complete, behind] = others(leader);
-    let cut = Disturbed::cut(run.ground.member(behind), &Cut::Alone);
-    for _ in 0..ENOUGH {
-        run.await_service();
-    }
-    wipe(&mut run.ground, complete);
+/// Only the leader and one follower have an ADD. The leader dies, and that follower comes back emptied, under its old id.
+/// Says whether the two that are left serve within this time.
+fn serve_with_an_emptied_voter(script: &mut Script, limit: Duration) -> bool {
+    let behind = Disturbed::cut(script.ground.member(OTHER), &Cut::Alone);
+    script.add(&[LEADER], &script.sandbox());
     // Its kernel would send on what the process has written, as its machine would not.
-    let silence = Disturbed::cut(run.ground.member(leader), &Cut::Alone);
-    run.ground.member(leader).kill();
-    run.ground.member(leader).wait();
-    drop(cut);
-    run.ground.member(complete).start(true).expect("it starts");
-    // If the emptied one could vote, there is a leader within two elections.
-    thread::sleep(TWO_ELECTIONS);
-    drop(silence);
-    run.ground.member(leader).start(false).expect("it starts");
-    run
+    let _silence = Disturbed::cut(script.ground.member(LEADER), &Cut::Alone);
+    script.ground.member(LEADER).kill();
+    wipe(script.ground.member(VICTIM));
+    drop(behind);
+    script.allow_elections();
+    script.ground.member(VICTIM).start(&["--bootstrap"]);
+    script.serves_within(&FOLLOWERS, limit)
 }
 
-/// Allocations that one follower does not have.
-const ENOUGH: usize = 10;
-const TWO_ELECTIONS: Duration = Duration::from_secs(4);
+/// If the emptied member could vote, there would be a leader by then.
+const SEVERAL_ELECTIONS: Duration = Duration::from_secs(4);
 
 /// Promise: an emptied member has no vote under its old id, even if without it there is no quorum.
 #[test]
 fn an_emptied_member_has_no_vote() {
-    let _turn = turn();
-    let mut run = emptied_voter(&Setup::shipped());
-    let begun = Instant::now();
-    let emptied = loop {
-        let moment = Duration::from_millis(100);
-        let has_ended = |number: &usize| run.ground.member(*number).ended_within(moment).is_some();
-        if let Some(number) = (1..=3).find(has_ended) {
-            break number;
-        }
-        assert!(
-            begun.elapsed() < PATIENCE,
-            "the emptied member keeps running"
-        );
-    };
-    assert!(
-        run.ground.member(emptied).said().contains("--rejoin"),
-        "it does not say what to do"
-    );
-    rejoin(&mut run.ground, emptied);
-    run.await_service();
-    let ended = run.finish();
-    println!("{}", ended.verdict);
-    ended.assert_good();
+    let mut script = Script::start(|_| Setup::shipped());
+    assert!(!serve_with_an_emptied_voter(&mut script, SEVERAL_ELECTIONS));
+    script.ground.member(LEADER).start(&[]);
+    let emptied = script.ground.member(VICTIM);
+    let ended = emptied.ended_within(PATIENCE);
+    assert_refused(emptied, ended, "--rejoin");
+    rejoin(emptied);
+    script.add(&ANY_MEMBER, &script.sandbox());
+    script.finish().assert_good();
 }
 
 /// Negative control: where any store may speak for a member, the two forget what was acknowledged.
 #[test]
 fn an_emptied_member_that_votes_is_found() {
-    let _turn = turn();
-    let planted = Setup::planted("trust-any-store");
-    assert_found(&["R3"], || emptied_voter(&planted).finish_anyhow());
+    let mut script = Script::start(|_| Setup::planted("trust-any-store"));
+    assert!(serve_with_an_emptied_voter(&mut script, PATIENCE));
+    script.assert_breaks("R3");
 }

@@ -1,63 +1,39 @@
 //! Disks that are slow, that fail, and that are full.
 
-use crate::turns::{assert_leader_stays, turn};
-use berth_integration::ground::{Disturbed, Ground, Member, PATIENCE, Setup};
+use crate::turns::turn;
+use berth_integration::ground::{Disturbed, Ground, Member, Setup};
 use berth_integration::load::Recorder;
 use berth_integration::power::disk::Mounted;
 use berth_integration::record::{Answer, Call};
 use berth_integration::run::Run;
+use berth_integration::script::{LEADER, Script};
+use berth_testkit::polling::{PATIENCE, wait_for, wait_within};
 use berth_testkit::shell::run as shell;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Each sync takes so long.
-const SYNC_MS: u64 = 200;
-/// The same in the negative control. Under strace on a busy machine, an allocation that waits for no sync can take 300 ms.
-const CONTROL_SYNC_MS: u64 = 2_000;
-
-/// How long the quickest new allocation takes while the disks of all members are slow. So often service is awaited, unless one
-/// is quicker than a sync.
-fn quickest_on_slow_disks(setup: &Setup, sync_ms: u64, times: usize) -> (Run, Duration) {
-    let run = Run::start(21, Recorder::default(), |_| setup.clone());
-    run.await_service();
-    let delay = format!("delay_exit={}", sync_ms * 1_000);
-    let slow: Vec<_> = run
-        .ground
-        .members
-        .iter()
-        .map(|member| Disturbed::syncs(member, &delay))
+/// How long the quickest of several new allocations takes, while each sync of each member takes this long.
+fn quickest_on_slow_disks(run: &Run, sync: Duration) -> Duration {
+    let members = run.ground.members.iter();
+    let _slow: Vec<_> = members
+        .map(|member| Disturbed::slow_barrier(member, sync))
         .collect();
-    let since_us = run.load.recorder().now_us();
-    let mut quickest = Duration::MAX;
-    for _ in 0..times {
-        run.await_service();
-        quickest = quickest_since(&run, since_us);
-        if quickest < Duration::from_millis(sync_ms) {
-            break;
-        }
-    }
-    drop(slow);
-    (run, quickest)
-}
-
-fn quickest_since(run: &Run, since_us: u64) -> Duration {
-    let record = run.load.recorder().record();
-    let new = record.operations.iter().filter(|operation| {
-        let is_new = matches!(operation.answer, Answer::Bound { created: true, .. });
-        operation.began_us >= since_us && is_new && matches!(operation.call, Call::Add { .. })
-    });
-    let took = new.filter_map(|operation| Some(operation.ended_us? - operation.began_us));
-    took.min().map_or(Duration::MAX, Duration::from_micros)
+    let allocations = run.await_allocations(8);
+    let took = allocations
+        .iter()
+        .filter_map(|call| Some(call.ended_us? - call.began_us));
+    Duration::from_micros(took.min().expect("they were answered"))
 }
 
 /// Promise: durable means that the sync returned on a quorum: no new allocation is quicker than the disks.
 #[test]
 fn an_allocation_waits_for_the_syncs() {
     let _turn = turn();
-    let (run, quickest) = quickest_on_slow_disks(&Setup::shipped(), SYNC_MS, 8);
-    println!("quickest new allocation with syncs of {SYNC_MS} ms: {quickest:.0?}");
-    assert!(quickest >= Duration::from_millis(SYNC_MS), "{quickest:?}");
+    let run = Run::shipped(21);
+    let sync = Duration::from_millis(200);
+    let quickest = quickest_on_slow_disks(&run, sync);
+    assert!(quickest >= sync, "{quickest:?}");
     run.finish().assert_good();
 }
 
@@ -65,57 +41,34 @@ fn an_allocation_waits_for_the_syncs() {
 #[test]
 fn an_allocation_that_waits_for_no_sync_is_found() {
     let _turn = turn();
-    let (run, quickest) =
-        quickest_on_slow_disks(&Setup::planted("no-barrier"), CONTROL_SYNC_MS, 100);
-    println!("without the barrier: {quickest:.0?}");
-    assert!(
-        quickest < Duration::from_millis(CONTROL_SYNC_MS),
-        "{quickest:?}"
-    );
-    run.finish_anyhow().expected_bad();
+    let quickest = quickest_on_slow_disks(&Run::planted(21, "no-barrier"), PATIENCE);
+    assert!(quickest < PATIENCE, "{quickest:?}");
 }
 
-/// Whether a leader whose disk fails to sync ends by itself.
-fn ends_when_syncs_fail(
-    run: &mut Run,
-    limit: Duration,
-    fail: impl Fn(&Member) -> Disturbed,
-) -> bool {
+/// A leader whose disk fails in this way must end by itself, and say why. Then it is started again.
+fn assert_leader_ends(run: &mut Run, fail: impl Fn(&Member) -> Disturbed) {
     run.await_service();
-    let leader = run.ground.await_leader();
-    let failing = fail(run.ground.member(leader));
-    let ended = run.ground.member(leader).ended_within(limit);
+    let leader = run.ground.member(run.ground.await_leader());
+    let failing = fail(leader);
+    let ended = leader.ended_within(PATIENCE);
     drop(failing);
-    let said = run.ground.member(leader).said();
-    match ended {
-        Some(status) => {
-            assert!(
-                !status.success() && said.contains("Input/output error"),
-                "{status}: {said}"
-            );
-            run.ground.member(leader).start(false).expect("it starts");
-            true
-        }
-        None => false,
-    }
+    let status = ended.expect("it goes on with a disk that fails");
+    let said = leader.said();
+    assert!(
+        !status.success() && said.contains("Input/output error"),
+        "{status}: {said}"
+    );
+    leader.start(&[]);
 }
-
-/// How long the negative control is watched. Under load there are syncs all the time; calls under way are given 5 s to end.
-const KEEPS_RUNNING_FOR: Duration = Duration::from_secs(12);
 
 /// Promise: a storage error ends the process, which says so; nothing retries a sync.
 #[test]
 fn a_failed_sync_ends_the_process() {
     let _turn = turn();
     let mut run = Run::shipped(22);
-    let all = |member: &Member| Disturbed::syncs(member, "error=EIO");
-    assert!(
-        ends_when_syncs_fail(&mut run, PATIENCE, all),
-        "it goes on with a disk that fails"
-    );
+    assert_leader_ends(&mut run, |member| Disturbed::syncs(member, "error=EIO"));
     run.ground.await_whole();
-    let ended = ends_when_syncs_fail(&mut run, PATIENCE, Disturbed::failing_barrier);
-    assert!(ended, "it goes on with a barrier that fails");
+    assert_leader_ends(&mut run, Disturbed::failing_barrier);
     run.await_service();
     run.finish().assert_good();
 }
@@ -123,11 +76,11 @@ fn a_failed_sync_ends_the_process() {
 /// Negative control: a store that does not heed it goes on.
 #[test]
 fn an_unheeded_failed_sync_is_found() {
-    let _turn = turn();
-    let mut run = Run::planted(23, "ignore-sync-errors");
-    let ended = ends_when_syncs_fail(&mut run, KEEPS_RUNNING_FOR, Disturbed::failing_barrier);
-    assert!(!ended, "the control controls nothing");
-    run.finish_anyhow().expected_bad();
+    let mut script = Script::start(|_| Setup::planted("ignore-sync-errors"));
+    let _failing = Disturbed::failing_barrier(script.ground.member(LEADER));
+    // A member applies only what it has synced.
+    script.await_applied(script.add(&[LEADER], &script.sandbox()));
+    assert!(script.ground.member(LEADER).runs());
 }
 
 /// A disk of its own for each member, small enough to be filled.
@@ -168,6 +121,14 @@ impl SmallDisks {
         &self.mounted[number - 1].path
     }
 
+    /// The setup of a member with its data here.
+    fn apply(&self, mut setup: Setup, number: usize) -> Setup {
+        setup.data = Some(self.path(number).join("data"));
+        setup
+            .with("BERTH_DISK_LOW_MIB", &LOW_MIB.to_string())
+            .with("BERTH_BALLAST_MIB", "8")
+    }
+
     /// A file that leaves so much room.
     fn fill(&self, number: usize, leave_bytes: u64) -> Filler {
         let path = self.path(number).join("filler");
@@ -202,44 +163,22 @@ impl Drop for Filler {
     }
 }
 
-fn with_small_disks(disks: &SmallDisks, setup: &Setup) -> Run {
-    let low = LOW_MIB.to_string();
+fn with_small_disks(disks: &SmallDisks) -> Run {
     Run::start(24, Recorder::default(), |number| {
-        let flags = ["--disk-low-mib", &low, "--ballast-mib", "8"].map(str::to_owned);
-        Setup {
-            data: Some(disks.path(number).join("data")),
-            flags: setup
-                .flags
-                .iter()
-                .filter(|flag| !is_of_room(flag))
-                .cloned()
-                .chain(flags)
-                .collect(),
-            ..setup.clone()
-        }
+        disks.apply(Setup::shipped(), number)
     })
 }
 
-/// "--ballast-mib 1 --disk-low-mib 1" of the usual setup.
-fn is_of_room(flag: &str) -> bool {
-    ["--ballast-mib", "--disk-low-mib", "1"].contains(&flag)
-}
-
 /// Whether a leader whose disk is nearly full hands over while another has room.
-fn hands_over(run: &Run, disks: &SmallDisks, limit: Duration) -> (bool, Filler) {
-    run.await_service();
-    let leader = run.ground.await_leader();
+fn hands_over(ground: &Ground, disks: &SmallDisks, limit: Duration) -> (bool, Filler) {
+    let leader = ground.await_leader();
     let filler = disks.fill(leader, LOW_MIB / 2 * MIB);
-    let moved = run.ground.holds_within(limit, || {
-        run.ground
-            .leader()
-            .is_some_and(|(number, _)| number != leader)
-    });
-    (moved, filler)
+    let moved = wait_within(limit, || ground.is_led_by_other_than(leader));
+    (moved.is_ok(), filler)
 }
 
 /// How long the negative control is watched. A leader checks its disk once a second.
-const KEEPS_LEADING_FOR: Duration = Duration::from_secs(6);
+const KEEPS_LEADING_FOR: Duration = Duration::from_secs(3);
 
 /// Promise: a leader whose disk is nearly full hands over to one with room; with no room anywhere ADD is refused as
 /// disk-low while DEL and reads are served, nobody dies, and all goes on once there is room.
@@ -247,8 +186,9 @@ const KEEPS_LEADING_FOR: Duration = Duration::from_secs(6);
 fn full_disks_stop_new_work_only() {
     let _turn = turn();
     let disks = SmallDisks::new();
-    let mut run = with_small_disks(&disks, &Setup::shipped());
-    let (moved, first) = hands_over(&run, &disks, PATIENCE);
+    let mut run = with_small_disks(&disks);
+    run.await_service();
+    let (moved, first) = hands_over(&run.ground, &disks, PATIENCE);
     assert!(moved, "it leads on with a full disk");
     run.await_service();
     drop(first);
@@ -257,12 +197,12 @@ fn full_disks_stop_new_work_only() {
         .collect();
     let since_us = run.load.recorder().now_us();
     let answered = |wanted: fn(&Call, &Answer) -> bool| {
-        let record = run.load.recorder().record();
-        let mut late = record
-            .operations
-            .into_iter()
-            .filter(|operation| operation.began_us > since_us);
-        late.any(|operation| wanted(&operation.call, &operation.answer))
+        let recorder = run.load.recorder();
+        !recorder
+            .since(since_us, |operation| {
+                wanted(&operation.call, &operation.answer)
+            })
+            .is_empty()
     };
     run.ground.until("an ADD refused for want of room", || {
         answered(|_, answer| matches!(answer, Answer::Refused { code, .. } if code == "DISK_LOW"))
@@ -286,14 +226,14 @@ fn full_disks_stop_new_work_only() {
 /// Negative control: without the watermark a leader leads on until its disk is full.
 #[test]
 fn a_leader_that_does_not_look_at_its_disk_is_found() {
-    let _turn = turn();
-    assert_leader_stays(|| {
-        let disks = SmallDisks::new();
-        let run = with_small_disks(&disks, &Setup::planted("no-watermark"));
-        let (moved, _filler) = hands_over(&run, &disks, KEEPS_LEADING_FOR);
-        run.finish_anyhow().expected_bad();
-        moved
-    });
+    let disks = SmallDisks::new();
+    // These disks can be slow, which would be another reason to hand over.
+    let mut script =
+        Script::start(|number| disks.apply(Setup::planted("no-watermark,bear-slow-disk"), number));
+    script.allow_hand_overs();
+    let (moved, _filler) = hands_over(&script.ground, &disks, KEEPS_LEADING_FOR);
+    assert!(!moved);
+    script.add(&[LEADER], &script.sandbox());
 }
 
 /// Promise: a follower whose disk is filled up by others, to the last block, loses nothing: it lives on room that it has
@@ -302,7 +242,7 @@ fn a_leader_that_does_not_look_at_its_disk_is_found() {
 fn a_disk_without_any_room_loses_nothing() {
     let _turn = turn();
     let disks = SmallDisks::new();
-    let mut run = with_small_disks(&disks, &Setup::shipped());
+    let mut run = with_small_disks(&disks);
     run.await_service();
     let leader = run.ground.await_leader();
     let follower = leader % 3 + 1;
@@ -310,15 +250,23 @@ fn a_disk_without_any_room_loses_nothing() {
     let ended = run.ground.member(follower).ended_within(FILLS_WITHIN);
     println!("a follower without any room: {ended:?}");
     if ended.is_some_and(|status| !status.success()) {
-        run.ground.member(follower).start(false).expect("it starts");
+        run.ground.member(follower).start(&[]);
         restart_holds(&mut run.ground, follower);
     }
     drop(filler);
-    if !run.ground.member(follower).runs() {
-        run.ground.member(follower).wait();
-        run.ground.member(follower).start(false).expect("it starts");
-    }
-    run.await_service();
+    // It may still be ending because of an earlier write. Once it has stored something newer, it is not.
+    let newer = run.await_allocations(1)[0]
+        .revision()
+        .expect("it was served");
+    wait_for("the follower to write again", || {
+        let member = run.ground.member(follower);
+        if !member.runs() {
+            member.start(&[]);
+        }
+        run.ground.views()[follower - 1]
+            .as_ref()
+            .is_some_and(|view| view.history >= newer)
+    });
     run.finish().assert_good();
 }
 

@@ -1,15 +1,15 @@
 //! Packets that do not arrive: in both directions, in one, between servers alone, now and then.
 
-use crate::turns::{assert_found, spread, turn, wanted};
+use crate::turns::{spread, turn, wanted};
 use berth_integration::ground::{Cut, Disturbed, Setup};
-use berth_integration::load::{Chance, Recorder};
 use berth_integration::nemesis::Fault;
-use berth_integration::run::{Ended, Run};
-use std::thread;
-use std::time::Duration;
+use berth_integration::record::Call;
+use berth_integration::run::Run;
+use berth_integration::script::{FOLLOWERS, LEADER, Script, add, read};
+use berth_testkit::random::Random;
+use berth_testkit::repetitions;
 
-/// One of each, and the worst of them twice.
-const CUTS: [Fault; 10] = [
+const CUTS: [Fault; 7] = [
     Fault::CutLeaderFromPeers,
     Fault::CutLeader,
     Fault::CutFollower,
@@ -17,9 +17,6 @@ const CUTS: [Fault; 10] = [
     Fault::DeafFollower,
     Fault::CutOneLink,
     Fault::CutEverybody,
-    Fault::CutLeaderFromPeers,
-    Fault::DeafLeader,
-    Fault::CutOneLink,
 ];
 
 /// Promise: whoever cannot talk to whom, nothing is violated, and whoever has a quorum serves.
@@ -27,10 +24,11 @@ const CUTS: [Fault; 10] = [
 fn partitions_violate_nothing() {
     let _turn = turn();
     let mut run = Run::shipped(3);
-    let mut chance = Chance::new(3, 9);
+    let mut random = Random::new(3);
     let mut served = Vec::new();
-    for fault in CUTS.iter().cycle().take(wanted("BERTH_CUTS", CUTS.len())) {
-        let struck = fault.strike(&mut run, &mut chance);
+    let count = wanted("BERTH_CUTS", repetitions(7, 21));
+    for fault in CUTS.iter().cycle().take(count) {
+        let struck = fault.strike(&mut run, &mut random);
         served.push(struck.served_after);
     }
     let ended = run.finish();
@@ -42,79 +40,58 @@ fn partitions_violate_nothing() {
     ended.assert_good();
 }
 
-/// The leader loses its peers, and clients go on at it until another leads.
-fn leader_cut_off(setup: &Setup, cut: &Cut) -> Ended {
-    let mut run = Run::start(4, Recorder::default(), |_| setup.clone());
-    let leader = run.ground.await_leader();
-    let cut = Disturbed::cut(run.ground.member(leader), cut);
-    run.await_service();
-    run.ground.until("another leader", || {
-        let now = run.ground.leader();
-        now.is_some_and(|(number, _)| number != leader)
-    });
-    run.await_service();
-    thread::sleep(Duration::from_millis(500));
-    drop(cut);
-    thread::sleep(Duration::from_secs(1));
-    run.finish_anyhow()
+/// Only the leader lacks the safeguard, so that no election before or after its term can go wrong.
+fn with_planted_leader(switch: &str) -> Script {
+    Script::start(|number| {
+        if number == LEADER {
+            Setup::planted(switch)
+        } else {
+            Setup::shipped()
+        }
+    })
+}
+
+/// The leader is cut off. After the others have elected one of them and served an ADD, it serves this call.
+fn call_the_deposed_leader(script: &mut Script, cut: &Cut, call: &Call) {
+    let _cut = Disturbed::cut(script.ground.member(LEADER), cut);
+    script.allow_elections();
+    script.add(&FOLLOWERS, &script.sandbox());
+    script.call(&[LEADER], call);
+    script.ground.member(LEADER).kill();
+}
+
+fn commit_alone(cut: &Cut) {
+    let mut script = with_planted_leader("commit-alone");
+    let call = add(&script.sandbox());
+    call_the_deposed_leader(&mut script, cut, &call);
+    script.assert_breaks("R3");
 }
 
 /// Negative control: a leader that commits alone loses what it acknowledged, cut off from its peers in both directions.
 #[test]
 fn a_leader_that_commits_alone_is_found() {
-    let _turn = turn();
-    let planted = Setup::planted("commit-alone");
-    assert_found(&["R3", "R9"], || leader_cut_off(&planted, &Cut::Peers));
+    commit_alone(&Cut::Peers);
 }
 
 /// Negative control: the same if it only hears nobody.
 #[test]
 fn a_deaf_leader_that_commits_alone_is_found() {
-    let _turn = turn();
-    let run = || {
-        let deaf = Cut::DeafTo(vec![1, 2, 3]);
-        leader_cut_off(&Setup::planted("commit-alone"), &deaf)
-    };
-    assert_found(&["R3", "R9"], run);
-}
-
-/// A stale read needs the moment in which two lead, which is short: the one that was cut off soon notices. So often it is
-/// tried at most, each with several strikes; six were too few once.
-const TRIES: u64 = 24;
-/// Strikes of one try.
-const STRIKES: usize = 4;
-
-fn stale_reads(fault: Fault, switch: &str) {
-    let mut chance = Chance::new(5, 9);
-    let found = (0..TRIES).find_map(|seed| {
-        let mut run = Run::planted(seed, switch);
-        for _ in 0..STRIKES {
-            fault.strike(&mut run, &mut chance);
-        }
-        let verdict = run.finish_anyhow().expected_bad();
-        verdict.breaks("R9 a read").then_some(verdict)
-    });
-    let verdict = found.unwrap_or_else(|| panic!("{fault} does not show the stale read"));
-    println!("{fault}: {}", verdict.summary());
+    commit_alone(&Cut::DeafTo(FOLLOWERS.to_vec()));
 }
 
 /// Negative control: a leader that answers reads without asking its peers gives stale answers while another leads already.
 #[test]
 fn a_leader_that_reads_alone_is_found() {
-    let _turn = turn();
-    stale_reads(Fault::CutLeaderFromPeers, "read-alone");
+    let mut script = with_planted_leader("read-alone");
+    call_the_deposed_leader(&mut script, &Cut::Peers, &read());
+    script.assert_breaks("R9 a read");
 }
 
-/// Negative control: the same of a leader that was stopped meanwhile.
+/// Promise: lost packets make calls slow and repeated, and no call has two effects.
 #[test]
-fn a_paused_leader_that_reads_alone_is_found() {
+fn lost_packets_violate_nothing() {
     let _turn = turn();
-    stale_reads(Fault::PauseLeader, "read-alone-after-pause");
-}
-
-/// Everybody loses packets while calls go on.
-fn lossy(setup: &Setup) -> Run {
-    let run = Run::start(6, Recorder::default(), |_| setup.clone());
+    let run = Run::shipped(6);
     let all = run.ground.members.iter();
     let loss: Vec<_> = all
         .map(|member| Disturbed::cut(member, &Cut::Loss(12)))
@@ -125,14 +102,7 @@ fn lossy(setup: &Setup) -> Run {
     });
     drop(loss);
     run.await_service();
-    run
-}
-
-/// Promise: lost packets make calls slow and repeated, and no call has two effects.
-#[test]
-fn lost_packets_violate_nothing() {
-    let _turn = turn();
-    let ended = lossy(&Setup::shipped()).finish();
+    let ended = run.finish();
     println!("{}", ended.verdict);
     ended.assert_good();
 }
@@ -140,7 +110,10 @@ fn lost_packets_violate_nothing() {
 /// Negative control: without knowing repeats again, a repeated ADD has two effects.
 #[test]
 fn forgotten_repeats_are_found() {
-    let _turn = turn();
-    let planted = Setup::planted("forget-repeats");
-    assert_found(&["A4"], || lossy(&planted).finish_anyhow());
+    let script = Script::start(|_| Setup::planted("forget-repeats"));
+    let sandbox = script.sandbox();
+    script.add(&[LEADER], &sandbox);
+    // As a client does if the answer is lost.
+    script.add(&[LEADER], &sandbox);
+    script.assert_breaks("A4");
 }

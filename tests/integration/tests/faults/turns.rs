@@ -1,6 +1,5 @@
-//! One world at a time: two of them on two cores would measure each other.
+//! One cluster under load at a time: two of them on two cores would measure each other. Scripts are nearly idle, and take no turn.
 
-use berth_integration::run::Ended;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,26 +11,7 @@ pub fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// How often a negative control may try to show its planted bug.
-const RUNS_MAX: usize = 5;
-
-/// For negative controls whose leader should stay, although a stall of the machine can cause an election in any one run.
-pub fn assert_leader_stays(hands_over: impl Fn() -> bool) {
-    let stays = (0..RUNS_MAX).any(|_| !hands_over());
-    assert!(stays, "the leader changed in all {RUNS_MAX} runs");
-}
-
-/// For negative controls whose planted bug shows only if a call meets the fault: one of a few runs must break one of these rules.
-pub fn assert_found(rules: &[&str], run: impl Fn() -> Ended) {
-    let is_found = (0..RUNS_MAX).any(|_| {
-        let verdict = run().expected_bad();
-        println!("{}", verdict.summary());
-        rules.iter().any(|rule| verdict.breaks(rule))
-    });
-    assert!(is_found, "{RUNS_MAX} runs broke none of {rules:?}");
-}
-
-/// How often: what the variable says, else what is enough for every change.
+/// How often: what the variable says, else the default.
 pub fn wanted(variable: &str, default: usize) -> usize {
     let said = std::env::var(variable);
     said.map_or(default, |said| said.parse().expect("a number"))

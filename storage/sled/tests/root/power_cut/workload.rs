@@ -1,6 +1,6 @@
 //! What the store does while the disk records, and what must be true of whatever is left of it.
 
-use super::disk::{Acknowledged, RecordingDisk};
+use crate::disk::{Acknowledged, RecordingDisk};
 use berth_raft::log_store::{Batch, Entry, HardState, LogStore};
 use berth_store::DatabaseOptions;
 use berth_store::directory::{Directory, Found, Options};

@@ -2,6 +2,7 @@
 
 use super::{fresh, open_at, record};
 use berth_store::history::{HistoryReader, HistoryWriter, Order, Page, Query, Record, Through};
+use berth_testkit_core::repetitions;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -292,7 +293,7 @@ fn sorted_keys(mut record: Record) -> Record {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: repetitions(20, 80), failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn every_query_answers_as_a_list_would(steps in prop::collection::vec(any_step(), 1..60)) {
         // Whatever was committed and kept is found by key, revision and time, in both orders, in pages of any size, across restarts.

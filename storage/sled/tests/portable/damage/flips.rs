@@ -6,14 +6,12 @@ use berth_raft::log_store::{
 use berth_store::Error;
 use berth_store::directory::{Directory, Options};
 use berth_store::history::{Order, Query, Record, Through};
+use berth_testkit_core::repetitions;
 use bytes::Bytes;
 use std::error::Error as _;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-
-/// Damages per file, each on a fresh copy.
-const DAMAGES_PER_FILE: u64 = 60;
 
 /// Everything that can be read from a store.
 #[derive(Debug, PartialEq)]
@@ -256,7 +254,8 @@ fn a_damaged_file_is_noticed_or_does_not_matter() {
         if file == Path::new("lock") || fs::metadata(original.join(&file)).unwrap().len() == 0 {
             continue;
         }
-        for number in 0..DAMAGES_PER_FILE {
+        // Ten damages in a row have every kind.
+        for number in 0..repetitions(10, 60) {
             let path = place.path().join("damaged");
             copy(&original, &path);
             let what = damage(&path.join(&file), number);

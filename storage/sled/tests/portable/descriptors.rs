@@ -1,7 +1,5 @@
 //! A process without a free descriptor. The limit is the whole process's, so this test has one of its own.
 
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
-
 use berth_store::DatabaseOptions;
 use berth_store::history::{HistoryWriter, Query, Record, create, open};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -22,6 +20,13 @@ fn commit(writer: &mut HistoryWriter, revision: u64) {
 /// Promise: without descriptors the history goes on in its full volume, and begins the next one when it can.
 #[test]
 fn the_history_outlasts_a_lack_of_descriptors() {
+    crate::in_own_process(
+        "descriptors::the_history_outlasts_a_lack_of_descriptors",
+        commit_without_descriptors,
+    );
+}
+
+fn commit_without_descriptors() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("events");
     let options = DatabaseOptions::default().with_volume_blocks(1);

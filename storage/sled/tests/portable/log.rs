@@ -1,7 +1,5 @@
 //! The raft log on sled: what it promises, against the one in memory, by hand, and under `kill -9`.
 
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
-
 mod differential;
 mod kill;
 mod rules;
@@ -33,16 +31,5 @@ fn meta(index: u64, term: u64, chunks: &[Vec<u8>]) -> SnapshotMeta {
         chunks: chunks.len() as u32,
         crc: crc32c::crc32c(&chunks.concat()),
         ..SnapshotMeta::default()
-    }
-}
-
-/// sled's worker threads give its lock back a moment after a database was dropped.
-fn patiently(open: impl Fn() -> sled::Result<sled::Db>) -> sled::Db {
-    let begun = std::time::Instant::now();
-    loop {
-        match open() {
-            Err(sled::Error::Io(_)) if begun.elapsed().as_secs() < 20 => std::thread::yield_now(),
-            opened => return opened.unwrap(),
-        }
     }
 }

@@ -82,13 +82,7 @@ fn read(path: &Path) -> Result<(), String> {
 /// Opens a stopped database behind the store's back.
 fn raw(path: &Path) -> sled::Db {
     let config = sled::Config::new().path(path).segment_size(8 << 20);
-    loop {
-        match config.open() {
-            // The lock of the store that was just closed may linger.
-            Err(sled::Error::Io(_)) => std::thread::yield_now(),
-            opened => return opened.unwrap(),
-        }
-    }
+    crate::open_sled(&config).unwrap()
 }
 
 /// Takes one record away; the control is that the store was sound before.

@@ -1,7 +1,5 @@
 //! What sled's own threads only log must stop the store. In a process of its own: a process has one logger and one first fault.
 
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
-
 use berth_raft::log_store::{Batch, LogStore};
 use berth_store::{DatabaseOptions, SledLog, background};
 use std::error::Error;
@@ -38,9 +36,16 @@ impl Subscriber for Counter {
     fn exit(&self, _: &Id) {}
 }
 
+/// Promise (pitfall S3): sled's flusher only logs a failed write or sync; after that nothing is acknowledged any more.
 #[test]
 fn an_error_of_sleds_own_threads_stops_every_store() {
-    // Pitfall S3: sled's flusher reports a failed write or sync only to the log; after that nothing is acknowledged any more.
+    crate::in_own_process(
+        "background::an_error_of_sleds_own_threads_stops_every_store",
+        write_around_logged_errors,
+    );
+}
+
+fn write_around_logged_errors() {
     tracing::subscriber::set_global_default(Counter).unwrap();
     background::install().unwrap();
     let directory = tempfile::tempdir().unwrap();

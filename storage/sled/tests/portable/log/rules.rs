@@ -233,7 +233,7 @@ fn compaction_removes_what_it_gave_up_a_little_at_a_time() {
 
 fn stored_chunks(path: &Path) -> usize {
     let config = sled::Config::new().path(path).segment_size(8 << 20);
-    super::patiently(|| config.open()).scan_prefix(b"l").count()
+    crate::open_sled(&config).unwrap().scan_prefix(b"l").count()
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::{entry, meta, open};
 use berth_raft::log_store::{Batch, HardState, InstallSnapshot, Loaded, LogStore, Membership};
 use berth_raft::memory::Memory;
 use berth_store::SledLog;
+use berth_testkit_core::repetitions;
 use proptest::prelude::*;
 
 /// One thing to do; its numbers are fitted to what the log holds by then.
@@ -268,7 +269,7 @@ fn assert_same(loaded: &Loaded, expected: &Loaded) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: repetitions(24, 96), failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn the_log_on_sled_is_the_log_in_memory(steps in prop::collection::vec(any_step(), 1..40)) {
         // Whatever was written is what comes back, across conflicts, compaction, snapshots and restarts.

@@ -1,24 +1,20 @@
-//! A full disk: needs root and loop devices, so it is built only with `--features root-tests`.
+//! A full disk.
 
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
-
+use crate::disk::{Mounted, run};
 use berth_raft::log_store::{Batch, Entry, HardState, LogStore};
 use berth_store::directory::{Directory, Options};
 use berth_store::{Error, SledLog};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
 
 const DISK_BYTES: u64 = 300 << 20;
 const BALLAST_BYTES: u64 = 48 << 20;
-const BUSY_MAX: Duration = Duration::from_secs(20);
 
 /// ext4 on a file, unmounted when dropped.
 struct SmallDisk {
-    path: PathBuf,
+    mounted: Mounted,
     _directory: tempfile::TempDir,
 }
 
@@ -31,44 +27,25 @@ impl SmallDisk {
         let path = directory.path().join("mounted");
         fs::create_dir(&path).unwrap();
         File::create(&image).unwrap().set_len(DISK_BYTES).unwrap();
-        run("mkfs.ext4", &["-q", "-F", "-m", "0", text(&image)]);
-        run("mount", &["-o", "loop", text(&image), text(&path)]);
+        run(
+            "mkfs.ext4",
+            &["-q", "-F", "-m", "0", image.to_str().unwrap()],
+        );
         Self {
-            path,
+            mounted: Mounted::mount(&image, &path),
             _directory: directory,
         }
     }
 
     /// Takes every byte that is left, and says in which file.
     fn fill(&self) -> PathBuf {
-        let path = self.path.join("filler");
+        let path = self.mounted.path.join("filler");
         let mut filler = File::create(&path).unwrap();
         for size in [1 << 20, 4096, 512] {
             while filler.write_all(&vec![1; size]).is_ok() {}
         }
         path
     }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // sled's worker threads give their files back a moment after a database was dropped; until then the mount is busy.
-        let begun = Instant::now();
-        let unmount = || Command::new("umount").arg(&self.path).output().unwrap();
-        while !unmount().status.success() {
-            assert!(begun.elapsed() < BUSY_MAX, "the disk stays busy");
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    }
-}
-
-fn run(program: &str, arguments: &[&str]) {
-    let output = Command::new(program).args(arguments).output().unwrap();
-    assert!(output.status.success(), "{program}: {output:?}");
-}
-
-fn text(path: &Path) -> &str {
-    path.to_str().unwrap()
 }
 
 fn options(ballast_bytes: u64) -> Options {
@@ -115,7 +92,7 @@ fn a_full_disk_stops_the_store_and_the_ballast_opens_it_again() {
     // Pitfall S5: on a full disk a write fails for good and nothing acknowledged is lost; with the ballast the store opens
     // again on the same full disk, is known to be low, and can still write.
     let disk = SmallDisk::mount();
-    let path = disk.path.join("data");
+    let path = disk.mounted.path.join("data");
     let directory = Directory::create(&path, "cluster", 1, options(BALLAST_BYTES)).unwrap();
     assert_eq!(directory.space().unwrap().ballast_bytes, BALLAST_BYTES);
     assert!(!directory.space().unwrap().low);
@@ -139,7 +116,7 @@ fn a_full_disk_stops_the_store_and_the_ballast_opens_it_again() {
 fn without_a_ballast_a_full_disk_cannot_be_opened_and_nothing_is_lost() {
     // The negative control: the same store without a ballast does not open until somebody makes room; then everything is there.
     let disk = SmallDisk::mount();
-    let path = disk.path.join("data");
+    let path = disk.mounted.path.join("data");
     let directory = Directory::create(&path, "cluster", 1, options(0)).unwrap();
     let mut log = directory.log().unwrap();
     log.load().unwrap();

@@ -1,22 +1,25 @@
 //! A disk of one file that records what happens to it.
 
+use berth_testkit_core::polling::wait_for;
+use berth_testkit_core::random::Random;
 use fuser::{
     BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, Generation,
     INodeNo, LockOwner, MountOption, OpenFlags, ReplyAttr, ReplyData, ReplyEmpty, ReplyEntry,
     ReplyWrite, Request, WriteFlags,
 };
 use std::ffi::OsStr;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Room for both databases and ext4's journal.
 pub const DISK_BYTES: usize = 96 << 20;
 /// ext4's first superblock.
 const SUPERBLOCK_END: usize = 4096;
-const BUSY_MAX: Duration = Duration::from_secs(20);
 const TTL: Duration = Duration::from_secs(3600);
 const ROOT: u64 = 1;
 const DISK: u64 = 2;
@@ -128,6 +131,17 @@ impl RecordingDisk {
         record.happened(Event::Acknowledged(what));
     }
 
+    /// The moments of all flushes so far.
+    #[allow(dead_code, reason = "only the cluster's power cuts ask")]
+    pub fn flushes(&self) -> Vec<u64> {
+        let record = self.record.lock().unwrap();
+        let events = record.events.iter().zip(&record.moments);
+        events
+            .filter(|(event, _)| matches!(event, Event::Flush))
+            .map(|(_, moment)| *moment)
+            .collect()
+    }
+
     /// Unmounts everything and hands the record over.
     pub fn finish(self) -> Vec<Event> {
         self.finish_with_moments().0
@@ -182,20 +196,13 @@ impl Drop for Mounted {
 
 /// sled's worker threads give their files back a moment after a database was dropped; until then the mount is busy.
 fn unmount(path: &Path) {
-    let begun = Instant::now();
-    while !Command::new("umount")
-        .arg(path)
-        .output()
-        .unwrap()
-        .status
-        .success()
-    {
-        assert!(begun.elapsed() < BUSY_MAX, "{} stays busy", path.display());
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_for(&format!("{} to be unmounted", path.display()), || {
+        let output = Command::new("umount").arg(path).output().unwrap();
+        output.status.success()
+    });
 }
 
-fn run(program: &str, arguments: &[&str]) -> String {
+pub fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     assert!(
         output.status.success(),
@@ -292,25 +299,23 @@ impl Filesystem for OneFile {
     }
 }
 
-/// The disk after a cut behind these events: everything up to the last flush, then any part of what came after it: all,
-/// nothing or a half, by sectors or by blocks.
-pub fn survivor(before: &[Event], mut chance: impl FnMut() -> u64) -> Vec<u8> {
+/// Writes the disk after a cut behind these events, as a sparse file. Everything up to the last flush survives. With `random`,
+/// so does a part of what came after it: all, nothing or a half, by sectors or by blocks.
+pub fn write_survivor(file: &Path, before: &[Event], random: Option<&mut Random>) {
     let flushed = before
         .iter()
         .rposition(|event| matches!(event, Event::Flush))
         .unwrap_or(0);
-    let mut image = vec![0; DISK_BYTES];
+    let image = File::create(file).unwrap();
+    image.set_len(DISK_BYTES as u64).unwrap();
     for event in &before[..flushed] {
         if let Event::Write { offset, data } = event {
-            image[*offset..offset + data.len()].copy_from_slice(data);
+            image.write_all_at(data, *offset as u64).unwrap();
         }
     }
-    let keep_of_four = [0, 2, 2, 4][(chance() % 4) as usize];
-    let piece_bytes = if chance().is_multiple_of(2) {
-        512
-    } else {
-        4096
-    };
+    let Some(random) = random else { return };
+    let keep_of_four = *random.pick(&[0, 2, 2, 4]);
+    let piece_bytes = *random.pick(&[512, 4096]);
     for event in &before[flushed..] {
         let Event::Write { offset, data } = event else {
             continue;
@@ -322,13 +327,12 @@ pub fn survivor(before: &[Event], mut chance: impl FnMut() -> u64) -> Vec<u8> {
             piece_bytes
         };
         for (number, piece) in data.chunks(piece_bytes).enumerate() {
-            if chance() % 4 < keep_of_four {
+            if random.below(4) < keep_of_four {
                 let at = offset + number * piece_bytes;
-                image[at..at + piece.len()].copy_from_slice(piece);
+                image.write_all_at(piece, at as u64).unwrap();
             }
         }
     }
-    image
 }
 
 fn attributes(inode: u64) -> FileAttr {

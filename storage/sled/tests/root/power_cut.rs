@@ -1,23 +1,21 @@
-//! Power cuts: needs root, /dev/fuse and loop devices, so it is built only with `--features root-tests`.
+//! Power cuts.
 //!
 //! A store writes to ext4 on a loop device on a one-file FUSE disk that records every write and every flush, with the acknowledgements
 //! in between. Afterwards power is cut at random points of that record: everything up to the last flush survives,
 //! and of later writes any subset of sectors or blocks. Each such disk is mounted and opened, and must hold everything acknowledged before the cut.
-//! `BERTH_POWER_CUTS` sets how many cuts (default 150).
-
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
+//! `BERTH_POWER_CUTS` sets how many cuts.
 
 mod cut;
-mod disk;
 mod workload;
 
-use cut::{Cuts, Verdict};
-use disk::{Event, RecordingDisk};
+use crate::disk::{Acknowledged, Event, RecordingDisk};
+use berth_testkit_core::repetitions;
+use cut::{Cuts, Verdict, examine};
 use workload::Barrier;
 
 fn cuts_wanted() -> usize {
     let wanted = std::env::var("BERTH_POWER_CUTS");
-    wanted.map_or(150, |wanted| {
+    wanted.map_or(repetitions(30, 300), |wanted| {
         wanted.parse().expect("BERTH_POWER_CUTS is a number")
     })
 }
@@ -54,20 +52,22 @@ fn nothing_acknowledged_is_lost_at_a_power_cut() {
 
 #[test]
 fn without_our_own_sync_the_harness_sees_the_loss() {
-    // The negative control: sled's flush alone loses acknowledged data, and the same cuts show it.
+    // The negative control: sled's flush alone acknowledges writes that the disk has not flushed, and a cut just then loses one.
     let events = record(Barrier::Missing);
-    let mut cuts = Cuts::new(&events, 1);
-    let total = 24;
-    let bad = (0..total)
-        .map(|_| cuts.after_creation())
-        .filter(|cut| cuts_verdict(&events, *cut) != Verdict::Kept)
-        .count();
-    assert!(
-        bad * 3 >= total,
-        "only {bad} of {total} cuts lost something"
-    );
-}
-
-fn cuts_verdict(events: &[Event], cut: usize) -> Verdict {
-    Cuts::new(events, cut as u64 + 1).examine(cut)
+    let mut is_flushed = true;
+    let mut last_unflushed = None;
+    for (place, event) in events.iter().enumerate() {
+        match event {
+            Event::Flush => is_flushed = true,
+            Event::Acknowledged(Acknowledged::Log { .. }) if !is_flushed => {
+                last_unflushed = Some(place)
+            }
+            Event::Acknowledged(_) => is_flushed = false,
+            Event::Write { .. } => {}
+        }
+    }
+    let place = last_unflushed.expect("a write that was acknowledged without a flush");
+    let verdict = examine(&events[..=place], None);
+    println!("{verdict:?}");
+    assert_ne!(verdict, Verdict::Kept);
 }

@@ -2,10 +2,9 @@
 
 use super::{fresh, record};
 use berth_store::history::{Order, Query};
+use berth_testkit_core::repetitions;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-
-const COMMITS: u64 = 400;
 
 #[test]
 fn readers_see_whole_prefixes_while_the_writer_works() {
@@ -27,7 +26,7 @@ fn readers_see_whole_prefixes_while_the_writer_works() {
         // A failed write must end the readers too, or the test would never end.
         let _ending = Ending(&done);
         let mut next = 1;
-        for commit in 1..=COMMITS {
+        for commit in 1..=repetitions(150, 400) {
             let count = if commit % 10 == 0 { 40 } else { 3 };
             writer
                 .append(

@@ -3,13 +3,13 @@
 use super::{entry, open};
 use berth_raft::log_store::{Batch, HardState, Loaded, LogStore};
 use berth_store::SledLog;
+use berth_testkit_core::repetitions;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// Set for the child: where its log is.
 const CHILD_LOG: &str = "BERTH_STORE_KILL_TEST_LOG";
-const ROUNDS: usize = 25;
 
 /// What the child appends in its n-th write: groups of changing size, now and then over the previous group's end.
 fn batch(last: u64, round: u64) -> Batch {
@@ -59,10 +59,8 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("log");
     SledLog::create(&path).unwrap();
-    let mut acknowledged_in_all = 0;
-    for round in 0..ROUNDS {
+    for round in 0..repetitions(8, 25) {
         let (term, last) = kill_after(&path, 5 + 17 * round % 60);
-        acknowledged_in_all += 1;
         let loaded = open(&path).load().unwrap();
         assert!(loaded.hard_state.term >= term, "write {term} is lost");
         check_content(&loaded);
@@ -70,21 +68,16 @@ fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
             assert_eq!(last_index(&loaded), last);
         }
     }
-    assert_eq!(acknowledged_in_all, ROUNDS);
 }
 
 /// Lets a child make so many acknowledged writes and kills it in the middle of what follows. Returns the last acknowledged one.
 fn kill_after(path: &Path, writes: usize) -> (u64, u64) {
-    let mut child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "kill::nothing_acknowledged_is_lost_when_the_process_is_killed",
-            "--nocapture",
-        ])
-        .env(CHILD_LOG, path)
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut child =
+        crate::only("log::kill::nothing_acknowledged_is_lost_when_the_process_is_killed")
+            .env(CHILD_LOG, path)
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
     let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut acknowledged = lines.map(Result::unwrap).filter_map(|line| parse(&line));
     let mut newest = acknowledged.by_ref().take(writes).last().unwrap();

@@ -189,11 +189,7 @@ fn a_half_written_sled_snapshot_does_not_stop_a_start() {
     let config = sled::Config::new()
         .path(path.join("log"))
         .segment_size(8 << 20);
-    let mut raw = config.open();
-    // Its lock may linger a moment after the creation.
-    while matches!(raw, Err(sled::Error::Io(_))) {
-        raw = config.open();
-    }
+    let raw = crate::open_sled(&config);
     let refused = matches!(raw, Err(sled::Error::Corruption { .. }));
     assert!(refused, "the removal is not needed any more: {raw:?}");
     let directory = Directory::open(&path, options()).unwrap();

@@ -1,7 +1,5 @@
 //! The history: against a naive model, by hand, and while readers and the writer work at once.
 
-#![allow(clippy::unwrap_used)] // in a test an unwrap is the failure
-
 mod concurrent;
 mod differential;
 mod rules;
