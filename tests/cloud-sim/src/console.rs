@@ -1,6 +1,7 @@
 //! What people change in the cloud's console, behind Berth's back.
 
 use crate::refusal::Refusal;
+use crate::world::Holder;
 use crate::{ECS, Request, Simulator, VPC};
 use ipnet::Ipv6Net;
 
@@ -72,6 +73,16 @@ impl Simulator {
         }
         self.setup().vswitches.retain(|vswitch| vswitch.id != id);
         Ok(())
+    }
+
+    /// Strangers return the addresses that they have grabbed, and take no more.
+    pub fn end_foreign_grabs(&mut self) {
+        self.setup().faults.foreign_grab = 0;
+        for holder in self.world.holders.values_mut() {
+            if let Holder::Foreign(until) = holder {
+                *until = 0;
+            }
+        }
     }
 
     /// Gives a vSwitch without IPv6 the first unused /64 of 2408:4005:300::/56.

@@ -1,27 +1,25 @@
-//! Numbers from a seed (SplitMix64, Steele et al. 2014): the same seed, the same numbers, on every machine.
+//! The simulator's chances and ids, from a seed.
+
+use berth_testkit_core::random;
 
 /// A stream of numbers.
 #[derive(Clone, Debug)]
-pub(super) struct Random(u64);
+pub(super) struct Random(random::Random);
 
 // === impl Random ===
 
 impl Random {
     pub(super) fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(random::Random::new(seed))
     }
 
     pub(super) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.any()
     }
 
     /// 0 to `bound` - 1; 0 for a bound of 0.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        if bound == 0 { 0 } else { self.next() % bound }
+        self.0.below(bound)
     }
 
     /// True with so many chances in a thousand. Takes no number where there is nothing to decide.

@@ -100,7 +100,7 @@ fn replay(ledger: &Ledger) -> BTreeMap<(String, IpAddr), Option<String>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig::with_cases(berth_testkit_core::repetitions(40, 200)))]
 
     /// Promise: whatever is called, the audit finds nothing, and the ledger told alone gives exactly the addresses that ENIs have.
     #[test]

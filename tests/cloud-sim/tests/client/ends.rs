@@ -4,6 +4,7 @@ use crate::server::{Answer, serve};
 use crate::{called, client, look, variables};
 use berth_cloud::error::Cause;
 use berth_cloud::{Cloud, Order};
+use berth_testkit_core::port::reserve_port;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -45,9 +46,7 @@ async fn what_was_sent_has_a_cause() {
 /// Promise: where nobody listens nothing was sent, and that is said.
 #[tokio::test]
 async fn nobody_there_is_not_sent() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let endpoint = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let endpoint = format!("127.0.0.1:{}", reserve_port().unwrap());
     let error = called(&client(&variables(&endpoint))).await.unwrap_err();
     assert_eq!(error.cause, Cause::NotSent);
     assert!(error.message.contains(&endpoint), "{error}");

@@ -1,4 +1,5 @@
 //! The client over real sockets: against the simulator's door, and against servers that answer as no cloud should.
+//! `sagas` runs whole jobs without sockets.
 
 mod credentials;
 mod deviations;
@@ -7,6 +8,7 @@ mod ends;
 mod official_sdk;
 mod preflight;
 mod process;
+mod sagas;
 mod server;
 mod simulated;
 mod tls;

@@ -1,5 +1,6 @@
 //! What cannot be: a clear cause for the pod, on the node and in `berthctl`, and the rest of the cluster goes on.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::{World, name, region};
 use axum::Router;
@@ -65,10 +66,9 @@ async fn wrong_credentials() {
     let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
     let serving = cloud.clone();
     tokio::spawn(async move { serving.serve(listener).await });
-    let world = World::told(cloud, &endpoint, "another-secret", 1).await;
+    let world = World::told(cloud, &endpoint, "another-secret", 1, periods::SHIPPED).await;
     world.furnish(1, TYPE, "shared").await;
-    let said = world.refused(1, "pod").await;
-    assert!(said.contains("SignatureDoesNotMatch"), "{said}");
+    world.until_refused(1, "pod", "SignatureDoesNotMatch").await;
     is_said_of_the_node(&world, "SignatureDoesNotMatch").await;
     is_said_of_every_call(&world, "SignatureDoesNotMatch").await;
     others_go_on(&world).await;
@@ -89,13 +89,11 @@ async fn an_endpoint_that_answers_html() {
     let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
     tokio::spawn(async move { axum::serve(listener, Router::new().fallback(page)).await });
     let nobody = Server::new(Simulator::new(region(1, TYPE), 7));
-    let world = World::told(nobody, &endpoint, "sim-secret", 1).await;
+    let world = World::told(nobody, &endpoint, "sim-secret", 1, periods::SHIPPED).await;
     world.furnish(1, TYPE, "shared").await;
-    let said = world.refused(1, "pod").await;
-    assert!(
-        said.contains("HTML") || said.contains("did not come from the Alibaba Cloud API"),
-        "{said}"
-    );
+    world
+        .until_refused(1, "pod", "did not come from the Alibaba Cloud API")
+        .await;
     is_said_of_the_node(&world, "did not come from the Alibaba Cloud API").await;
     is_said_of_every_call(&world, "did not come from the Alibaba Cloud API").await;
     others_go_on(&world).await;
@@ -109,11 +107,8 @@ async fn a_deleted_security_group() {
         .cloud
         .with(|cloud| cloud.delete_security_group("sg-built-in"));
     assert!(deleted.is_ok(), "{deleted:?}");
-    let said = world.refused(1, "pod").await;
-    assert!(
-        said.contains("sg-built-in") && said.contains("security group"),
-        "{said}"
-    );
+    let said = world.until_refused(1, "pod", "sg-built-in").await;
+    assert!(said.contains("security group"), "{said}");
     is_said_of_the_node(&world, "sg-built-in").await;
     others_go_on(&world).await;
     let pool = v1::SetNodePoolRequest {
@@ -150,7 +145,8 @@ async fn a_vswitch_in_another_zone() {
         .await;
     is_said_of_the_node(&world, "zone").await;
     let of_pods = |one: &v1::CloudTrouble| one.vswitch == "pods";
-    assert!(troubles(&world).await.iter().any(of_pods));
+    let is_named = async || troubles(&world).await.iter().any(of_pods);
+    world.until("the vSwitch is named", is_named).await;
 }
 
 /// Promise: addresses that somebody else took meanwhile are avoided from then on, are nobody's here, and whoever asks hears that they are foreign.
@@ -192,7 +188,9 @@ async fn addresses_that_others_took() {
 /// Promise: that a machine has ENIs of others and no room for ours is told its pods and said of its node, and pods wait until there is some.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_enis_take_the_slots() {
-    let world = World::usual(1, "ecs.g7.xlarge", "shared").await;
+    let world = World::with_periods(1, "ecs.g7.xlarge", "shared", "inventory=30000").await;
+    // The cloud's refusal must come first, so Berth has counted the node's ENIs already and counts them again only later.
+    world.until_quiet().await;
     let mut strangers = Vec::new();
     for _ in 0..3 {
         let group = ("SecurityGroupId", "sg-machines");
@@ -240,8 +238,7 @@ async fn a_clock_too_far_off() {
     setup.clock_ahead_ms = 16 * 60_000;
     let world = World::start(setup).await;
     world.furnish(1, TYPE, "shared").await;
-    let said = world.refused(1, "pod").await;
-    assert!(said.contains("clock"), "{said}");
+    world.until_refused(1, "pod", "clock").await;
     is_said_of_the_node(&world, "clock").await;
     is_said_of_every_call(&world, "clock").await;
     others_go_on(&world).await;
@@ -268,8 +265,9 @@ async fn an_unknown_type() {
     let said = said.expect_err("refused").to_string();
     assert!(said.contains("ecs.unheard-of.large"), "{said}");
     // Its node is not there for anybody.
-    let said = world.refused(2, "pod-there").await;
-    assert!(said.contains("berthctl node register worker-2"), "{said}");
+    world
+        .until_refused(2, "pod-there", "berthctl node register worker-2")
+        .await;
     addresses(world.come([(1, "pod".to_owned())]).await);
     others_go_on(&world).await;
     world.agree().await;

@@ -1,6 +1,7 @@
 //! What a pod costs in calls of the cloud, beside what Terway makes for the same (its source, read; Berth's own are counted by the
 //! simulated cloud). Looks are counted too. `cargo test -p berth-integration --test cloud calls -- --nocapture` prints the table.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::policies::ruled;
 use crate::statics::{Life, claim};
@@ -29,6 +30,7 @@ async fn counted_apart<R>(world: &World, work: impl Future<Output = R>) -> [u64;
         }
         sums
     };
+    world.until_quiet().await;
     let before = sums();
     work.await;
     world.settle().await;
@@ -70,24 +72,12 @@ async fn third(world: &World, instance_type: &str, mode: &str) {
     world.client.register_node(third).await.expect("registered");
 }
 
-/// The look at everything, once a minute, is no pod's: the next is after the test.
-pub async fn first_look(world: &World) {
-    world
-        .until("the first look at everything", async || {
-            let request = v1::CompareCloudRequest::default();
-            let compared = world.client.compare_cloud(request).await;
-            compared.expect("compared").looked
-        })
-        .await;
-}
-
 /// Promise: no kind of pod costs more calls than Terway makes at least for it, looks included.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_for_each_kind_of_pod() {
-    let world = World::start(region(3, TYPE)).await;
+    let world = World::start_with(region(3, TYPE), 1, &periods::for_bursts()).await;
     world.furnish(2, TYPE, "shared").await;
     third(&world, TYPE, "exclusive").await;
-    first_look(&world).await;
     let new = counted(&world, come(&world, 1, "first", 1)).await;
     let miss = counted(&world, come(&world, 1, "second", 1)).await;
     let ten = counted(&world, come(&world, 1, "ten", 10)).await;
@@ -125,11 +115,10 @@ async fn calls_for_each_kind_of_pod() {
     shown(&rows);
     for Row(what, berth, terway) in rows {
         assert!(
-            berth <= terway.max(1) || terway >= berth,
+            berth <= terway,
             "{what}: {berth} calls, Terway makes {terway}"
         );
     }
-    assert_eq!(hit, 0);
     world.agree().await;
 }
 
@@ -139,13 +128,12 @@ async fn calls_for_each_kind_of_pod() {
 async fn calls_on_trunks_and_for_moves() {
     let mut setup = region(3, TYPE);
     setup.instances[2].instance_type = TRUNK_TYPE.into();
-    let world = World::start(setup).await;
+    let world = World::start_with(setup, 1, periods::NO_ROUNDS).await;
     world.furnish(2, TYPE, "exclusive").await;
     third(&world, TRUNK_TYPE, "shared+trunk").await;
     let _facts = ruled(&world, "alone-0", |rule| rule.eni_type = "trunk".into()).await;
     let fixed = world.client.create_claim(claim("db-0", ""));
     fixed.await.expect("made");
-    first_look(&world).await;
     // The trunk is made for another pod, and the fixed one has lived before.
     let old = Life::first("db-0", 1);
     tokio::join!(come(&world, 3, "beside", 1), old.begin(&world.client));

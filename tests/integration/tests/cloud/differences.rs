@@ -1,5 +1,6 @@
 //! What somebody does behind Berth's back is seen, said, and not made worse.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::{World, now_ms};
 use berth_cloud_sim::Simulator;
@@ -10,7 +11,7 @@ use std::collections::BTreeSet;
 /// with what is safe to do; what is as it should be is not; and no orphan so young is touched.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_otherwise_there_is_said() {
-    let world = World::usual(1, "ecs.g7.4xlarge", "shared").await;
+    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", periods::FREQUENT_AUDITS).await;
     // Lists have as many pages as ENIs.
     world
         .cloud
@@ -42,16 +43,22 @@ async fn what_is_otherwise_there_is_said() {
         .iter()
         .find(|at| **at != eni.primary)
         .expect("five");
-    let on = [
-        ("NetworkInterfaceId", eni.id.as_str()),
-        ("PrivateIpAddress.1", taken.as_str()),
-    ];
-    world.stranger("UnassignPrivateIpAddresses", &on);
-    let on = [
-        ("NetworkInterfaceId", eni.id.as_str()),
-        ("PrivateIpAddress.1", "10.1.8.8"),
-    ];
-    world.stranger("AssignPrivateIpAddresses", &on);
+    let on = |address| {
+        [
+            ("NetworkInterfaceId", eni.id.as_str()),
+            ("PrivateIpAddress.1", address),
+        ]
+    };
+    world.stranger("AssignPrivateIpAddresses", &on("10.1.8.8"));
+    // Otherwise Berth would put the missing address back before the test has seen the report.
+    world.cloud.with(|cloud| {
+        cloud
+            .setup()
+            .faults
+            .denied
+            .insert("AssignPrivateIpAddresses".into())
+    });
+    world.stranger("UnassignPrivateIpAddresses", &on(taken));
     let wanted = BTreeSet::from([
         ("orphan".to_owned(), orphan.clone(), String::new()),
         ("missing".to_owned(), eni.id.clone(), taken.clone()),
@@ -75,7 +82,7 @@ async fn what_is_otherwise_there_is_said() {
 /// with its last pod.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_eni_that_vanished_is_given_up() {
-    let world = World::usual(1, "ecs.g7.4xlarge", "shared").await;
+    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", periods::FREQUENT_AUDITS).await;
     addresses(world.come((0..5).map(|n| (1, format!("pod-{n}")))).await);
     world.settle().await;
     let vanished = world.enis().await.remove(0).id;
@@ -103,7 +110,6 @@ async fn an_eni_that_vanished_is_given_up() {
         .await;
     let answers = world.come((10..15).map(|n| (1, format!("pod-{n}")))).await;
     for (pod, answer) in &answers {
-        let answer = answer.as_ref().expect("an address");
         assert_ne!(answer.addresses[0].eni, vanished, "{pod}");
     }
     for n in 0..5 {

@@ -1,6 +1,6 @@
 //! Changes in the cloud's console, and in a pool, under existing ENIs.
 
-use crate::calls::first_look;
+use crate::periods;
 use crate::statics::{Life, TYPE, claim};
 use crate::world::{World, name, now_ms, region};
 use berth_cloud_sim::eni::Eni;
@@ -70,8 +70,8 @@ async fn start(world: &World, pod: &str, node: usize) -> v1::AllocateResponse {
 }
 
 /// Nodes that keep addresses warm.
-async fn warm(nodes: usize) -> World {
-    let world = World::start(quick(nodes, TYPE)).await;
+async fn warm(nodes: usize, periods: &str) -> World {
+    let world = World::start_with(quick(nodes, TYPE), 1, periods).await;
     world.furnish(nodes, TYPE, "shared").await;
     let pool = v1::SetNodePoolRequest {
         warm_up: 6,
@@ -113,7 +113,7 @@ async fn harmed_pods(world: &World) -> Vec<String> {
 /// Promise: a pod that starts right after `pool set` has the new security group, and old ENIs get it and the new tags too.
 #[tokio::test(flavor = "multi_thread")]
 async fn enis_follow_their_pool() {
-    let world = warm(1).await;
+    let world = warm(1, periods::SHIPPED).await;
     let old = start(&world, "old", 1).await;
     assert!(works(&world, &old, 1, "sg-built-in"));
     // The first call fails, so a pod that did not wait would be in the old group.
@@ -146,7 +146,7 @@ async fn enis_follow_their_pool() {
 /// Promise: a static address leaves an ENI that may not get its pool's new security group, so that its pod starts in that group.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_static_pod_leaves_an_outdated_eni() {
-    let world = warm(1).await;
+    let world = warm(1, periods::SHIPPED).await;
     world
         .client
         .create_claim(claim("db-0", ""))
@@ -177,7 +177,7 @@ async fn a_static_pod_leaves_an_outdated_eni() {
 /// Promise: of addresses that somebody unassigned, a running pod's and a claim's come back, and no new pod gets a warm one.
 #[tokio::test(flavor = "multi_thread")]
 async fn unassigned_addresses_are_mended() {
-    let world = warm(1).await;
+    let world = warm(1, periods::FREQUENT_AUDITS).await;
     world
         .client
         .create_claim(claim("db-0", ""))
@@ -225,7 +225,7 @@ async fn unassigned_addresses_are_mended() {
 /// ENI is not (the control).
 #[tokio::test(flavor = "multi_thread")]
 async fn changed_enis_get_no_new_pods() {
-    let world = warm(4).await;
+    let world = warm(4, periods::FREQUENT_AUDITS).await;
     let mut enis = Vec::new();
     for node in 1..=4 {
         enis.push(
@@ -254,11 +254,14 @@ async fn changed_enis_get_no_new_pods() {
             harmed_pods(&world).await == ["old-1", "old-2", "old-3"]
         })
         .await;
-    assert!(
+    let is_reported = async || {
         differences(&world)
             .await
             .contains(&("groups".into(), enis[2].clone()))
-    );
+    };
+    world
+        .until("the other group is reported", is_reported)
+        .await;
     for node in 1..=4 {
         let new = start(&world, &format!("new-{node}"), node).await;
         assert!(works(&world, &new, node, "sg-built-in"), "{new:?}");
@@ -280,7 +283,7 @@ async fn changed_enis_get_no_new_pods() {
 /// changed vSwitch are reported, and nothing else is.
 #[tokio::test(flavor = "multi_thread")]
 async fn instances_groups_and_vswitches_are_compared() {
-    let world = World::start(quick(4, TYPE)).await;
+    let world = World::start_with(quick(4, TYPE), 1, "audit=3000,inventory=3000").await;
     let other = others_eni(&world, "another");
     world.stranger(
         "AttachNetworkInterface",
@@ -308,7 +311,6 @@ async fn instances_groups_and_vswitches_are_compared() {
         cloud.delete_security_group("sg-built-in").expect("unused");
         cloud.setup().vswitches.retain(|row| row.id != "vsw-i");
     });
-    first_look(&world).await;
     let wanted = [
         ("vswitch", "vsw-i"),
         ("security-group", "sg-built-in"),
@@ -330,7 +332,7 @@ async fn instances_groups_and_vswitches_are_compared() {
 /// Promise: a claim's own ENI that was detached or put into another group goes on guarding its address, and its next pod works.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_claims_changed_eni_guards_its_address() {
-    let world = World::start(quick(1, TYPE)).await;
+    let world = World::start_with(quick(1, TYPE), 1, periods::FREQUENT_AUDITS).await;
     world.furnish(1, TYPE, "exclusive").await;
     let mut pods = Vec::new();
     for (pod, action, parameter) in [

@@ -1,5 +1,6 @@
 //! ENIs go: with their node, or because somebody blocks them.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::World;
 use berth_proto::v1;
@@ -39,9 +40,7 @@ async fn a_removed_node_leaves_nothing() {
 async fn a_blocked_eni_is_drained() {
     let world = World::usual(1, TYPE, "shared").await;
     let answers = world.come((0..8).map(|n| (1, format!("pod-{n}")))).await;
-    let blocked = answers[0].1.as_ref().expect("an address").addresses[0]
-        .eni
-        .clone();
+    let blocked = answers[0].1.addresses[0].eni.clone();
     addresses(answers);
     let pool = v1::SetNodePoolRequest {
         blocked_enis: vec![blocked.clone()],
@@ -54,9 +53,6 @@ async fn a_blocked_eni_is_drained() {
     }
     let answers = world.come((10..13).map(|n| (1, format!("pod-{n}")))).await;
     for (pod, answer) in &answers {
-        let answer = answer
-            .as_ref()
-            .unwrap_or_else(|error| panic!("{pod}: {error}"));
         assert_ne!(answer.addresses[0].eni, blocked, "{pod}");
     }
     // The two pods that stay, and the primary address.
@@ -73,15 +69,10 @@ async fn a_blocked_eni_is_drained() {
 /// Promise: what the leader asks of the cloud can be seen: its level, and every call that it has made.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_are_counted() {
-    let world = World::usual(1, TYPE, "shared").await;
+    let world = World::with_periods(1, TYPE, "shared", periods::NO_ROUNDS).await;
     addresses(world.come((0..3).map(|n| (1, format!("pod-{n}")))).await);
-    world.settle().await;
-    let status = world.client.cloud_status(v1::CloudStatusRequest {}).await;
-    let status = status.expect("known");
-    assert_eq!(
-        (status.level.as_str(), status.jobs, status.under_way),
-        ("normal", 0, 0)
-    );
+    let status = world.until_quiet().await;
+    assert_eq!(status.level, "normal");
     let calls = status
         .calls
         .iter()

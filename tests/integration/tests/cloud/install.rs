@@ -9,10 +9,6 @@ use berth_cloud_sim::setup::{Setup, VSwitch};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
-
-/// How long the server waits for the cloud when it can do without the answer.
-const CLOUD_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 pub fn outage() -> Chances {
     Chances {
@@ -82,31 +78,6 @@ async fn a_vswitch_needs_only_its_id() {
 /// during an outage.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_contradicts_the_cloud_is_refused() {
-    for _ in 0..5 {
-        if try_contradictions().await.is_some() {
-            return;
-        }
-    }
-    panic!("each attempt had a late and wrong answer");
-}
-
-/// None if the answer is wrong, but so late that the server may have gone on without the cloud's, as it does in an outage.
-async fn refused_in_time<T: Debug>(
-    call: impl Future<Output = Result<T, Error>>,
-    words: &str,
-) -> Option<()> {
-    let began = Instant::now();
-    let answer = call.await;
-    if matches!(&answer, Err(error) if error.to_string().contains(words)) {
-        return Some(());
-    }
-    println!("expected {words:?}, but got {answer:?}");
-    assert!(began.elapsed() >= CLOUD_CHECK_WAIT, "{words}: {answer:?}");
-    None
-}
-
-/// None = the machine stalled, so the server may have accepted one.
-async fn try_contradictions() -> Option<()> {
     let install = Install::start(two_vpcs(1), "").await;
     let (world, client) = (&install.world, &install.world.client);
     install.pool("web", "shared").await;
@@ -118,31 +89,33 @@ async fn try_contradictions() -> Option<()> {
         ("vsw-other", ["", "", "auto"], "enable IPv6"),
         ("vsw-other", ["", "", ""], "vSwitch pods is in vpc-built-in"),
     ] {
-        refused_in_time(client.create_vswitch(declared(id, values)), words).await?;
+        assert_refused(client.create_vswitch(declared(id, values)).await, words);
     }
     install.report(Report::Node(node(1, &[]))).await;
-    refused_in_time(
-        client.create_vswitch(by_id("other", "vsw-other")),
+    assert_refused(
+        client.create_vswitch(by_id("other", "vsw-other")).await,
         "the nodes are in vpc-built-in",
-    )
-    .await?;
+    );
     let narrowed = v1::SetVSwitchRequest {
         name: "pods".into(),
         ipv4_cidr: "10.1.0.0/24".into(),
         ..Default::default()
     };
-    refused_in_time(client.set_vswitch(narrowed), "has 10.1.0.0/20").await?;
+    assert_refused(client.set_vswitch(narrowed).await, "has 10.1.0.0/20");
     for group in ["sg-typo", "sg-elsewhere"] {
         let pool = v1::SetNodePoolRequest {
             security_groups: vec![group.into()],
             ..World::pool(&["pods"], "shared")
         };
-        refused_in_time(client.set_node_pool(pool), group).await?;
+        assert_refused(client.set_node_pool(pool).await, group);
     }
     world
         .cloud
         .with(|cloud| cloud.setup().keys[0].rights = Some([].into()));
-    refused_in_time(client.create_vswitch(by_id("far", "vsw-j")), "RAM policy").await?;
+    assert_refused(
+        client.create_vswitch(by_id("far", "vsw-j")).await,
+        "RAM policy",
+    );
     let listed = client.list_vswitches(Default::default()).await;
     assert_eq!(listed.expect("listed").vswitches.len(), 1);
 
@@ -152,7 +125,6 @@ async fn try_contradictions() -> Option<()> {
     world.faults(Some(outage()));
     let full = declared("vsw-j", ["cn-hangzhou-j", "10.2.0.0/20", ""]);
     client.create_vswitch(full).await.expect("created");
-    Some(())
 }
 
 /// Promise: a Node without labels and providerID waits for the default pool, and joins it as the instance with its address. Its ENIs get

@@ -1,5 +1,6 @@
 //! A server that is set up as the chart does it, with what the operator and the nodes' agents tell it.
 
+use crate::periods;
 use crate::world::{World, name};
 use berth_client::{Error, FactsSession, FactsSource};
 use berth_cloud_sim::Simulator;
@@ -7,8 +8,8 @@ use berth_cloud_sim::http::Server;
 use berth_cloud_sim::setup::Setup as CloudSetup;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
+use berth_testkit::polling::PATIENCE;
 use berth_testkit::process::Setup;
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -70,6 +71,7 @@ impl Install {
         let (metadata_endpoint, metadata) = serve(&cloud).await;
         let setup = Setup::default()
             .flag("--cloud", "alibaba")
+            .variable("BERTH_TEST_PERIODS", periods::PATIENT_LOOKUPS)
             .variable("BERTH_DEFAULT_POOL", default_pool)
             .variable("ECS_ENDPOINT", &api)
             .variable("VPC_ENDPOINT", &api)
@@ -102,10 +104,7 @@ impl Install {
 
     pub async fn report(&self, fact: Report) {
         self.facts.report(fact);
-        self.facts
-            .settled(Duration::from_secs(60))
-            .await
-            .expect("reported");
+        self.facts.settled(PATIENCE).await.expect("reported");
     }
 
     /// Reports the Node, and opens its agent's session.

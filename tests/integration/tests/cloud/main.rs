@@ -12,6 +12,7 @@ mod mishaps;
 mod modes;
 mod moves;
 mod outages;
+mod periods;
 mod pods;
 mod policies;
 mod pools;

@@ -3,14 +3,13 @@
 use crate::pods::addresses;
 use crate::world::World;
 use berth_proto::v1;
+use berth_testkit::repetitions;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
 /// Each of this type has seven ENIs for pods.
 const NODES: usize = 30;
 const ENIS: usize = NODES * 7;
-/// Reads of the whole list.
-const LISTS: usize = 50;
 
 fn pods(name: &str) -> impl Iterator<Item = (usize, String)> {
     (1..=NODES).flat_map(move |node| (0..7).map(move |n| (node, format!("{name}-{node}-{n}"))))
@@ -31,7 +30,8 @@ async fn many_enis_are_made_listed_and_changed() {
     world.settle().await;
 
     let began = Instant::now();
-    for page_size in (0..LISTS).map(|n| 20 + 9 * n as u32) {
+    let lists = repetitions(5, 50);
+    for page_size in (20..470).step_by(450 / lists) {
         let (mut seen, mut page_token) = (BTreeSet::new(), String::new());
         loop {
             let request = v1::ListEnisRequest {
@@ -50,7 +50,7 @@ async fn many_enis_are_made_listed_and_changed() {
         }
         assert_eq!(seen.len(), ENIS);
     }
-    rate("ENIs listed", ENIS * LISTS, began);
+    rate("ENIs listed", ENIS * lists, began);
 
     let before = world.changes();
     let began = Instant::now();

@@ -1,10 +1,12 @@
 //! Static pods keep their addresses while nodes fall silent or go, machines are off, strangers are quick, and calls fail.
 
-use crate::statics::{Life, PATIENCE, TYPE, claim, shown};
+use crate::periods;
+use crate::statics::{Life, TYPE, claim, shown};
 use crate::world::World;
 use berth_client::Client;
 use berth_cloud_sim::Chances;
 use berth_proto::v1;
+use berth_testkit::polling::PATIENCE;
 
 /// Promise: a pod that was deleted while its node is cut off loses its address by the cloud's call: no DEL is waited for, and the new pod has it. What
 /// the old node says later changes nothing.
@@ -20,6 +22,7 @@ async fn from_a_node_that_is_silent() {
     let new = old.next(2);
     let source = berth_client::FactsSource::new("default", "test");
     let session = source.start(world.client.clone(), [old.fact()]);
+    session.settled(PATIENCE).await.expect("taken");
     let first = shown(&old.begin(&world.client).await);
     session.report(new.fact());
     session.settled(PATIENCE).await.expect("taken");
@@ -70,7 +73,7 @@ async fn after_its_node() {
 /// back, and no other one.
 #[tokio::test(flavor = "multi_thread")]
 async fn taken_by_a_stranger() {
-    let world = World::usual(2, TYPE, "shared").await;
+    let world = World::with_periods(2, TYPE, "shared", periods::FREQUENT_AUDITS).await;
     crate::pods::addresses(world.come([(2, "other".to_owned())]).await);
     world
         .client
@@ -79,12 +82,11 @@ async fn taken_by_a_stranger() {
         .expect("made");
     let old = Life::first("db-0", 1);
     let first = shown(&old.begin(&world.client).await);
-    crate::calls::first_look(&world).await;
     old.end(&world.client).await;
-    // Whatever is given back now is a stranger's for a while.
+    // Whatever is given back now is a stranger's until the test has seen that.
     world.cloud.with(|cloud| {
         let faults = &mut cloud.setup().faults;
-        (faults.foreign_grab, faults.foreign_hold_ms) = (1_000, 12_000);
+        (faults.foreign_grab, faults.foreign_hold_ms) = (1_000, 3_600_000);
     });
     let client = world.client.clone();
     let new = old.next(2);
@@ -110,6 +112,7 @@ async fn taken_by_a_stranger() {
     world
         .until("berthctl check --cloud says it", compared)
         .await;
+    world.cloud.with(|cloud| cloud.end_foreign_grabs());
     assert_eq!(waits.await.expect("it ends"), first);
     let claim = world.client.get_claim(name).await.expect("there");
     assert_eq!(
@@ -124,14 +127,13 @@ async fn taken_by_a_stranger() {
 #[tokio::test(flavor = "multi_thread")]
 async fn from_a_machine_that_is_off() {
     for (mode, is_released) in [("shared", false), ("shared", true), ("exclusive", true)] {
-        let world = World::usual(2, TYPE, mode).await;
+        let world = World::with_periods(2, TYPE, mode, periods::FREQUENT_AUDITS).await;
         let made = world.client.create_claim(claim("db-0", "")).await;
         made.expect("made");
         let old = Life::first("db-0", 1);
         let first = old.begin(&world.client).await;
         world.settle().await;
-        let said = world.refused(2, "db-0").await;
-        assert!(said.contains("db-0"), "{said}");
+        world.until_refused(2, "db-0", "db-0").await;
         world.cloud.with(|cloud| match is_released {
             true => cloud.release_instance("i-1"),
             false => cloud.setup().instances[0].status = "Stopped".into(),

@@ -15,10 +15,9 @@ fn pods(node: usize, count: usize) -> impl Iterator<Item = (usize, String)> {
 async fn an_eni_for_each_pod() {
     let world = World::usual(1, "ecs.g7.4xlarge", "exclusive").await;
     let answers = world.come(pods(1, 7)).await;
-    let enis = answers.iter().map(|(_, answer)| {
-        let answer = answer.as_ref().expect("an address");
-        answer.addresses[0].eni.clone()
-    });
+    let enis = answers
+        .iter()
+        .map(|(_, answer)| answer.addresses[0].eni.clone());
     assert_eq!(enis.collect::<BTreeSet<_>>().len(), 7);
     addresses(answers);
     let refused = world.client.allocate(World::add(1, "one-more")).await;
@@ -59,9 +58,6 @@ async fn both_families() {
     world.node(1, "ecs.g7.xlarge").await;
     let answers = world.come(pods(1, 24)).await;
     for (pod, answer) in &answers {
-        let answer = answer
-            .as_ref()
-            .unwrap_or_else(|error| panic!("{pod}: {error}"));
         let [ipv4, ipv6] = &answer.addresses[..] else {
             panic!("{pod}: {answer:?}");
         };

@@ -4,6 +4,7 @@ use crate::pods::addresses;
 use crate::world::World;
 use berth_cloud_sim::Chances;
 use berth_proto::v1;
+use berth_testkit::polling::eventually;
 
 const NODES: usize = 5;
 
@@ -40,12 +41,11 @@ async fn status_says_what_is_still_done() {
     let waiting =
         (1..=NODES).flat_map(|node| (0..12).map(move |n| (node, format!("pod-{node}-{n}"))));
     let waiting = world.coming(waiting);
-    world
-        .until("only probes go out", async || {
-            status(&world).await.level == "cached only"
-        })
-        .await;
-    let why = status(&world).await.why;
+    let why = eventually("only probes go out", async || {
+        let status = status(&world).await;
+        (status.level == "cached only").then_some(status.why)
+    })
+    .await;
     assert!(why.contains("calls failed or were throttled"), "{why}");
     world.faults(None);
     addresses(waiting.join_all().await);

@@ -1,18 +1,18 @@
 //! Pods of nodes in pools get addresses of ENIs.
 
+use crate::periods;
 use crate::vswitches::two;
 use crate::world::{Came, World};
 use berth_cloud_sim::Chances;
 use berth_proto::v1;
+use berth_testkit::polling::eventually;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 /// Every pod has an address of its own on an ENI of its node.
 pub fn addresses(answers: Vec<Came>) -> BTreeSet<String> {
     let count = answers.len();
     let mut found = BTreeSet::new();
     for (pod, answer) in answers {
-        let answer = answer.unwrap_or_else(|error| panic!("{pod}: {error}"));
         let address = &answer.addresses[0];
         assert!(!address.eni.is_empty(), "{pod}: {address:?}");
         found.insert(address.address.clone());
@@ -67,15 +67,7 @@ async fn several_interfaces() {
             .map(|(interface, vswitch)| of(interface, vswitch))
             .into(),
     };
-    let given = Mutex::new(None);
-    world
-        .until("both are there", async || {
-            let answer = world.client.allocate_all(all.clone()).await;
-            *given.lock().expect("one at a time") = answer.ok();
-            given.lock().expect("one at a time").is_some()
-        })
-        .await;
-    let given = given.into_inner().expect("one at a time").expect("given");
+    let given = eventually("both are there", || world.client.allocate_all(all.clone())).await;
     let enis = world.enis().await;
     for (one, (_, vswitch)) in given.interfaces.iter().zip(places) {
         let eni = { enis.iter() }.find(|eni| eni.id == one.addresses[0].eni);
@@ -117,7 +109,7 @@ async fn warm_addresses_are_there_at_once() {
     let mut answers = Vec::new();
     for pod in (0..idle().await).map(|n| format!("pod-{n}")) {
         let answer = world.client.allocate(World::add(1, &pod)).await;
-        answers.push((pod, answer));
+        answers.push((pod, answer.expect("a warm address")));
     }
     assert!(addresses(answers).len() >= WARM as usize);
     world.refused(1, "one-more").await;
@@ -132,7 +124,9 @@ async fn warm_addresses_are_there_at_once() {
 async fn two_thousand_pods_on_empty_nodes() {
     const NODES: usize = 20;
     const PODS: usize = 100;
-    let world = World::usual(NODES, "ecs.g7.4xlarge", "shared").await;
+    let world =
+        World::with_periods(NODES, "ecs.g7.4xlarge", "shared", &periods::for_bursts()).await;
+    world.until_quiet().await;
     let for_registration: u64 = world.calls().values().sum();
     let pods =
         (0..PODS).flat_map(|n| (1..=NODES).map(move |node| (node, format!("pod-{node}-{n}"))));
@@ -185,7 +179,7 @@ async fn a_leader_is_killed() {
     let coming = world.coming(pods);
     world
         .until("an ENI is on its way", async || {
-            !world.jobs().await.is_empty()
+            !world.jobs().await.is_empty() || !world.changes().is_empty()
         })
         .await;
     world.kill_leader().await;

@@ -6,10 +6,7 @@ use crate::world::World;
 use berth_client::{FactsSession, FactsSource};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
-use std::time::Duration;
-
-/// Much longer than the servers need to take a fact in.
-const PATIENCE: Duration = Duration::from_secs(30);
+use berth_testkit::polling::PATIENCE;
 
 fn pod(name: &str) -> Report {
     Report::Pod(v1::PodFact {
@@ -75,32 +72,27 @@ async fn a_rule_decides_on_enis_too() {
     assert_eq!(warned, [1, 1, 0]);
     let source = FactsSource::new("default", "test");
     let pods = ["grouped", "alone", "db"].map(pod);
-    let _facts = source.start(world.client.clone(), pods);
-    world
-        .until("the facts are known", async || {
-            let asked = v1::MatchPodRequest {
-                cluster: "default".into(),
-                namespace: "shop".into(),
-                pod: "db".into(),
-            };
-            world.client.match_pod(asked).await.is_ok()
-        })
-        .await;
+    let facts = source.start(world.client.clone(), pods);
+    facts.settled(PATIENCE).await.expect("taken");
 
-    let said = world.refused(1, "grouped").await;
-    assert!(
-        said.contains("requires security groups sg-other, but the ENIs"),
-        "{said}"
-    );
-    let said = world.refused(1, "alone").await;
-    assert!(
-        said.contains("node worker-1 is in pool web, whose mode is shared"),
-        "{said}"
-    );
+    world
+        .until_refused(
+            1,
+            "grouped",
+            "requires security groups sg-other, but the ENIs",
+        )
+        .await;
+    world
+        .until_refused(
+            1,
+            "alone",
+            "node worker-1 is in pool web, whose mode is shared",
+        )
+        .await;
     assert!(world.changes().is_empty(), "{:?}", world.changes());
 
     let came = world.come([(1, "db".to_owned())]).await;
-    let answer = came[0].1.as_ref().expect("an address");
+    let answer = &came[0].1;
     assert!(
         answer.addresses[0].address.starts_with("10.1."),
         "{answer:?}"
@@ -146,7 +138,7 @@ async fn a_member_of_the_trunk() {
     let _facts = ruled(&world, "alone", |rule| rule.eni_type = "trunk".into()).await;
     for (pod, kind) in [("beside", "trunk"), ("alone", "member")] {
         let came = world.come([(1, pod.to_owned())]).await;
-        let answer = came[0].1.as_ref().expect("an address");
+        let answer = &came[0].1;
         let enis = world.enis().await;
         let on = enis.iter().find(|eni| eni.id == answer.addresses[0].eni);
         let on = on.expect("listed");

@@ -1,6 +1,7 @@
 //! What a pool keeps warm, and what it refuses. The first three are Terway's own cases (its `tests/`, TestIPPool, TestSharedENI_IdleIPReclaim,
 //! TestSharedENI_WarmUp) in shorter times.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::{World, region};
 use berth_proto::v1;
@@ -29,23 +30,23 @@ async fn idle(world: &World, nodes: usize) -> Vec<usize> {
 }
 
 /// Promise: with a minimum and maximum of five every node has five warm addresses; with none every one but the primary goes back, and
-/// not before a minute of too much has passed.
+/// not before the surplus has lasted for its period.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pool_keeps_its_bounds() {
-    let world = World::usual(3, TYPE, "shared").await;
+    let world = World::with_periods(3, TYPE, "shared", "surplus=8000").await;
     set(&world, |pool| (pool.min_idle, pool.max_idle) = (5, 5)).await;
     world
         .until("each has five", async || idle(&world, 3).await == [5, 5, 5])
         .await;
-    set(&world, |pool| (pool.min_idle, pool.max_idle) = (0, 0)).await;
     let began = Instant::now();
+    set(&world, |pool| (pool.min_idle, pool.max_idle) = (0, 0)).await;
     world
         .until("each has its primary address alone", async || {
             idle(&world, 3).await == [1, 1, 1]
         })
         .await;
     assert!(
-        began.elapsed() >= Duration::from_secs(58),
+        began.elapsed() >= Duration::from_secs(8),
         "{:?}",
         began.elapsed()
     );
@@ -60,13 +61,13 @@ async fn idle_addresses_go_back_in_batches() {
     world
         .until("ten are warm", async || idle(&world, 1).await == [10])
         .await;
+    let began = Instant::now();
     set(&world, |pool| {
         (pool.min_idle, pool.max_idle) = (3, 10);
         pool.reclaim_after_ms = 2_000;
         (pool.reclaim_batch, pool.reclaim_every_ms) = (2, 3_000);
     })
     .await;
-    let began = Instant::now();
     world
         .until("three are left", async || idle(&world, 1).await == [3])
         .await;
@@ -132,15 +133,13 @@ async fn a_pool_says_what_is_unwise() {
 /// off, and `check` says so; with the tag it is Berth's again.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_eni_without_its_tag_is_left_alone() {
-    let world = World::usual(1, TYPE, "shared").await;
+    let world = World::with_periods(1, TYPE, "shared", periods::FREQUENT_AUDITS).await;
     set(&world, |pool| {
         pool.eni_tags = [("team".into(), "web".into())].into()
     })
     .await;
     let answers = world.come((0..3).map(|n| (1, format!("pod-{n}")))).await;
-    let alone = answers[0].1.as_ref().expect("an address").addresses[0]
-        .eni
-        .clone();
+    let alone = answers[0].1.addresses[0].eni.clone();
     addresses(answers);
     world.settle().await;
     let tags = world.cloud.with(|cloud| {
@@ -168,9 +167,6 @@ async fn an_eni_without_its_tag_is_left_alone() {
         .expect("released");
     let answers = world.come((10..14).map(|n| (1, format!("pod-{n}")))).await;
     for (pod, answer) in &answers {
-        let answer = answer
-            .as_ref()
-            .unwrap_or_else(|error| panic!("{pod}: {error}"));
         assert_ne!(answer.addresses[0].eni, alone, "{pod}");
     }
     let own = |enis: Vec<v1::Eni>| {

@@ -4,22 +4,16 @@ use crate::drift::{eni_of, others_eni, quick};
 use crate::statics::{Life, claim};
 use crate::world::{World, name};
 use berth_proto::v1;
-use berth_testkit::process::binary;
-use std::process::Command;
+use berth_testkit::berthctl::{self, Answer};
 
 const TYPE: &str = "ecs.g7.xlarge";
 
 /// Whether it succeeded, and all that it printed.
 fn release(world: &World, flag: &str) -> (bool, String) {
-    let mut command = Command::new(binary("berthctl").expect("built"));
-    command
-        .env("BERTH_ENDPOINTS", world.cluster.endpoints().join(","))
-        .args(["cloud", "release", "--wait=2m", flag]);
-    let output = tokio::task::block_in_place(|| command.output()).expect("it runs");
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-    )
+    let mut command = berthctl::command(&world.cluster.endpoints());
+    command.args(["cloud", "release", "--wait=2m", "--timeout=100s", flag]);
+    let answer = tokio::task::block_in_place(|| Answer::of(&mut command));
+    (answer.exit == 0, answer.stdout + &answer.stderr)
 }
 
 /// A node with a trunk and warm addresses, and an exclusive one.

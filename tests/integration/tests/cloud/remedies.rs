@@ -1,5 +1,6 @@
 //! What Berth does, or tells an administrator to do, when the cloud has no room or contradicts it.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::{World, region};
 use berth_proto::v1;
@@ -11,7 +12,7 @@ fn pods(node: usize, count: usize) -> impl Iterator<Item = (usize, String)> {
 }
 
 /// Waits until the pod's refusal has these words, and `explain` too. Its first tries may only hear that the cloud is being asked.
-async fn is_told(world: &World, (node, pod): (usize, &str), words: &str) {
+async fn is_told(world: &World, node: usize, pod: &str, words: &str) {
     let asked = World::add(node, pod).pod.expect("a pod");
     let request = v1::ExplainPodRequest {
         cluster: "default".into(),
@@ -39,7 +40,7 @@ async fn unused_enis_make_room() {
     let world = World::start(setup).await;
     world.furnish(2, TYPE, "exclusive").await;
     addresses(world.come(pods(1, 2)).await);
-    is_told(&world, (2, "early"), "raise the account's ENI quota").await;
+    is_told(&world, 2, "early", "raise the account's ENI quota").await;
     world
         .client
         .release(World::del(1, "pod-1-0"))
@@ -68,7 +69,7 @@ async fn a_full_exclusive_node_replaces_a_pod() {
         .await
         .expect("released");
     addresses(world.come(pods(1, 6)).await);
-    is_told(&world, (1, "seventh"), "still cool").await;
+    is_told(&world, 1, "seventh", "still cool").await;
     world
         .client
         .release(World::del(1, "pod-1-0"))
@@ -80,7 +81,7 @@ async fn a_full_exclusive_node_replaces_a_pod() {
 /// Promise: a node is not registered with another zone or type than the cloud says.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cloud_checks_a_new_node() {
-    let world = World::start(region(1, TYPE)).await;
+    let world = World::start_with(region(1, TYPE), 1, periods::PATIENT_LOOKUPS).await;
     world.furnish(0, TYPE, "shared").await;
     for (zone, instance_type, real) in [
         ("cn-hangzhou-j", TYPE, "cn-hangzhou-i"),
@@ -111,9 +112,9 @@ async fn the_cloud_checks_a_new_node() {
 /// Promise: a pod on a released machine is told `node remove`, and one in a full vSwitch `pool set --vswitch`.
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_name_the_remedy() {
-    let world = World::usual(2, TYPE, "shared").await;
+    let world = World::with_periods(2, TYPE, "shared", periods::NO_ROUNDS).await;
     world.cloud.with(|cloud| cloud.release_instance("i-2"));
-    is_told(&world, (2, "lost"), "berthctl node remove").await;
+    is_told(&world, 2, "lost", "berthctl node remove").await;
     let world = World::usual(1, TYPE, "shared").await;
     let small = v1::SetVSwitchRequest {
         name: "pods".into(),
@@ -122,7 +123,7 @@ async fn messages_name_the_remedy() {
     };
     world.client.set_vswitch(small).await.expect("set");
     addresses(world.come(pods(1, 1)).await);
-    is_told(&world, (1, "more"), "berthctl pool set web --vswitch").await;
+    is_told(&world, 1, "more", "berthctl pool set web --vswitch").await;
 }
 
 /// Promise: a MAC in any spelling leads to its ENI, whose timeline has its own pod and no other.

@@ -1,22 +1,11 @@
 //! A cluster that is restored has another id, and its ENIs have the old one in their tags.
 
+use crate::periods;
 use crate::pods::addresses;
 use crate::world::{World, name};
 use berth_proto::v1;
-use berth_testkit::process::binary;
+use berth_testkit::berthctl;
 use std::collections::BTreeSet;
-use std::process::Command;
-
-/// `berthctl` with these words.
-fn berthctl(world: &World, words: &[&str]) {
-    let mut command = Command::new(binary("berthctl").expect("built"));
-    command
-        .env("BERTHD", binary("berthd").expect("built"))
-        .env("BERTH_ENDPOINTS", &world.cluster.endpoints()[0]);
-    let output = command.args(words).output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{words:?}: {said}");
-}
 
 /// What a node says of pods that live there.
 fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
@@ -48,14 +37,15 @@ fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
 /// pods on them, and new pods get addresses.
 #[tokio::test(flavor = "multi_thread")]
 async fn enis_outlive_a_restore() {
-    let world = World::usual(1, "ecs.g7.4xlarge", "shared").await;
+    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", periods::FREQUENT_AUDITS).await;
     let mut live = world.come((0..25).map(|n| (1, format!("pod-{n}")))).await;
     world.settle().await;
     let known: BTreeSet<String> = world.in_cloud().into_keys().collect();
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (file, data) = (path("backup"), path("data"));
-    berthctl(&world, &["snapshot", "save", &file]);
+    let endpoints = world.cluster.endpoints();
+    berthctl::call(&endpoints, &["snapshot", "save", &file, "--timeout=100s"]).good();
     live.extend(world.come((25..60).map(|n| (1, format!("pod-{n}")))).await);
     world.settle().await;
     let enis: BTreeSet<String> = world.in_cloud().into_keys().collect();
@@ -66,27 +56,17 @@ async fn enis_outlive_a_restore() {
     let restore = [
         "snapshot", "restore", &file, "--into", &data, "--reason", "a drill",
     ];
-    berthctl(&world, &restore);
+    berthctl::call(&endpoints, &restore).good();
     let world = world.restored(data.as_ref()).await;
-    let live: Vec<_> = live
-        .into_iter()
-        .map(|(pod, answer)| (pod, answer.expect("one")))
-        .collect();
     let taken = world
         .client
         .node_report(report(&live))
         .await
         .expect("taken");
     assert_eq!(taken.strays, 0);
-    berthctl(
-        &world,
-        &[
-            "recover",
-            "confirm",
-            "--unknown-nodes",
-            "--reason",
-            "a drill",
-        ],
+    berthctl::run(
+        &world.cluster.endpoints(),
+        "recover confirm --unknown-nodes --reason drill",
     );
     world
         .until("the cloud is compared", async || {
@@ -113,9 +93,6 @@ async fn enis_outlive_a_restore() {
         .map(|at| at.address.as_str())
         .collect();
     for (pod, answer) in &fresh {
-        let answer = answer
-            .as_ref()
-            .unwrap_or_else(|error| panic!("{pod}: {error}"));
         let is_new = answer
             .addresses
             .iter()

@@ -1,15 +1,13 @@
 //! A static address follows its pod from machine to machine.
 
-use crate::world::{World, region};
+use crate::world::{World, region, until_added};
 use berth_client::Client;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
+use berth_testkit::polling::PATIENCE;
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 pub const TYPE: &str = "ecs.g7.4xlarge";
-/// A kubelet tries for minutes; on a busy machine with a failing cloud a move takes some of them.
-pub const PATIENCE: Duration = Duration::from_secs(80);
 
 /// One life of a pod: every one is another sandbox.
 #[derive(Clone, Debug)]
@@ -84,16 +82,7 @@ impl Life {
         let mut add = World::add(self.node, &self.pod);
         add.attachment = Some(self.key());
         add.pod.as_mut().expect("it has one").uid = self.uid();
-        let trying = async {
-            loop {
-                match client.allocate(add.clone()).await {
-                    Ok(answer) => return answer,
-                    Err(error) => println!("{self:?}: {error}"),
-                }
-            }
-        };
-        let tried = tokio::time::timeout(PATIENCE, trying).await;
-        tried.unwrap_or_else(|_| panic!("{self:?} got nothing in time"))
+        until_added(client.clone(), add).await
     }
 
     pub async fn end(&self, client: &Client) {
@@ -272,7 +261,7 @@ async fn on_trunks() {
     session.settled(PATIENCE).await.expect("taken");
     let first = life.begin(&world.client).await;
     let other = world.come([(1, "other".to_owned())]).await;
-    assert_eq!(other[0].1.as_ref().expect("an address").vlan_id, 0);
+    assert_eq!(other[0].1.vlan_id, 0);
     let mut moves = Vec::new();
     for node in [2, 1] {
         life.end(&world.client).await;
@@ -326,9 +315,8 @@ async fn with_security_groups_of_its_own() {
 
     let plain = World::usual(1, "ecs.g7.xlarge", "shared").await;
     plain.client.create_claim(own).await.expect("made");
-    let said = plain.refused(1, "db-0").await;
     let reason = "claim default/shop/db-0 requires security groups sg-machines, but the ENIs of node worker-1 use";
-    assert!(said.contains(reason), "{said}");
+    plain.until_refused(1, "db-0", reason).await;
 }
 
 /// Promise: a static pod that may have another address in another zone gets one there, with an ENI or on one, and back again; nothing of it is left

@@ -92,7 +92,7 @@ async fn a_new_type_joins() {
 /// it, nothing is named and the node gets its trunk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pool_says_who_has_no_trunk() {
-    let world = World::start(machine(HALF_KNOWN)).await;
+    let world = World::start_with(machine(HALF_KNOWN), 1, "types_retry=5000").await;
     let broken = Chances {
         error_before: 1_000,
         ..Chances::default()

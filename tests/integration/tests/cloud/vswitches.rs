@@ -65,7 +65,7 @@ async fn a_pool_chooses() {
 /// Promise: an address that somebody else in the vSwitch has is known before anybody is refused it.
 #[tokio::test(flavor = "multi_thread")]
 async fn others_addresses_are_found() {
-    let world = World::usual(1, "ecs.g7.4xlarge", "shared").await;
+    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", "survey=3000").await;
     world.stranger(
         "CreateNetworkInterface",
         &[
@@ -150,7 +150,6 @@ async fn a_vswitch_is_drained() {
     }
     let answers = world.come(pods(1, 8, 4)).await;
     for (_, answer) in &answers {
-        let answer = answer.as_ref().expect("an address");
         assert!(
             answer.addresses[0].address.starts_with("10.1."),
             "{answer:?}"
@@ -254,10 +253,7 @@ async fn a_full_vswitch_grows() {
     let world = World::usual(0, "ecs.g7.4xlarge", "shared").await;
     world.routed("10.99.0.0/29").await;
     let got = |answers: Vec<Came>| {
-        let one = |(pod, answer): Came| match answer {
-            Ok(answer) => answer.addresses[0].address.clone(),
-            Err(error) => panic!("{pod}: {error}"),
-        };
+        let one = |(_, answer): Came| answer.addresses[0].address.clone();
         answers.into_iter().map(one).collect::<BTreeSet<_>>().len()
     };
     assert_eq!(got(world.come(pods(9, 0, 6)).await), 6);

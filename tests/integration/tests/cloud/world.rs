@@ -1,5 +1,6 @@
 //! A simulated cloud on a socket, a server that is told of it, and what an administrator and kubelets do.
 
+use crate::periods;
 use berth_client::{Client, FactsSession, FactsSource, Options};
 use berth_cloud_sim::catalogue::InstanceType;
 use berth_cloud_sim::http::Server;
@@ -8,18 +9,14 @@ use berth_cloud_sim::{Chances, ECS, Request, Simulator};
 use berth_domain::capacity::catalogue;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
+use berth_testkit::polling::{PATIENCE, eventually, eventually_within};
 use berth_testkit::process::{Cluster, Setup};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
-
-/// Kubelet gives up after four minutes; nothing here waits so long in a run that passes.
-const PATIENCE: Duration = Duration::from_secs(90);
-/// Between two looks at something that is waited for.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub struct World {
     pub cloud: Server,
@@ -88,25 +85,13 @@ fn client_for(cluster: &Cluster, deadline: Duration) -> Client {
     Client::new(options).expect("options")
 }
 
-/// What a pod got, or why not.
-pub type Came = (String, Result<v1::AllocateResponse, berth_client::Error>);
+/// A pod, and what it got.
+pub type Came = (String, v1::AllocateResponse);
 
-/// As a kubelet: it asks again for as long as the answer is one that may pass.
-async fn until_answered(
-    client: &Client,
-    node: usize,
-    pod: &str,
-) -> Result<v1::AllocateResponse, berth_client::Error> {
-    let began = Instant::now();
-    loop {
-        match client.allocate(World::add(node, pod)).await {
-            Err(error) if began.elapsed() < PATIENCE => {
-                println!("{pod} asks again: {error}");
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-            answer => return answer,
-        }
-    }
+/// Repeats an ADD until it succeeds, as a kubelet does.
+pub async fn until_added(client: Client, add: v1::AllocateRequest) -> v1::AllocateResponse {
+    let what = format!("an address for {:?}", add.attachment);
+    eventually(&what, async move || client.allocate(add.clone()).await).await
 }
 
 fn parsed(text: &str) -> IpAddr {
@@ -117,24 +102,31 @@ fn parsed(text: &str) -> IpAddr {
 
 impl World {
     pub async fn start(setup: CloudSetup) -> Self {
-        Self::start_with(setup, 1).await
+        Self::start_with(setup, 1, periods::SHIPPED).await
     }
 
     /// So many replicas, which share the account's key.
-    pub async fn start_with(setup: CloudSetup, replicas: usize) -> Self {
+    pub async fn start_with(setup: CloudSetup, replicas: usize, periods: &str) -> Self {
         let cloud = Server::new(Simulator::new(setup, 7));
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
         let endpoint = format!("http://{}", listener.local_addr().expect("bound"));
         let serving = cloud.clone();
         tokio::spawn(async move { serving.serve(listener).await });
-        Self::told(cloud, &endpoint, "sim-secret", replicas).await
+        Self::told(cloud, &endpoint, "sim-secret", replicas, periods).await
     }
 
     /// Servers that are told this endpoint and this secret.
-    pub async fn told(cloud: Server, endpoint: &str, secret: &str, replicas: usize) -> Self {
+    pub async fn told(
+        cloud: Server,
+        endpoint: &str,
+        secret: &str,
+        replicas: usize,
+        periods: &str,
+    ) -> Self {
         let setup = Setup::default()
             .flag("--cloud", "alibaba")
             .flag("--region", "cn-hangzhou")
+            .variable("BERTH_TEST_PERIODS", periods)
             .variable("ECS_ENDPOINT", endpoint)
             .variable("VPC_ENDPOINT", endpoint)
             .variable("ALIBABA_CLOUD_ACCESS_KEY_ID", "sim-key")
@@ -152,9 +144,7 @@ impl World {
     pub async fn with(cloud: Server, setup: Setup, replicas: usize) -> Self {
         let told = setup.clone();
         let cluster = tokio::task::spawn_blocking(move || {
-            let mut cluster = Cluster::start_with(replicas, &told).expect("started");
-            cluster.wait_until_ready().expect("ready");
-            cluster
+            Cluster::start_with(replicas, &told).expect("started")
         });
         let cluster = cluster.await.expect("no panic");
         let client = client(&cluster);
@@ -220,7 +210,17 @@ impl World {
 
     /// The usual: vSwitch "pods", pool "web" in this mode, so many nodes.
     pub async fn usual(machines: usize, instance_type: &str, mode: &str) -> Self {
-        let world = Self::start(region(machines, instance_type)).await;
+        Self::with_periods(machines, instance_type, mode, periods::SHIPPED).await
+    }
+
+    /// The same with other [`periods`].
+    pub async fn with_periods(
+        machines: usize,
+        instance_type: &str,
+        mode: &str,
+        periods: &str,
+    ) -> Self {
+        let world = Self::start_with(region(machines, instance_type), 1, periods).await;
         world.furnish(machines, instance_type, mode).await;
         world
     }
@@ -232,7 +232,8 @@ impl World {
             "shared+trunk" => "ecs.g7.xlarge",
             _ => "ecs.g7.4xlarge",
         };
-        let world = Self::start_with(region(machines, instance_type), replicas).await;
+        let world =
+            Self::start_with(region(machines, instance_type), replicas, periods::SHIPPED).await;
         world.furnish(machines, instance_type, mode).await;
         world
     }
@@ -248,12 +249,14 @@ impl World {
 
     /// Kills the replica that leads.
     pub async fn kill_leader(&mut self) {
-        let status = self
-            .client
-            .cluster_status(v1::ClusterStatusRequest::default());
-        let status = status.await.expect("known");
-        let leads = |member: &v1::Member| member.id == status.leader_id;
-        let leader = status.members.into_iter().find(leads).expect("listed");
+        let leader = eventually("a leader", async || {
+            let status = self.client.cluster_status(Default::default()).await.ok()?;
+            status
+                .members
+                .into_iter()
+                .find(|member| member.id == status.leader_id)
+        })
+        .await;
         let members = self.cluster.members();
         let killed = members.iter_mut().find(|one| one.name() == leader.name);
         killed.expect("one of ours").kill().expect("killed");
@@ -310,7 +313,7 @@ impl World {
         }
     }
 
-    /// Pods come to nodes all at once: (node, pod) → what each got, or why not.
+    /// Pods come to nodes all at once: (node, pod) → what each got.
     pub async fn come(&self, pods: impl IntoIterator<Item = (usize, String)>) -> Vec<Came> {
         self.coming(pods).join_all().await
     }
@@ -323,7 +326,12 @@ impl World {
         for (node, pod) in pods {
             let made = || client(&self.cluster);
             let client = clients.entry(node).or_insert_with(made).clone();
-            coming.spawn(async move { (pod.clone(), until_answered(&client, node, &pod).await) });
+            coming.spawn(async move {
+                (
+                    pod.clone(),
+                    until_added(client, Self::add(node, &pod)).await,
+                )
+            });
         }
         coming
     }
@@ -375,20 +383,37 @@ impl World {
 
     /// Waits until no cloud call is under way, but those that nobody knows the end of: they wait for a quarter of an hour.
     pub async fn settle(&self) {
-        let in_doubt = |jobs: Vec<v1::Job>| jobs.iter().all(|job| job.doubt_ms > 0);
-        self.until("no job is under way", async || in_doubt(self.jobs().await))
-            .await;
+        self.until("no job is under way", async || {
+            self.doubtful_addresses().await.is_some()
+        })
+        .await;
     }
 
-    /// Waits for a condition.
+    /// The addresses of the jobs that are in doubt; none while another job is under way.
+    async fn doubtful_addresses(&self) -> Option<BTreeSet<IpAddr>> {
+        let jobs = self.jobs().await;
+        let addresses = jobs
+            .iter()
+            .flat_map(|job| &job.addresses)
+            .map(|text| parsed(text));
+        jobs.iter()
+            .all(|job| job.doubt_ms > 0)
+            .then(|| addresses.collect())
+    }
+
+    /// Waits also for the calls that belong to no job, such as the reads for a new node.
+    pub async fn until_quiet(&self) -> v1::CloudStatusResponse {
+        eventually("no call is under way", async || {
+            let status = self.client.cloud_status(Default::default()).await.ok()?;
+            let waiting: u32 = status.waiting.iter().map(|lane| lane.count).sum();
+            (waiting + status.under_way + status.jobs == 0).then_some(status)
+        })
+        .await
+    }
+
+    /// [`eventually`], which also names the jobs if it fails.
     pub async fn until(&self, what: &str, holds: impl AsyncFn() -> bool) {
-        let waiting = async {
-            while !holds().await {
-                tokio::time::sleep(LOOK_EVERY).await;
-            }
-        };
-        let waited = tokio::time::timeout(PATIENCE, waiting).await;
-        if waited.is_err() {
+        if eventually_within(PATIENCE, holds).await.is_err() {
             panic!("not in time: {what}; jobs: {:?}", self.jobs().await);
         }
     }
@@ -422,13 +447,16 @@ impl World {
     }
 
     /// Waits until a pod's refusal has these words. On a busy machine, an ADD may end before the cause is known.
-    pub async fn until_refused(&self, node: usize, pod: &str, words: &str) {
-        let is_told = async || {
+    pub async fn until_refused(&self, node: usize, pod: &str, words: &str) -> String {
+        eventually(words, async || {
             let said = self.refused(node, pod).await;
-            println!("{pod} is refused: {said}");
-            said.contains(words)
-        };
-        self.until(words, is_told).await;
+            if said.contains(words) {
+                Ok(said)
+            } else {
+                Err(said)
+            }
+        })
+        .await
     }
 
     /// How often each action was called.
@@ -460,24 +488,29 @@ impl World {
     /// What both sides say, once nothing is under way: the same ENIs with the same addresses, but for what is in doubt, and the
     /// cloud broke no quota.
     pub async fn agree(&self) {
-        self.settle().await;
-        let jobs = self.jobs().await;
-        let doubtful = jobs.iter().flat_map(|job| &job.addresses);
-        let doubtful: BTreeSet<IpAddr> = doubtful.map(|text| parsed(text)).collect();
         let of = |eni: v1::Eni| {
             (
                 eni.id,
                 eni.addresses.iter().map(|text| parsed(text)).collect(),
             )
         };
-        let ledger: BTreeMap<String, BTreeSet<IpAddr>> =
-            self.enis().await.into_iter().map(of).collect();
+        let in_ledger = async || BTreeMap::from_iter(self.enis().await.into_iter().map(of));
+        // A job may begin at any time, so the cloud is read between two equal readings of the ledger.
+        let (ledger, cloud, doubtful) = eventually("no job is under way", async || {
+            self.doubtful_addresses().await?;
+            let ledger = in_ledger().await;
+            self.doubtful_addresses().await?;
+            let cloud = self.in_cloud();
+            let doubtful = self.doubtful_addresses().await?;
+            (ledger == in_ledger().await).then_some((ledger, cloud, doubtful))
+        })
+        .await;
         let sure =
             |enis: BTreeMap<String, BTreeSet<IpAddr>>| -> BTreeMap<String, BTreeSet<IpAddr>> {
                 let keep = |(id, on_it): (String, BTreeSet<IpAddr>)| (id, &on_it - &doubtful);
                 enis.into_iter().map(keep).collect()
             };
-        assert_eq!(sure(ledger), sure(self.in_cloud()), "in doubt: {jobs:?}");
+        assert_eq!(sure(ledger), sure(cloud), "in doubt: {doubtful:?}");
         assert_eq!(
             self.cloud.with(|cloud| cloud.check()),
             <[&str; 0]>::default()

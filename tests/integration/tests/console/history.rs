@@ -1,6 +1,7 @@
 //! Whole answers: the history's filters and exports, holders of a range, refused pods, and subnets that run out.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::Setup;
 use serde_json::Value;
 
@@ -149,7 +150,7 @@ fn holders_of_a_range() {
         column(&world.json("history --limit 1")["events"], "time").remove(0),
         now_ms(),
     );
-    until("a later millisecond", || now_ms() > then_ms + 1);
+    wait_for("a later millisecond", || now_ms() > then_ms + 1);
     world.del("shop/web-0");
     world.ctl("reservation delete 10.0.3.12-20");
     assert_eq!(holders("10.0.3.2-8"), ["10.0.3.2 cooling "]);
@@ -162,7 +163,8 @@ fn holders_of_a_range() {
 /// Promise: a refused pod is found with its reason and count, also after its leader was killed, and retries write nothing to raft.
 #[test]
 fn refused_pods_are_found_afterwards() {
-    let mut world = World::with(3, Setup::default(), "10.0.3.0/30");
+    // Long ticks, because an ADD that is repeated after an election may count twice.
+    let mut world = World::with(3, Setup::default().flag("--tick-ms", "600"), "10.0.3.0/30");
     world.add("shop/web-0");
     assert_eq!(world.json("refusals")["items"], Value::Array(Vec::new()));
     let events = |world: &World| world.json("history --all --namespace shop")["events"].clone();
@@ -190,11 +192,11 @@ fn refused_pods_are_found_afterwards() {
     );
     let leader = world.leader();
     let file = world.cluster.members()[leader].data().join("refusals");
-    until("the counts are saved", || {
+    wait_for("the counts are saved", || {
         std::fs::read_to_string(&file).is_ok_and(|text| text.contains("\"count\":3"))
     });
     world.cluster.members()[leader].kill().expect("killed");
-    until("the next leader refuses", || {
+    wait_for("the next leader refuses", || {
         refusal(&world).contains("no address left")
     });
     let output = world.command("refusals -o json").output().expect("it runs");
@@ -204,13 +206,13 @@ fn refused_pods_are_found_afterwards() {
         "{partial}"
     );
     world.cluster.members()[leader].restart().expect("started");
-    until("both leaders' counts", || count(&world) == Some(4));
+    wait_for("both leaders' counts", || count(&world) == Some(4));
     assert_eq!(world.ctl("refusals --namespace bank -o name"), "");
 }
 
 /// Promise: a subnet below its threshold that will be full within a week is in `check` and in the metrics; a larger one is no warning.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs libfaketime"]
 fn a_subnet_that_runs_out_is_a_warning() {
     let clock = crate::clock::Clock::ahead(-54);
     let world = World::with(1, clock.setup(), "10.0.3.0/26");
@@ -230,17 +232,17 @@ fn a_subnet_that_runs_out_is_a_warning() {
         line.rsplit(' ').next()?.parse::<f64>().ok()
     };
     let reasons = || column(&world.json("check")["warnings"], "reason");
-    until("the warning", || {
+    wait_for("the warning", || {
         reasons().contains(&"SubnetRunningOut".into())
     });
     assert!(!reasons().contains(&"SubnetNearlyFull".into()));
     let advice = world.json("check")["warnings"].to_string();
     assert!(advice.contains("Helm value `subnets`"), "{advice}");
-    until("three days", || {
+    wait_for("three days", || {
         seconds().is_some_and(|left| (2.0..4.0).contains(&(left / 86_400.0)))
     });
     world.ctl("vswitch set pods --cidr 10.0.3.0/24");
-    until("more than a week", || {
+    wait_for("more than a week", || {
         seconds().is_some_and(|left| left > 7.0 * 86_400.0)
     });
     assert!(!reasons().contains(&"SubnetRunningOut".into()));

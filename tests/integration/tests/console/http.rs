@@ -1,6 +1,7 @@
 //! The API as scripts call it.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::Setup;
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -15,7 +16,8 @@ fn the_served_files_are_the_sources() {
     let mut world = World::new("10.0.3.0/24");
     assert!(
         world.cluster.members()[0]
-            .log_tail()
+            .log()
+            .text()
             .contains(&format!("the console is at http://{}/", world.http))
     );
     for file in std::fs::read_dir("../../services/console/web").expect("the sources") {
@@ -235,7 +237,7 @@ fn followers_answer_and_watchers_wait() {
         "worker-1",
         (0..100).map(|number| format!("shop/web-{number}")),
     );
-    until("the leader's answer", || {
+    wait_for("the leader's answer", || {
         world.get("Usage/ListWarnings")["complete"] == true
     });
     let lines = BufReader::new(watcher).lines().map_while(Result::ok);

@@ -1,6 +1,7 @@
 //! berthctl as kubectl's users expect it.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::Setup;
 
 /// Promise: filters, order and limit give the same items in every format, and a slip is refused.
@@ -132,7 +133,7 @@ fn contexts_and_completion() {
         // Completion offers nothing if the server takes over two seconds.
         let mut complete = world.command(&format!("-- berthctl {typed}"));
         complete.env("BERTH_COMPLETE", "fish");
-        until(offered, || printed(&mut complete).trim() == offered);
+        wait_for(offered, || printed(&mut complete).trim() == offered);
     }
     world.ctl("context delete other");
     world.refuses("node list --context other", "no context");
@@ -140,7 +141,7 @@ fn contexts_and_completion() {
 
 /// Promise: a long list on a terminal goes through the pager, and is printed if there is none.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs script"]
 fn the_pager() {
     let world = World::new("10.0.3.0/24");
     world.add_all(

@@ -1,6 +1,7 @@
 //! Maps of the past.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 use serde_json::Value;
 
 const PARTS: [&str; 3] = ["10.0.0.0/16", "10.0.0.0/29", "fd00:3::/64"];
@@ -8,7 +9,7 @@ const PARTS: [&str; 3] = ["10.0.0.0/16", "10.0.0.0/29", "fd00:3::/64"];
 fn maps(world: &World, at_wall_ms: u64) -> [Value; 3] {
     PARTS.map(|cidr| {
         let mut map = Value::Null;
-        until("the index", || {
+        wait_for("the index", || {
             map = world.get(&format!(
                 "Usage/GetAddressMap?cidr={cidr}&at_wall_ms={at_wall_ms}"
             ));

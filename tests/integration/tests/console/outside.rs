@@ -2,6 +2,7 @@
 
 use crate::world::*;
 use berth_proto::v1;
+use berth_testkit::polling::wait_for;
 use serde_json::json;
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ pub fn world_with_bgp() -> World {
         "worker-2",
         report("Idle", "the router closed the session: <img src=x>", &[]),
     );
-    until("the leader has both reports", || {
+    wait_for("the leader has both reports", || {
         world
             .ctl("bgp sessions --filter state=unknown -o name")
             .trim()

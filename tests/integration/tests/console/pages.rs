@@ -64,7 +64,7 @@ fn check_forecast(world: &World) {
 /// Promise: the forecast follows the history. Every page works by keyboard, passes the axe rules in both themes, shows typed
 /// markup as text, and goes on when the leader is killed.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
 fn every_page_in_a_browser() {
     let mut node = script("pages.js");
     let clock = Clock::ahead(-240);
@@ -99,7 +99,7 @@ fn every_page_in_a_browser() {
 
 /// Promise: the console shows a pod's NetworkPolicies and the denied connections, filters them, and shows typed markup as text.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
 fn policies_in_a_browser() {
     let (world, _facts) = crate::policies::world_with_denials();
     let url = format!("http://{}/", world.http);
@@ -108,7 +108,7 @@ fn policies_in_a_browser() {
 
 /// Promise: the pages of a pod, an address and a subnet say what the outside sees, and a BGP session that is down is listed first.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
 fn announcements_in_a_browser() {
     let world = crate::outside::world_with_bgp();
     let url = format!("http://{}/", world.http);
@@ -118,7 +118,7 @@ fn announcements_in_a_browser() {
 /// Promise: a subnet's page lists, sorts, filters and exports all its addresses, also beyond one page of the API, and says when it
 /// cannot. Its free blocks are exact, its map has labels and colours, and each role is named and offered what it may do.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
 fn a_subnet_in_a_browser() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let issue = |name| authority.issue(name, folder.path());

@@ -4,7 +4,7 @@ use crate::world::*;
 use berth_client::{FactsSession, FactsSource, PolicyReporting};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
-use std::time::Duration;
+use berth_testkit::polling::{PATIENCE, wait_for};
 
 const PODS: [(&str, &str); 3] = [("db-0", "db"), ("web-0", "web"), ("job-0", "job")];
 
@@ -64,14 +64,11 @@ pub fn world_with_denials() -> (World, FactsSession) {
     });
     let session = world.runtime.block_on(async {
         let session = source.start(world.client.clone(), facts());
-        session
-            .settled(Duration::from_secs(120))
-            .await
-            .expect("settled");
+        session.settled(PATIENCE).await.expect("settled");
         session
     });
     let [db, web, job] = PODS.map(|(name, _)| world.add(&format!("shop/{name}")));
-    until("the leader knows the pods' addresses", || {
+    wait_for("the leader knows the pods' addresses", || {
         let output = world
             .command(&format!("trace {job} {db} --port 80"))
             .output();

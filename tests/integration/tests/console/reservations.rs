@@ -1,6 +1,7 @@
 //! Reservations and tags.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 use serde_json::json;
 
 /// Promise: no pod gets a reserved address until the reservation's end, and `check` warns of the full subnet.
@@ -25,7 +26,7 @@ fn reserved_until_its_end() {
             .contains("warning: VSwitch pods: 10.0.3.0/29 is 100 % full")
     );
     world.ctl("reservation set 10.0.3.2-5 --for 8s");
-    until("its end", || {
+    wait_for("its end", || {
         world.ctl("reservation list -o name").is_empty()
     });
     assert!(world.add("shop/web-1").starts_with("10.0.3.2"));

@@ -9,7 +9,7 @@ use std::process::Command;
 /// Promise: a certificate has the same role over HTTP as over gRPC, and its session says what that role may do. A server with
 /// certificates shows nothing without one.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs curl"]
 fn certificates_have_their_roles() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let issue = |name| authority.issue(name, folder.path());

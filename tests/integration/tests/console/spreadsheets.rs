@@ -1,6 +1,7 @@
 //! `berthctl import csv`, and descriptions.
 
 use crate::world::*;
+use berth_testkit::polling::wait_for;
 
 const PLAN: &str = "\
 Address plan;;;;;;;
@@ -39,7 +40,7 @@ fn all_rows_or_none() {
             .contains("Nothing was changed")
     );
     let refused = world
-        .command(&format!("import csv {bad}"))
+        .command(&format!("import csv {bad} --timeout=1min"))
         .output()
         .expect("it runs");
     let said = String::from_utf8_lossy(&refused.stdout);
@@ -147,7 +148,7 @@ fn warm_addresses_give_way() {
     let world = World::new("10.0.3.0/24");
     world.ctl("node create worker-1 --zone a --warm-target 4");
     world.add("shop/web-0");
-    until("warm addresses", || {
+    wait_for("warm addresses", || {
         world.json("whohas 10.0.3.4")["state"] == "idle"
     });
     let rows = file(

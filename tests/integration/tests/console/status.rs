@@ -7,7 +7,10 @@ use crate::world::*;
 fn a_full_subnet_is_not_all_right() {
     let world = World::new("10.0.3.0/29");
     let status = || {
-        let output = world.command("status").output().expect("it runs");
+        let output = world
+            .command("status --timeout=1min")
+            .output()
+            .expect("it runs");
         (
             output.status.success(),
             String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -2,6 +2,7 @@
 
 use crate::world::*;
 use berth_proto::v1;
+use berth_testkit::polling::wait_for;
 use serde_json::{Value, json};
 
 /// The ADD of net1 in the network lan, which may use `range` of 10.0.3.0/24.
@@ -24,13 +25,6 @@ fn add_within(world: &World, pod: &str, node: &str, range: &str) {
         .expect("an address");
 }
 
-fn at_version_7(world: World) -> World {
-    until("cluster version 7", || {
-        world.json("version show")["cluster_version"].as_u64() >= Some(7)
-    });
-    world
-}
-
 /// (used, usable) of each forecast, the fullest first.
 fn figures(world: &World) -> Vec<(u32, u32)> {
     let number = |value: &Value| value.as_f64().expect("a number") as u32;
@@ -51,7 +45,7 @@ fn warnings(world: &World) -> String {
 }
 
 fn until_metric(world: &World, name: &str, expected: f64) {
-    until(name, || {
+    wait_for(name, || {
         let metrics = get(&world.http, "/metrics").1;
         let line = metrics.lines().find(|line| line.starts_with(name));
         line.and_then(|line| line.rsplit(' ').next()?.parse().ok()) == Some(expected)
@@ -61,7 +55,7 @@ fn until_metric(world: &World, name: &str, expected: f64) {
 /// Promise: a range counts without its exclusions and reservations, and is still full after a restart. Widening it ends the warning.
 #[test]
 fn a_full_range_is_full() {
-    let mut world = at_version_7(World::new("10.0.3.0/24"));
+    let mut world = World::new("10.0.3.0/24");
     add_within(&world, "a", "worker-1", "10.0.3.100-103");
     assert_eq!(figures(&world), [(1, 4)]);
     assert!(!warnings(&world).contains("Full"));
@@ -89,7 +83,7 @@ fn a_full_range_is_full() {
 /// Promise: nodes with ranges of their own count separately, and a range that its network has left counts no more.
 #[test]
 fn ranges_of_one_name() {
-    let world = at_version_7(World::new("10.0.3.0/24"));
+    let world = World::new("10.0.3.0/24");
     add_within(&world, "a", "worker-1", "10.0.3.10");
     add_within(&world, "b", "worker-2", "10.0.3.20-21");
     assert_eq!(figures(&world), [(1, 1), (1, 2)]);
@@ -100,7 +94,7 @@ fn ranges_of_one_name() {
 /// Promise: a dual-stack subnet has room for as many pods as its scarcer family, and a quota warns from 80 % on, unless it is 0.
 #[test]
 fn families_and_quotas() {
-    let world = at_version_7(World::new("10.0.3.0/24"));
+    let world = World::new("10.0.3.0/24");
     let dual = world.json("vswitch create dual --zone b --cidr 10.0.4.0/24 --ipv6-cidr fd00::/124");
     assert_eq!(dual["available"], dual["counts"][1]["free"]);
     assert_ne!(dual["available"], dual["counts"][0]["free"]);
@@ -120,10 +114,10 @@ fn families_and_quotas() {
 
 /// Promise: a range's forecast has the growth of that range, not of its subnet.
 #[test]
-#[ignore = "needs root, Node.js and promtool"]
+#[ignore = "needs libfaketime"]
 fn a_range_runs_out_at_its_own_pace() {
     let clock = crate::clock::Clock::ahead(-60);
-    let world = at_version_7(World::with(1, clock.setup(), "10.0.3.0/24"));
+    let world = World::with(1, clock.setup(), "10.0.3.0/24");
     for hours in (0..=56).rev().step_by(4) {
         clock.set(-hours);
         add_within(
@@ -144,7 +138,7 @@ fn a_range_runs_out_at_its_own_pace() {
         (5.0..=7.0).contains(&growth(0)) && (10.0..=14.0).contains(&growth(1)),
         "{list}"
     );
-    until("the warning", || {
+    wait_for("the warning", || {
         warnings(&world).contains("SubnetRunningOut: the range")
     });
     assert!(!warnings(&world).contains("10.0.3.0/24"));

@@ -2,16 +2,18 @@
 
 use berth_client::{Client, Options};
 use berth_proto::v1;
-use berth_testkit::process::{Cluster, Setup, binary};
+use berth_testkit::berthctl;
+use berth_testkit::polling::{PATIENCE, wait_for};
+use berth_testkit::process::{Cluster, Setup};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::Runtime;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+pub use berth_testkit::polling::wait_for as until;
 
 pub struct World {
     pub cluster: Cluster,
@@ -53,19 +55,19 @@ impl World {
                 "node register {node} --zone a --identity i-{node}"
             ));
         }
-        until("the newest cluster version", || {
-            world.json("version show")["cluster_version"].as_u64() >= Some(7)
+        wait_for("the newest cluster version", || {
+            let status = world
+                .runtime
+                .block_on(world.client.cluster_status(Default::default()));
+            status.is_ok_and(|status| status.cluster_version == status.highest_version)
         });
         world
     }
 
     /// Words are separated by spaces; ␣ is a space within one.
     pub fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(binary("berthctl").expect("it is built"));
-        command
-            .env_clear()
-            .env("HOME", self.cluster.folder())
-            .env("BERTH_ENDPOINTS", self.cluster.endpoints().join(","));
+        let mut command = berthctl::command(&self.cluster.endpoints());
+        command.env("HOME", self.cluster.folder());
         if let Some(files) = &self.setup.administrator
             && let Some((cert, key)) = &files.identity
         {
@@ -168,16 +170,11 @@ impl World {
 
     /// Its place among the members.
     pub fn leader(&self) -> usize {
-        let mut name = String::new();
-        until("a leader", || {
-            name = self.ctl("member list --filter state=leads -o name");
-            !name.is_empty()
+        let number: usize = wait_for("a leader", || {
+            let name = self.ctl("member list --filter state=leads -o name");
+            name.trim().trim_start_matches("berth-").parse()
         });
-        name.trim()
-            .trim_start_matches("berth-")
-            .parse::<usize>()
-            .expect("a leader")
-            - 1
+        number - 1
     }
 }
 
@@ -213,15 +210,6 @@ pub fn printed(command: &mut Command) -> String {
 
 pub fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64
-}
-
-#[track_caller]
-pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// Sends "GET /path" with these header lines.

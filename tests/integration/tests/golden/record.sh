@@ -14,6 +14,8 @@ work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 cd "$work"
 ip link set lo up
+ip link add lan up type bridge
+peers=0
 
 retry() {
   local end=$((SECONDS + 120))
@@ -32,16 +34,18 @@ start_server() { # FLAG...
 
 stop_server() { kill "$server" && wait "$server"; }
 
-# cni COMMAND POD NODE VSWITCH [ANNOTATIONS [ENDPOINT]]
+# cni COMMAND POD NODE VSWITCH [ANNOTATIONS [ENDPOINT]]; the variable IPAM may have more keys.
 cni() {
   jq --null-input --arg node "$3" --arg vswitch "$4" --argjson annotations "${5:-null}" --arg endpoint "${6:-http://127.0.0.1:7400}" \
     '{cniVersion: "1.0.0", name: "pods", type: "bridge", runtimeConfig: {"io.kubernetes.cri.pod-annotations": ($annotations // {})},
-      ipam: {type: "berth-cni", endpoints: [$endpoint], node: $node, vswitch: $vswitch}}' |
+      ipam: {type: "berth-cni", endpoints: [$endpoint], node: $node, vswitch: $vswitch}} | .ipam += '"${IPAM:-null}" |
     CNI_COMMAND=$1 CNI_CONTAINERID=$2 CNI_IFNAME=eth0 CNI_NETNS=/proc/1/ns/net CNI_PATH=. \
       CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=$2;K8S_POD_UID=uid-$2" berth-cni
 }
 
-# past NUMBER INSTANCE: rows of many kinds, with this number in their names.
+is_withheld() { berthctl whohas "$1" --output json | jq --exit-status '.state == "foreign"'; }
+
+# past NUMBER INSTANCE TYPE: rows of many kinds, with this number in their names.
 past() {
   local pods=pods-$1 node=worker-$1
   berthctl vswitch create "$pods" --zone a --cidr "10.4$1.0.0/24" --ipv6-cidr "fd00:$1::/64" --cooling 10min
@@ -66,17 +70,35 @@ past() {
   printf 'address,owner\n10.4%s.0.230,printers\n' "$1" >rows.csv
   berthctl import csv rows.csv
 
+  berthctl vswitch create "lan-$1" --zone a --cidr "10.6$1.0.0/24" --announce link --interface eth1
+  berthctl vswitch set "$pods" --announce bgp --masquerade true --masquerade-exempt 10.8.0.0/16
+  for peer in "tor-$1" "old-$1"; do
+    berthctl bgp set "$peer" --my-asn 65001 --peer-asn 65000 --peer-address "192.0.2.$((++peers))" --node "$node" --community 65000:1
+  done
+  berthctl bgp delete "old-$1"
+  IPAM="{subnet: \"10.6$1.0.0/24\", rangeStart: \"10.6$1.0.10\", rangeEnd: \"10.6$1.0.19\"}" cni ADD "ranged-$1" "$node" "lan-$1"
+  mkdir --parents "leases-$1/pods"
+  printf 'imported-%s\r\neth0' "$1" >"leases-$1/pods/10.6$1.0.12"
+  berthctl import host-local "leases-$1/pods" --node "$node"
+  ip address flush dev lan
+  ip address add "192.168.50.1$1/24" dev lan
+  # The agent below reports this address, and the ledger withholds it.
+  ip address add "10.6$1.0.77/24" dev lan
+
   # A node that registers itself, once Kubernetes has it.
   { seq --format '{"kind": "node", "name": "joined-%g", "uid": "uid"}' "$1"; echo '{"kind": "synced"}'; } | berthctl facts report
-  berth-agent --node "joined-$1" --identity "joined-machine-$1" --socket "$work/agent.sock" --state-dir "agent-$1" --probe-ms 0 --log-filter warn &
+  berth-agent --node "joined-$1" --identity "joined-machine-$1" --socket "$work/agent.sock" --state-dir "agent-$1" --probe-ms 0 --log-filter warn \
+    --overlay vxlan --uplink lan --bpf-dir "$work/no-bpf" --cgroup "$work/no-cgroup" &
   local agent=$!
   retry cni ADD "lent-$1" "joined-$1" default null "unix://$work/agent.sock"
   retry berthctl allocation show "shop/lent-$1"
+  retry is_withheld "10.6$1.0.77"
   kill "$agent" && wait "$agent"
 
-  berthctl pool set "pool-$1" --vswitch cloud --security-group sg-built-in --mode shared
+  berthctl pool set "pool-$1" --vswitch cloud --mode shared
   berthctl node register "ecs-$1" --zone cn-hangzhou-i --identity "$2" --instance-type "$3" --pool "pool-$1"
   retry cni ADD "eni-$1" "ecs-$1" cloud
+  berthctl pool set "pool-$1" --vswitch cloud --security-group sg-built-in
   berthctl policy set "rule-$1" --pod-labels "app=db-$1" --vswitch "$pods"
 }
 
@@ -99,7 +121,8 @@ past 2 i-u1 ecs.u1-c1m4.xlarge >/dev/null
 berthctl snapshot save "$folder/backup.bin"
 berthctl allocation list --output json >allocations.json
 berthctl claim list --output json >claims.json
-berthctl check --output json >check.json
+# It finds fault with the nodes that have no agent; only its hashes are used.
+berthctl check --output json >check.json || test -s check.json
 stop_server
 
 rm --force directory/{lock,ballast}

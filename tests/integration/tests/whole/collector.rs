@@ -1,8 +1,8 @@
 //! A receiver of OTLP over gRPC that keeps what it is sent.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
+use berth_testkit::polling::PATIENCE;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
     TraceService, TraceServiceServer,
 };
@@ -15,9 +15,6 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use tokio::sync::Notify;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
-
-/// Spans are sent every second; a busy machine takes longer. Nothing waits so long in a run that passes.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A span, and which replica sent it.
 #[derive(Clone, Debug)]

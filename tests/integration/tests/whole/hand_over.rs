@@ -1,89 +1,97 @@
 //! A static address between two sandboxes, as the shim tells it to the runtime.
 
-use berth_proto::v1::{CreateClaimRequest, RegisterNodeRequest};
-use berth_testkit::process::Cluster;
+use berth_proto::v1::{AllocateRequest, AttachmentKey, OpenSessionRequest, PodIdentity};
+use berth_testkit::berthctl;
+use berth_testkit::polling::wait_for;
+use berth_testkit::process::{Cluster, Setup};
 use serde_json::{Value, json};
 
-use crate::programs::{Answer, call, client, world};
+use crate::programs::{add, client, printed};
 
-const POD: &str = "db-0";
-/// Two seconds after a DEL without an agent a static address may move; an ADD gives up half a second before its deadline.
-const SETTLES_MS: u64 = 2_000;
-/// A busy machine may need longer than that from the DEL to the ADD's end; then it was no hand-over, and it is tried again.
-const TRIES: usize = 20;
+/// Gives shop/web-0 its address on worker-1, in the place of an agent that then falls silent.
+async fn hold(endpoints: &[String]) {
+    let client = client(endpoints);
+    let session = OpenSessionRequest {
+        node: "worker-1".into(),
+        boot_id: "boot-1".into(),
+        can_fence: true,
+        ..Default::default()
+    };
+    let session = client.open_session(session).await.expect("a session");
+    let request = AllocateRequest {
+        attachment: Some(AttachmentKey {
+            cluster: "default".into(),
+            network: "pods".into(),
+            container_id: "here".into(),
+            interface: "eth0".into(),
+        }),
+        pod: Some(PodIdentity {
+            namespace: "shop".into(),
+            name: "web-0".into(),
+            uid: "uid-here".into(),
+        }),
+        node: "worker-1".into(),
+        boot_id: "boot-1".into(),
+        invoked_at_ms: 1,
+        session_epoch: session.epoch,
+        ..Default::default()
+    };
+    client.allocate(request).await.expect("an address");
+}
 
-fn details(answer: &Answer) -> Value {
-    let text = answer.json["details"].as_str().unwrap_or_default();
-    serde_json::from_str(text).expect("the details are JSON")
+/// The error of the same pod's ADD on worker-2, and its details.
+fn refusal(endpoints: &[String]) -> (Value, Value) {
+    let ipam = json!({
+        "type": "berth-cni", "endpoints": endpoints, "node": "worker-2", "deadline_ms": 2_000,
+    });
+    // The server refuses half a second before the deadline. On a busy machine the shim may have given up by then.
+    wait_for("the server's refusal", || {
+        let answer = add(&ipam, "0", &[]);
+        assert_eq!(answer.exit, 1, "{answer:?}");
+        let error = printed(&answer);
+        let details = error["details"].as_str().unwrap_or_default();
+        let details: Value = serde_json::from_str(details).unwrap_or_default();
+        if details["reason"] == "HELD_BY_LIVE_HOLDER" {
+            Ok((error.clone(), details))
+        } else {
+            Err(error.to_string())
+        }
+    })
 }
 
 /// Promise: an ADD that comes while its static address settles is told so, with the time that is left: code 105 and
 /// retry_after_ms; while the address has a live holder it is code 104, with the holder and without a time.
-#[tokio::test]
-async fn a_pending_hand_over_says_when() {
-    let start = tokio::task::spawn_blocking(Cluster::dev);
-    let cluster = start.await.expect("no panic").expect("it starts");
+#[test]
+fn a_pending_hand_over_says_when() {
+    // The hand-over waits for the old node's fence, which outlasts the test.
+    let setup = Setup::default().flag("--session-ttl-s", "3600");
+    let cluster = Cluster::start_with(1, &setup).expect("it starts");
     let endpoints = cluster.endpoints();
-    let client = client(&endpoints);
-    world(&client, "10.0.3.0/24", 0).await.expect("made");
-    let other = RegisterNodeRequest {
-        name: "worker-2".into(),
-        zone: "a".into(),
-        identity: "machine-2".into(),
-        ..RegisterNodeRequest::default()
-    };
-    client.register_node(other).await.expect("made");
-    let claim = CreateClaimRequest {
-        cluster: "default".into(),
-        namespace: "shop".into(),
-        pod: POD.into(),
-        vswitch: "pods".into(),
-        addresses: vec!["10.0.3.77".into()],
-        policy: "never".into(),
-        ..CreateClaimRequest::default()
-    };
-    client.create_claim(claim).await.expect("made");
-    let ipam = |node: &str, deadline_ms: u64| {
-        json!({
-            "type": "berth-cni", "endpoints": endpoints, "node": node, "deadline_ms": deadline_ms,
-        })
-    };
-    let (patient, hasty) = (ipam("worker-1", 20_000), ipam("worker-2", 1_000));
-    let here = |verb: &str| call(verb, &patient, ("here", POD), &[]);
-    let there = |verb: &str| call(verb, &hasty, ("there", POD), &[]);
-
-    for _ in 0..TRIES {
-        let held = here("ADD");
-        assert_eq!(held.exit, 0, "{held:?}");
-        assert_eq!(held.json["ips"][0]["address"], "10.0.3.77/24");
-        let refused = there("ADD");
-        assert_eq!(
-            (refused.exit, &refused.json["code"]),
-            (1, &json!(104)),
-            "{refused:?}"
-        );
-        let live = json!({
-            "holder": "sandbox here on node worker-1", "reason": "HELD_BY_LIVE_HOLDER",
-        });
-        assert_eq!(details(&refused), live);
-
-        assert_eq!(here("DEL").exit, 0);
-        let answer = there("ADD");
-        if answer.exit == 0 {
-            assert_eq!(there("DEL").exit, 0);
-            continue;
-        }
-        assert_eq!(answer.json["code"], 105, "{answer:?}");
-        let details = details(&answer);
-        let after_ms = details["retry_after_ms"].as_u64().expect("a number");
-        assert!((1..=SETTLES_MS).contains(&after_ms), "{details}");
-        assert_eq!(details["reason"], "HELD_BY_LIVE_HOLDER");
-        let message = answer.json["msg"].as_str().expect("text");
-        assert!(
-            message.contains(&format!("try again in {after_ms} ms")),
-            "{message}"
-        );
-        return;
+    for line in [
+        "vswitch create pods --zone a --cidr 10.0.3.0/24 --fencing lease",
+        "node register worker-1 --zone a",
+        "node register worker-2 --zone a",
+        "claim create shop/web-0 --vswitch pods",
+    ] {
+        berthctl::run(&endpoints, line);
     }
-    panic!("no ADD came within {SETTLES_MS} ms of its DEL, {TRIES} times");
+    tokio::runtime::Runtime::new()
+        .expect("a runtime")
+        .block_on(hold(&endpoints));
+
+    let (error, details) = refusal(&endpoints);
+    assert_eq!(error["code"], 104, "{error}");
+    let live = json!({"holder": "sandbox here on node worker-1", "reason": "HELD_BY_LIVE_HOLDER"});
+    assert_eq!(details, live);
+
+    berthctl::run(&endpoints, "claim release shop/web-0 --confirmed-gone");
+    let (error, details) = refusal(&endpoints);
+    assert_eq!(error["code"], 105, "{error}");
+    let after_ms = details["retry_after_ms"].as_u64().expect("a number");
+    assert!((1..=3_600_000).contains(&after_ms), "{details}");
+    let message = error["msg"].as_str().expect("text");
+    assert!(
+        message.contains(&format!("try again in {after_ms} ms")),
+        "{message}"
+    );
 }

@@ -5,15 +5,13 @@ mod shared;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
+use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, binary};
 use tempfile::TempDir;
 use tokio::process::Command;
 
 use crate::programs::client;
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The folder is its home, and takes its temporary files.
 fn load_test(folder: &Path, words: &str) -> Command {
@@ -45,14 +43,6 @@ fn write_scenario(folder: &Path, cidr: &str) {
     fs::write(folder.join("churn.toml"), text).expect("written");
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < PATIENCE, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-}
-
 /// The processes whose command line names this folder.
 fn processes_in(folder: &Path) -> usize {
     let all = fs::read_dir("/proc").expect("Linux").flatten();
@@ -79,9 +69,9 @@ async fn local_servers_end_with_the_run() {
 
     let words = "run --local=1 --scenario allocate --in-flight= --open-loop 1 --seconds 600";
     let mut run = load_test(folder, words).spawn().expect("it starts");
-    until("the server", async || left() == (1, 1)).await;
+    eventually("the server", async || left() == (1, 1)).await;
     run.kill().await.expect("killed");
-    until("the server's end", async || left() == (0, 0)).await;
+    eventually("the server's end", async || left() == (0, 0)).await;
 }
 
 /// Promise: on a cluster of its own a run keeps its subnet, and the next run gets the larger one that its scenario names.
@@ -97,7 +87,6 @@ async fn a_second_run_gets_its_own_subnet() {
     output(folder, &words, 0).await;
     let subnets = async || {
         client(&endpoints)
-            .within(PATIENCE)
             .list_vswitches(Default::default())
             .await
             .expect("listed")

@@ -1,6 +1,8 @@
 //! Whole programs together: `berth-cni`, `berthctl` and the client against real `berthd` processes.
 
+mod administration;
 mod collector;
+mod golden;
 mod hand_over;
 mod load_test;
 mod paging;
@@ -9,4 +11,6 @@ mod programs;
 mod replay;
 mod storm;
 mod tls;
+mod tolerance;
 mod trace;
+mod upgrade;

@@ -87,11 +87,7 @@ async fn long_lists_are_shown_whole() {
         client.create_vswitch(vswitch(number)).await.expect("made");
     })
     .await;
-    let list = |words: &[&str]| {
-        let answer = berthctl(&endpoints[0], words);
-        assert_eq!(answer.exit, 0, "{}", answer.log);
-        answer.json
-    };
+    let list = |words: &[&str]| berthctl(&endpoints[0], words).good();
     let expected: BTreeSet<String> = (0..ALLOCATIONS)
         .map(|number| format!("c{number}"))
         .collect();

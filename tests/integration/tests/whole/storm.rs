@@ -1,10 +1,13 @@
 //! Nodes die at once, and their static pods start on others: three real replicas, nodes played by clients.
 
+use crate::programs::steady_leader;
 use berth_loadtest::storm::{Storm, Stormed, Word, measure};
 use berth_testkit::process::Cluster;
+use berth_testkit::repetitions;
 
 fn storm(plan: impl FnOnce(Vec<String>) -> Storm) -> Stormed {
-    let cluster = Cluster::start(3).unwrap_or_else(|error| panic!("{error}"));
+    let cluster =
+        Cluster::start_with(3, &steady_leader()).unwrap_or_else(|error| panic!("{error}"));
     measure(&plan(cluster.endpoints())).expect("it can be run")
 }
 
@@ -12,23 +15,28 @@ fn ten_of_fifty(endpoints: Vec<String>) -> Storm {
     Storm {
         cluster: berth_loadtest::Cluster::at(endpoints),
         nodes: 50,
-        pods: 1_000,
+        pods: repetitions(200, 1_000),
         dying: 10,
         word: Word::Removed,
         is_word_wrong: false,
     }
 }
 
-/// Promise: when 10 of 50 nodes die at once, each of their 200 static pods has its address again on another node, none of 1,000 pods
+/// Promise: when 10 of 50 nodes die at once, each of their static pods has its address again on another node, no pod
 /// shares its own, and the clients' records, the ledger and the history say the same.
 #[test]
 fn all_keep_their_addresses() {
     let stormed = storm(ten_of_fifty);
     let text = stormed.text();
     assert!(stormed.holds(), "{text}");
-    assert_eq!(stormed.pods, [1_000, 200], "{text}");
-    assert_eq!(stormed.correctness.counts.statics_kept, 200, "{text}");
-    assert_eq!(stormed.history_asked, 1_200, "{text}");
+    let pods = repetitions(200, 1_000);
+    assert_eq!(stormed.pods, [pods, pods / 5], "{text}");
+    assert_eq!(
+        stormed.correctness.counts.statics_kept,
+        repetitions(40, 200),
+        "{text}"
+    );
+    assert_eq!(stormed.history_asked, repetitions(240, 1_200), "{text}");
 }
 
 /// Promise: the same by Kubernetes' word that the nodes are out of service.

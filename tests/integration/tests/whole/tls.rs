@@ -1,20 +1,21 @@
 //! The shim over TLS, with its certificate files in `ipam.tls`.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
-use std::process::{Child, Command};
-use std::time::{Duration, Instant};
 
 use berth_client::{Client, Options};
+use berth_testkit::agent::Agent;
 use berth_testkit::certificates::{Authority, Files};
-use berth_testkit::process::{Cluster, Setup, binary};
+use berth_testkit::plugin::Answer;
+use berth_testkit::polling::{PATIENCE, wait_for};
+use berth_testkit::process::{Cluster, Setup};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tonic::body::Body;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt;
 
-use crate::programs::{Answer, add, world};
+use crate::programs::{add, ipam, printed, word, world};
 
 /// One replica that speaks TLS, an administrator of it, and the folder with the certificates.
 struct Secure {
@@ -35,6 +36,7 @@ impl Secure {
         let cluster = start.await.expect("no panic").expect("it starts");
         let options = Options {
             tls: Some(administrator.client()),
+            deadline: PATIENCE,
             ..Options::endpoints(cluster.endpoints())
         };
         let client = Client::new(options).expect("the files are read");
@@ -49,7 +51,7 @@ impl Secure {
     fn ipam(&self, tls: Value) -> Value {
         json!({
             "type": "berth-cni", "endpoints": self.cluster.endpoints(), "node": "worker-1",
-            "deadline_ms": 1_500, "tls": tls,
+            "deadline_ms": 100_000, "tls": tls,
         })
     }
 
@@ -61,6 +63,21 @@ impl Secure {
     fn add(&self, container: &str, files: &Files) -> Answer {
         add(&self.ipam(tls(files)), container, &[])
     }
+
+    fn assert_unreachable(&self, files: &Files, reason: &str) {
+        assert_unreachable(self.ipam(tls(files)), reason);
+    }
+}
+
+/// Every ADD must fail. It lasts until its deadline, and on a busy machine a short one may end before the handshake.
+fn assert_unreachable(mut ipam: Value, reason: &str) {
+    ipam["deadline_ms"] = 1_500.into();
+    wait_for(reason, || {
+        let answer = add(&ipam, "c1", &[]);
+        assert_eq!(answer.exit, 1, "{answer:?}");
+        let is_told = code(&answer) == (1, 11) && message(&answer).contains(reason);
+        is_told.then_some(()).ok_or(answer)
+    });
 }
 
 fn tls(files: &Files) -> Value {
@@ -68,13 +85,16 @@ fn tls(files: &Files) -> Value {
 }
 
 fn message(answer: &Answer) -> String {
-    answer.json["msg"].as_str().unwrap_or_default().to_owned()
+    printed(answer)["msg"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 fn code(answer: &Answer) -> (i32, u64) {
     (
         answer.exit,
-        answer.json["code"].as_u64().unwrap_or_default(),
+        printed(answer)["code"].as_u64().unwrap_or_default(),
     )
 }
 
@@ -85,7 +105,7 @@ async fn a_node_gets_its_addresses_over_tls() {
     assert!(secure.cluster.endpoints()[0].starts_with("https://"));
     let answer = secure.add("c1", &secure.node("worker-1"));
     assert_eq!(answer.exit, 0, "{answer:?}");
-    assert_eq!(answer.json["ips"][0]["address"], "10.0.3.2/24");
+    assert_eq!(printed(&answer)["ips"][0]["address"], "10.0.3.2/24");
     let answer = secure.add("c2", &secure.node("worker-2"));
     assert_eq!(code(&answer), (1, 113), "{answer:?}");
     assert!(message(&answer).contains("node/worker-2 may not act for node worker-1"));
@@ -104,18 +124,13 @@ async fn strangers_get_nothing() {
         ca: foreign.ca.clone(),
         ..own.clone()
     };
-    let answer = secure.add("c1", &mistrusts);
-    assert_eq!(code(&answer), (1, 11), "{answer:?}");
-    assert!(message(&answer).contains("certificate"), "{answer:?}");
+    secure.assert_unreachable(&mistrusts, "certificate");
     // The server does not trust the shim's.
     let mistrusted = Files {
         ca: own.ca.clone(),
         ..foreign
     };
-    let answer = secure.add("c1", &mistrusted);
-    assert_eq!(code(&answer), (1, 11), "{answer:?}");
-    let mistrusted = mistrusted.cert.to_string_lossy().into_owned();
-    assert!(message(&answer).contains(&mistrusted), "{answer:?}");
+    secure.assert_unreachable(&mistrusted, &mistrusted.cert.to_string_lossy());
     let answer = secure.add("c1", &own);
     assert_eq!(answer.exit, 0, "the control: {answer:?}");
 }
@@ -125,11 +140,7 @@ async fn strangers_get_nothing() {
 async fn clear_text_gets_nothing() {
     let secure = Secure::start().await;
     let endpoint = secure.cluster.endpoints()[0].replace("https://", "http://");
-    let ipam = json!({
-        "type": "berth-cni", "endpoints": [endpoint], "node": "worker-1", "deadline_ms": 1_500,
-    });
-    let answer = add(&ipam, "c1", &[]);
-    assert_eq!(code(&answer), (1, 11), "{answer:?}");
+    assert_unreachable(ipam(&[endpoint]), "127.0.0.1");
 }
 
 /// Promise: a file that is not there, or is no PEM file of its kind, is named by its key and path: code 7.
@@ -158,42 +169,34 @@ async fn a_bad_file_is_named() {
 }
 
 /// An agent that answers /metrics on every address, and where.
-fn agent(secure: &Secure) -> (Child, String) {
+fn agent(secure: &Secure) -> (Agent, String) {
     let own = secure.node("worker-1");
-    let folder = secure.folder.path();
-    let log = File::create(folder.join("agent.log")).expect("a log");
-    let agent = Command::new(binary("berth-agent").expect("it is built"))
-        .args(["--node=worker-1", "--listen=0.0.0.0:0", "--endpoint"])
-        .arg(&secure.cluster.endpoints()[0])
-        .arg("--state-dir")
-        .arg(folder.join("state"))
-        .arg("--socket")
-        .arg(folder.join("agent.sock"))
-        .args([Path::new("--tls-ca"), &own.ca])
-        .args([Path::new("--tls-cert"), &own.cert])
-        .args([Path::new("--tls-key"), &own.key])
-        .stderr(log)
-        .spawn();
-    let begun = Instant::now();
-    loop {
-        let said = fs::read_to_string(folder.join("agent.log")).expect("its log");
-        if let Some((_, rest)) = said.split_once("address=0.0.0.0:") {
-            let port = rest.split_whitespace().next().expect("a port");
-            return (
-                agent.expect("it starts"),
-                format!("https://127.0.0.1:{port}"),
-            );
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "{said}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let options = [
+        "--listen=0.0.0.0:0",
+        "--tls-ca",
+        word(&own.ca),
+        "--tls-cert",
+        word(&own.cert),
+        "--tls-key",
+        word(&own.key),
+    ];
+    let agent = Agent::identified(
+        "worker-1",
+        "machine-1",
+        &secure.cluster.endpoints()[0],
+        &options,
+    );
+    let address = agent
+        .metrics_address()
+        .replace("0.0.0.0", "https://127.0.0.1");
+    (agent, address)
 }
 
 /// Promise: the agent's /metrics leaves loopback only over TLS, and only for who has a certificate of the same authority.
 #[tokio::test]
 async fn metrics_elsewhere_need_a_certificate() {
     let secure = Secure::start().await;
-    let (mut agent, address) = agent(&secure);
+    let (_agent, address) = agent(&secure);
     let scrape = async |files: &Files, is_shown: bool| {
         let read = |path| fs::read(path).expect("it is there");
         let mut tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(read(&files.ca)));
@@ -217,6 +220,4 @@ async fn metrics_elsewhere_need_a_certificate() {
         scrape(&observer, false).await.is_err(),
         "without a certificate"
     );
-    agent.kill().expect("it is ours");
-    agent.wait().expect("it ends");
 }

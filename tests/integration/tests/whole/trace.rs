@@ -2,10 +2,10 @@
 
 use berth_client::Client;
 use berth_proto::v1::{ClusterStatusRequest, ListAllocationsRequest};
-use berth_testkit::process::{Cluster, Setup};
+use berth_testkit::process::Cluster;
 
 use crate::collector::{Collector, Sent};
-use crate::programs::{add, client, ipam, world};
+use crate::programs::{add, client, ipam, steady_leader, world};
 
 /// What the runtime's span is called in these tests: trace, span.
 const TRACE: [u8; 16] = *b"one-add's trace!";
@@ -22,7 +22,7 @@ fn traceparent(trace: &[u8], flags: &str) -> String {
 }
 
 fn start(replicas: usize, collector: &Collector) -> (Cluster, Client) {
-    let setup = Setup::default().flag("--otlp-endpoint", &collector.serve());
+    let setup = steady_leader().flag("--otlp-endpoint", &collector.serve());
     let cluster = Cluster::start_with(replicas, &setup).expect("it starts");
     let client = client(&cluster.endpoints());
     (cluster, client)
@@ -202,8 +202,6 @@ async fn a_trace_follows_the_hint_to_the_leader() {
     )
     .await;
 
-    let both = |trace: &[Sent]| is_whole(trace) && named(trace, "call").len() == 2;
-    let trace = collector.trace_when(&TRACE, both).await;
     let instance = |endpoint: &String| {
         let place = cluster
             .endpoints()
@@ -211,6 +209,11 @@ async fn a_trace_follows_the_hint_to_the_leader() {
             .position(|known| known == endpoint);
         format!("berth-{}", place.expect("one of them") + 1)
     };
+    // The shim asks the follower again while a slow leader works, so there may be more than two calls.
+    let both = |trace: &[Sent]| {
+        is_whole(trace) && trace.iter().any(|sent| sent.instance == instance(&asked))
+    };
+    let trace = collector.trace_when(&TRACE, both).await;
     let node = check_way(&trace);
     assert_eq!(node.instance, instance(&leaders[0]));
     let refused = named(&trace, "call")

@@ -7,12 +7,13 @@ use berth_client::{Client, FactsSession, FactsSource, Options};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
 use berth_testkit::certificates::{Authority, Files};
+use berth_testkit::polling::{PATIENCE, eventually};
 use berth_testkit::process::{Cluster, Setup};
 use tempfile::TempDir;
 use tokio::process::Child;
 use tokio_stream::{self as stream, StreamExt};
 
-use super::{PATIENCE, load_test, output, until, write_scenario};
+use super::{load_test, output, write_scenario};
 use crate::programs::world;
 
 /// The scenario asks for the same range.
@@ -129,7 +130,7 @@ impl Shared {
         )
         .stderr(Stdio::null())
         .spawn();
-        until("the run's claims", async || claims().await == before + 2).await;
+        eventually("the run's claims", async || claims().await == before + 2).await;
         run.expect("it starts")
     }
 
@@ -234,7 +235,7 @@ async fn clean_tells_a_crashed_run_from_a_running_one() {
     shared.start_long_run().await.kill().await.expect("killed");
     assert_ne!(shared.contents().await[..3], with_one[..3]);
 
-    until("the crashed run's removal", async || {
+    eventually("the crashed run's removal", async || {
         output(shared.home.path(), "clean", 0)
             .await
             .contains("Removed")

@@ -1,7 +1,7 @@
 //! `berthctl claim`: each verb does what it says.
 
-use crate::administrator::berthctl;
-use crate::fleet::Fleet;
+use super::fleet::Fleet;
+use crate::programs::berthctl;
 use berth_testkit::process::Cluster;
 
 /// Promise: a claim is listed when it is about to end, lasts longer, goes over to a key, to another vSwitch, and back into nobody's hands.

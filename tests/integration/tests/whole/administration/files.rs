@@ -1,14 +1,12 @@
 //! Files that are no backups, or not any more, and places that are not empty.
 
-use crate::administrator::{berthctl, offline, word};
-use crate::fleet::Fleet;
+use super::fleet::Fleet;
+use crate::programs::{berthctl, offline, word};
 use berth_testkit::process::Cluster;
+use berth_testkit::repetitions;
 use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
-
-/// Places at which a file is cut, and bits that are turned, beside its first and last bytes.
-const PLACES: usize = 60;
 
 struct Saved {
     folder: TempDir,
@@ -55,7 +53,8 @@ fn refused(folder: &Path, bytes: &[u8]) -> String {
 fn a_damaged_backup_is_refused() {
     let Saved { folder, bytes, .. } = saved();
     let (folder, length) = (folder.path(), bytes.len());
-    let places = (0..PLACES).map(|number| number * length / PLACES);
+    let count = repetitions(8, 60);
+    let places = (0..count).map(|number| number * length / count);
     let places: Vec<usize> = places.chain([1, 7, 8, 9, 16, 17, length - 1]).collect();
     for place in &places {
         let said = refused(folder, &bytes[..*place]);

@@ -1,9 +1,9 @@
 //! Two nodes and what lives on them, as the nodes know it: the truth that a restored cluster has to learn.
 
-use berth_client::{Client, Error, Options};
+use crate::programs::client;
+use berth_client::{Client, Error};
 use berth_proto::v1::*;
 use std::collections::BTreeMap;
-use std::time::Duration;
 use tokio::runtime::Runtime;
 
 /// The nodes' names.
@@ -219,15 +219,6 @@ impl Fleet {
         let sandbox = self.live.values().find(|sandbox| sandbox.pod == pod)?;
         sandbox.addresses.first().map(String::as_str)
     }
-}
-
-fn client(endpoints: &[String]) -> Client {
-    let options = Options {
-        // A slow disk can cause an election at any time.
-        deadline: Duration::from_secs(20),
-        ..Options::endpoints(endpoints)
-    };
-    Client::new(options).expect("endpoints")
 }
 
 fn add(container: &str, sandbox: &Sandbox) -> AllocateRequest {

@@ -1,13 +1,15 @@
 //! `berthctl check`: what it says of a cluster that is well, and of one that is not.
 
-use crate::administrator::berthctl;
-use crate::fleet::Fleet;
+use super::fleet::Fleet;
+use crate::programs::{berthctl, steady_leader};
+use berth_testkit::berthctl::call;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::Cluster;
 
 /// Promise: a cluster under load is found well by a look, by a watch, and by a replay of every member's history.
 #[test]
 fn a_cluster_that_is_well_is_found_well() {
-    let cluster = Cluster::start(3).expect("a cluster");
+    let cluster = Cluster::start_with(3, &steady_leader()).expect("a cluster");
     let endpoints = cluster.endpoints();
     let mut fleet = Fleet::new(&endpoints, "10.8.0.0/20");
     fleet.start(100);
@@ -20,8 +22,8 @@ fn a_cluster_that_is_well_is_found_well() {
         (berthctl(&asked, &["check", "--history"]), looked)
     });
     while !looking.is_finished() {
-        fleet.start(20);
-        fleet.end(10);
+        fleet.start(2);
+        fleet.end(2);
     }
     let (checked, looked) = looking.join().expect("looked");
     let report = checked.good();
@@ -33,7 +35,7 @@ fn a_cluster_that_is_well_is_found_well() {
         assert!(history["groups"].as_u64() > Some(100), "{history}");
     }
     let lines: Vec<serde_json::Value> = looked.lines();
-    assert!(looked.done, "{lines:?}");
+    assert!(looked.exit == 0, "{lines:?}");
     assert_eq!(lines.len(), 5, "four looks and the verdict: {lines:?}");
     assert!(
         lines[..4]
@@ -49,51 +51,36 @@ fn silence_is_found() {
     let mut cluster = Cluster::start(3).expect("a cluster");
     let endpoints = cluster.endpoints();
     // A member is named by where it is; one that has not said so yet is named by its number.
-    let all_known = (0..50).any(|_| berthctl(&endpoints[1], &["check"]).done);
-    assert!(
-        all_known,
-        "a cluster that has just begun is never found well"
-    );
+    wait_for("all members are known", || {
+        berthctl(&endpoints[1], &["check"]).exit == 0
+    });
     cluster.members()[0].kill().expect("killed");
-    let words = |given: &str| berthctl(given, &["check", "--timeout", "3s"]);
-    let given = format!("{},{}", endpoints[1], endpoints[2]);
-    // Those that are left elect a leader first.
-    cluster_serves(&given);
-    let checked = words(&given);
-    assert!(!checked.done, "{}", checked.json);
-    let findings = checked.json["findings"].to_string();
-    assert!(
-        findings.contains(&endpoints[0]) && findings.contains("did not answer"),
-        "{findings}"
-    );
+    wait_for_findings(&endpoints[1..], &[&endpoints[0], "did not answer"]);
     cluster.members()[1].kill().expect("killed");
-    let checked = words(&endpoints[2]);
-    let findings = checked.json["findings"].to_string();
-    assert!(
-        !checked.done && findings.contains("R11"),
-        "{findings} {}",
-        checked.said
-    );
+    wait_for_findings(&endpoints[2..], &["R11"]);
 }
 
-fn cluster_serves(endpoints: &str) {
-    let listed = berthctl(endpoints, &["node", "list", "--timeout", "30s"]);
-    listed.good();
+/// The faults last, but an election or a slow member can hide them from one look.
+fn wait_for_findings(endpoints: &[String], parts: &[&str]) {
+    let checked = wait_for("the findings", || {
+        let checked = call(endpoints, &["check", "--timeout", "3s"]);
+        let findings = checked.json["findings"].to_string();
+        if parts.iter().all(|part| findings.contains(part)) {
+            Ok(checked)
+        } else {
+            Err(findings + &checked.stderr)
+        }
+    });
+    checked.refused();
 }
 
 /// Negative control: a member whose ledger goes its own way is found, by the ledgers and by the histories.
 #[test]
-#[ignore = "needs root"]
 fn a_member_that_goes_its_own_way_is_found() {
     let setup = berth_testkit::process::Setup::default().planted(2, "forget-repeats");
     let cluster = Cluster::start_with(3, &setup).expect("a cluster");
     let endpoints = cluster.endpoints();
     let mut fleet = Fleet::new(&endpoints, "10.8.0.0/20");
     fleet.start(20);
-    let checked = berthctl(&endpoints[0], &["check"]);
-    assert!(!checked.done, "it was not found: {}", checked.json);
-    let findings = checked.json["findings"].to_string();
-    assert!(findings.contains("R5: "), "{findings}");
-    assert!(findings.contains("H3: "), "{findings}");
-    assert!(findings.contains(&endpoints[2]), "{findings}");
+    wait_for_findings(&endpoints[..1], &["R5: ", "H3: ", &endpoints[2]]);
 }

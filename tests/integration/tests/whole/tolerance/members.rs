@@ -1,12 +1,12 @@
 //! Servers of a cluster that see each other as ones of another release.
 
-use crate::proxy::Proxy;
-use crate::shape::Shape;
-use berth_client::{Client, Options};
+use super::proxy::Proxy;
+use super::shape::Shape;
+use crate::programs::{client, world};
 use berth_proto::v1::*;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::{Cluster, Setup};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 /// Three that serve, of which a follower is killed and catches up, a fourth joins, and the leader is killed: all of it through
 /// proxies of this shape.
@@ -25,17 +25,15 @@ fn a_life(shape: Shape) {
     let mut cluster = Cluster::start_with(3, &setup).expect("a cluster");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let add = |cluster: &Cluster, from: u32, to: u32| {
-        let options = Options {
-            deadline: Duration::from_secs(20),
-            ..Options::endpoints(cluster.endpoints())
-        };
-        let client = Client::new(options).expect("endpoints");
+        let client = client(&cluster.endpoints());
         for number in from..to {
             let added = runtime.block_on(client.allocate(allocate(number)));
             added.unwrap_or_else(|error| panic!("{number}: {error}"));
         }
     };
-    runtime.block_on(world(&cluster.endpoints()));
+    runtime
+        .block_on(world(&client(&cluster.endpoints()), "10.8.0.0/20", 0))
+        .expect("made");
     add(&cluster, 0, 40);
     cluster.members()[1].kill().expect("killed");
     add(&cluster, 40, 200);
@@ -47,36 +45,11 @@ fn a_life(shape: Shape) {
     add(&cluster, 220, 240);
     cluster.members()[0].restart().expect("started");
     cluster.wait_until_ready().expect("all serve");
-    let passed: Vec<u64> = proxies
-        .lock()
-        .expect("nobody panicked")
-        .iter()
-        .map(Proxy::messages)
-        .collect();
-    // A start whose port another process took is made again, with new proxies; the last four are the cluster's.
-    let of_the_cluster = passed.len().checked_sub(4).map(|from| &passed[from..]);
-    assert!(
-        of_the_cluster.is_some_and(|counts| counts.iter().all(|count| *count > 10)),
-        "{passed:?}"
-    );
-}
-
-async fn world(endpoints: &[String]) {
-    let client = Client::new(Options::endpoints(endpoints)).expect("endpoints");
-    let vswitch = CreateVSwitchRequest {
-        name: "pods".into(),
-        zone: "a".into(),
-        ipv4_cidr: "10.8.0.0/20".into(),
-        ..Default::default()
-    };
-    client.create_vswitch(vswitch).await.expect("a vSwitch");
-    let node = RegisterNodeRequest {
-        name: "worker-1".into(),
-        zone: "a".into(),
-        identity: "machine-1".into(),
-        ..Default::default()
-    };
-    client.register_node(node).await.expect("a node");
+    let proxies = proxies.lock().expect("nobody panicked");
+    assert_eq!(proxies.len(), 4);
+    wait_for("messages through every proxy", || {
+        proxies.iter().all(|proxy| proxy.messages() > 10)
+    });
 }
 
 fn allocate(number: u32) -> AllocateRequest {

@@ -1,13 +1,10 @@
 //! What the wire of an older release means.
 
-use crate::shape::pool;
+use super::shape::pool;
 use berth_proto::DESCRIPTORS;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::FileDescriptorSet;
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, MessageDescriptor};
-
-/// Every release; their programs keep working.
-const RELEASES: [&str; 4] = ["0.1.0", "0.1.0-cluster-4", "0.2.0", "0.3.0"];
 
 /// Everything of an older wire that means something else now, in sentences.
 fn changes(old: &DescriptorPool, new: &DescriptorPool) -> Vec<String> {
@@ -115,9 +112,10 @@ fn present() -> DescriptorPool {
 /// Promise: every method, field and number of the releases that may still be met means what it meant.
 #[test]
 fn the_wire_keeps_its_meaning() {
-    for release in RELEASES {
+    for folder in crate::golden::releases() {
+        let release = folder.file_name().expect("a name").to_string_lossy();
         assert_eq!(
-            changes(&pool(release), &present()),
+            changes(&pool(&release), &present()),
             Vec::<String>::new(),
             "{release}"
         );
@@ -144,12 +142,9 @@ fn a_changed_meaning_is_found() {
     let found = changes(&present(), &broken);
     assert_eq!(found.len(), 4, "{found:#?}");
     // What came after a release is no change of it.
-    assert_eq!(
-        changes(&pool(RELEASES[0]), &present()),
-        Vec::<String>::new()
-    );
+    assert_eq!(changes(&pool("0.1.0"), &present()), Vec::<String>::new());
     assert!(
-        !changes(&present(), &pool(RELEASES[0])).is_empty(),
+        !changes(&present(), &pool("0.1.0")).is_empty(),
         "nothing has come since"
     );
 }

@@ -1,6 +1,6 @@
 //! Stands between two programs and shows each the other as one of another release.
 
-use crate::shape::{Reshape, Shape};
+use super::shape::{Reshape, Shape};
 use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;

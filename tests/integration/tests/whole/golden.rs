@@ -1,9 +1,9 @@
 //! What a release stored is opened and replayed by this program, to the same hashes.
 //!
-//! One folder per release beside this file, named by it, and never changed:
+//! One folder per release in `tests/golden`, named by it, and never changed:
 //!
 //! * `directory.tar.gz`, a stopped server's data, with what it must come to in `directory.txt` and `allocations.txt`;
-//! * `wire.bin`, the release's `descriptors.bin`, for `--test tolerance`;
+//! * `wire.bin`, the release's `descriptors.bin`, for `tolerance`;
 //! * from 0.2.0 on, `backup.bin` and what the release says of it. `record.sh` has a release's programs write all but the wire;
 //! * of 0.1.0, single entries and rows in `log.txt` and `forms.txt`.
 
@@ -16,7 +16,7 @@ mod script;
 use std::path::{Path, PathBuf};
 
 /// The releases' folders.
-fn releases() -> Vec<PathBuf> {
+pub fn releases() -> Vec<PathBuf> {
     let all = std::fs::read_dir(home()).expect("this folder is read");
     let folders = all.map(|entry| entry.expect("an entry").path());
     let mut folders: Vec<PathBuf> = folders.filter(|path| path.is_dir()).collect();

@@ -2,31 +2,22 @@
 //!
 //! The next version is `berthd-planted`, told to apply one cluster version more than this release.
 //! To go from the last release to this one, put that `berthd` into a folder, and this one beside it as `berthd-planted`:
-//! `BERTH_BIN_DIR=FOLDER cargo test -p berth-integration --test upgrade -- --nocapture`
+//! `BERTH_BIN_DIR=FOLDER cargo test -p berth-integration --test whole upgrade:: -- --nocapture`
 
 mod load;
 
-use berth_client::{Client, Options};
+use crate::programs::client;
+use berth_client::Client;
 use berth_domain::version::applies;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, Setup};
 use load::Load;
-use std::time::Duration;
 
 /// Long enough that a look of the leader falls between the last restart and the raise.
 const HOLD_OFF_S: &str = "3";
 const PROGRAM: &str = "berthd";
 const NEXT_PROGRAM: &str = "berthd-planted";
-/// A raise comes a few seconds after the last restart; a busy machine takes longer.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-fn client(endpoints: &[String]) -> Client {
-    Client::new(Options {
-        deadline: Duration::from_secs(20),
-        ..Options::endpoints(endpoints)
-    })
-    .expect("options")
-}
 
 async fn world(client: &Client) {
     let vswitch = CreateVSwitchRequest {
@@ -76,35 +67,15 @@ async fn versions(endpoints: &[String]) -> Vec<u32> {
 
 /// Until every member is at this version.
 async fn risen(endpoints: &[String], to: u32) {
-    let risen = async {
-        while versions(endpoints).await != vec![to; endpoints.len()] {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let timely = tokio::time::timeout(PATIENCE, risen).await;
-    if timely.is_err() {
-        let mut waits = Vec::new();
-        for endpoint in endpoints {
-            waits.push(version(endpoint).await.version_waits_for);
-        }
-        panic!("it has not risen to {to}: {waits:?}");
+    for endpoint in endpoints {
+        eventually("the version rises", async || {
+            let status = version(endpoint).await;
+            (status.cluster_version == to)
+                .then_some(())
+                .ok_or(status.version_waits_for)
+        })
+        .await;
     }
-}
-
-/// Until the leader has said what the next version waits for, which takes a look of its own.
-async fn waits_for(endpoints: &[String], text: &str) {
-    let said = async {
-        loop {
-            for endpoint in endpoints {
-                if version(endpoint).await.version_waits_for.contains(text) {
-                    return;
-                }
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    let timely = tokio::time::timeout(PATIENCE, said).await;
-    timely.unwrap_or_else(|_| panic!("nobody says that it waits for: {text}"));
 }
 
 async fn history(client: &Client) -> Vec<EventGroup> {
@@ -152,28 +123,8 @@ async fn one_by_one_and_back() {
             "one of the older version is there"
         );
     }
-    // With a newer one at the lead, it says for whom it waits.
-    lead_by_a_newer_one(&client, &endpoints, next).await;
-    waits_for(
-        &endpoints,
-        &format!("supports cluster version {now} at most, not {next}"),
-    )
-    .await;
+    a_newer_leader_waits(&client, &endpoints[0], now).await;
     load.progress().await;
-    let early = SetClusterVersionRequest {
-        to: next,
-        ..SetClusterVersionRequest::default()
-    };
-    let refused = client
-        .set_cluster_version(early)
-        .await
-        .expect_err("too early");
-    assert!(
-        refused
-            .to_string()
-            .contains("not every member supports cluster version"),
-        "{refused}"
-    );
 
     // Back again, before the rise: the older program goes on with what the newer one wrote.
     for at in [1, 0] {
@@ -221,53 +172,58 @@ async fn one_by_one_and_back() {
     the_older_one_is_turned_away(cluster, now, next).await;
 }
 
-async fn lead_by_a_newer_one(client: &Client, endpoints: &[String], next: u32) {
-    for _ in 0..20 {
-        for endpoint in endpoints {
-            let view = version(endpoint).await;
-            if view.leader_id == view.member_id && view.highest_version == next {
-                return;
-            }
+/// A newer server at the lead says for whom the next version waits, and refuses to raise it early.
+async fn a_newer_leader_waits(client: &Client, newer: &str, now: u32) {
+    let next = now + 1;
+    let reason = format!("supports cluster version {now} at most, not {next}");
+    // An election can give the lead back to the older server at any moment.
+    eventually(&reason, async || {
+        let view = version(newer).await;
+        if view.leader_id != view.member_id {
+            let request = TransferLeadershipRequest {
+                to_member_id: view.member_id,
+                ..Default::default()
+            };
+            return Err(format!("{:?}", client.transfer_leadership(request).await));
         }
-        let newer = version(&endpoints[0]).await.member_id;
-        let request = TransferLeadershipRequest {
-            to_member_id: newer,
-            ..TransferLeadershipRequest::default()
+        if !view.version_waits_for.contains(&reason) {
+            return Err(view.version_waits_for);
+        }
+        let early = SetClusterVersionRequest {
+            to: next,
+            ..Default::default()
         };
-        // One that is just being elected refuses; it is asked again.
-        if let Err(error) = client.transfer_leadership(request).await {
-            println!("{error}");
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    panic!("no newer one leads");
+        let refused = client
+            .set_cluster_version(early)
+            .await
+            .expect_err("too early")
+            .to_string();
+        refused
+            .contains("not every member supports cluster version")
+            .then_some(())
+            .ok_or(refused)
+    })
+    .await;
 }
 
 async fn rehearsed_after_the_rise(client: &Client) {
-    let rehearsed = async {
-        loop {
-            let groups = history(client).await;
-            let rises: Vec<&EventGroup> = groups
-                .iter()
-                .filter(|group| group.cause == "set-cluster-version")
-                .collect();
-            assert_eq!(rises.len(), 2, "at the beginning and at the end");
-            let last = rises[1].revision;
-            let rehearsals = groups.iter().filter(|group| group.cause == "rehearse");
-            let revisions: Vec<u64> = rehearsals.map(|group| group.revision).collect();
-            assert!(
-                revisions.iter().all(|at| *at > last),
-                "{revisions:?} against {last}"
-            );
-            if !revisions.is_empty() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, rehearsed)
-        .await
-        .expect("the newer command is used");
+    eventually("the newer command is used", async || {
+        let groups = history(client).await;
+        let rises: Vec<&EventGroup> = groups
+            .iter()
+            .filter(|group| group.cause == "set-cluster-version")
+            .collect();
+        assert_eq!(rises.len(), 2, "at the beginning and at the end");
+        let last = rises[1].revision;
+        let rehearsals = groups.iter().filter(|group| group.cause == "rehearse");
+        let revisions: Vec<u64> = rehearsals.map(|group| group.revision).collect();
+        assert!(
+            revisions.iter().all(|at| *at > last),
+            "{revisions:?} against {last}"
+        );
+        !revisions.is_empty()
+    })
+    .await;
 }
 
 async fn the_older_one_is_turned_away(mut cluster: Cluster, now: u32, next: u32) {

@@ -1,7 +1,8 @@
 //! The golden data directory: what a server of the release left behind when it was stopped.
 
 use super::releases;
-use berth_client::{Client, Options};
+use crate::programs::client;
+use berth_client::Client;
 use berth_domain::event::Chain;
 use berth_domain::id::{ClusterId, Revision};
 use berth_domain::invariant::chain_follows;
@@ -10,6 +11,7 @@ use berth_raft::options::Options as RaftOptions;
 use berth_raft::start::{self, Start};
 use berth_store::Directory;
 use berth_store::directory::Options as StoreOptions;
+use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, Setup};
 use berthd_replica::codec::{decode_group, encode_group};
 use berthd_replica::history::Progress;
@@ -19,7 +21,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::Duration;
 use tempfile::TempDir;
 
 const ARCHIVE: &str = "directory.tar.gz";
@@ -99,15 +100,6 @@ fn read(path: &Path) -> String {
         ledger.allocations_len(),
         ledger.claims_len(),
     )
-}
-
-pub fn client(cluster: &mut Cluster) -> Client {
-    let endpoints = vec![cluster.members()[0].endpoint()];
-    let options = Options {
-        deadline: Duration::from_secs(20),
-        ..Options::endpoints(&endpoints)
-    };
-    Client::new(options).expect("options")
 }
 
 /// Promise: every release's data directory is opened, its whole history hashes to its chain, and snapshot and log come to
@@ -222,7 +214,7 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
             .await
             .expect("no panic");
         drop(folder);
-        let client = client(&mut cluster);
+        let client = client(&cluster.endpoints());
         let before = held(&client).await;
         assert_eq!(before, held_in(&release));
         // Without facts nobody knows whether a rule is for a new pod, so it would wait.
@@ -245,12 +237,6 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
         };
         assert_eq!(legacy.exists(), has_legacy_history(&release), "the control");
         client.set_cluster_version(raise).await.expect("raised");
-        let removed = async {
-            while legacy.exists() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let timely = tokio::time::timeout(Duration::from_secs(60), removed).await;
-        timely.expect("the old history is removed");
+        eventually("the old history is removed", async || !legacy.exists()).await;
     }
 }

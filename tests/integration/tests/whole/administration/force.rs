@@ -1,8 +1,10 @@
 //! The quorum is lost for good, and the cluster goes on from one member's directory.
 
-use crate::administrator::{berthctl, offline, word};
-use crate::fleet::{Fleet, NODES};
+use super::fleet::{Fleet, NODES};
+use crate::programs::{berthctl, offline, word};
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::{Cluster, Setup};
+use berth_testkit::repetitions;
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,13 +22,18 @@ fn lost(is_behind: bool) -> Lost {
     let folder = TempDir::with_prefix("berth-lost-").expect("a folder");
     let mut cluster = Cluster::start(3).expect("a cluster");
     let mut fleet = Fleet::new(&cluster.endpoints(), "10.9.0.0/20");
-    fleet.start(200);
+    fleet.start(repetitions(40, 200));
     fleet.start_pod(NODES[0], "db-0").expect("its own");
     if is_behind {
+        wait_for("the last member knows the nodes and their pods", || {
+            berthctl(&cluster.endpoints()[2], &["allocation", "list", "--stale"])
+                .stdout
+                .contains("db-0")
+        });
         cluster.members()[2].kill().expect("killed");
         fleet.turn_to(&cluster.endpoints()[..2]);
-        fleet.end(50);
-        fleet.start(100);
+        fleet.end(20);
+        fleet.start(40);
     }
     let mut directories = Vec::new();
     for member in cluster.members() {
@@ -109,10 +116,10 @@ fn the_best_directory_loses_nothing() {
     let (running, adopted) = forced(&mut lost, &best);
     assert_eq!(adopted, 0, "everything was known");
     assert_eq!(lost.fleet.not_known_as_they_are(), Vec::<String>::new());
-    lost.fleet.start(300);
+    lost.fleet.start(repetitions(60, 300));
     assert_eq!(lost.fleet.doubles, Vec::<String>::new());
     assert_eq!(inspected(&best), before, "it was only read");
-    let history = berthctl(&running.endpoints()[0], &["history", "--limit", "500"]).good();
+    let history = berthctl(&running.endpoints()[0], &["history", "--all"]).good();
     let groups = history["events"].as_array().expect("a list");
     let ordered = groups
         .iter()
@@ -120,7 +127,10 @@ fn the_best_directory_loses_nothing() {
         .expect("it is there");
     assert_eq!(ordered["principal"], "offline/anna", "{ordered}");
     assert_eq!(ordered["reason"], "two disks died", "{ordered}");
-    assert_eq!(groups.len(), 500, "the history before the recovery is kept");
+    assert_eq!(
+        groups[0]["revision"], 1,
+        "the history before the recovery is kept"
+    );
 }
 
 /// Promise: out of a directory that is behind, what the lost members alone knew is learnt from the nodes: nothing that
@@ -139,11 +149,11 @@ fn one_that_is_behind_learns_from_the_nodes() {
     let (_running, adopted) = forced(&mut lost, &behind);
     // Its last heartbeats may have been on their way when it was killed.
     assert!(
-        adopted >= 100,
+        adopted >= 40,
         "{adopted}: not those that it had not heard of"
     );
     assert_eq!(lost.fleet.not_known_as_they_are(), Vec::<String>::new());
-    lost.fleet.start(300);
+    lost.fleet.start(repetitions(60, 300));
     assert_eq!(lost.fleet.doubles, Vec::<String>::new());
 }
 

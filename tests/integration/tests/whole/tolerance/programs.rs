@@ -1,64 +1,21 @@
 //! The shim and `berthctl` with a server of another release.
 
-use crate::proxy::Proxy;
-use crate::shape::Shape;
-use berth_testkit::process::{Cluster, binary};
+use super::proxy::Proxy;
+use super::shape::Shape;
+use crate::programs::{berthctl, ipam, printed};
+use berth_testkit::plugin;
+use berth_testkit::polling::wait_for;
+use berth_testkit::process::Cluster;
 use serde_json::{Value, json};
-use std::io::Write;
-use std::process::{Command, Stdio};
 
-struct Ended {
-    done: bool,
-    json: Value,
-    said: String,
-}
-
-fn run(mut command: Command, stdin: &str) -> Ended {
-    command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
-    let mut input = child.stdin.take().expect("a pipe");
-    match input.write_all(stdin.as_bytes()) {
-        // A program that reads nothing closes the pipe under the writer.
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => panic!("stdin: {error}"),
-        _ => drop(input),
-    }
-    let output = child.wait_with_output().expect("it ends");
-    Ended {
-        done: output.status.success(),
-        json: serde_json::from_slice(&output.stdout).unwrap_or(Value::Null),
-        said: String::from_utf8_lossy(&output.stderr).into_owned(),
-    }
-}
-
-fn berthctl(endpoint: &str, words: &[&str]) -> Ended {
-    let mut command = Command::new(binary("berthctl").expect("it is built"));
-    command.env_clear().env("BERTH_ENDPOINTS", endpoint);
-    command.args(["-o", "json"]).args(words);
-    run(command, "")
-}
-
-fn shim(endpoint: &str, verb: &str, container: &str, more: Value) -> Ended {
-    let mut command = Command::new(binary("berth-cni").expect("it is built"));
-    let arguments =
-        format!("K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web-{container};K8S_POD_UID=uid-{container}");
-    command.env_clear().envs([
-        ("CNI_COMMAND", verb),
-        ("CNI_CONTAINERID", container),
-        ("CNI_NETNS", "/run/netns/pod"),
-        ("CNI_IFNAME", "eth0"),
-        ("CNI_PATH", "/opt/cni/bin"),
-        ("CNI_ARGS", &arguments),
-    ]);
+fn shim(endpoint: &str, verb: &str, container: &str, more: Value) -> plugin::Answer {
     let mut configuration = json!({
         "cniVersion": "1.1.0", "name": "pods", "type": "bridge",
-        "ipam": {"type": "berth-cni", "endpoints": [endpoint], "node": "worker-1", "deadline_ms": 10_000},
+        "ipam": ipam(&[endpoint.to_owned()]),
     });
     let fields = configuration.as_object_mut().expect("an object");
     fields.extend(more.as_object().expect("an object").clone());
-    run(command, &configuration.to_string())
+    plugin::call(&plugin::environment(verb, container, "web"), &configuration)
 }
 
 /// A pod's life and an administrator's day through a proxy of this shape.
@@ -99,11 +56,11 @@ fn a_day(shape: Shape) {
         ],
     ] {
         let ended = ctl(words);
-        assert!(ended.done, "{words:?}: {}", ended.said);
+        assert!(ended.exit == 0, "{words:?}: {}", ended.stderr);
     }
     let added = shim(&endpoint, "ADD", "one", json!({}));
-    assert!(added.done, "{} {}", added.json, added.said);
-    let address = added.json["ips"][0]["address"]
+    assert!(added.exit == 0, "{added:?}");
+    let address = printed(&added)["ips"][0]["address"]
         .as_str()
         .expect("an address")
         .to_owned();
@@ -111,8 +68,8 @@ fn a_day(shape: Shape) {
     assert_eq!(again.json, added.json, "a repeat");
     let previous = json!({"prevResult": added.json});
     let checked = shim(&endpoint, "CHECK", "one", previous.clone());
-    assert!(checked.done, "{} {}", checked.json, checked.said);
-    assert!(shim(&endpoint, "STATUS", "one", json!({})).done);
+    assert!(checked.exit == 0, "{checked:?}");
+    assert!(shim(&endpoint, "STATUS", "one", json!({})).exit == 0);
     let bare = address.split('/').next().expect("an address");
     for words in [
         &["vswitch", "list"][..],
@@ -128,25 +85,28 @@ fn a_day(shape: Shape) {
         &["raft", "status"],
         &["version", "show"],
     ] {
-        let (through, straight) = (ctl(words), berthctl(&direct, words));
-        assert!(through.done, "{words:?}: {}", through.said);
+        // The server also writes by itself, so the proxy is asked between two equal direct answers.
+        let (through, straight) = wait_for("a moment without changes", || {
+            let before = berthctl(&direct, words).good();
+            let through = ctl(words).good();
+            let after = berthctl(&direct, words).good();
+            is_part_of(&after, &before).then_some((through, before))
+        });
         // An older one does not send all; what it sends is the same.
         assert!(
-            is_part_of(&through.json, &straight.json),
-            "{words:?}: {} {}",
-            through.json,
-            straight.json
+            is_part_of(&through, &straight),
+            "{words:?}: {through} {straight}"
         );
     }
     let valid = json!({"cni.dev/valid-attachments": []});
-    assert!(shim(&endpoint, "GC", "one", valid).done);
+    assert!(shim(&endpoint, "GC", "one", valid).exit == 0);
     let collected = shim(&endpoint, "CHECK", "one", previous);
-    assert!(!collected.done, "it was collected");
-    assert!(shim(&endpoint, "DEL", "one", json!({})).done);
-    assert!(ctl(&["claim", "delete", "shop/db-0"]).done);
+    assert!(collected.exit != 0, "it was collected");
+    assert!(shim(&endpoint, "DEL", "one", json!({})).exit == 0);
+    assert!(ctl(&["claim", "delete", "shop/db-0"]).exit == 0);
     // What the other release does not have is said so; nothing is broken off in the middle.
     let check = ctl(&["check", "--only-given"]);
-    assert!(check.done, "{} {}", check.json, check.said);
+    assert!(check.exit == 0, "{} {}", check.json, check.stderr);
     assert!(proxy.messages() > 40, "nothing went through it");
 }
 

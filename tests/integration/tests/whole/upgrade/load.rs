@@ -2,6 +2,8 @@
 
 use berth_client::Client;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
+use berth_testkit::repetitions;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -12,8 +14,6 @@ use tokio::task::JoinHandle;
 const CALLERS: u64 = 4;
 /// Every so many pods one stays.
 const STAYS: u64 = 5;
-/// Between two pods of one caller: load, not a benchmark.
-const PAUSE: Duration = Duration::from_millis(10);
 /// Pods that must have come before a step counts as seen under load.
 const PROGRESS: u64 = 40;
 
@@ -60,14 +60,10 @@ impl Load {
     /// Waits until more was done, so that what comes next is seen under load.
     pub async fn progress(&self) {
         let until = self.shared.requests.load(Ordering::Relaxed) + PROGRESS;
-        let more = async {
-            while self.shared.requests.load(Ordering::Relaxed) < until {
-                tokio::time::sleep(PAUSE).await;
-            }
-        };
-        tokio::time::timeout(super::PATIENCE, more)
-            .await
-            .expect("the load goes on");
+        eventually("the load goes on", async || {
+            self.shared.requests.load(Ordering::Relaxed) >= until
+        })
+        .await;
     }
 
     /// Ends it; every request is answered first.
@@ -146,7 +142,7 @@ async fn call(client: Client, shared: Arc<Shared>, caller: u64) {
                 }
             }
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(Duration::from_millis(repetitions(200, 10))).await;
     }
 }
 

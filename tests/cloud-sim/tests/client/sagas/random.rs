@@ -1,24 +1,12 @@
 //! Many jobs at once in a cloud in which everything goes wrong now and then.
 
-use crate::world::World;
+use super::world::World;
 use berth_cloud_sim::{Chances, Setup};
 use berth_domain::command::Plan;
+use berth_testkit_core::random::Random;
+use berth_testkit_core::repetitions;
 
-const SEEDS: u64 = 150;
 const ROUNDS: u64 = 60;
-
-/// Numbers from a seed (splitmix64).
-struct Draw(u64);
-
-impl Draw {
-    fn below(&mut self, most: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % most
-    }
-}
 
 fn troubled() -> Setup {
     let mut setup = Setup::built_in();
@@ -39,7 +27,7 @@ fn troubled() -> Setup {
     setup
 }
 
-fn plan(world: &World, draw: &mut Draw) -> Option<Plan> {
+fn plan(world: &World, draw: &mut Random) -> Option<Plan> {
     let own = { world.ledger.enis() }.find(|eni| eni.node != world.node);
     if let (Some(eni), 0..=2) = (own.map(|eni| eni.number), draw.below(10)) {
         return Some(match draw.below(4) {
@@ -72,9 +60,10 @@ fn plan(world: &World, draw: &mut Draw) -> Option<Plan> {
 #[test]
 fn everything_at_once() {
     let mut calls = 0;
-    for seed in 0..SEEDS {
+    let seeds = repetitions(20, 150);
+    for seed in 0..seeds {
         let mut world = World::new(troubled(), seed);
-        let mut draw = Draw(seed);
+        let mut draw = Random::new(seed);
         world.of_a_static_pod(false);
         for _ in 0..ROUNDS {
             match draw.below(10) {
@@ -101,5 +90,5 @@ fn everything_at_once() {
         }
         calls += world.calls;
     }
-    println!("{SEEDS} seeds, {calls} changing calls");
+    println!("{seeds} seeds, {calls} changing calls");
 }

@@ -1,6 +1,6 @@
 //! Every saga, with trouble at every point of it.
 
-use crate::world::{Crash, World};
+use super::world::{Crash, World};
 use berth_cloud_sim::{Fault, Scripted, Setup};
 use berth_domain::command::Plan;
 use berth_domain::row::CALL_LIFE_MS;

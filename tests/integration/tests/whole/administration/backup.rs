@@ -1,7 +1,7 @@
 //! Backups of clusters that go on, and of clusters that were restored.
 
-use crate::administrator::{berthctl, offline, word};
-use crate::fleet::{Fleet, NODES};
+use super::fleet::{Fleet, NODES};
+use crate::programs::{berthctl, offline, steady_leader, word};
 use berth_testkit::process::{Cluster, Setup};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
@@ -22,25 +22,24 @@ fn restore(file: &Path, into: &Path) {
 #[test]
 fn a_backup_is_of_one_moment() {
     let folder = TempDir::with_prefix("berth-backup-").expect("a folder");
-    let cluster = Cluster::start(3).expect("a cluster");
+    let cluster = Cluster::start_with(3, &steady_leader()).expect("a cluster");
     let endpoints = cluster.endpoints();
     let mut fleet = Fleet::new(&endpoints, "10.8.0.0/20");
     let files: Vec<PathBuf> = (0..4)
         .map(|number| folder.path().join(number.to_string()))
         .collect();
-    let (asked, saved) = (endpoints.clone(), files.clone());
-    let saving = std::thread::spawn(move || {
-        let members = asked.iter().cycle();
-        let saved = saved.iter().zip(members);
-        saved
-            .map(|(file, endpoint)| save(endpoint, file))
-            .collect::<Vec<u64>>()
-    });
-    while !saving.is_finished() {
-        fleet.start(20);
-        fleet.end(10);
+    let mut revisions = Vec::new();
+    for (file, endpoint) in files.iter().zip(endpoints.iter().cycle()) {
+        fleet.start(10);
+        std::thread::scope(|scope| {
+            let saving = scope.spawn(|| save(endpoint, file));
+            while !saving.is_finished() {
+                fleet.start(2);
+                fleet.end(2);
+            }
+            revisions.push(saving.join().expect("saved"));
+        });
     }
-    let revisions = saving.join().expect("saved");
     assert!(
         revisions.is_sorted_by(|one, next| one < next),
         "{revisions:?}"

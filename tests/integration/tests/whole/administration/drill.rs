@@ -1,10 +1,11 @@
-//! The drill: a cluster of three goes on for a thousand allocations after its backup, is lost, and is restored.
+//! The drill: a cluster of three goes on after its backup, is lost, and is restored.
 
-use crate::administrator::{berthctl, offline, word};
-use crate::fleet::{Fleet, NODES};
+use super::fleet::{Fleet, NODES};
+use crate::programs::{berthctl, offline, steady_leader, word};
 use berth_client::Error;
 use berth_proto::v1::RefusalCode;
 use berth_testkit::process::{Cluster, Setup};
+use berth_testkit::repetitions;
 use tempfile::TempDir;
 
 struct Drill {
@@ -17,8 +18,6 @@ struct Drill {
     _folder: TempDir,
 }
 
-const BACKED_UP: usize = 400;
-const AFTERWARDS: usize = 1_000;
 const EARLY: usize = 30;
 
 fn lost_and_restored(setup: Setup) -> Drill {
@@ -27,9 +26,10 @@ fn lost_and_restored(setup: Setup) -> Drill {
         folder.path().join("berth.snapshot"),
         folder.path().join("anew"),
     );
-    let mut cluster = Cluster::start(3).expect("a cluster");
+    let mut cluster = Cluster::start_with(3, &steady_leader()).expect("a cluster");
     let mut fleet = Fleet::new(&cluster.endpoints(), "10.8.0.0/20");
-    fleet.start(BACKED_UP);
+    let backed_up = repetitions(40, 400);
+    fleet.start(backed_up);
     for number in 0..5 {
         let pod = format!("db-{number}");
         fleet.start_pod(NODES[0], &pod).expect("its own");
@@ -37,8 +37,8 @@ fn lost_and_restored(setup: Setup) -> Drill {
     let saved = berthctl(&cluster.endpoints()[0], &["snapshot", "save", word(&file)]);
     let saved = saved.good()["revision"].as_u64().expect("a revision");
     // What the backup has and what lives part: ends, restarts and starts.
-    fleet.end(BACKED_UP / 4);
-    fleet.start(AFTERWARDS);
+    fleet.end(backed_up / 4);
+    fleet.start(repetitions(100, 1_000));
     for number in 5..10 {
         let pod = format!("db-{number}");
         fleet.start_pod(NODES[1], &pod).expect("its own");
@@ -104,11 +104,11 @@ fn is_recovering(error: &Error) -> bool {
     refusal.is_some_and(|refusal| refusal.code() == RefusalCode::Recovering)
 }
 
-/// Promise: a backup, a thousand allocations more, a restore: nothing that lives loses its address or shares it, every
+/// Promise: a backup, more allocations, a restore: nothing that lives loses its address or shares it, every
 /// static one is with its pod, and new ones are given out once every node has spoken, in a cluster of three again.
 #[test]
 fn a_restore_doubles_nothing() {
-    let mut drill = lost_and_restored(Setup::default());
+    let mut drill = lost_and_restored(steady_leader());
     assert_eq!(drill.strays, 0);
     assert_eq!(
         drill.early,
@@ -120,7 +120,7 @@ fn a_restore_doubles_nothing() {
     drill.cluster.join().expect("a second member");
     drill.cluster.join().expect("a third member");
     fleet.turn_to(&drill.cluster.endpoints());
-    fleet.start(AFTERWARDS);
+    fleet.start(repetitions(100, 1_000));
     assert_eq!(fleet.doubles, Vec::<String>::new());
     for (address, pod) in &drill.before {
         assert_eq!(fleet.address_of(pod), Some(address.as_str()), "{pod}");
@@ -134,7 +134,6 @@ fn a_restore_doubles_nothing() {
 
 /// Negative control: where the ledger gives out before the nodes have spoken, the same drill finds doubles.
 #[test]
-#[ignore = "needs root"]
 fn grants_right_after_a_restore_are_found() {
     let planted = Setup::default().program("berthd-planted");
     let planted = planted.variable("BERTH_PLANTED", "grants-after-restore");

@@ -1,7 +1,8 @@
 //! `berthctl check --repair`.
 
-use crate::administrator::{Facts, berthctl};
-use crate::fleet::Fleet;
+use super::fleet::Fleet;
+use crate::programs::berthctl;
+use berth_testkit::berthctl::Facts;
 use berth_testkit::process::Cluster;
 
 /// Promise: a claim that ends with its pod, and whose pod does not exist, is found; a dry run changes nothing; a repair
@@ -29,8 +30,9 @@ fn what_is_kept_for_nobody_is_mended() {
         serde_json::json!([]),
         "without facts nobody is gone"
     );
-    let facts = Facts::report(
-        &endpoint,
+    let facts = Facts::hold(
+        &[&endpoint],
+        "main",
         &[
             r#"{"kind":"pod","namespace":"shop","name":"here-0","uid":"1","node":"worker-1"}"#,
             r#"{"kind":"synced"}"#,

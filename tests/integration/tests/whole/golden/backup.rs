@@ -8,8 +8,9 @@ use berth_testkit::process::{Cluster, Setup, binary};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::directory::{client, held, held_in};
+use super::directory::{held, held_in};
 use super::releases_with;
+use crate::programs::client;
 
 const BACKUP: &str = "backup.bin";
 /// What the release's `berthd snapshot inspect` said of it.
@@ -50,8 +51,8 @@ async fn the_backup_of_every_release_is_restored() {
         );
         let start = move || Cluster::start_with(1, &Setup::default().made(&data));
         let cluster = tokio::task::spawn_blocking(start).await.expect("no panic");
-        let mut cluster = cluster.expect("it starts");
-        assert_eq!(held(&client(&mut cluster)).await, held_in(&release));
+        let cluster = cluster.expect("it starts");
+        assert_eq!(held(&client(&cluster.endpoints())).await, held_in(&release));
     }
 }
 
