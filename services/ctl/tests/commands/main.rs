@@ -3,7 +3,7 @@
 mod login;
 mod manners;
 mod preflight;
-#[path = "../cloud/simulated.rs"]
+mod released;
 mod simulated;
 mod stand_in;
 mod verify;

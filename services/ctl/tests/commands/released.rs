@@ -1,11 +1,9 @@
 //! Promise: the JSON documents of the releases stay what they were, whatever comes in addition: scripts read them.
 //!
-//! `released/` has what the program of each release printed: command, then the answers of a server that says everything and of one that
-//! says nothing. `BERTH_RECORD=/path/to/berthctl cargo test -p berthctl --test released` has the last release's program write its own again.
+//! `tests/released` has what the program of each release printed: command, then the answers of a server that says everything and of one that
+//! says nothing. For a new release, copy the last file, add each new command with `[]`, and let the release's program fill it in:
+//! `BERTH_RECORD=/path/to/berthctl cargo test -p berthctl --test commands released::`
 
-#[path = "cloud/simulated.rs"]
-mod simulated;
-#[path = "released/stand_in.rs"]
 mod stand_in;
 
 use std::collections::BTreeMap;
@@ -17,21 +15,14 @@ use prost_reflect::DescriptorPool;
 use serde_json::Value;
 use stand_in::StandIn;
 
-/// (its name, its wire)
-const RELEASES: [(&str, &[u8]); 3] = [
-    (
-        "0.1.0-cluster-4",
-        include_bytes!("../../../tests/integration/tests/golden/0.1.0-cluster-4/wire.bin"),
-    ),
-    (
-        "0.2.0",
-        include_bytes!("../../../tests/integration/tests/golden/0.2.0/wire.bin"),
-    ),
-    (
-        "0.3.0",
-        include_bytes!("../../../tests/integration/tests/golden/0.3.0/wire.bin"),
-    ),
-];
+use crate::simulated;
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
+/// Has each release's wire.
+const GOLDEN: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../../tests/integration/tests/golden"
+);
 
 /// Fields that hold sentences for people. A sentence may be reworded, but must stay.
 const SENTENCES: [&str; 3] = [".findings", ".findings.message", ".notes"];
@@ -97,13 +88,24 @@ fn printed(program: &Path, command: &str, endpoint: &str, cloud: &str) -> Value 
 fn documents_stay_what_they_were() {
     let released = std::env::var_os("BERTH_RECORD").map(PathBuf::from);
     let cloud = simulated::cloud();
-    let first = released.as_ref().map_or(0, |_| RELEASES.len() - 1);
-    for &(release, wire) in &RELEASES[first..] {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
-        let file = file.join(format!("{release}.json"));
+    let files = fs::read_dir(SAMPLES).expect("the samples");
+    let mut files: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
+    assert!(!files.is_empty());
+    if let Some(program) = &released {
+        let version = Command::new(program)
+            .arg("--version")
+            .output()
+            .expect("it runs");
+        let version = String::from_utf8_lossy(&version.stdout);
+        let release = version.split_whitespace().nth(1).expect("a version");
+        files = vec![format!("{SAMPLES}/{release}.json").into()];
+    }
+    for file in files {
+        let release = file.file_stem().expect("a name").display();
+        let wire = fs::read(format!("{GOLDEN}/{release}/wire.bin")).expect("its wire");
         let recorded = fs::read_to_string(&file).expect("it is there");
         let mut recorded: Documents = serde_json::from_str(&recorded).expect("documents");
-        let wire = DescriptorPool::decode(wire).expect("descriptors");
+        let wire = DescriptorPool::decode(&wire[..]).expect("descriptors");
         let servers = [true, false].map(|is_full| StandIn::serve(&wire, is_full));
         let program = released
             .as_deref()
