@@ -7,7 +7,6 @@ use crate::fleet::{Fleet, Stage, boot_id};
 use crate::make;
 use crate::oracle::Oracle;
 use crate::plan::Plan;
-use crate::world::random::Random;
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
 use berth_domain::capacity::NodeMode;
@@ -18,10 +17,16 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::{
     ClaimTemplate, IdleSettings, Overflow, Policy, UNKNOWN_NODES, VSwitchChoice,
 };
+use berth_testkit_core::random::Random;
 use std::collections::BTreeMap;
 
+/// A name, an IPv4 subnet and an IPv6 subnet.
+type Network = (&'static str, Option<&'static str>, Option<&'static str>);
+
+const SMALL_NETWORK: Network = ("alpha", Some("198.51.100.0/29"), None);
+
 /// Few addresses, so that they run out and come back often.
-const NETWORKS: [(&str, Option<&str>, Option<&str>); 2] = [
+const NETWORKS: [Network; 2] = [
     ("alpha", Some("198.51.100.0/27"), None),
     ("beta", Some("203.0.113.0/28"), Some("2001:db8::/124")),
 ];
@@ -58,6 +63,7 @@ pub enum Task {
 }
 
 pub struct Admin {
+    planned: &'static [Network],
     cooling_ms: u64,
     warm_target: u32,
     /// Nodes are in a pool.
@@ -89,6 +95,11 @@ impl Admin {
     /// Has done nothing yet.
     pub fn new(plan: &Plan) -> Self {
         Self {
+            planned: if plan.fleet.has_small_network {
+                &[SMALL_NETWORK]
+            } else {
+                &NETWORKS
+            },
             cooling_ms: plan.fleet.cooling_ms,
             warm_target: plan.fleet.warm_target,
             is_in_cloud: plan.cloud.is_some(),
@@ -108,7 +119,7 @@ impl Admin {
     pub fn begin_anew(&mut self, ledger: &Ledger, fleet: &mut Fleet) {
         self.confirming = false;
         self.said.clear();
-        for (number, (name, _, _)) in NETWORKS.iter().enumerate() {
+        for (number, (name, _, _)) in self.planned.iter().enumerate() {
             let is_known = ledger.vswitches().any(|row| row.name.as_str() == *name);
             if !is_known && self.networks.get(&number) == Some(&Step::Done) {
                 self.networks.remove(&number);
@@ -152,7 +163,11 @@ impl Admin {
         random: &mut Random,
     ) -> Vec<CloudRequest> {
         let mut errands = Vec::new();
-        let networks = if self.is_in_cloud { 1 } else { NETWORKS.len() };
+        let networks = if self.is_in_cloud {
+            1
+        } else {
+            self.planned.len()
+        };
         for number in 0..networks {
             if let std::collections::btree_map::Entry::Vacant(entry) = self.networks.entry(number) {
                 entry.insert(Step::Asked);
@@ -230,7 +245,7 @@ impl Admin {
         if self.is_in_cloud {
             return self.vpc();
         }
-        let (name, ipv4, ipv6) = NETWORKS[number];
+        let (name, ipv4, ipv6) = self.planned[number];
         let command = CreateVSwitch {
             name: VSwitchName::new(name).expect("plain"), // a fixed word
             zone: Zone::new("").expect("may be empty"),   // it may

@@ -9,7 +9,6 @@ pub use truth::in_words;
 
 use crate::fleet::Fleet;
 use crate::plan;
-use crate::world::random::Random;
 use berth_cloud::alibaba::{Answer, decode, encode};
 use berth_cloud::budget::Limits;
 use berth_cloud::eni::EniStatus;
@@ -20,6 +19,7 @@ use berth_cloud_sim::catalogue::InstanceType;
 use berth_cloud_sim::eni::Eni;
 use berth_cloud_sim::setup::{Instance, SecurityGroup, Setup, VSwitch};
 use berth_cloud_sim::{FaultPlan, Request, Simulator};
+use berth_testkit_core::random::Random;
 use berthd_allocator::cloud::{ORPHAN_AFTER_MS, OnAnswer, Provision};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -22,12 +22,12 @@ use crate::panics;
 use crate::plan::Plan;
 use crate::server::{self, Server, Site};
 use crate::wire::Wire;
-use crate::world::random::Random;
 use crate::world::{Begin, Moment, Violation};
 use berth_domain::id::{AttachmentKey, ClusterId};
 use berth_domain::row::Change;
 use berth_raft::driver::seat::Seat;
 use berth_store::history::HistoryReader;
+use berth_testkit_core::random::Random;
 use berthd_replica::codec::{Entry, decode_entry};
 use berthd_replica::machine::{Effect, LedgerMachine};
 use berthd_replica::planted::{self, Planted};
@@ -76,6 +76,10 @@ pub struct Cluster {
     trace: u64,
     pub counts: Counts,
     is_healed: bool,
+    /// A script decides which machines are cut off, and nobody dawdles after a restore.
+    pub is_scripted: bool,
+    /// This member's history writes nothing until its process ends.
+    pub stalled_history: Option<u64>,
     log: bool,
 }
 
@@ -137,6 +141,8 @@ impl Cluster {
             trace: 0,
             counts: Counts::default(),
             is_healed: false,
+            is_scripted: false,
+            stalled_history: None,
             log,
             plan,
         })
@@ -233,6 +239,7 @@ impl Cluster {
             cloud.life_ended(server.life);
         }
         drop(server);
+        self.stalled_history.take_if(|stalled| *stalled == member);
         self.source.member_ended(member);
     }
 

@@ -5,8 +5,8 @@ use crate::answer::Answer;
 use crate::call::{Body, Call, CallId, Delivery};
 use crate::server::member_at;
 use crate::wire::{Place, Wire};
-use crate::world::random::Random;
 use berth_domain::id::Revision;
+use berth_testkit_core::random::Random;
 use berthd_replica::failure::Failure;
 use std::collections::BTreeMap;
 
@@ -69,6 +69,11 @@ impl Desk {
         let tries = Vec::new();
         self.calls.insert(self.last, Standing { call, tries });
         self.last
+    }
+
+    /// The next call from this place goes to this member first.
+    pub fn prefer(&mut self, place: Place, member: u64) {
+        self.preferred.insert(place, member);
     }
 
     /// What is wanted by a call that goes on.

@@ -1,11 +1,11 @@
 //! The operator: turns objects into facts with the shipped code, dies, comes back with a new epoch, and follows whoever leads.
 
 use crate::fleet::Fleet;
-use crate::world::random::Random;
 use crate::{make, objects};
 use berth_operator::{Known, Object};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
+use berth_testkit_core::random::Random;
 use berthd_facts::Session;
 use berthd_leader::Backend;
 use std::collections::BTreeMap;

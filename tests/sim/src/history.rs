@@ -2,9 +2,9 @@
 //! one: replayed groups must be the same (H3), and nothing may be missing that this member applied itself (H1).
 
 use crate::world::Violation;
-use crate::world::random::Random;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::Revision;
+use berth_testkit_core::random::Random;
 use berthd_replica::history::{Feeder, Message, Progress};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

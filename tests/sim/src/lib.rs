@@ -13,8 +13,6 @@ pub mod swarm;
 
 pub mod planted;
 
-pub mod table;
-
 mod panics;
 
 pub mod world;
@@ -49,4 +47,4 @@ mod answer;
 
 mod oracle;
 
-mod make;
+pub mod make;

@@ -1,14 +1,11 @@
-//! `berth-sim`: one seed again, many of them, or the planted bugs.
+//! `berth-sim`: runs one seed or many.
 
 use berth_sim::plan::Plan;
-use berth_sim::planted::{self, Found, ROWS, Row};
 use berth_sim::run::Ground;
-use berth_sim::{swarm, table};
+use berth_sim::swarm;
 use clap::Parser;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::process::ExitCode;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Instant;
 
 /// The whole of Berth's servers in one deterministic process, under seeds of trouble
@@ -39,19 +36,7 @@ struct Arguments {
     /// Nothing goes wrong
     #[arg(long)]
     calm: bool,
-    /// Look for every planted bug instead, in this many seeds each
-    #[arg(long, value_name = "SEEDS")]
-    planted: Option<u64>,
-    /// With --planted: write the README's table
-    #[arg(long)]
-    write: bool,
-    /// With --seed: with this planted bug
-    #[arg(long, requires = "seed", value_name = "NAME")]
-    bug: Option<String>,
 }
-
-/// Moments of trouble where bugs are looked for: most show early.
-const PLANTED_MOMENTS: u64 = 2_500;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -62,10 +47,9 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let held = match (arguments.seed, arguments.planted) {
-        (Some(seed), _) => one(&ground, &arguments, seed),
-        (None, Some(most)) => bugs(&ground, &arguments, most),
-        (None, None) => many(&ground, &arguments),
+    let held = match arguments.seed {
+        Some(seed) => one(&ground, &arguments, seed),
+        None => many(&ground, &arguments),
     };
     if held {
         ExitCode::SUCCESS
@@ -84,18 +68,6 @@ fn plan(arguments: &Arguments, seed: u64) -> Plan {
 }
 
 fn one(ground: &Ground, arguments: &Arguments, seed: u64) -> bool {
-    if let Some(name) = &arguments.bug {
-        let Some(row) = ROWS.iter().find(|row| row.name == name) else {
-            eprintln!(
-                "berth-sim: no bug is called {name}; there are {}",
-                table::all().join(", ")
-            );
-            return false;
-        };
-        let found = planted::run(ground, row, seed, PLANTED_MOMENTS, arguments.log);
-        println!("seed {seed} with {name}: {found:?}");
-        return found.is_some();
-    }
     let plan = plan(arguments, seed);
     match swarm::one(ground, seed, &plan, arguments.log).result {
         Ok(report) => {
@@ -170,80 +142,4 @@ fn many(ground: &Ground, arguments: &Arguments) -> bool {
         );
     }
     failed == 0 && events >= arguments.events
-}
-
-fn bugs(ground: &Ground, arguments: &Arguments, most: u64) -> bool {
-    let readme = std::fs::read_to_string(table::path()).unwrap_or_default();
-    // A new table must name the first seed that finds each bug, so it ignores the old one.
-    let known = |row: &Row| table::seed(&readme, row.name).filter(|_| !arguments.write);
-    let rows = search(threads(arguments), most, |row| {
-        let again =
-            known(row).and_then(|seed| planted::run(ground, row, seed, PLANTED_MOMENTS, false));
-        again.or_else(|| planted::find(ground, row, most, PLANTED_MOMENTS))
-    });
-    let found = { rows.iter() }.filter_map(|(row, found)| Some((row, found.as_ref()?.seed)));
-    let moved = { found.clone() }.filter(|(row, seed)| known(row) != Some(*seed));
-    if !arguments.write {
-        tell_of_moved(moved.count(), most);
-    } else if let Some(text) = table::written(&readme, &rows)
-        && let Err(error) = std::fs::write(table::path(), text)
-    {
-        eprintln!("berth-sim: the README cannot be written: {error}");
-        return false;
-    }
-    let found = found.count();
-    println!("{found} of {} planted bugs found", rows.len());
-    found == rows.len()
-}
-
-/// Looks for every bug, on several threads, and prints each result as it comes.
-fn search(
-    threads: usize,
-    most: u64,
-    find: impl Fn(&Row) -> Option<Found> + Sync,
-) -> Vec<(Row, Option<Found>)> {
-    let bar = bar(ROWS.len() as u64, "planted bugs");
-    let waiting = Mutex::new(ROWS.iter().enumerate());
-    let found = Mutex::new(vec![None; ROWS.len()]);
-    // In a function of its own: else the lock would be held during the search.
-    let next = || {
-        waiting
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .next()
-    };
-    let work = || {
-        while let Some((at, row)) = next() {
-            let here = find(row);
-            let result = match &here {
-                Some(at) => format!("seed {:>3}  {} {}", at.seed, at.rule, brief(&at.text)),
-                None => format!("NOT FOUND in {most} seeds"),
-            };
-            bar.inc(1);
-            bar.suspend(|| println!("{:<28} {result}", row.name));
-            found.lock().unwrap_or_else(PoisonError::into_inner)[at] = here;
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..threads.max(1) {
-            scope.spawn(work);
-        }
-    });
-    bar.finish_and_clear();
-    let found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
-    ROWS.iter().copied().zip(found).collect()
-}
-
-/// Not a failure, because nearly every change to the servers moves some. But the searches soon take minutes.
-fn tell_of_moved(moved: usize, most: u64) {
-    if moved > 0 {
-        println!(
-            "the seed in tests/sim/README.md is out of date for {moved} of the bugs, which makes this run slow; \
-             update it with: cargo xtask sim --planted {most} --write"
-        );
-    }
-}
-
-fn brief(text: &str) -> String {
-    text.chars().take(90).collect()
 }

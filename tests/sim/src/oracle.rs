@@ -273,27 +273,25 @@ impl Oracle {
     /// A replica's whole state: every rule about one, and the same as everybody's at that revision (R5, H2).
     pub fn state(&mut self, ledger: &Ledger) -> Result<(), Violation> {
         let revision = ledger.revision().0;
-        if self.digests.contains_key(&revision) && revision != self.shadow.revision().0 {
-            return self.same_digest(ledger);
+        let digest = ledger.digest();
+        let known = self.digests.insert(revision, digest);
+        let is_newest = revision == self.shadow.revision().0;
+        if known.is_none() || is_newest {
+            self.counts.states += 1;
+            if let Some(wrong) = invariant::check_all(ledger).into_iter().next() {
+                return Err(rule(wrong));
+            }
         }
-        self.counts.states += 1;
-        if let Some(wrong) = invariant::check_all(ledger).into_iter().next() {
-            return Err(rule(wrong));
-        }
-        if revision == self.shadow.revision().0 && self.shadow.digest() != ledger.digest() {
-            return broken(
+        // Digests are costly, so only the first replica at a revision is compared with the history, and the others with it.
+        match known {
+            None if is_newest && self.shadow.digest() != digest => broken(
                 "H2",
                 format!("the history up to {revision} gives another state"),
-            );
-        }
-        self.same_digest(ledger)
-    }
-
-    fn same_digest(&mut self, ledger: &Ledger) -> Result<(), Violation> {
-        let (revision, digest) = (ledger.revision().0, ledger.digest());
-        match *self.digests.entry(revision).or_insert(digest) == digest {
-            true => Ok(()),
-            false => broken("R5", format!("two states at revision {revision}")),
+            ),
+            Some(known) if known != digest => {
+                broken("R5", format!("two states at revision {revision}"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -8,11 +8,13 @@ thread_local! {
     static LAST: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// From now on panics are remembered by their threads, and not printed.
+/// From now on panics are also remembered by their threads.
 pub fn remember() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        panic::set_hook(Box::new(|info| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            print(info);
             LAST.with_borrow_mut(|last| {
                 last.get_or_insert_with(|| info.to_string());
             });

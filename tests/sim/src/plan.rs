@@ -1,9 +1,9 @@
 //! What goes wrong in a run, how often, and how large everything is: drawn from the seed, each strength anew.
 
 use crate::world::plan as replicas;
-use crate::world::random::Random;
 use berth_cloud_sim::{Chances, FaultPlan};
 use berth_raft::options::Options;
+use berth_testkit_core::random::Random;
 use berthd_allocator::router::Mailboxes;
 use berthd_allocator::sessions::Times;
 use berthd_leader::engine::components::Limits;
@@ -112,6 +112,8 @@ pub struct Fleet {
     pub static_pods: usize,
     /// The last so many are a Deployment's, whose claim template has one slot less; 0 = there is none.
     pub shared_pods: usize,
+    /// There is only one vSwitch, with six addresses, so that a few pods use them all.
+    pub has_small_network: bool,
     /// ms of ledger time.
     pub cooling_ms: u64,
     /// Warm addresses of each node.
@@ -168,6 +170,7 @@ impl Plan {
                 pods: 16,
                 static_pods: 6,
                 shared_pods: 0,
+                has_small_network: false,
                 cooling_ms: 1_000,
                 warm_target: 0,
                 churn_per_ten_thousand: 100,
@@ -348,6 +351,7 @@ impl Plan {
             pods,
             static_pods: random.below(pods as u64 / 2 + 1) as usize,
             shared_pods: 0,
+            has_small_network: false,
             cooling_ms: [0, 500, 2_000, 5_000][random.below(4) as usize],
             warm_target: random.below(4) as u32,
             churn_per_ten_thousand: random.between(30, 250),

@@ -88,7 +88,8 @@ impl Ground {
                     .moments
                     .saturating_sub(past.moments)
                     .max(plan.moments / 3);
-                world = anew(seed ^ past.moments, plan, world, backup)
+                world
+                    .restore(seed ^ past.moments ^ ANEW, backup)
                     .map_err(|violation| broken(violation, &past, 0))?;
             }
         }
@@ -144,13 +145,6 @@ fn lose(world: &mut World, disaster: &Disaster, moments: u64) -> Result<Option<B
         return Ok(Some(backup));
     }
     Ok(None)
-}
-
-/// The same load, in a cluster that was begun anew out of the backup.
-fn anew(seed: u64, plan: &Plan, world: World, backup: Backup) -> Result<World, Violation> {
-    let mut cluster = world.lose();
-    let chunks = cluster.begin_anew(backup, plan.replicas.members)?;
-    World::founded(seed ^ ANEW, plan.replicas.clone(), cluster, &chunks)
 }
 
 /// Dice, boot ids and stores of the new world are other ones.

@@ -1,8 +1,11 @@
 //! A race that has a name: one cluster in which a test says what happens, in the place of dice. What runs and what is checked is as under
 //! seeds.
 
+mod members;
+
 use crate::cluster::Cluster;
 use crate::fleet::{SandboxId, Vm};
+use crate::panics;
 use crate::plan::Plan;
 use crate::run::{Ground, settle};
 use crate::world::Violation;
@@ -12,8 +15,10 @@ use berth_domain::command::Command;
 use berth_domain::id::AttachmentKey;
 use std::net::IpAddr;
 
-/// How long anything may take, in moments.
-const PATIENCE: u64 = 3_000;
+/// How long anything may take, in moments. A bug that stops progress costs all of it.
+const WAIT_MOMENTS: u64 = 1_000;
+/// The same where members crash at random.
+const WAIT_MOMENTS_WITH_CRASHES: u64 = 3_000;
 
 /// A rule that did not hold; R11 is "it did not come about".
 pub type Went = Result<(), Violation>;
@@ -21,29 +26,36 @@ pub type Went = Result<(), Violation>;
 /// One cluster, with nodes and networks and no pods.
 pub struct Script {
     world: World,
+    patience: u64,
 }
 
 // === impl Script ===
 
 impl Script {
     /// Plays a race, then lets everything come to rest: whoever wants an address has one, and none is held for nobody.
-    pub fn play(ground: &Ground, plan: &Plan, race: impl FnOnce(&mut Self) -> Went) -> Went {
-        Self::play_seed(ground, plan, 1, race)
-    }
-
-    /// The same with other dice for the plan's faults.
-    pub fn play_seed(
+    /// The seed decides only what the script leaves open, such as who leads.
+    pub fn play(
         ground: &Ground,
         plan: &Plan,
         seed: u64,
         race: impl FnOnce(&mut Self) -> Went,
     ) -> Went {
+        panics::remember();
         let cluster = ground.cluster(seed, plan, false);
-        let cluster = cluster.map_err(|error| Violation::new("-", error.to_string()))?;
+        let mut cluster = cluster.map_err(|error| Violation::new("-", error.to_string()))?;
+        cluster.is_scripted = true;
         let world = World::new(seed, plan.replicas.clone(), cluster)?;
-        let mut script = Self { world };
+        let patience = if plan.replicas.crash_per_mille > 0 {
+            WAIT_MOMENTS_WITH_CRASHES
+        } else {
+            WAIT_MOMENTS
+        };
+        let mut script = Self { world, patience };
         script.until("nodes and networks", |cluster| cluster.is_furnished())?;
         script.until("sessions", |cluster| cluster.fleet.agents_are_ready())?;
+        if plan.lag.has_facts {
+            script.await_facts()?;
+        }
         race(&mut script)?;
         settle(&mut script.world, plan)
     }
@@ -55,7 +67,7 @@ impl Script {
     fn until(&mut self, what: &str, is_so: impl Fn(&Cluster) -> bool) -> Went {
         let came = self
             .world
-            .run_until(PATIENCE, |world| is_so(&world.cluster));
+            .run_until(self.patience, |world| is_so(&world.cluster));
         let pods = self.world.cluster.fleet.unsettled();
         came.map_err(|violation| match violation.rule {
             "R11" => Violation::new("R11", format!("{what} did not come: {pods}")),
@@ -64,7 +76,7 @@ impl Script {
     }
 
     /// Until the leader has facts. In a cluster that never had any, every pod is an ordinary one.
-    pub fn await_facts(&mut self) -> Went {
+    fn await_facts(&mut self) -> Went {
         self.until("facts", Cluster::has_facts)
     }
 
@@ -153,7 +165,7 @@ impl Script {
 
     /// Somebody asks the ledger for this.
     pub fn propose(&mut self, command: Command) {
-        self.world.cluster.propose(command);
+        self.request("", command);
     }
 
     /// From now on a machine reaches this member only; none = nobody.
@@ -166,39 +178,57 @@ impl Script {
         self.world.cluster.jump(by_ms);
     }
 
-    /// Who leads, once somebody does.
-    pub fn leader(&mut self) -> Result<u64, Violation> {
-        self.world
-            .run_until(PATIENCE, |world| world.leader().is_some())?;
-        Ok(self.world.leader().unwrap_or_default())
+    /// Proposes under a request id, by which the ledger recognises a repetition.
+    pub fn request(&mut self, id: &str, command: Command) {
+        self.world.cluster.propose(id, command);
     }
 
-    /// A member stands still for so many moments.
-    pub fn freeze(&mut self, member: u64, moments: u64) {
-        self.world.freeze(member, moments);
+    /// A client begins a linearizable read of a sandbox at this member.
+    pub fn read(&mut self, member: u64, id: SandboxId) {
+        let key = self.key(id);
+        self.world.cluster.read_at(member, key);
     }
 
-    /// A member hears from no other, and is heard, until all is healed.
-    pub fn deafen(&mut self, member: u64) {
-        let others: Vec<u64> = self
-            .world
-            .everybody()
-            .filter(|one| *one != member)
-            .collect();
-        for other in others {
-            self.world.cut(other, member);
-        }
+    /// Deletes a running pod, whose link goes at once, and waits for its release.
+    pub fn remove(&mut self, pod: usize) -> Went {
+        let (id, _) = self.live(pod)?;
+        self.give_up(id);
+        self.delete(pod);
+        self.say_deleted(id);
+        let key = self.key(id);
+        self.until_ledger("the release", |ledger| ledger.allocation(&key).is_none())
     }
 
-    /// A member hears from no other, and no other from it, until all is healed.
-    pub fn isolate(&mut self, member: u64) {
-        self.world.isolate(member);
+    /// Schedules a pod, and keeps its ADD back until [`Self::deliver_held`].
+    pub fn hold_add(&mut self, pod: usize, machine: usize) -> Went {
+        self.schedule(pod, machine);
+        self.until("an ADD", |cluster| {
+            cluster.fleet.pods[pod].sandbox.is_some()
+        })?;
+        self.world.cluster.hold_requests();
+        Ok(())
     }
 
-    /// The power of a member goes, and comes back when somebody else leads.
-    pub fn crash(&mut self, member: u64) -> Went {
-        self.world.crash(member)?;
-        self.leader()?;
-        self.world.restart(member)
+    /// What was kept back arrives in the next moment, even over a link that has been cut since.
+    pub fn deliver_held(&mut self) {
+        self.world.deliver_held();
+        self.world.cluster.deliver_held();
+    }
+
+    /// Members and machines all reach each other again.
+    pub fn reconnect(&mut self) {
+        self.world.reconnect();
+        self.world.cluster.reconnect();
+    }
+
+    /// Until the moment in which a machine's agent sends its next renewal.
+    pub fn await_renewal(&mut self, machine: usize) -> Went {
+        self.until("a renewal's end", |cluster| !cluster.is_renewing(machine))?;
+        self.until("a renewal", |cluster| cluster.is_renewing(machine))
+    }
+
+    /// The operator dies for good.
+    pub fn stop_operator(&mut self) {
+        self.world.cluster.stop_operator();
     }
 }

@@ -3,7 +3,7 @@
 use crate::answer::Answer;
 use crate::call::{Body, CallId, Delivery};
 use crate::plan;
-use crate::world::random::Random;
+use berth_testkit_core::random::Random;
 use std::collections::BTreeMap;
 
 /// Where a caller is; none = the administrator's desk, which nobody cuts off.
@@ -37,6 +37,8 @@ pub enum Packet {
 pub struct Wire {
     plan: plan::Wire,
     under_way: BTreeMap<(u64, u64), Packet>,
+    /// Requests that a script keeps back.
+    held: Vec<Packet>,
     last: u64,
     /// (place, member, to the server) until that moment.
     cut: BTreeMap<(usize, u64, bool), u64>,
@@ -51,6 +53,7 @@ impl Wire {
         Self {
             plan,
             under_way: BTreeMap::new(),
+            held: Vec::new(),
             last: 0,
             cut: BTreeMap::new(),
             last_delivery: 0,
@@ -110,6 +113,25 @@ impl Wire {
         for member in members.iter().filter(|member| Some(**member) != one) {
             self.cut.insert((place, *member, true), u64::MAX);
             self.cut.insert((place, *member, false), u64::MAX);
+        }
+    }
+
+    /// Every machine reaches every member again.
+    pub fn reconnect(&mut self) {
+        self.cut.clear();
+    }
+
+    /// Keeps back the requests that are on their way now. Not even their machine's reboot loses them.
+    pub fn hold_requests(&mut self) {
+        let requests = self
+            .under_way
+            .extract_if(.., |_, packet| matches!(packet, Packet::Request { .. }));
+        self.held.extend(requests.map(|(_, packet)| packet));
+    }
+
+    pub fn deliver_held(&mut self, now: u64) {
+        for packet in std::mem::take(&mut self.held) {
+            self.put(now, packet);
         }
     }
 

@@ -10,20 +10,19 @@ mod node;
 mod observed;
 mod perform;
 pub mod plan;
-pub mod random;
 mod step;
 
 use crate::cluster::Cluster;
 use berth_raft::log_store::{Batch, LogStore as _};
 use berth_raft::replica::input::{Change, Input};
 use berth_raft::status::{Role, Status, StoreId};
+use berth_testkit_core::random::Random;
 use berthd_replica::machine::LedgerMachine;
 use checker::Checker;
 use disk::SimulatedDisk;
 use network::Network;
 use node::{Life, Node};
 use plan::Plan;
-use random::Random;
 use std::collections::BTreeMap;
 
 /// A rule that did not hold.
@@ -149,7 +148,7 @@ impl World {
     }
 
     /// Begins a linearizable read on a member.
-    fn read(&mut self, member: u64) {
+    pub fn read(&mut self, member: u64) {
         let (id, began_at) = (self.next_id(), self.checker.highest_committed());
         if let Some(life) = self.life_mut(member) {
             life.reads.insert(id, began_at);
@@ -157,7 +156,7 @@ impl World {
         self.input(member, Input::Read(id));
     }
 
-    fn change(&mut self, member: u64, change: Change) {
+    pub fn change(&mut self, member: u64, change: Change) {
         let id = self.next_id();
         self.input(member, Input::Change { id, change });
     }
@@ -171,6 +170,20 @@ impl World {
     pub fn isolate(&mut self, member: u64) {
         let members: Vec<u64> = self.nodes.keys().copied().collect();
         self.network.isolate(member, &members);
+    }
+
+    /// Keeps what is sent in one direction from now on, until [`Self::deliver_held`].
+    pub fn hold(&mut self, from: u64, to: u64) {
+        self.network.hold(from, to);
+    }
+
+    pub fn deliver_held(&mut self) {
+        self.network.deliver_held(self.now);
+    }
+
+    /// All links between members are whole again.
+    pub fn reconnect(&mut self) {
+        self.network.heal();
     }
 
     /// Cuts one direction.

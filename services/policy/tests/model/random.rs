@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use berth_policy::{Labels, Pod};
 use berth_proto::v1::*;
+use berth_testkit_core::random::Random;
 
 pub const NAMESPACES: [&str; 3] = ["shop", "bank", "tools"];
 pub const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -29,19 +30,15 @@ const IPV4: [&str; 6] = [
 ];
 const IPV6: [&str; 4] = ["::/0", "fd00::/126", "fd00::2/127", "fd00::1/128"];
 
-/// SplitMix64.
-pub struct Random(pub u64);
+pub struct Generator(pub Random);
 
-impl Random {
+impl Generator {
     pub fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % bound as u64) as usize
+        self.0.below(bound as u64) as usize
     }
 
     pub fn of<T: Clone>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len())].clone()
+        self.0.pick(all).clone()
     }
 
     fn up_to<T>(&mut self, most: usize, mut make: impl FnMut(&mut Self) -> T) -> Vec<T> {

@@ -5,16 +5,18 @@ use std::net::IpAddr;
 
 use berth_policy::{Binding, Connection, Direction, Endpoint, Owner, Pod, Policy};
 use berth_proto::v1::peer_rule::Peer;
+use berth_testkit_core::random::Random;
+use berth_testkit_core::repetitions;
 
 use crate::naive::{Mistake, Port, World};
-use crate::random::{NAMESPACES, NODES, PORTS, PROTOCOLS, Random};
+use crate::random::{Generator, NAMESPACES, NODES, PORTS, PROTOCOLS};
 use crate::rig::{Rig, allows};
 
 const ROUNDS: usize = 12;
 const CONNECTIONS_PER_ROUND: usize = 150;
 
 struct Run {
-    random: Random,
+    random: Generator,
     world: World,
     rig: Rig,
     generation: u64,
@@ -23,7 +25,7 @@ struct Run {
 impl Run {
     fn new(seed: u64, mistake: Option<Mistake>) -> Self {
         let mut run = Self {
-            random: Random(seed),
+            random: Generator(Random::new(seed)),
             world: World {
                 mistake,
                 ..World::default()
@@ -198,7 +200,7 @@ impl Run {
                 .find(|(node, _)| *node == pod.node)
                 .expect("a watcher");
             let on_node = allows(state, &key, direction, peer, port);
-            let traced = self.trace(&policies, (pod, direction), peer, port);
+            let traced = self.trace(&policies, pod, direction, peer, port);
             if on_node != expected || traced != (expected || self.world.holder(peer) == Some(pod)) {
                 return Err(format!(
                     "{direction} of {pod:?} with {peer} on {port:?}: expected {expected}, node {on_node}, trace {traced}\n{:#?}",
@@ -213,7 +215,8 @@ impl Run {
     fn trace(
         &self,
         policies: &[Policy],
-        (pod, direction): (&Pod, Direction),
+        pod: &Pod,
+        direction: Direction,
         peer: IpAddr,
         (protocol, port): Port,
     ) -> bool {
@@ -259,7 +262,8 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<usize, String> {
 /// Promise: after any changes, what the nodes have and what a trace says are what the specification says.
 #[test]
 fn nodes_and_traces_follow_the_specification() {
-    let seeds = std::env::var("BERTH_SEEDS").map_or(200, |text| text.parse().expect("a number"));
+    let seeds = std::env::var("BERTH_SEEDS")
+        .map_or(repetitions(50, 200), |text| text.parse().expect("a number"));
     let runs =
         (0..seeds).map(|seed| run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
     let percent = 100 * runs.sum::<usize>() / (seeds as usize * ROUNDS * CONNECTIONS_PER_ROUND);

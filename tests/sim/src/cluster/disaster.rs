@@ -92,7 +92,11 @@ impl Cluster {
                 let owes = self
                     .known(machine)
                     .is_some_and(|id| recovery.waiting.contains(&id));
-                let chance = if self.is_healed { 200 } else { 10 };
+                let chance = if self.is_healed || self.is_scripted {
+                    200
+                } else {
+                    10
+                };
                 if owes && self.random.chance(chance) {
                     wishes.extend(self.fleet.report(machine, &mut self.random));
                 }
@@ -114,7 +118,7 @@ impl Cluster {
             .map(|machine| self.known(machine))
             .all(|id| id.is_some());
         let is_last = recovery.waiting.iter().all(|node| *node == UNKNOWN_NODES);
-        let is_time = self.is_healed || self.random.chance(10);
+        let is_time = self.is_healed || self.is_scripted || self.random.chance(10);
         match all_known && is_last && is_time {
             true => self.admin.confirm(),
             false => None,

@@ -67,7 +67,7 @@ impl Cluster {
         }
         let places = self.fleet.machines.len();
         self.wire.moment(now, places, &members, &mut self.random);
-        if self.plan.sessions.is_some() && !self.is_healed {
+        if self.plan.sessions.is_some() && !self.is_healed && !self.is_scripted {
             self.wire.leave_one(now, places, &members, &mut self.random);
         }
         let over = self

@@ -1,17 +1,16 @@
 //! What a script does to a cluster, where dice do it otherwise.
 
 use super::{Cluster, Owner};
-use crate::admin::Task;
+use crate::admin::{Task, proposal};
 use crate::call::Body;
 use crate::fleet::{Fleet, Wish};
-use crate::make;
-use crate::world::random::Random;
-use berth_domain::command::{Command, Proposal};
-use berth_domain::id::{Reason, RequestId};
+use berth_domain::command::Command;
+use berth_domain::id::AttachmentKey;
+use berth_testkit_core::random::Random;
 use std::sync::atomic::Ordering;
 
 /// How long an administrator waits, in moments.
-const PATIENCE: u64 = 200;
+const CALL_MOMENTS: u64 = 200;
 
 // === impl Cluster ===
 
@@ -24,21 +23,47 @@ impl Cluster {
     }
 
     /// An administrator asks for this, or a collector who has looked before.
-    pub fn propose(&mut self, command: Command) {
-        let proposal = Proposal {
-            principal: make::principal("script"),
-            request_id: RequestId::new("").expect("may be empty"), // it may
-            trace_id: None,
-            reason: Reason::new("").expect("may be empty"), // it may
-            facts: None,
-            command,
-        };
-        let (body, times) = (
-            Body::Propose(Box::new(proposal)),
-            (self.now, self.now + PATIENCE),
-        );
+    pub fn propose(&mut self, request_id: &str, command: Command) {
+        if let Command::DeleteClaim(delete) = &command {
+            self.oracle.given_up.insert(delete.claim);
+        }
+        let body = Body::Propose(Box::new(proposal(request_id, command)));
+        self.call(body, Owner::Admin(Task::Other));
+    }
+
+    /// A client begins a linearizable read at this member.
+    pub fn read_at(&mut self, member: u64, key: AttachmentKey) {
+        self.desk.prefer(None, member);
+        self.call(Body::Read(key), Owner::Reader);
+    }
+
+    fn call(&mut self, body: Body, owner: Owner) {
+        let times = (self.now, self.now + CALL_MOMENTS);
         let id = self.desk.call(body, None, times, self.oracle.floor);
-        self.owners.insert(id, Owner::Admin(Task::Other));
+        self.owners.insert(id, owner);
+    }
+
+    /// Whether a machine's agent waits for the answer to a renewal.
+    pub fn is_renewing(&self, machine: usize) -> bool {
+        self.desk
+            .calls()
+            .any(|call| call.node == Some(machine) && matches!(call.body, Body::Renew(_)))
+    }
+
+    pub fn hold_requests(&mut self) {
+        self.wire.hold_requests();
+    }
+
+    pub fn deliver_held(&mut self) {
+        self.wire.deliver_held(self.now);
+    }
+
+    pub fn reconnect(&mut self) {
+        self.wire.reconnect();
+    }
+
+    pub fn stop_operator(&mut self) {
+        self.source.die(u64::MAX);
     }
 
     /// From now on a machine reaches this member only; none = nobody. For as long as nothing else is said.

@@ -48,9 +48,10 @@ impl Cluster {
             };
             let shelf = self.shelves.entry(*member).or_default();
             let random = &mut self.random;
-            if server
-                .history
-                .moment(shelf, now, lag.history_moments_max, random)?
+            if self.stalled_history != Some(*member)
+                && server
+                    .history
+                    .moment(shelf, now, lag.history_moments_max, random)?
             {
                 self.counts.commits += 1;
                 server.tell_durable(shelf.index);

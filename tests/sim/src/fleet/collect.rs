@@ -3,7 +3,7 @@
 use super::{Fleet, Purpose, Sandbox, Stage, Wish};
 use crate::call::Body;
 use crate::make;
-use crate::world::random::Random;
+use berth_testkit_core::random::Random;
 use berthd_replica::request::Collect;
 
 // === impl Fleet ===

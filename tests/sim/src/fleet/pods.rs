@@ -2,7 +2,7 @@
 
 use super::{Fleet, SandboxId, Stage, Wish, annotation};
 use crate::objects::{DATABASE, app};
-use crate::world::random::Random;
+use berth_testkit_core::random::Random;
 use berthd_facts::annotations::STATIC_ANNOTATION;
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 use super::{Fleet, Purpose, Sandbox, Stage, Wish, pod_text, uid_text};
 use crate::call::Body;
 use crate::make;
-use crate::world::random::Random;
 use berth_agent::{Allocation, Attachments, Key, Survey};
 use berth_datapath::{Owner, PodLink};
 use berth_domain::id::{AttachmentKey, NodeIdentity};
 use berth_proto::v1::{LiveSandbox, NodeReportRequest, PodIdentity};
+use berth_testkit_core::random::Random;
 use berthd_api::grpc::decode_report;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,7 +1,7 @@
 //! What a script has kubelets, runtimes and machines do, where dice do it otherwise.
 
 use super::{Fleet, SandboxId, Stage, Wish};
-use crate::world::random::Random;
+use berth_testkit_core::random::Random;
 
 // === impl Fleet ===
 

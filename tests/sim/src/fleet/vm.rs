@@ -2,8 +2,8 @@
 
 use super::{Fleet, Sandbox, Stage, Wish, uid_text};
 use crate::make;
-use crate::world::random::Random;
 use berth_proto::v1::{VmInstanceFact, VmMigrationState, WorkloadFact};
+use berth_testkit_core::random::Random;
 use std::collections::BTreeMap;
 
 const NAME: &str = "guest";

@@ -2,10 +2,10 @@
 //!
 //! A crash keeps the synced state and a seeded subset of the batches written since: each of them whole or not at all.
 
-use super::random::Random;
 use berth_raft::log_store::{Batch, Error, HardState, Loaded, LogStore, SnapshotMeta};
 use berth_raft::memory::Content;
 use berth_raft::replica::{EntryMark, Vouched};
+use berth_testkit_core::random::Random;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

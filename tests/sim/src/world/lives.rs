@@ -5,21 +5,36 @@ use super::network::Network;
 use super::node::{Life, Node};
 use super::observed::Observed;
 use super::plan::{Plan, TICK_MOMENTS};
-use super::random::Random;
 use super::{Begin, Counts, Violation, World, store_id, write};
-use crate::cluster::Cluster;
+use crate::cluster::{Backup, Cluster};
 use berth_raft::log_store::Membership;
 use berth_raft::replica::input::Input;
 use berth_raft::start::{self, Start};
+use berth_testkit_core::random::Random;
 use std::collections::BTreeMap;
 
-// === impl World ===
+/// FNV-1a's offset basis.
+const EMPTY_TRACE: u64 = 0xcbf2_9ce4_8422_2325;
 
 impl World {
     /// Bootstraps members 1 to `plan.members`.
     pub fn new(seed: u64, plan: Plan, cluster: Cluster) -> Result<Self, Violation> {
-        let members: Vec<u64> = (1..=plan.members).collect();
-        let mut world = Self::empty(seed, plan, cluster);
+        let mut world = World {
+            seed,
+            now: 0,
+            random: Random::new(seed),
+            nodes: BTreeMap::new(),
+            network: Network::default(),
+            checker: Checker::default(),
+            cluster,
+            known_stores: BTreeMap::new(),
+            last_id: 0,
+            trace: EMPTY_TRACE,
+            counts: Counts::default(),
+            is_calm: false,
+            plan,
+        };
+        let members = world.add_first_members();
         for member in &members {
             let start = Start::Bootstrap {
                 members: members.clone(),
@@ -31,62 +46,43 @@ impl World {
         Ok(world)
     }
 
-    /// A cluster of members 1 to `plan.members` that goes on from another's state, which the chunks encode.
-    pub fn founded(
-        seed: u64,
-        plan: Plan,
-        cluster: Cluster,
-        chunks: &[Vec<u8>],
-    ) -> Result<Self, Violation> {
-        let members: Vec<u64> = (1..=plan.members).collect();
-        let mut world = Self::empty(seed, plan, cluster);
-        for member in &members {
-            let disk = world.nodes.get(member).map(|node| node.disk.clone());
-            let founded = disk.map_or(Err(start::Error::Empty), |mut disk| {
-                start::found(&mut disk, *member, &members, chunks.iter().cloned())
-            });
-            founded
-                .and_then(|()| world.start(*member, &Start::Recover))
-                .map_err(|e| not_started(*member, &e))?;
-        }
-        Ok(world)
-    }
-
-    /// Everything of this world ends at once; what has happened in it, and the load, which may go on in another.
-    pub fn lose(mut self) -> Cluster {
+    /// All members are lost, and new ones start from the backup. Time and counts begin again; machines and pods go on.
+    pub fn restore(&mut self, seed: u64, backup: Backup) -> Result<(), Violation> {
         for member in self.running() {
             self.cluster.end_life(member);
         }
+        let chunks = self.cluster.begin_anew(backup, self.plan.members)?;
+        self.seed = seed;
+        self.now = 0;
+        self.random = Random::new(seed);
         self.nodes.clear();
-        self.cluster
+        self.network = Network::default();
+        self.checker = Checker::default();
+        self.known_stores.clear();
+        self.last_id = 0;
+        self.trace = EMPTY_TRACE;
+        self.counts = Counts::default();
+        let members = self.add_first_members();
+        for member in &members {
+            let mut disk = self.nodes[member].disk.clone();
+            start::found(&mut disk, *member, &members, chunks.iter().cloned())
+                .and_then(|()| self.start(*member, &Start::Recover))
+                .map_err(|e| not_started(*member, &e))?;
+        }
+        Ok(())
     }
 
-    fn empty(seed: u64, plan: Plan, cluster: Cluster) -> Self {
-        let members: Vec<u64> = (1..=plan.members).collect();
-        let mut world = World {
-            seed,
-            now: 0,
-            random: Random::new(seed),
-            nodes: BTreeMap::new(),
-            network: Network::default(),
-            checker: Checker::default(),
-            cluster,
-            known_stores: BTreeMap::new(),
-            last_id: 0,
-            trace: 0xcbf2_9ce4_8422_2325,
-            counts: Counts::default(),
-            is_calm: false,
-            plan,
-        };
-        world.checker.begin(Membership {
+    fn add_first_members(&mut self) -> Vec<u64> {
+        let members: Vec<u64> = (1..=self.plan.members).collect();
+        self.checker.begin(Membership {
             voters: members.clone(),
             ..Membership::default()
         });
         for member in &members {
-            world.add_node(*member);
-            world.known_stores.insert(*member, store_id(*member, 0));
+            self.add_node(*member);
+            self.known_stores.insert(*member, store_id(*member, 0));
         }
-        world
+        members
     }
 
     /// A member with an empty disk, not running.

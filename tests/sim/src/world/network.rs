@@ -1,8 +1,8 @@
 //! Messages on their way: late, lost, doubled, overtaken, cut off in either direction.
 
 use super::plan::Plan;
-use super::random::Random;
 use berth_raft::status::Sender;
+use berth_testkit_core::random::Random;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +23,9 @@ pub struct Network {
     last_number: u64,
     /// Directed links that are cut.
     cut: BTreeSet<(u64, u64)>,
+    /// The directed link whose packets a script keeps in `held`.
+    held_link: Option<(u64, u64)>,
+    held: Vec<Packet>,
 }
 
 // === impl Network ===
@@ -32,6 +35,9 @@ impl Network {
         if self.cut.contains(&(packet.from.member, packet.to)) || random.chance(plan.loss_per_mille)
         {
             return;
+        }
+        if self.held_link == Some((packet.from.member, packet.to)) {
+            return self.held.push(packet);
         }
         if random.chance(plan.duplicate_per_mille) {
             self.put(
@@ -52,6 +58,17 @@ impl Network {
         std::mem::replace(&mut self.under_way, later)
             .into_values()
             .collect()
+    }
+
+    pub fn hold(&mut self, from: u64, to: u64) {
+        self.held_link = Some((from, to));
+    }
+
+    pub fn deliver_held(&mut self, now: u64) {
+        self.held_link = None;
+        for packet in std::mem::take(&mut self.held) {
+            self.put(now, packet);
+        }
     }
 
     /// Cuts one direction.

@@ -255,18 +255,24 @@ impl World {
                 replaces: replaced.filter(|_| membership.voters.len() > 2),
             },
             (_, None) => {
-                let member = self.nodes.keys().last().copied().unwrap_or(0) + 1;
-                self.add_node(member);
-                self.restart(member)?;
-                self.known_stores.insert(member, store_id(member, 0));
-                for other in self.running() {
-                    self.input(other, Input::KnownStores(self.known_stores.clone()));
-                }
+                let member = self.start_newcomer()?;
                 Change::AddLearner { member }
             }
         };
         self.change(leader, change);
         Ok(())
+    }
+
+    /// Starts the next member on an empty disk. It is not part of the membership yet.
+    pub fn start_newcomer(&mut self) -> Result<u64, Violation> {
+        let member = self.nodes.keys().last().copied().unwrap_or(0) + 1;
+        self.add_node(member);
+        self.restart(member)?;
+        self.known_stores.insert(member, store_id(member, 0));
+        for other in self.running() {
+            self.input(other, Input::KnownStores(self.known_stores.clone()));
+        }
+        Ok(member)
     }
 
     /// Reads beside those of the servers.

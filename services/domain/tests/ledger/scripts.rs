@@ -1,18 +1,16 @@
 //! Sessions with the ledger as plain text: what is asked, what it answers, what changed. Each file of `scripts/` is one.
 //!
 //! Lines that begin with `> ` are asked, the rest is what came of it. After a wanted change:
-//! `BERTH_REGENERATE=1 cargo test -p berth-domain --test scripts`, and read the difference.
+//! `BERTH_REGENERATE=1 cargo test -p berth-domain --test ledger scripts`, and read the difference.
 
-#[path = "scripts/language.rs"]
 mod language;
-#[path = "scripts/session.rs"]
 mod session;
 
 use session::Session;
 use std::path::PathBuf;
 
 fn folder() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/scripts")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/ledger/scripts")
 }
 
 fn run(text: &str) -> String {

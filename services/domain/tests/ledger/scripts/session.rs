@@ -1,6 +1,6 @@
 //! One session: a ledger, a clock that the script moves, and what came of each line.
 
-use crate::language::{Words, command, key, name};
+use super::language::{Words, command, key, name};
 use berth_domain::Ledger;
 use berth_domain::command::{Header, Proposal};
 use berth_domain::event::EventGroup;

@@ -1,19 +1,12 @@
 //! The ledger beside a naive model under random commands: every answer, every row, all rules after every command;
 //! at the end the history, the snapshot and a second replica give the same state.
 
-#[path = "model/claims.rs"]
 mod claims;
-#[path = "model/generated.rs"]
 mod generated;
-#[path = "model/interfaces.rs"]
 mod interfaces;
-#[path = "model/lending.rs"]
 mod lending;
-#[path = "model/naive.rs"]
 mod naive;
-#[path = "model/recovery.rs"]
 mod recovery;
-#[path = "model/sessions.rs"]
 mod sessions;
 
 use berth_domain::Ledger;
@@ -23,6 +16,7 @@ use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berth_domain::row::{Change, Claim, ClaimState, Phase};
+use berth_testkit_core::repetitions;
 use generated::{Generator, Raw};
 use naive::{Model, Said};
 use proptest::prelude::*;
@@ -182,7 +176,7 @@ fn run(steps: &[Raw], check: bool) -> (Ledger, Vec<EventGroup>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(crate::cases(32))]
 
     /// Promise: under any commands the ledger answers and stands as a naive model does, every rule holds after each, and
     /// history (H1, H2, H3), snapshot and a second replica (A18) give the same state.
@@ -262,7 +256,7 @@ fn nodes_of_claim(change: &Change) -> (Option<NodeId>, Option<NodeId>) {
 fn the_commands_meet_everything() {
     let mut seen: BTreeMap<String, u32> = BTreeMap::new();
     let mut state = 5_u64;
-    for _ in 0..700 {
+    for _ in 0..repetitions(100, 700) {
         let mut ledger = Ledger::new(cluster());
         let mut model = Model::default();
         let mut generator = Generator::default();
@@ -344,5 +338,14 @@ fn the_commands_meet_everything() {
         .filter(|(_, count)| **count >= 3)
         .map(|(what, _)| format!("{what}\n"))
         .collect();
-    assert_eq!(seen_often, include_str!("model/seen.txt"), "all: {seen:#?}");
+    let expected = include_str!("model/seen.txt");
+    // The short run has too few cases for the rarest answers.
+    let missing = expected.lines().filter(|what| !seen.contains_key(*what));
+    assert!(
+        missing.count() <= expected.lines().count() / 10,
+        "all: {seen:#?}"
+    );
+    if repetitions(false, true) {
+        assert_eq!(seen_often, expected, "all: {seen:#?}");
+    }
 }

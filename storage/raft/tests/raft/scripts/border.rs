@@ -8,6 +8,7 @@ use berth_raft::replica::Replica;
 use berth_raft::replica::input::Input;
 use berth_raft::start::{self, Start};
 use berth_raft::status::Sender;
+use berth_testkit_core::random::Random;
 use bytes::Bytes;
 use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -185,28 +186,10 @@ fn entries_with_gaps_or_wrong_terms_are_refused() {
     assert_eq!(append(&[(6, 7)]), (1, 5), "from the future");
 }
 
-/// SplitMix64: the same numbers in every run.
-struct Random(u64);
-
-// === impl Random ===
-
-impl Random {
-    fn any(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, end: u64) -> u64 {
-        self.any() % end
-    }
-}
-
 /// Members that tick, propose and read while letters are late or lost, each of which is shown when it arrives. One of a
 /// hundred moments is a member's end, after which it starts again, if `dies`.
 fn troubled(seed: u64, moments: u64, dies: bool, mut arrives: impl FnMut(&mut Hand, &Letter)) {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let mut hand = Hand::of(&[1, 2, 3], None);
     for _ in 0..moments {
         let member = 1 + random.below(3);
@@ -282,7 +265,7 @@ fn bent_messages_never_panic() {
     let mut letters = Vec::new();
     troubled(21, 3_000, true, |_, letter| letters.push(letter.clone()));
     assert!(letters.len() > 2_000, "{}", letters.len());
-    let mut random = Random(99);
+    let mut random = Random::new(99);
     let mut taken = 0u64;
     let mut refused = 0u64;
     for round in 0..1_000 {
@@ -320,7 +303,7 @@ fn bent_messages_never_panic() {
 #[test]
 fn bent_messages_in_a_living_cluster_never_panic() {
     // Promise: the same among replicas that lead, follow and install snapshots; a liar can do harm, but not that.
-    let mut random = Random(5);
+    let mut random = Random::new(5);
     let mut injected = 0u64;
     for seed in 0..60 {
         // A liar may break any rule from here on; only panics count.

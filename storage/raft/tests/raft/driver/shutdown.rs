@@ -84,7 +84,7 @@ fn a_stuck_fetch_neither_delays_the_end_nor_writes_after_it() {
         word,
         taken,
     };
-    let newcomer = begin_with(&registry, 4, Start::Join, store, Box::new(source));
+    let newcomer = begin_with(&registry, options(4), Start::Join, store, Box::new(source));
     is_in.recv_timeout(PATIENCE).unwrap();
     newcomer.handle.shutdown();
     let (joined, has_joined) = channel();

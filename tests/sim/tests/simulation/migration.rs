@@ -1,41 +1,23 @@
 //! Live migrations, moment by moment: the shipped replicas, ledger and actors, and a KubeVirt that does what the script says. Each
 //! safeguard is taken out once, and the oracle must notice.
 
+use crate::judge::{GROUND, finds, holds};
+use crate::plans::{quiet, with_sessions};
 use berth_domain::Ledger;
 use berth_domain::planted::Planted as OfLedger;
 use berth_proto::v1::VmMigrationState;
 use berth_sim::plan::Plan;
-use berth_sim::planted::{self, Bug};
-use berth_sim::run::Ground;
+use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
 use berth_sim::world::Violation;
-use berthd_allocator::sessions::Times;
+use berth_testkit_core::repetitions;
 use berthd_replica::planted::Planted as OfServer;
 
 /// Three members, and three machines whose agents fence.
 fn plan() -> Plan {
-    let mut plan = Plan::calm(3);
-    (plan.moment_ms, plan.sessions) = (50, Some(Times::of_ttl(3_000)));
-    let fleet = &mut plan.fleet;
-    (fleet.nodes, fleet.pods, fleet.static_pods, fleet.cooling_ms) = (3, 12, 0, 2_000);
-    (
-        fleet.churn_per_ten_thousand,
-        fleet.admin_per_mille,
-        fleet.collect_per_mille,
-    ) = (0, 0, 0);
+    let mut plan = with_sessions(quiet(3));
+    plan.fleet.nodes = 3;
     plan
-}
-
-/// The script does no harm. With the bug it does, and this rule says so.
-fn judged((bug, rule): (Bug, &str), script: impl Fn(&mut Script) -> Went) {
-    let (ground, mut plan) = (Ground::new().expect("a store"), plan());
-    Script::play(&ground, &plan, &script).unwrap_or_else(|broken| panic!("{broken}"));
-    bug.plant(&mut plan);
-    let found = Script::play(&ground, &plan, &script);
-    planted::clear();
-    let found = found.expect_err("the bug does harm");
-    println!("{found}");
-    assert_eq!(found.rule, rule, "{found}");
 }
 
 /// KubeVirt makes a pod for the present instance.
@@ -53,7 +35,7 @@ fn boot(script: &mut Script, pod: usize, node: usize) {
 }
 
 /// Until both pods run. As in KubeVirt, the instance names its target only then.
-fn begin(script: &mut Script, (source, target): (usize, usize), node: usize) -> Went {
+fn begin(script: &mut Script, source: usize, target: usize, node: usize) -> Went {
     let (_, before) = script.live(source)?;
     script.vm().is_migrating = true;
     launch(script, target, node);
@@ -90,8 +72,8 @@ fn is_in(script: &mut Script, pod: usize, sandboxes: usize) -> Went {
     )
 }
 
-fn succeed(script: &mut Script, (source, target): (usize, usize), node: usize) -> Went {
-    begin(script, (source, target), node)?;
+fn succeed(script: &mut Script, source: usize, target: usize, node: usize) -> Went {
+    begin(script, source, target, node)?;
     state(script).arrived = true;
     is_in(script, target, 2)?;
     (script.vm().node, script.vm().is_migrating) = (node, false);
@@ -99,13 +81,8 @@ fn succeed(script: &mut Script, (source, target): (usize, usize), node: usize) -
     is_in(script, target, 1)
 }
 
-fn fail(
-    script: &mut Script,
-    (source, target): (usize, usize),
-    node: usize,
-    has_arrived: bool,
-) -> Went {
-    begin(script, (source, target), node)?;
+fn fail(script: &mut Script, source: usize, target: usize, node: usize, has_arrived: bool) -> Went {
+    begin(script, source, target, node)?;
     if has_arrived {
         state(script).arrived = true;
         is_in(script, target, 2)?;
@@ -119,12 +96,11 @@ fn fail(
 
 /// Success, cancellation, failure after the guest had arrived, a restart, and the machine's deletion.
 fn whole_life(script: &mut Script) -> Went {
-    script.await_facts()?;
     boot(script, 0, 0);
-    succeed(script, (0, 1), 1)?;
-    fail(script, (1, 2), 2, false)?;
-    fail(script, (1, 3), 0, true)?;
-    succeed(script, (1, 4), 0)?;
+    succeed(script, 0, 1, 1)?;
+    fail(script, 1, 2, 2, false)?;
+    fail(script, 1, 3, 0, true)?;
+    succeed(script, 1, 4, 0)?;
     script.delete(4);
     boot(script, 5, 2);
     is_in(script, 5, 1)?;
@@ -136,13 +112,18 @@ fn whole_life(script: &mut Script) -> Went {
 /// Promise (A1, A3): the address follows the guest, each migration ends with one sandbox, and the claim ends only with the machine.
 #[test]
 fn the_address_follows_the_guest() {
-    judged((Bug::Server(OfServer::GuestNotFollowed), "R11"), whole_life);
+    finds(
+        plan(),
+        Bug::Server(OfServer::GuestNotFollowed),
+        "R11",
+        whole_life,
+    );
 }
 
 /// Promise: the same while servers crash, messages are lost, late and doubled, and the source of facts dies.
 #[test]
 fn it_does_so_under_faults() {
-    let (ground, mut plan) = (Ground::new().expect("a store"), plan());
+    let mut plan = plan();
     plan.sessions = None;
     (
         plan.replicas.crash_per_mille,
@@ -154,8 +135,8 @@ fn it_does_so_under_faults() {
         plan.wire.duplicate_per_mille,
         plan.wire.late_per_mille,
     ) = (60, 100, 50);
-    for seed in 1..=8 {
-        Script::play_seed(&ground, &plan, seed, whole_life)
+    for seed in 1..=repetitions(3, 8) {
+        Script::play(&GROUND, &plan, seed, whole_life)
             .unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
@@ -163,55 +144,69 @@ fn it_does_so_under_faults() {
 /// Promise (A2): the source's DEL takes nothing from the target, also if it overtakes the news of the guest's arrival.
 #[test]
 fn the_sources_del_comes_first() {
-    judged((Bug::Ledger(OfLedger::SourceEndsTarget), "A2"), |script| {
-        boot(script, 0, 0);
-        begin(script, (0, 1), 1)?;
-        script.delete(0);
-        is_in(script, 1, 1)
-    });
+    finds(
+        plan(),
+        Bug::Ledger(OfLedger::SourceEndsTarget),
+        "A2",
+        |script| {
+            boot(script, 0, 0);
+            begin(script, 0, 1, 1)?;
+            script.delete(0);
+            is_in(script, 1, 1)
+        },
+    );
 }
 
 /// Promise (A1): a pod that only says that it is the machine's gets nothing, even while a migration is open.
 #[test]
 fn a_forged_pod_gets_nothing() {
-    judged((Bug::Server(OfServer::MigrationUnproven), "A1"), |script| {
-        boot(script, 0, 0);
-        script.live(0)?;
-        script.vm().is_migrating = true;
-        script.vm().pods.insert(9, None);
-        script.schedule(9, 2);
-        script.wait(300)?;
-        script.delete(9);
-        succeed(script, (0, 1), 1)
-    });
+    finds(
+        plan(),
+        Bug::Server(OfServer::MigrationUnproven),
+        "A1",
+        |script| {
+            boot(script, 0, 0);
+            script.live(0)?;
+            script.vm().is_migrating = true;
+            script.vm().pods.insert(9, None);
+            script.schedule(9, 2);
+            script.wait(300)?;
+            script.delete(9);
+            succeed(script, 0, 1, 1)
+        },
+    );
 }
 
 /// Promise: when the node of either sandbox goes down, the other sandbox is left.
 #[test]
 fn a_lost_node_leaves_one_sandbox() {
     for (lost, left) in [(0, 1), (1, 0)] {
-        let played = Script::play(&Ground::new().expect("a store"), &plan(), |script| {
+        holds(&plan(), |script| {
             boot(script, 0, 0);
-            begin(script, (0, 1), 1)?;
+            begin(script, 0, 1, 1)?;
             script.reboot(lost);
             script.delete(lost);
             is_in(script, left, 1)
         });
-        played.unwrap_or_else(|broken| panic!("node {lost}: {broken}"));
     }
 }
 
 /// Promise (A1): the source's node falls silent, and the machine restarts. The new instance waits for the old target too.
 #[test]
 fn the_next_instance_waits_for_both_sandboxes() {
-    judged((Bug::Ledger(OfLedger::StandbyIgnored), "A1"), |script| {
-        boot(script, 0, 0);
-        begin(script, (0, 1), 1)?;
-        script.reaches_only(0, None);
-        boot(script, 2, 2);
-        script.wait(400)?;
-        script.delete(0);
-        script.delete(1);
-        is_in(script, 2, 1)
-    });
+    finds(
+        plan(),
+        Bug::Ledger(OfLedger::StandbyIgnored),
+        "A1",
+        |script| {
+            boot(script, 0, 0);
+            begin(script, 0, 1, 1)?;
+            script.reaches_only(0, None);
+            boot(script, 2, 2);
+            script.wait(400)?;
+            script.delete(0);
+            script.delete(1);
+            is_in(script, 2, 1)
+        },
+    );
 }

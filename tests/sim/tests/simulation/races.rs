@@ -1,14 +1,15 @@
 //! The races R1 to R10 by name, moment by moment: the shipped replicas, ledger and actors, and kubelets that do what the script says.
 //! Everything is judged as under seeds, and each race is played once more with the mistake that it is famous for, which must be found.
-//! The same races with real processes, and a table of both: `tests/cni/tests/races/main.rs`.
+//! The same races with real processes, and a table of both: `tests/cni/tests/ipam/races.rs`.
 
-use berth_domain::command::{Bind, BindClaim, Command, Proof, Release};
+use crate::judge::{GROUND, breaks, finds, holds};
+use crate::plans::{ADDRESSES, quiet, with_sessions};
+use berth_domain::command::{Bind, BindClaim, Command, Expire, Proof, Release};
 use berth_domain::id::{ContainerId, Generation, PodIdentity, PodUid};
 use berth_domain::planted::Planted as Ledger;
 use berth_raft::options::Mutant;
 use berth_sim::plan::Plan;
-use berth_sim::planted::{self, Bug};
-use berth_sim::run::Ground;
+use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
 use berth_sim::world::Violation;
 use berthd_allocator::sessions::Times;
@@ -22,37 +23,9 @@ const ORDINARY: usize = 4;
 
 /// Three members and two machines, on which nothing happens by itself.
 fn plan() -> Plan {
-    let mut plan = Plan::calm(3);
-    plan.moment_ms = 20;
-    let fleet = &mut plan.fleet;
-    (fleet.nodes, fleet.pods, fleet.static_pods) = (2, 8, 4);
-    // As long as a link may outlive its DEL.
-    fleet.cooling_ms = 2_000;
-    (fleet.churn_per_ten_thousand, fleet.admin_per_mille) = (0, 0);
-    fleet.collect_per_mille = 0;
+    let mut plan = quiet(3);
+    plan.fleet.static_pods = ORDINARY;
     plan
-}
-
-/// The same where machines have agents, and static addresses fall silent with their sessions.
-fn with_sessions() -> Plan {
-    let mut plan = plan();
-    plan.moment_ms = 50;
-    plan.sessions = Some(Times::of_ttl(3_000));
-    plan
-}
-
-/// Promise: the race does no harm. Negative control: with the bug it does, and this rule says so.
-fn judged(plan: Plan, (bug, rule): (Bug, &str), race: impl Fn(&mut Script) -> Went) {
-    let ground = Ground::new().expect("a store");
-    let sound = Script::play(&ground, &plan, &race);
-    sound.unwrap_or_else(|broken| panic!("{broken}"));
-    let mut bent = plan;
-    bug.plant(&mut bent);
-    let found = Script::play(&ground, &bent, &race);
-    planted::clear();
-    let found = found.expect_err("the bug does harm");
-    println!("{found}");
-    assert_eq!(found.rule, rule, "{found}");
 }
 
 fn same(before: &[IpAddr], now: &[IpAddr]) -> Went {
@@ -62,12 +35,12 @@ fn same(before: &[IpAddr], now: &[IpAddr]) -> Went {
     }
 }
 
-const BY_NAME: (Bug, &str) = (Bug::Ledger(Ledger::DeleteByName), "A2");
+const BY_NAME: Bug = Bug::Ledger(Ledger::DeleteByName);
 
 /// Promise (R1): the DEL of a sandbox that its kubelet gave up comes when the pod's next one has its address, and ends nothing of it.
 #[test]
 fn r1_late_del_of_an_earlier_sandbox() {
-    judged(plan(), BY_NAME, |script| {
+    finds(plan(), BY_NAME, "A2", |script| {
         let (first, _) = script.start(ORDINARY, 0)?;
         script.give_up(first);
         script.live(ORDINARY)?;
@@ -79,9 +52,8 @@ fn r1_late_del_of_an_earlier_sandbox() {
 /// Promise (R2): a successor on another machine waits for the DEL of the old sandbox, and has its address then.
 #[test]
 fn r2_successor_before_the_del() {
-    let ground = Ground::new().expect("a store");
     let race = |is_true: bool| {
-        Script::play(&ground, &plan(), |script| {
+        move |script: &mut Script| {
             let (old, address) = script.start(FIXED, 0)?;
             script.schedule(FIXED, 1);
             script.wait(150)?;
@@ -95,11 +67,11 @@ fn r2_successor_before_the_del() {
             }
             let (_, now) = script.live(FIXED)?;
             same(&address, &now)
-        })
+        }
     };
-    race(true).unwrap_or_else(|broken| panic!("{broken}"));
+    holds(&plan(), race(true));
     // Negative control: an administrator's word that is not true is found out.
-    assert_eq!(race(false).expect_err("it lives").rule, "A2");
+    breaks(&plan(), "A2", race(false));
 }
 
 /// An administrator, or a collector, who has seen this sandbox's bind, or whatever it has now.
@@ -120,7 +92,7 @@ fn release(script: &Script, sandbox: u64, seen: Option<Generation>) -> Command {
 /// Promise (R3): the DEL of the old sandbox comes, and comes again, when its successor is bound, on the same machine and on another.
 #[test]
 fn r3_del_after_the_successor() {
-    judged(plan(), BY_NAME, |script| {
+    finds(plan(), BY_NAME, "A2", |script| {
         let (fixed, address) = script.start(FIXED, 0)?;
         let (ordinary, _) = script.start(ORDINARY, 0)?;
         for old in [fixed, ordinary] {
@@ -149,52 +121,38 @@ fn cut_off(script: &mut Script) -> Went {
 /// Negative control: one that falls silent too late is found.
 #[test]
 fn r4_cut_off_machine() {
-    let ground = Ground::new().expect("a store");
-    let sound = Script::play(&ground, &with_sessions(), cut_off);
-    sound.unwrap_or_else(|broken| panic!("{broken}"));
-    let mut late = with_sessions();
+    holds(&with_sessions(plan()), cut_off);
+    let mut late = with_sessions(plan());
     late.sessions = Some(Times {
         fence_after_ms: 60_000,
         ..Times::of_ttl(3_000)
     });
-    let found = Script::play(&ground, &late, cut_off).expect_err("two send");
-    assert_eq!(found.rule, "A10", "{found}");
+    breaks(&late, "A10", cut_off);
 }
 
 /// Promise (R4): a leader that stood still, and was deposed meanwhile, confirms no session when it goes on, though a machine reaches only it.
-/// It gives up soon, so a renewal has to wait for it just then: one of some beginnings comes to that.
 #[test]
 fn r4_deposed_leader() {
-    let ground = Ground::new().expect("a store");
-    let race = |begins_after: u64| {
-        move |script: &mut Script| {
-            script.start(FIXED, 0)?;
-            script.wait(begins_after)?;
-            let leader = script.leader()?;
-            script.reaches_only(0, Some(leader));
-            script.isolate(leader);
-            script.freeze(leader, 10_000);
-            script.start(FIXED, 1)?;
-            // It goes on, and knows nothing.
-            script.freeze(leader, 1);
-            script.wait(400)
-        }
-    };
-    let mut bent = with_sessions();
-    Bug::Server(Server::RenewedAlone).plant(&mut bent);
-    let harm = |after| Some((after, Script::play(&ground, &bent, race(after)).err()?));
-    let found = (90..140).find_map(harm);
-    planted::clear();
-    let (begins_after, found) = found.expect("the bug does harm");
-    assert_eq!(found.rule, "A10", "{found}");
-    let sound = Script::play(&ground, &with_sessions(), race(begins_after));
-    sound.unwrap_or_else(|broken| panic!("{broken}"));
+    let alone = Bug::Server(Server::RenewedAlone);
+    finds(with_sessions(plan()), alone, "A10", |script| {
+        script.start(FIXED, 0)?;
+        script.wait(100)?;
+        let leader = script.leader()?;
+        script.reaches_only(0, Some(leader));
+        script.isolate(leader);
+        script.freeze(leader, 10_000);
+        script.start(FIXED, 1)?;
+        // The leader soon notices its pause, so a fresh renewal must be waiting when it goes on.
+        script.await_renewal(0)?;
+        script.freeze(leader, 1);
+        script.wait(100)
+    });
 }
 
 /// Promise (R5): after a reboot the DELs of the old sandboxes come when the new ones are bound, and end nothing.
 #[test]
 fn r5_dels_after_a_reboot() {
-    judged(plan(), BY_NAME, |script| {
+    finds(plan(), BY_NAME, "A2", |script| {
         let (fixed, address) = script.start(FIXED, 0)?;
         let (ordinary, _) = script.start(ORDINARY, 0)?;
         script.reboot(0);
@@ -211,8 +169,8 @@ fn r5_dels_after_a_reboot() {
 /// Promise (R6): a collector that saw a bind ends no later one of the same container.
 #[test]
 fn r6_collection_of_what_was_seen() {
-    let ignored = (Bug::Ledger(Ledger::GenerationIgnored), "A2");
-    judged(plan(), ignored, |script| {
+    let ignored = Bug::Ledger(Ledger::GenerationIgnored);
+    finds(plan(), ignored, "A2", |script| {
         let (old, _) = script.start(ORDINARY, 0)?;
         let seen = script.ledger().allocation(&script.key(old));
         let seen = seen.map(|row| row.generation);
@@ -233,9 +191,8 @@ enum Failure {
 }
 
 /// The leader fails in a hand-over, while an ordinary pod comes.
-fn fail_over(plan: &Plan, failure: Failure) -> Went {
-    let ground = Ground::new().expect("a store");
-    Script::play(&ground, plan, |script| {
+fn fail_over(failure: Failure) -> impl Fn(&mut Script) -> Went {
+    move |script| {
         let (old, address) = script.start(FIXED, 0)?;
         script.end(old);
         script.schedule(FIXED, 1);
@@ -255,7 +212,7 @@ fn fail_over(plan: &Plan, failure: Failure) -> Went {
         }
         let (_, now) = script.live(FIXED)?;
         same(&address, &now)
-    })
+    }
 }
 
 /// Promise (R7): the leader fails in the middle of a hand-over, whenever that is; the pod gets its address, an ordinary one an address of its
@@ -265,21 +222,20 @@ fn fail_over(plan: &Plan, failure: Failure) -> Went {
 fn r7_leader_fails_at_each_step() {
     let crashes = (0..130).step_by(13).map(Failure::Crash);
     let deaf = (1..6).map(Failure::Deaf);
-    for failure in crashes.chain(deaf) {
-        let went = fail_over(&plan(), failure);
-        went.unwrap_or_else(|broken| panic!("{failure:?}: {broken}"));
+    for (seed, failure) in (1..).zip(crashes.chain(deaf)) {
+        Script::play(&GROUND, &plan(), seed, fail_over(failure))
+            .unwrap_or_else(|broken| panic!("{failure:?}: {broken}"));
     }
     let mut hasty = plan();
     Bug::Replica(Mutant::SendBeforePersist).plant(&mut hasty);
-    let found = fail_over(&hasty, Failure::Crash(0)).expect_err("it says so too early");
-    assert_eq!(found.rule, "R7", "{found}");
+    breaks(&hasty, "R7", fail_over(Failure::Crash(0)));
 }
 
 /// Promise (R8): a pod that is scaled away and back has its address, whatever came meanwhile.
 #[test]
 fn r8_scaled_away_and_back() {
-    let released = (Bug::Ledger(Ledger::StaticReleasedOnDelete), "A3");
-    judged(plan(), released, |script| {
+    let released = Bug::Ledger(Ledger::StaticReleasedOnDelete);
+    finds(plan(), released, "A3", |script| {
         let (last, address) = script.start(FIXED, 0)?;
         script.end(last);
         for stranger in 4..8 {
@@ -293,8 +249,8 @@ fn r8_scaled_away_and_back() {
 /// Promise (R9): nobody gets one family where the network has two, not even who asks for it.
 #[test]
 fn r9_half_a_pair() {
-    let half = (Bug::Ledger(Ledger::HalfPair), "A16");
-    judged(plan(), half, |script| {
+    let half = Bug::Ledger(Ledger::HalfPair);
+    finds(plan(), half, "A16", |script| {
         let (seen, _) = script.start(ORDINARY, 0)?;
         let row = script.ledger().allocation(&script.key(seen));
         let row = (**row.expect("it is bound")).clone();
@@ -323,29 +279,26 @@ fn r9_half_a_pair() {
 }
 
 /// As many pods as there are addresses.
-const FULL: std::ops::Range<usize> = ORDINARY..ORDINARY + 44;
+const FULL: std::ops::Range<usize> = ORDINARY..ORDINARY + ADDRESSES;
 
 /// Promise (R10): all members' wall clocks jump by an hour, and an address rests as long as ever: the link of its last sandbox may still be up.
 #[test]
 fn r10_wall_clocks_jump() {
     let mut plan = plan();
-    plan.fleet.pods = FULL.end + 2;
-    let wall = (Bug::Server(Server::WallClock), "A1");
-    judged(plan, wall, |script| {
+    plan.fleet.has_small_network = true;
+    let wall = Bug::Server(Server::WallClock);
+    finds(plan, wall, "A1", |script| {
         FULL.for_each(|pod| script.schedule(pod, pod % 2));
         let mut sandboxes = Vec::new();
         for pod in FULL {
             sandboxes.push(script.live(pod)?.0);
         }
         script.end(sandboxes[0]);
-        script.wait(90)?;
-        script.end(sandboxes[1]);
-        script.wait(5)?;
+        let key = script.key(sandboxes[0]);
+        script.until_ledger("the release", |ledger| ledger.allocation(&key).is_none())?;
         script.jump(3_600_000);
-        // The first has rested soon, and that is recorded with the new time.
-        for next in [FULL.end, FULL.end + 1] {
-            script.start(next, 0)?;
-        }
-        Ok(())
+        // As the leader does whenever anything else is due.
+        script.propose(Command::Expire(Expire { limit: 16 }));
+        script.start(FULL.end, 0).map(drop)
     });
 }

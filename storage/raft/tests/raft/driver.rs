@@ -1,7 +1,5 @@
 //! The real threads: three members in one process, with memory for disks and function calls for a network.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 mod resume;
 mod shutdown;
 
@@ -16,20 +14,21 @@ use berth_raft::options::{ENTRY_BYTES_MAX, Options};
 use berth_raft::replica::Fatal;
 use berth_raft::replica::input::Change;
 use berth_raft::replica::output::{DropReason, ReadRefused};
-use berth_raft::start::Start;
+use berth_raft::start::{BOOTSTRAP_TERM, Start};
 use berth_raft::status::{Role, Sender, Status};
 use berth_raft::transport::Transport;
+use berth_testkit_core::polling::{PATIENCE, wait_for};
 use bytes::Bytes;
+use protobuf::Message as _;
+use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 type Members = Arc<Mutex<BTreeMap<u64, Handle<Counter>>>>;
 
-/// Nothing here takes long; a test that waits so long has found something.
-const PATIENCE: Duration = Duration::from_secs(20);
 const SNAPSHOT_EVERY_ENTRIES: u64 = 20;
 
 struct Calls {
@@ -91,26 +90,28 @@ fn options(member: u64) -> Options {
     let mut options = Options::new(member, [member as u8; 16], 7);
     // The tests keep the leader that they found, so a busy machine must not cause an election.
     options.tick = Duration::from_millis(100);
+    options.election_ticks = 100_000;
     options.snapshot_every_entries = SNAPSHOT_EVERY_ENTRIES;
     options.keep_entries = 5;
     options
 }
 
-fn begin<S: LogStore>(members: &Members, member: u64, start: Start, store: S) -> Member {
+fn begin<S: LogStore>(members: &Members, options: Options, start: Start, store: S) -> Member {
     let source = Calls {
-        me: member,
+        me: options.member,
         members: Arc::clone(members),
     };
-    begin_with(members, member, start, store, Box::new(source))
+    begin_with(members, options, start, store, Box::new(source))
 }
 
 fn begin_with<S: LogStore>(
     members: &Members,
-    member: u64,
+    options: Options,
     start: Start,
     store: S,
     source: Box<dyn SnapshotSource>,
 ) -> Member {
+    let member = options.member;
     let (sender, events) = channel();
     let role = Arc::new(Mutex::new(Role::default()));
     let seen = Arc::clone(&role);
@@ -119,7 +120,7 @@ fn begin_with<S: LogStore>(
         members: Arc::clone(members),
     };
     let (handle, running) = run(Parts {
-        options: options(member),
+        options,
         start,
         store,
         machine: Counter::default(),
@@ -146,32 +147,55 @@ fn begin_with<S: LogStore>(
     }
 }
 
-fn three(members: &Members) -> Vec<Member> {
-    let all = vec![1, 2, 3];
-    (1..=3)
-        .map(|member| {
-            begin(
-                members,
-                member,
-                Start::Bootstrap {
-                    members: all.clone(),
-                },
-                Memory::new(),
-            )
-        })
-        .collect()
+fn three(registry: &Members) -> Vec<Member> {
+    let start = Start::Bootstrap {
+        members: vec![1, 2, 3],
+    };
+    let members: Vec<Member> = (1..=3)
+        .map(|member| begin(registry, options(member), start.clone(), Memory::new()))
+        .collect();
+    elect_first(registry);
+    wait_until_level(&members[leader(&members)]);
+    members
 }
 
-/// Asks again and again, as a client does, until the answer fits.
-fn until<R>(what: &str, mut ask: impl FnMut() -> Option<R>) -> R {
-    let deadline = Instant::now() + PATIENCE;
-    while Instant::now() < deadline {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        std::thread::yield_now();
-    }
-    panic!("{what}: not within {PATIENCE:?}");
+fn wait_until_level(leader: &Member) {
+    wait_for("every member has the leader's whole log", || {
+        let status = status(&leader.handle).1;
+        status
+            .members
+            .iter()
+            .all(|member| member.matched == status.last_index)
+    });
+}
+
+/// No election timeout ever passes, so member 1 is told that member 2 leads and hands over to it.
+fn elect_first(registry: &Members) {
+    let messages = [MessageType::MsgHeartbeat, MessageType::MsgTimeoutNow].map(|kind| {
+        let mut message = Message {
+            from: 2,
+            to: 1,
+            term: BOOTSTRAP_TERM + 1,
+            ..Message::default()
+        };
+        message.set_msg_type(kind);
+        Bytes::from(message.write_to_bytes().unwrap())
+    });
+    let mut second = Calls {
+        me: 2,
+        members: Arc::clone(registry),
+    };
+    second.send(1, messages.into());
+}
+
+/// Skips events until one fits.
+fn next_event<R>(
+    events: &Receiver<Event<Counter>>,
+    fits: impl FnMut(Event<Counter>) -> Option<R>,
+) -> R {
+    std::iter::from_fn(|| events.recv_timeout(PATIENCE).ok())
+        .find_map(fits)
+        .expect("the event comes")
 }
 
 fn status(handle: &Handle<Counter>) -> (Counter, Status) {
@@ -185,7 +209,7 @@ fn status(handle: &Handle<Counter>) -> (Counter, Status) {
 }
 
 fn leader(members: &[Member]) -> usize {
-    until("a ready leader", || {
+    wait_for("a ready leader", || {
         members
             .iter()
             .position(|member| member.role.lock().unwrap().ready)
@@ -209,18 +233,24 @@ fn number(number: u64) -> Bytes {
 /// Proposes and waits for the effect.
 fn put(member: &Member, value: u64) {
     member.handle.propose(number(value)).unwrap();
-    until("the effect", || {
-        match member.events.recv_timeout(PATIENCE) {
-            Ok(Event::Applied { effect, .. }) if effect == value => Some(()),
-            Ok(_) => None,
-            Err(error) => panic!("{error}"),
-        }
+    next_event(&member.events, |event| {
+        matches!(event, Event::Applied { effect, .. } if effect == value).then_some(())
     });
+}
+
+/// Proposes to whoever leads, until a leader has applied at least `count` proposals. Returns that leader.
+fn fill(members: &[Member], count: u64) -> usize {
+    wait_for("enough proposals are applied", || {
+        let lead = leader(members);
+        let handle = &members[lead].handle;
+        handle.propose(number(1)).ok()?;
+        (status(handle).0.count >= count).then_some(lead)
+    })
 }
 
 /// Snapshots have a thread of their own. Waits until no more is due, and the log has lost its beginning.
 fn finish_snapshots(member: &Member) {
-    until("the last snapshot", || {
+    wait_for("the last snapshot", || {
         let status = status(&member.handle).1;
         let is_recent = status.applied < status.snapshot?.index + SNAPSHOT_EVERY_ENTRIES;
         (is_recent && !status.is_taking_snapshot && status.first_index > 10).then_some(())
@@ -271,8 +301,8 @@ fn three_members_commit_read_and_stop() {
         ReadRefused::NotLeader
     );
     for member in &members {
-        until("everybody has everything", || {
-            (status(&member.handle).0.count == 100).then_some(())
+        wait_for("everybody has everything", || {
+            status(&member.handle).0.count == 100
         });
     }
     assert_eq!(status(&members[lead].handle).1.members.len(), 3);
@@ -289,11 +319,9 @@ fn a_proposal_that_cannot_be_made_comes_back() {
     let follower = &members[(lead + 1) % 3];
     follower.handle.propose(number(5)).unwrap();
     let dropped = |member: &Member| {
-        until("the refusal", || {
-            match member.events.recv_timeout(PATIENCE).unwrap() {
-                Event::Dropped { data, reason } => Some((data.len(), reason)),
-                _ => None,
-            }
+        next_event(&member.events, |event| match event {
+            Event::Dropped { data, reason } => Some((data.len(), reason)),
+            _ => None,
         })
     };
     assert_eq!(dropped(follower), (8, DropReason::NotLeader));
@@ -316,33 +344,31 @@ fn a_lost_leader_is_replaced_and_comes_back_with_everything() {
     let start = Start::Bootstrap {
         members: vec![1, 2, 3],
     };
+    // These members have real elections, so any of them may lead at any time.
+    let options = |member| Options {
+        election_ticks: 10,
+        ..options(member)
+    };
     let mut members: Vec<Member> = (1u64..)
         .zip(&stores)
-        .map(|(member, store)| begin(&registry, member, start.clone(), store.clone()))
+        .map(|(member, store)| begin(&registry, options(member), start.clone(), store.clone()))
         .collect();
-    let lead = leader(&members);
-    put(&members[lead], 10);
+    let lead = fill(&members, 1);
     let lost = members.remove(lead);
     let id = lead as u64 + 1;
     registry.lock().unwrap().remove(&id);
     shut_down(vec![lost]);
-    let lead = until("a new leader", || {
-        members.iter().position(|member| {
-            let role = *member.role.lock().unwrap();
-            role.ready && role.leader != Some(id)
-        })
-    });
-    for value in 0..60 {
-        put(&members[lead], value);
-    }
+    let before = status(&members[leader(&members)].handle).0.count;
+    fill(&members, before + 60);
     let back = begin(
         &registry,
-        id,
+        options(id),
         Start::Recover,
         stores[(id - 1) as usize].clone(),
     );
-    until("it has caught up", || {
-        (status(&back.handle).0.count == 61).then_some(())
+    wait_for("it has caught up", || {
+        let own = status(&back.handle).0.count;
+        own >= before + 60 && own == status(&members[0].handle).0.count
     });
     members.push(back);
     shut_down(members);
@@ -367,21 +393,21 @@ fn a_newcomer_fetches_its_snapshot_through_the_driver() {
         receiver.recv_timeout(PATIENCE).unwrap()
     };
     change(Change::AddLearner { member: 4 }).unwrap();
-    let newcomer = begin(&registry, 4, Start::Join, Memory::new());
-    until("it has the state", || {
-        (status(&newcomer.handle).0.count == 50).then_some(())
+    let newcomer = begin(&registry, options(4), Start::Join, Memory::new());
+    wait_for("it has the state", || {
+        status(&newcomer.handle).0.count == 50
     });
     let replaced = (lead + 1) % 3;
+    // A member that still waits for a snapshot would not hear of its removal.
+    wait_until_level(&members[lead]);
     let promote = Change::Promote {
         member: 4,
         replaces: Some(replaced as u64 + 1),
     };
-    until("the promotion", || change(promote.clone()).ok());
-    let gone = until("the removed one stops", || {
-        match members[replaced].events.recv_timeout(PATIENCE).unwrap() {
-            Event::Stopped(stopped) => Some(stopped),
-            _ => None,
-        }
+    wait_for("the promotion", || change(promote.clone()).ok());
+    let gone = next_event(&members[replaced].events, |event| match event {
+        Event::Stopped(stopped) => Some(stopped),
+        _ => None,
     });
     assert!(matches!(gone, Stopped::Removed), "{gone:?}");
     let member = members.remove(replaced);
@@ -397,7 +423,7 @@ fn the_leadership_can_be_handed_over() {
     let members = three(&registry);
     let lead = leader(&members);
     put(&members[lead], 1);
-    let new = until("the hand-over", || {
+    let new = wait_for("the hand-over", || {
         let (sender, receiver) = channel();
         let done = Box::new(move |result| sender.send(result).unwrap());
         members[lead]
@@ -408,9 +434,7 @@ fn the_leadership_can_be_handed_over() {
     });
     assert_ne!(new, lead as u64 + 1);
     let new = &members[new as usize - 1];
-    until("the new leader is ready", || {
-        new.role.lock().unwrap().ready.then_some(())
-    });
+    wait_for("the new leader is ready", || new.role.lock().unwrap().ready);
     put(new, 2);
     shut_down(members);
 }
@@ -459,19 +483,20 @@ fn a_failing_disk_stops_the_replica_before_anything_is_answered() {
         inner: Memory::new(),
         fails: Arc::clone(&fails),
     };
-    let member = begin(&registry, 1, Start::Bootstrap { members: vec![1] }, store);
-    until("it leads", || {
-        member.role.lock().unwrap().ready.then_some(())
-    });
+    let member = begin(
+        &registry,
+        options(1),
+        Start::Bootstrap { members: vec![1] },
+        store,
+    );
+    wait_for("it leads", || member.role.lock().unwrap().ready);
     put(&member, 1);
     fails.store(true, Ordering::SeqCst);
     member.handle.propose(number(2)).unwrap();
-    let stopped = until("the end", || {
-        match member.events.recv_timeout(PATIENCE).unwrap() {
-            Event::Applied { effect, .. } => panic!("{effect} was applied without a disk"),
-            Event::Stopped(stopped) => Some(stopped),
-            _ => None,
-        }
+    let stopped = next_event(&member.events, |event| match event {
+        Event::Applied { effect, .. } => panic!("{effect} was applied without a disk"),
+        Event::Stopped(stopped) => Some(stopped),
+        _ => None,
     });
     assert!(
         matches!(stopped, Stopped::Fatal(Fatal::Store(_))),
@@ -505,11 +530,9 @@ fn a_lone_member_is_ready_without_waiting() {
         sink: Box::new(move |turn| turn.into_iter().for_each(|event| drop(sender.send(event)))),
     })
     .unwrap();
-    until("it is ready before its first tick", || {
-        match events.recv_timeout(PATIENCE).unwrap() {
-            Event::Role(role) if role.ready => Some(()),
-            _ => None,
-        }
+    next_event(&events, |event| match event {
+        Event::Role(role) if role.ready => Some(()),
+        _ => None,
     });
     handle.shutdown();
     running.join().unwrap();

@@ -48,9 +48,15 @@ fn a_transfer_that_broke_goes_on() {
         is_whole: false,
         asked: Arc::clone(&asked),
     };
-    let newcomer = begin_with(&registry, 4, Start::Join, Memory::new(), Box::new(source));
-    until("it has the state", || {
-        (status(&newcomer.handle).0.count == 50).then_some(())
+    let newcomer = begin_with(
+        &registry,
+        options(4),
+        Start::Join,
+        Memory::new(),
+        Box::new(source),
+    );
+    wait_for("it has the state", || {
+        status(&newcomer.handle).0.count == 50
     });
     let asked = asked.lock().unwrap().clone();
     let (index, _) = asked[0];

@@ -1,7 +1,7 @@
 //! A ledger, a cloud, and a leader that loses its memory now and then.
 
-use crate::cloud::{Call, Cloud};
-use crate::driver::{self, Fate};
+use super::cloud::{Call, Cloud};
+use super::driver::{self, Fate};
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::capacity::NodeMode;
@@ -32,6 +32,8 @@ pub struct World {
     removed: u32,
     /// For the negative control: the leader reports as if it had never heard of a doubt.
     pub forgets_doubts: bool,
+    /// Whether every rule is checked after each command, which takes most of the time.
+    pub checks: bool,
     /// Every (step, report) that took effect.
     pub seen: BTreeSet<String>,
 }
@@ -62,6 +64,7 @@ impl World {
             bound: 0,
             removed: 0,
             forgets_doubts: false,
+            checks: true,
             seen: BTreeSet::new(),
         };
         let raised = world.apply(Command::SetClusterVersion(SetClusterVersion { to: STATIC }));
@@ -138,6 +141,14 @@ impl World {
             facts: None,
             command,
         };
+        if !self.checks {
+            return self
+                .ledger
+                .apply(&header, vec![proposal])
+                .answers
+                .remove(0)
+                .result;
+        }
         let what = format!("{:?}", proposal.command);
         let mut applied = self.ledger.apply(&header, vec![proposal]);
         assert_eq!(invariant::check_all(&self.ledger), [], "after {what}");
@@ -181,7 +192,7 @@ impl World {
         pick(&nodes, byte)
     }
 
-    fn begin(&mut self, a: u8, b: u8, c: u8, d: u8) {
+    pub fn begin(&mut self, a: u8, b: u8, c: u8, d: u8) {
         let Some(node) = self.node(a) else { return };
         // One set where an ENI has room for one.
         let d = match self.is_shared(node) {
@@ -273,7 +284,7 @@ impl World {
         chosen
     }
 
-    fn advance(&mut self, a: u8, fate: Fate) {
+    pub fn advance(&mut self, a: u8, fate: Fate) {
         let jobs: Vec<_> = self.ledger.jobs().cloned().collect();
         let Some(job) = pick(&jobs, a) else { return };
         self.work(&job, fate);

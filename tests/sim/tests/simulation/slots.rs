@@ -1,14 +1,12 @@
 //! A Deployment's pods that share the slots of a claim template, while everything goes wrong.
 
+use crate::judge::seed_holds;
 use berth_sim::plan::Plan;
-use berth_sim::run::Ground;
-use berth_sim::swarm;
 
 /// Promise (A1, A3): the slots go from pod to pod of their workload and to nobody else, and never to two at once, whatever happens to
 /// replicas, nodes and messages.
 #[test]
 fn slots_go_from_pod_to_pod() {
-    let ground = Ground::new().expect("a store");
     let mut slots = 0;
     for seed in 1..=4 {
         let mut plan = Plan::drawn(seed);
@@ -18,9 +16,7 @@ fn slots_go_from_pod_to_pod() {
         plan.fleet.pods = 8;
         plan.fleet.static_pods = 2;
         plan.fleet.shared_pods = 4;
-        let report = swarm::one(&ground, seed, &plan, false).result;
-        let report = report.unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
-        slots += report.slots;
+        slots += seed_holds(seed, &plan).slots;
     }
     assert!(slots > 10, "{slots} pods had a slot");
 }

@@ -1,7 +1,7 @@
 //! Commands out of raw bytes, from domains so small that they meet: few pods, few nodes, subnets of a handful of addresses.
 
-use crate::claims;
-use crate::naive::{Model, Place};
+use super::claims;
+use super::naive::{Model, Place};
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::command::*;
 use berth_domain::id::*;
@@ -213,7 +213,7 @@ impl Generator {
     /// One that the ledger knows, one that it does not, with an address that fits or with any.
     fn live(&self, node: NodeId, byte: u8, other: u8, model: &Model) -> Option<Live> {
         let here = model.sandboxes.values().filter(|row| row.bind.node == node);
-        let here: Vec<&crate::naive::Sandbox> = here.collect();
+        let here: Vec<&super::naive::Sandbox> = here.collect();
         if byte < 90
             && let Some(sandbox) = here.get(usize::from(byte) % here.len().max(1))
         {
@@ -365,7 +365,7 @@ impl Generator {
 
     /// An interface that was bound ahead is asked for.
     fn bind_asked(&self, raw: Raw, model: &Model) -> Bind {
-        let ahead = |row: &&crate::naive::Sandbox| row.bind.parameters == BOUND_AHEAD;
+        let ahead = |row: &&super::naive::Sandbox| row.bind.parameters == BOUND_AHEAD;
         let ahead: Vec<_> = model.sandboxes.values().filter(ahead).collect();
         let other = self.bind(raw, model);
         match ahead.get(usize::from(raw[1]) % ahead.len().max(1)) {

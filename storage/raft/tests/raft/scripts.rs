@@ -1,8 +1,6 @@
 //! Replicas driven by hand: every message, write and tick is one line of a script. For what is too rare for the seeds of
 //! `tests/sim`. Each script also runs with the defect that it is there for, and must then fail.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 mod border;
 mod elections;
 mod hand;

@@ -1,6 +1,6 @@
 //! What a leader does with a job's step: look, call if the look does not show its effect, report.
 
-use crate::cloud::{Answer, Call, Cloud, CloudEni};
+use super::cloud::{Answer, Call, Cloud, CloudEni};
 use berth_domain::command::Report;
 use berth_domain::id::{EniId, MacAddress, NodeId, Owner};
 use berth_domain::row::{Cause, Eni, Job, Step};

@@ -1,0 +1,14 @@
+//! Scripted schedules, each with the planted bug that it must find, and a few random ones.
+
+mod addresses;
+mod consensus;
+mod judge;
+mod lending;
+mod migration;
+mod plans;
+mod races;
+mod restarts;
+mod restores;
+mod seeds;
+mod sessions;
+mod slots;

@@ -1,0 +1,60 @@
+//! All members are lost, and the backup lacks pods that still run.
+
+use crate::judge::finds;
+use crate::plans::{ADDRESSES, small, start_all};
+use berth_domain::planted::Planted as Ledger;
+use berth_sim::planted::Bug;
+use berth_sim::script::{Script, Went};
+
+/// Until the recovery has closed, and the nodes' routes have been judged.
+fn recover(script: &mut Script) -> Went {
+    script.reconnect();
+    script.until_ledger("the recovery's end", |ledger| !ledger.is_recovering())?;
+    script.wait(40)
+}
+
+/// Promise (A1): a restored cluster assigns nothing before every node has reported.
+#[test]
+fn a_restored_cluster_waits_for_its_nodes() {
+    let bug = Bug::Ledger(Ledger::GrantsAfterRestore);
+    finds(small(), bug, "A1", |script| {
+        let backup = script.backup()?;
+        script.start(0, 0)?;
+        script.reaches_only(0, None);
+        script.restore(backup)?;
+        script.wait(40)?;
+        script.schedule(1, 1);
+        script.wait(40)?;
+        assert!(!script.is_live(1), "machine 0 has not reported");
+        recover(script)
+    });
+}
+
+/// Promise (N1): a pod whose address the backup has on another node is routed and adopted.
+#[test]
+fn an_address_that_changed_nodes_is_adopted() {
+    let bug = Bug::Ledger(Ledger::StraysForgotten);
+    finds(small(), bug, "N1", |script| {
+        start_all(script, 0..ADDRESSES, 0)?;
+        let backup = script.backup()?;
+        script.remove(0)?;
+        script.start(ADDRESSES, 1)?;
+        script.reaches_only(0, None);
+        script.restore(backup)?;
+        script.until_ledger("a stray", |ledger| ledger.strays().next().is_some())?;
+        recover(script)
+    });
+}
+
+/// Promise (A1): an agent reports its pods although a foreign container runs beside them, as on machine 0.
+#[test]
+fn pods_beside_a_foreign_container_are_reported() {
+    let bug = Bug::Report;
+    finds(small(), bug, "A1", |script| {
+        let backup = script.backup()?;
+        script.start(0, 0)?;
+        script.restore(backup)?;
+        recover(script)?;
+        start_all(script, 1..ADDRESSES, 1)
+    });
+}
