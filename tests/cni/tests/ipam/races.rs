@@ -1,7 +1,7 @@
 //! The races in which a static address could get a second holder, or a living pod lose its own: with real servers, agents, CNI plugins and
 //! pods, each host in a network namespace of its own, and a third host that asks for the address every 10 ms.
 //!
-//! | | what races | real processes (here) | simulated, moment by moment (`tests/sim/tests/races.rs`) |
+//! | | what races | real processes (here) | simulated, moment by moment (`tests/sim/tests/simulation/races.rs`) |
 //! |---|---|---|---|
 //! | R1 | the DEL of a sandbox that the kubelet gave up, and the pod's next one | `r1_late_del` | `r1_late_del_of_an_earlier_sandbox` |
 //! | R2 | a successor elsewhere, and the DEL it waits for; two agents that claim at once | `r2_early_add` | `r2_successor_before_the_del` |
