@@ -45,8 +45,6 @@ struct Inner {
     asked: Mutex<BTreeSet<Asked>>,
 }
 
-// === impl ApiServer ===
-
 impl ApiServer {
     /// One that never fails.
     pub async fn start() -> Self {

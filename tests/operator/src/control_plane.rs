@@ -1,14 +1,15 @@
 //! A real API server, started as controller-runtime's envtest does.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
 use berth_testkit::certificates::Authority;
+use berth_testkit::polling::{PATIENCE, eventually_within};
 use berth_testkit::process::reserve_port;
 use tempfile::TempDir;
 
 use crate::api_server::{TOKEN, kubeconfig_text};
+use crate::kubernetes::Kubernetes;
+use crate::program::Program;
 
 /// An etcd and a kube-apiserver; they end when the value goes. A test that fails shows the end of their logs.
 pub struct ControlPlane {
@@ -17,17 +18,9 @@ pub struct ControlPlane {
     _folder: TempDir,
 }
 
-/// Killed and waited for when the value goes.
-struct Program {
-    child: Child,
-    log: PathBuf,
-}
-
-// === impl ControlPlane ===
-
 impl ControlPlane {
-    /// Of these two programs. The API server is not ready yet.
-    pub fn start(etcd: &Path, api_server: &Path) -> Self {
+    /// Starts these two programs, and waits until they serve.
+    pub async fn start(etcd: &Path, api_server: &Path) -> Self {
         let folder = TempDir::with_prefix("berth-control-plane-").expect("a temporary folder");
         let file = |name: &str| folder.path().join(name);
         let files = Authority::new().issue("api-server", folder.path());
@@ -71,9 +64,11 @@ impl ControlPlane {
         );
         let kubeconfig = file("kubeconfig");
         std::fs::write(&kubeconfig, kubeconfig_text(&server, &files.ca)).expect("written");
+        let mut programs = [api, etcd];
+        wait_until_ready(&kubeconfig, &mut programs).await;
         Self {
             kubeconfig,
-            _programs: [api, etcd],
+            _programs: programs,
             _folder: folder,
         }
     }
@@ -84,34 +79,17 @@ impl ControlPlane {
     }
 }
 
-// === impl Program ===
-
-impl Program {
-    fn start(program: &Path, log: &Path, flags: &[(&str, OsString)]) -> Self {
-        let mut command = Command::new(program);
-        for (name, value) in flags {
-            let mut flag = OsString::from(format!("--{name}="));
-            flag.push(value);
-            command.arg(flag);
-        }
-        command.stderr(std::fs::File::create(log).expect("a log"));
-        let started = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
-        Self {
-            child: started.unwrap_or_else(|error| panic!("{}: {error}", program.display())),
-            log: log.to_owned(),
-        }
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        drop(self.child.kill());
-        drop(self.child.wait());
-        if std::thread::panicking() {
-            let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("{}", lines[lines.len().saturating_sub(3)..].join("\n"));
-        }
-    }
+async fn wait_until_ready(kubeconfig: &Path, programs: &mut [Program]) {
+    let kubernetes = Kubernetes::connect(kubeconfig, None).await;
+    // The API server makes this Service once it is ready.
+    let serves = async || {
+        programs.iter_mut().for_each(Program::assert_running);
+        kubernetes
+            .get("/api/v1/namespaces/default/services/kubernetes")
+            .await
+    };
+    // On a busy machine it needs over a minute.
+    eventually_within(2 * PATIENCE, serves)
+        .await
+        .expect("the API server serves");
 }

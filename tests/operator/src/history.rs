@@ -1,9 +1,9 @@
 //! A random history of a cluster: objects come, change, go, and come back under the same name.
 
+use berth_testkit::random::Random;
 use serde_json::{Value, json};
 
 use crate::kubernetes::Kubernetes;
-use crate::random::Random;
 
 /// Few names of each kind, so that each is used again and again; more of pods than fit on one page of a list.
 const NAMES: u64 = 4;
@@ -27,13 +27,13 @@ pub async fn play(kubernetes: &Kubernetes, seed: u64, changes: u32) {
     for _ in 0..changes {
         // Half of the changes are pods', as in real clusters.
         let pods = KINDS[KINDS.len() - 1];
-        let (kind, names) = if random.once_in(2) {
+        let (kind, names) = if random.below(2) == 0 {
             pods
         } else {
             *random.pick(&KINDS)
         };
         let name = format!("{}-{}", kind.trim_end_matches('s'), random.below(names));
-        change(kubernetes, (kind, &name), &mut random).await;
+        change(kubernetes, kind, &name, &mut random).await;
     }
 }
 
@@ -55,17 +55,17 @@ fn folder(kind: &str) -> String {
     }
 }
 
-async fn change(kubernetes: &Kubernetes, (kind, name): (&str, &str), random: &mut Random) {
+async fn change(kubernetes: &Kubernetes, kind: &str, name: &str, random: &mut Random) {
     let folder = folder(kind);
     let path = format!("{folder}/{name}");
     if kubernetes.get(&path).await.is_none() {
         kubernetes.create(&folder, &new(kind, name, random)).await;
-    } else if random.once_in(3) {
+    } else if random.below(3) == 0 {
         kubernetes.delete(&path).await;
-    } else if kind == "pods" && random.once_in(4) {
+    } else if kind == "pods" && random.below(4) == 0 {
         // It has its address until it is gone.
         kubernetes.end(&path).await;
-    } else if kind == "pods" && random.once_in(3) {
+    } else if kind == "pods" && random.below(3) == 0 {
         let phase = *random.pick(&["Running", "Succeeded", "Failed"]);
         let status = json!({"status": {"phase": phase}});
         kubernetes.patch(&format!("{path}/status"), &status).await;
@@ -101,9 +101,9 @@ pub fn pod(name: &str, random: &mut Random) -> Value {
     let mut pod = object("v1", "Pod", name);
     pod["spec"] = json!({
         "containers": [{"name": "main", "image": "main"}],
-        "hostNetwork": random.once_in(6),
+        "hostNetwork": random.below(6) == 0,
     });
-    if !random.once_in(4) {
+    if random.below(4) != 0 {
         pod["spec"]["nodeName"] = json!(format!("node-{}", random.below(NAMES)));
     }
     pod["metadata"]["labels"] = json!({"app": "web", "pod-template-hash": "5f7"});
@@ -121,10 +121,10 @@ fn patch(kind: &str, random: &mut Random) -> Value {
     let number = random.below(1_000);
     match kind {
         "statefulsets" | "deployments" => json!({"spec": {"replicas": number % 7}}),
-        "nodes" if random.once_in(2) => {
+        "nodes" if random.below(2) == 0 => {
             let taint = "node.kubernetes.io/out-of-service";
             let taints = json!([{"key": taint, "value": "nodeshutdown", "effect": "NoExecute"}]);
-            json!({"spec": {"taints": if random.once_in(2) { taints } else { Value::Null }}})
+            json!({"spec": {"taints": if random.below(2) == 0 { taints } else { Value::Null }}})
         }
         _ => json!({"metadata": {"labels": {"number": number.to_string()}}}),
     }

@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use crate::api_server::ApiServer;
 use crate::control_plane::ControlPlane;
-use crate::wait::until;
 
 /// A cluster to make and delete things in.
 pub struct Kubernetes {
@@ -25,8 +24,6 @@ struct Api(Box<dyn Fn(Request<Vec<u8>>) -> Answer + Send + Sync>);
 
 type Answer = futures::future::BoxFuture<'static, Result<Value, String>>;
 
-// === impl Kubernetes ===
-
 impl Kubernetes {
     /// The one that the environment names (see the crate); else a new one of our own.
     pub async fn any() -> Self {
@@ -36,33 +33,22 @@ impl Kubernetes {
         }
         if let Some(assets) = std::env::var_os("KUBEBUILDER_ASSETS") {
             let assets = Path::new(&assets);
-            return Self::of_programs(&assets.join("etcd"), &assets.join("kube-apiserver")).await;
+            let server =
+                ControlPlane::start(&assets.join("etcd"), &assets.join("kube-apiserver")).await;
+            let kubeconfig = server.kubeconfig().to_owned();
+            return Self::connect(&kubeconfig, Some(Box::new(server))).await;
         }
         let server = ApiServer::start().await;
         let kubeconfig = server.kubeconfig().to_owned();
         Self::connect(&kubeconfig, Some(Box::new(server))).await
     }
 
-    /// A new one of these two programs.
-    pub async fn of_programs(etcd: &Path, api_server: &Path) -> Self {
-        let server = ControlPlane::start(etcd, api_server);
-        let kubeconfig = server.kubeconfig().to_owned();
-        let kubernetes = Self::connect(&kubeconfig, Some(Box::new(server))).await;
-        let serves = async || {
-            kubernetes
-                .get("/api/v1/namespaces/default/services/kubernetes")
-                .await
-                .map(|_| ())
-        };
-        until("the API server serves", serves).await;
-        kubernetes
-    }
-
     pub async fn of(server: &ApiServer) -> Self {
         Self::connect(server.kubeconfig(), None).await
     }
 
-    async fn connect(kubeconfig: &Path, server: Server) -> Self {
+    /// Keeps `server` for as long as the connection.
+    pub async fn connect(kubeconfig: &Path, server: Server) -> Self {
         let client = berth_operator::cluster::client(Some(kubeconfig)).await;
         let client = client.expect("a good kubeconfig");
         let call = move |request| -> Answer {
@@ -137,7 +123,8 @@ impl Kubernetes {
         }
     }
 
-    async fn call(
+    /// A call that may fail.
+    pub async fn call(
         &self,
         method: Method,
         path: &str,

@@ -15,7 +15,6 @@ pub mod kubernetes;
 pub mod operator;
 pub mod picture;
 pub mod pod;
-pub mod random;
+pub mod program;
 pub mod sink;
 pub mod troubles;
-pub mod wait;

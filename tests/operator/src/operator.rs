@@ -1,26 +1,20 @@
 //! The operator's own process.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::Path;
+use std::process::{Command, ExitStatus};
 
-use berth_testkit::process::binary;
-use rustix::process::{Pid, Signal, kill_process};
+use berth_testkit::polling::eventually;
+use berth_testkit::process::{Process, Signal, program};
 use tempfile::TempDir;
 
-use crate::wait::until;
-
-/// Tests wait until it runs out. A shorter one is lost when a busy machine stalls.
-const LEASE_SECONDS: &str = "10";
+/// A leader ends if it stalls for half of this time.
+const LEASE_SECONDS: &str = "30";
 
 /// One process; killed and waited for when the value goes.
 pub struct Operator {
-    child: Child,
-    log: PathBuf,
+    process: Process,
     _folder: TempDir,
 }
-
-// === impl Operator ===
 
 impl Operator {
     /// Between this Kubernetes and this server of Berth's.
@@ -28,48 +22,46 @@ impl Operator {
         Self::start_with(name, kubeconfig, endpoint, &[])
     }
 
-    /// The same, with a lease that outlasts a stalled machine: for tests in which no lease has to run out.
-    pub fn start_lasting(name: &str, kubeconfig: &Path, endpoint: &str) -> Self {
-        Self::start_with(name, kubeconfig, endpoint, &["--lease-seconds=30"])
-    }
-
     /// As [`Operator::start`], with more flags.
     pub fn start_with(name: &str, kubeconfig: &Path, endpoint: &str, flags: &[&str]) -> Self {
         let folder = TempDir::with_prefix("berth-operator-").expect("a temporary folder");
         let log = folder.path().join("log");
-        let output = File::create(&log).expect("a log");
-        let program = binary("berth-operator").expect("the program is built");
-        let child = Command::new(program)
+        let mut command = Command::new(program("berth-operator"));
+        command
             .args(["--name", name, "--endpoint", endpoint])
             .env("BERTH_LEASE_SECONDS", LEASE_SECONDS)
             .args(flags)
             .arg("--kubeconfig")
-            .arg(kubeconfig)
-            .stdin(Stdio::null())
-            .stderr(output)
-            .spawn()
-            .expect("it starts");
+            .arg(kubeconfig);
         Self {
-            child,
-            log,
+            process: Process::start(&mut command, &log).expect("it starts"),
             _folder: folder,
         }
     }
 
     /// As Linux knows it.
     pub fn process_id(&self) -> u32 {
-        self.child.id()
+        self.process.id()
     }
 
     /// What it said so far.
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        self.process.log().text()
+    }
+
+    /// Waits until it has logged this text.
+    pub async fn await_log(&self, text: &str) {
+        eventually(text, async || self.log().contains(text)).await;
+    }
+
+    /// Waits until the servers have its first list. Before that, they take every pod for an ordinary one.
+    pub async fn await_sync(&self) {
+        self.await_log("in sync with Kubernetes").await;
     }
 
     /// SIGKILL: it cannot say good-bye.
     pub fn kill(mut self) {
-        self.child.kill().expect("killed");
-        self.child.wait().expect("it ends");
+        self.process.kill().expect("killed");
     }
 
     /// SIGTERM, as Kubernetes stops a pod.
@@ -90,23 +82,16 @@ impl Operator {
 
     /// Waits until it ends by itself.
     pub async fn ended(&mut self) -> ExitStatus {
-        let child = &mut self.child;
-        until("the operator ends", async || {
-            child.try_wait().expect("a child")
-        })
-        .await
+        eventually("the operator ends", async || self.process.ended()).await
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it runs");
+        self.process.signal(signal).expect("it runs");
     }
 }
 
 impl Drop for Operator {
     fn drop(&mut self) {
-        // It may have ended before.
-        drop(self.child.kill());
-        drop(self.child.wait());
         if std::thread::panicking() {
             eprintln!("the operator said:\n{}", self.log());
         }

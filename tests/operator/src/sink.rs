@@ -47,8 +47,6 @@ struct SinkState {
     pods: HashMap<String, PodFact>,
 }
 
-// === impl Sink ===
-
 impl Sink {
     /// Listens, and knows nothing.
     pub async fn start() -> Self {
@@ -109,8 +107,6 @@ impl Drop for Sink {
         self.task.abort();
     }
 }
-
-// === impl Memory ===
 
 impl Memory {
     fn state(&self) -> MutexGuard<'_, SinkState> {
@@ -193,8 +189,6 @@ impl Facts for Memory {
         ))))
     }
 }
-
-// === impl SinkState ===
 
 impl SinkState {
     /// To the list under way; a list that is complete takes changes itself.

@@ -12,8 +12,6 @@ use tonic::{Request, Response, Status};
 #[derive(Clone, Default)]
 pub struct Troubles(Arc<Mutex<Vec<Trouble>>>);
 
-// === impl Troubles ===
-
 impl Troubles {
     /// From now on.
     pub fn are(&self, troubles: Vec<Trouble>) {

@@ -18,7 +18,9 @@ use super::{Inner, identity, lock, watch};
 /// Everything comes here.
 pub(super) async fn answer(
     State(inner): State<Arc<Inner>>,
-    (method, uri, headers): (Method, Uri, HeaderMap),
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Response {
     let bearer = headers
@@ -50,7 +52,7 @@ pub(super) async fn answer(
         return watch::answer(inner, target, &query);
     }
     let body = identity::signed(&target, &user, body);
-    match done(&inner, &method, (&target, &question), (&query, &body)) {
+    match done(&inner, &method, &target, &question, &query, &body) {
         Ok(object) => answered(StatusCode::OK, &object),
         Err(refusal) => refuse(refusal),
     }
@@ -59,8 +61,10 @@ pub(super) async fn answer(
 fn done(
     inner: &Inner,
     method: &Method,
-    (target, question): (&Target, &str),
-    (query, body): (&HashMap<String, String>, &Bytes),
+    target: &Target,
+    question: &str,
+    query: &HashMap<String, String>,
+    body: &Bytes,
 ) -> Result<Value, Refusal> {
     let body =
         || serde_json::from_slice(body).map_err(|error| (400, "BadRequest", error.to_string()));

@@ -5,8 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use berth_testkit::random::Random;
+
 use super::lock;
-use crate::random::Random;
 
 /// A way to fail that real API servers have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,8 +58,6 @@ const CHANGES_MAX: u64 = 12;
 /// Longer than the pause between two changes of a test's history.
 const SLOW_MS_MAX: u64 = 200;
 
-// === impl Fault ===
-
 impl Fault {
     /// All there are.
     pub const ALL: [Self; 6] = [
@@ -70,8 +69,6 @@ impl Fault {
         Self::Forgetting,
     ];
 }
-
-// === impl Plan ===
 
 impl Plan {
     pub fn new(seed: u64, faults: &[Fault]) -> Self {

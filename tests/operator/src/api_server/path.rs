@@ -28,8 +28,6 @@ pub(super) struct Target {
     pub part: String,
 }
 
-// === impl Target ===
-
 impl Target {
     /// None if there is nothing of that kind.
     pub fn of(uri: &Uri) -> Option<Self> {

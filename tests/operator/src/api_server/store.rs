@@ -48,8 +48,6 @@ pub(super) struct Change {
 /// An HTTP status, Kubernetes' reason, and words.
 pub(super) type Refusal = (u16, &'static str, String);
 
-// === impl Store ===
-
 impl Store {
     pub fn version(&self) -> u64 {
         self.version
@@ -206,8 +204,6 @@ impl Store {
         object
     }
 }
-
-// === impl Target ===
 
 impl Target {
     fn covers(&self, namespace: &str) -> bool {

@@ -19,8 +19,6 @@ pub(super) struct Listener {
     callers: mpsc::UnboundedReceiver<(TlsStream<TcpStream>, SocketAddr)>,
 }
 
-// === impl Listener ===
-
 impl Listener {
     /// With the certificate in these files.
     pub fn new(socket: TcpListener, files: &Files) -> Self {

@@ -62,8 +62,6 @@ pub(super) fn answer(
     Body::from_stream(lines).into_response()
 }
 
-// === impl Watch ===
-
 impl Watch {
     /// The next lines; an error cuts the connection.
     async fn next(&mut self) -> Option<io::Result<Bytes>> {

@@ -4,7 +4,6 @@
 use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
-use berth_operator_tests::wait::until;
 use berth_testkit::process::Cluster;
 use futures::StreamExt;
 use serde_json::{Value, json};
@@ -28,8 +27,7 @@ async fn main() {
     let mut cluster = cluster.expect("no panic").expect("berthd --dev");
     let (endpoint, flags) = (cluster.endpoints().remove(0), ["--lease-seconds=60"]);
     let operator = Operator::start_with("one", kubernetes.kubeconfig(), &endpoint, &flags);
-    let done = "in sync with Kubernetes";
-    until(done, async || operator.log().contains(done).then_some(())).await;
+    operator.await_sync().await;
     println!("{NODES} nodes and {PODS} pods, peak resident memory:");
     println!("  berth-operator {}", peak(operator.process_id()));
     println!(

@@ -5,7 +5,6 @@ use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::pod::add;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
 use berth_testkit::process::Cluster;
 use serde_json::json;
@@ -38,14 +37,8 @@ async fn begun() -> (Cluster, Client, Kubernetes, Operator) {
 
     let kubernetes = Kubernetes::any().await;
     history::begin(&kubernetes).await;
-    let operator = Operator::start_lasting("one", kubernetes.kubeconfig(), &endpoint);
-    let told = async || {
-        operator
-            .log()
-            .contains("in sync with Kubernetes")
-            .then_some(())
-    };
-    until("Berth knows everything", told).await;
+    let operator = Operator::start("one", kubernetes.kubeconfig(), &endpoint);
+    operator.await_sync().await;
     (cluster, berth, kubernetes, operator)
 }
 

@@ -13,10 +13,11 @@ use berth_client::{Client, Options};
 use berth_operator_tests::api_server::ApiServer;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::StatusRequest;
 use berth_testkit::certificates::{Authority, Files};
-use berth_testkit::process::{Cluster, Setup, binary};
+use berth_testkit::polling::eventually;
+use berth_testkit::process::{Cluster, Process, Setup, binary, reserve_port};
+use berth_testkit::repetitions;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -34,20 +35,23 @@ async fn begin(kubernetes: &Kubernetes) {
     }
 }
 
+fn absent_server() -> String {
+    format!("https://127.0.0.1:{}", reserve_port().expect("a port"))
+}
+
 fn operator(server: &ApiServer, endpoint: &str, folder: &Path, more: &[&str]) -> Operator {
     let file = |name: &str| folder.join(name).to_string_lossy().into_owned();
     let flags = ["--authority-for", "1", "--lease-namespace", "berth"];
     let (ca, cert, key) = (file("ca.pem"), file("cert.pem"), file("key.pem"));
     let files = ["--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
-    // With the short lease of other tests, the operator ends if the machine stalls for a second or two.
-    let flags = [&flags[..], &files, &["--lease-seconds=30"], more].concat();
+    let flags = [&flags[..], &files, more].concat();
     Operator::start_with("one", server.kubeconfig(), endpoint, &flags)
 }
 
 /// What kubelet makes of a Secret.
 async fn mount(kubernetes: &Kubernetes, name: &str, folder: &Path) {
     let path = format!("/api/v1/namespaces/berth/secrets/{name}");
-    let secret = until(name, async || kubernetes.get(&path).await).await;
+    let secret = eventually(name, async || kubernetes.get(&path).await).await;
     for (name, text) in secret["data"].as_object().expect("data") {
         let text = BASE64_STANDARD.decode(text.as_str().expect("text"));
         fs::write(folder.join(name), text.expect("base64")).expect("written");
@@ -94,7 +98,7 @@ async fn nobody_copies_a_file() {
     begin(&kubernetes).await;
     let folder = TempDir::with_prefix("berth-certificates-").expect("a folder");
     let folder = folder.path();
-    let first = operator(&server, "https://127.0.0.1:9", folder, &[]);
+    let first = operator(&server, &absent_server(), folder, &[]);
     mount(&kubernetes, "berth-member-0", folder).await;
 
     let own = |name: &str| Files {
@@ -119,7 +123,7 @@ async fn nobody_copies_a_file() {
             .any(|event| event["reason"] == "WrongNode")
             .then_some(())
     };
-    until("kubectl describe shows why", shown).await;
+    eventually("kubectl describe shows why", shown).await;
 
     // The operator's own certificate is as good as an administrator's for being ready.
     let setup = Setup::default().client_tls(&replica, &operators(folder));
@@ -135,8 +139,7 @@ async fn nobody_copies_a_file() {
     );
     server.down(false);
     let second = operator(&server, &endpoint, folder, &[]);
-    let knows = "in sync with Kubernetes";
-    until(knows, async || second.log().contains(knows).then_some(())).await;
+    second.await_sync().await;
     let agent = client(&endpoint, &worker);
     let status = StatusRequest {
         node: "worker-1".to_owned(),
@@ -153,7 +156,7 @@ async fn authorities_can_come_from_cert_manager() {
     begin(&kubernetes).await;
     let folder = TempDir::new().expect("a folder");
     let flags = ["--authority-secrets=company"];
-    let _operator = operator(&server, "https://127.0.0.1:9", folder.path(), &flags);
+    let _operator = operator(&server, &absent_server(), folder.path(), &flags);
     let secrets = "/api/v1/namespaces/berth/secrets";
     let authorities = ["client", "peer"].map(|part| (part, Authority::new().pems()));
     for (part, (certificate, key)) in &authorities {
@@ -204,7 +207,7 @@ async fn the_authority_is_replaced_under_load() {
         key: folder.join(format!("{name}.key")),
     };
     let (worker, old) = (own("node-ca.pem", "node"), own("node-ca.pem", "old"));
-    let _operator = operator(&server, "https://127.0.0.1:9", folder, &[]);
+    let _operator = operator(&server, &absent_server(), folder, &[]);
     mount_all(&kubernetes, folder, &worker).await;
     let agent = server.kubeconfig_of_agent("worker-1");
     for files in [&worker, &old] {
@@ -226,7 +229,7 @@ async fn the_authority_is_replaced_under_load() {
     ask(&stale).await.expect("the old authority is trusted");
     let mut sidecar = node_command(&agent, "worker-1", &worker);
     sidecar.arg("--socket").arg(folder.join("agent.sock"));
-    let sidecar = Killed(sidecar.spawn().expect("it starts"));
+    let sidecar = Process::start(&mut sidecar, &folder.join("sidecar.log")).expect("it starts");
 
     let secret = "/api/v1/namespaces/berth/secrets/berth-authority";
     let rotate = json!({"metadata": {"annotations": {"berth.io/rotate": "20s"}}});
@@ -237,7 +240,7 @@ async fn the_authority_is_replaced_under_load() {
             ask(&lasting).await.expect("on a lasting connection");
             let fresh = client(&endpoint, &worker);
             ask(&fresh).await.expect("on a new connection");
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(Duration::from_millis(repetitions(250, 50))).await;
         }
     };
     let rotation = async {
@@ -246,12 +249,12 @@ async fn the_authority_is_replaced_under_load() {
             mount_all(&kubernetes, folder, &worker).await;
             (fs::read(&worker.cert).expect("there") != first).then_some(())
         };
-        until("the node has a new certificate", renewed).await;
+        eventually("the node has a new certificate", renewed).await;
         let refused = async || {
             mount_all(&kubernetes, folder, &worker).await;
             ask(&stale).await.err()
         };
-        let refused = until("the old authority is dropped", refused).await;
+        let refused = eventually("the old authority is dropped", refused).await;
         assert!(
             refused.to_string().contains("trusts the CA that signed"),
             "{refused}"
@@ -269,7 +272,7 @@ async fn the_authority_is_replaced_under_load() {
         mount_all(&kubernetes, folder, &worker).await;
         ask(&lasting).await.err()
     };
-    until("a stolen authority is dropped at once", refused).await;
+    eventually("a stolen authority is dropped at once", refused).await;
 }
 
 /// Promise: if the user's Secrets ask for rotations, a changed authority is trusted beside the old one before it replaces it.
@@ -288,14 +291,14 @@ async fn a_provided_authority_is_rotated() {
     }
     let folder = TempDir::new().expect("a folder");
     let flags = ["--authority-secrets=company"];
-    let _operator = operator(&server, "https://127.0.0.1:9", folder.path(), &flags);
+    let _operator = operator(&server, &absent_server(), folder.path(), &flags);
     let trusts = async |expected: String| {
         let look = async || {
             mount(&kubernetes, "berth-member-0", folder.path()).await;
             let trusted = fs::read_to_string(folder.path().join("client-ca.pem"));
             (trusted.expect("mounted") == expected).then_some(())
         };
-        until(&expected, look).await;
+        eventually(&expected, look).await;
     };
     trusts(old.0.clone()).await;
     let (path, change) = (
@@ -306,16 +309,6 @@ async fn a_provided_authority_is_rotated() {
     trusts(old.0.clone() + &new.0).await;
     trusts(new.0.clone() + &old.0).await;
     trusts(new.0).await;
-}
-
-/// Ends with the test.
-struct Killed(std::process::Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        // It may have ended already.
-        drop((self.0.kill(), self.0.wait()));
-    }
 }
 
 fn operators(folder: &Path) -> Files {

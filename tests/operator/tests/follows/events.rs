@@ -4,8 +4,8 @@ use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::Trouble;
+use berth_testkit::polling::eventually;
 use serde_json::{Value, json};
 
 const EVENTS: &str = "/apis/events.k8s.io/v1/events";
@@ -36,8 +36,8 @@ async fn an_object_in_trouble_has_one_event() {
     sink.troubles()
         .are(vec![gone, trouble("worker-1", "UnknownNode")]);
     for count in 1..3 {
-        let operator = Operator::start_lasting("one", kubernetes.kubeconfig(), sink.endpoint());
-        let written = until("its event", async || {
+        let operator = Operator::start("one", kubernetes.kubeconfig(), sink.endpoint());
+        let written = eventually("its event", async || {
             let events = kubernetes.list(EVENTS).await;
             let ours = |event: &&Value| event["reportingController"] == "berth.io/operator";
             let ours: Vec<Value> = events.iter().filter(ours).cloned().collect();

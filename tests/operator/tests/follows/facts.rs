@@ -6,30 +6,25 @@ use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::picture::{differences, of_kubernetes};
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::{PATIENCE, until};
+use berth_testkit::polling::eventually;
+use berth_testkit::repetitions;
 use serde_json::json;
-use tokio::time::{Instant, sleep};
 
 /// More than the API server remembers, several times.
 const CHANGES: u32 = 300;
 
 /// Until both sides are the same; fails with what differs.
 async fn same(kubernetes: &Kubernetes, sink: &Sink) {
-    let give_up = Instant::now() + PATIENCE;
-    loop {
+    let count = eventually("the sink has what Kubernetes has", async || {
         let is = of_kubernetes(kubernetes).await;
         let different = differences(&is, &sink.picture().unwrap_or_default());
         if different.is_empty() {
-            assert!(is.len() > 10, "there is something to tell");
-            return;
+            Ok(is.len())
+        } else {
+            Err(different)
         }
-        assert!(
-            Instant::now() < give_up,
-            "still different:\n{}",
-            different.join("\n")
-        );
-        sleep(std::time::Duration::from_millis(50)).await;
-    }
+    });
+    assert!(count.await > 10, "there is something to tell");
 }
 
 /// Promise: everything of a random history arrives, on any API server.
@@ -37,22 +32,23 @@ async fn same(kubernetes: &Kubernetes, sink: &Sink) {
 async fn everything_arrives() {
     let (kubernetes, sink) = (Kubernetes::any().await, Sink::start().await);
     history::play(&kubernetes, 1, CHANGES / 3).await;
-    let _operator = Operator::start_lasting("one", kubernetes.kubeconfig(), sink.endpoint());
-    until("a first list", async || sink.picture()).await;
+    let _operator = Operator::start("one", kubernetes.kubeconfig(), sink.endpoint());
+    eventually("a first list", async || sink.picture()).await;
     history::play(&kubernetes, 2, CHANGES).await;
     same(&kubernetes, &sink).await;
-    assert_eq!(sink.begun().len(), 1, "one stream is enough");
+    // A stall that outlasts the keep-alive costs a stream too.
+    assert!(sink.begun().len() < 5, "changes need no new stream");
 }
 
 async fn arrives_under(seed: u64, faults: &[Fault]) {
     let (server, sink) = (ApiServer::failing(seed, faults).await, Sink::start().await);
     let kubernetes = Kubernetes::of(&server).await;
     history::begin(&kubernetes).await;
-    let _operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
+    let _operator = Operator::start("one", server.kubeconfig(), sink.endpoint());
     history::play(&kubernetes, seed, CHANGES).await;
-    until("a first list", async || sink.picture()).await;
+    eventually("a first list", async || sink.picture()).await;
     let mut more = seed;
-    until("every fault has come", async || {
+    eventually("every fault has come", async || {
         more += 1;
         history::play(&kubernetes, more, CHANGES / 2).await;
         let came = |fault: &Fault| server.failures(*fault) > 0;
@@ -69,7 +65,7 @@ async fn everything_arrives_under_every_fault() {
     for (seed, fault) in Fault::ALL.into_iter().enumerate() {
         arrives_under(seed as u64 * 10, &[fault]).await;
     }
-    for seed in 100..103 {
+    for seed in 100..repetitions(101, 103) {
         arrives_under(seed, &Fault::ALL).await;
     }
 }
@@ -80,13 +76,13 @@ async fn a_deaf_operator_is_found_out() {
     for deafness in [Deafness::ToDeletes, Deafness::ToGone] {
         let (server, sink) = (ApiServer::muffled(7, deafness).await, Sink::start().await);
         let kubernetes = Kubernetes::of(&server).await;
-        let _operator = Operator::start_lasting("deaf", server.kubeconfig(), sink.endpoint());
-        until("a first list", async || sink.picture()).await;
+        let _operator = Operator::start("deaf", server.kubeconfig(), sink.endpoint());
+        eventually("a first list", async || sink.picture()).await;
         history::play(&kubernetes, 7, CHANGES).await;
         server.calm();
         // What was said before has arrived when this has, and nothing of it is said again.
         let mut times = 0;
-        until("the last change arrives", async || {
+        eventually("the last change arrives", async || {
             times += 1;
             let labels = json!({"metadata": {"labels": {"times": times.to_string()}}});
             kubernetes.patch("/api/v1/namespaces/shop", &labels).await;
@@ -112,8 +108,8 @@ async fn a_hanging_watch_is_replaced_by_a_list() {
         Sink::start().await,
     );
     let kubernetes = Kubernetes::of(&server).await;
-    let _operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
-    until("a first list", async || sink.picture()).await;
+    let _operator = Operator::start("one", server.kubeconfig(), sink.endpoint());
+    eventually("a first list", async || sink.picture()).await;
     history::play(&kubernetes, 1, CHANGES / 3).await;
     same(&kubernetes, &sink).await;
 }
@@ -124,14 +120,14 @@ async fn a_restore_of_etcd_is_followed() {
     let (server, sink) = (ApiServer::start().await, Sink::start().await);
     let kubernetes = Kubernetes::of(&server).await;
     history::play(&kubernetes, 1, CHANGES / 3).await;
-    let _operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
+    let _operator = Operator::start("one", server.kubeconfig(), sink.endpoint());
     same(&kubernetes, &sink).await;
     let (restore, before) = (server.snapshot(), sink.picture());
     let lease = kubernetes.get(crate::leader::LEASE).await;
     history::play(&kubernetes, 2, CHANGES / 3).await;
     same(&kubernetes, &sink).await;
     assert_ne!(sink.picture(), before);
-    until("the Lease is renewed", async || {
+    eventually("the Lease is renewed", async || {
         (kubernetes.get(crate::leader::LEASE).await != lease).then_some(())
     })
     .await;

@@ -5,7 +5,7 @@ use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::until;
+use berth_testkit::polling::eventually;
 use serde_json::json;
 
 pub const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/berth-operator";
@@ -18,7 +18,7 @@ async fn holder(kubernetes: &Kubernetes) -> Option<String> {
 
 async fn until_leads(kubernetes: &Kubernetes, name: &str) {
     let leads = async || (holder(kubernetes).await? == name).then_some(());
-    until(&format!("{name} leads"), leads).await;
+    eventually(&format!("{name} leads"), leads).await;
 }
 
 async fn until_told(kubernetes: &Kubernetes, sink: &Sink, number: u32) {
@@ -30,7 +30,21 @@ async fn until_told(kubernetes: &Kubernetes, sink: &Sink, number: u32) {
         text.contains(&format!("\"number\": \"{number}\""))
             .then_some(())
     };
-    until(&format!("{number} is told"), told).await;
+    eventually(&format!("{number} is told"), told).await;
+}
+
+/// Shortens the wait for a leader that has ended. With a short lease from the start, a stall would depose a living one.
+async fn shorten_lease(kubernetes: &Kubernetes) {
+    kubernetes
+        .patch(LEASE, &json!({"spec": {"leaseDurationSeconds": 1}}))
+        .await;
+}
+
+/// One for each leader that has reported, however often it had to connect.
+fn epochs(sink: &Sink) -> Vec<u64> {
+    let mut epochs: Vec<u64> = sink.begun().iter().map(|begin| begin.epoch).collect();
+    epochs.dedup();
+    epochs
 }
 
 /// Promise: of two operators one tells; when it is killed the other does, in a newer epoch.
@@ -40,13 +54,17 @@ async fn a_killed_leader_is_replaced() {
     history::begin(&kubernetes).await;
     let one = Operator::start("one", kubernetes.kubeconfig(), sink.endpoint());
     until_leads(&kubernetes, "one").await;
-    let _other = Operator::start("other", kubernetes.kubeconfig(), sink.endpoint());
+    let other = Operator::start("other", kubernetes.kubeconfig(), sink.endpoint());
+    other
+        .await_log("waiting for the leader election Lease")
+        .await;
     until_told(&kubernetes, &sink, 1).await;
-    assert_eq!(sink.begun().len(), 1);
+    assert_eq!(epochs(&sink).len(), 1);
     one.kill();
+    shorten_lease(&kubernetes).await;
     until_leads(&kubernetes, "other").await;
     until_told(&kubernetes, &sink, 2).await;
-    let epochs: Vec<u64> = sink.begun().iter().map(|begin| begin.epoch).collect();
+    let epochs = epochs(&sink);
     assert!(epochs.len() == 2 && epochs[0] < epochs[1], "{epochs:?}");
 }
 
@@ -81,10 +99,10 @@ async fn a_stale_leader_never_wins() {
 async fn who_is_stopped_says_good_bye() {
     let (kubernetes, sink) = (Kubernetes::any().await, Sink::start().await);
     history::begin(&kubernetes).await;
-    let one = Operator::start_lasting("one", kubernetes.kubeconfig(), sink.endpoint());
+    let one = Operator::start("one", kubernetes.kubeconfig(), sink.endpoint());
     until_told(&kubernetes, &sink, 1).await;
     assert!(one.stop().await.success());
-    until("its stream has ended", async || {
+    eventually("its stream has ended", async || {
         (sink.ended() == 1).then_some(())
     })
     .await;
@@ -103,6 +121,7 @@ async fn a_cut_off_leader_is_waited_for() {
     server.down(true);
     assert_eq!(one.ended().await.code(), Some(1));
     server.down(false);
+    shorten_lease(&kubernetes).await;
     let _again = Operator::start("again", server.kubeconfig(), sink.endpoint());
     until_told(&kubernetes, &sink, 2).await;
     assert_eq!(sink.ended(), 0);

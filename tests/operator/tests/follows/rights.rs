@@ -8,8 +8,8 @@ use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::Trouble;
+use berth_testkit::polling::eventually;
 use serde_json::Value;
 
 fn manifests() -> Vec<Value> {
@@ -54,8 +54,8 @@ fn granted(manifests: &[Value]) -> BTreeSet<Asked> {
 async fn the_role_allows_what_is_done_and_no_more() {
     let (server, sink) = (ApiServer::start().await, Sink::start().await);
     let before = in_trouble(&server, &sink).await;
-    let operator = Operator::start_lasting("one", server.kubeconfig(), sink.endpoint());
-    until("a first list", async || sink.picture()).await;
+    let operator = Operator::start("one", server.kubeconfig(), sink.endpoint());
+    eventually("a first list", async || sink.picture()).await;
     let is_enough = async || {
         server
             .asked()
@@ -63,12 +63,12 @@ async fn the_role_allows_what_is_done_and_no_more() {
             .any(|asked| asked.verb == "update")
             .then_some(())
     };
-    until("the lease is renewed", is_enough).await;
+    eventually("the lease is renewed", is_enough).await;
     let watches = async || {
         let asked = server.asked();
         (asked.iter().filter(|asked| asked.verb == "watch").count() == 6).then_some(())
     };
-    until("everything is watched", watches).await;
+    eventually("everything is watched", watches).await;
     let says_again = async || {
         let asked = server.asked();
         asked
@@ -76,7 +76,7 @@ async fn the_role_allows_what_is_done_and_no_more() {
             .any(|asked| asked.verb == "patch")
             .then_some(())
     };
-    until("an event is said again", says_again).await;
+    eventually("an event is said again", says_again).await;
     assert!(operator.stop().await.success());
     let asked = server.asked().into_iter();
     let asked = asked.filter(|asked| !before.contains(asked));
@@ -95,7 +95,7 @@ async fn in_trouble(server: &ApiServer, sink: &Sink) -> BTreeSet<Asked> {
         reason: "SubnetFull".to_owned(),
         ..Trouble::default()
     }]);
-    let other = Operator::start_lasting("other", server.kubeconfig(), sink.endpoint());
+    let other = Operator::start("other", server.kubeconfig(), sink.endpoint());
     let says = async || {
         let asked = server.asked();
         asked
@@ -103,7 +103,7 @@ async fn in_trouble(server: &ApiServer, sink: &Sink) -> BTreeSet<Asked> {
             .any(|asked| asked.resource == "events")
             .then_some(())
     };
-    until("an event", says).await;
+    eventually("an event", says).await;
     assert!(other.stop().await.success());
     asked
 }

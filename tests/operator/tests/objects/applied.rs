@@ -1,8 +1,8 @@
 //! Objects become rows, and say so if they cannot.
 
-use berth_operator_tests::wait::until;
 use berth_proto::FieldMask;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 use serde_json::json;
 
 use crate::world::{World, path};
@@ -20,9 +20,11 @@ async fn objects_reach_the_ledger() {
         world.api.reason("vswitches/pods", "Applied").await["free"],
         "65533"
     );
-    world
-        .api
-        .kubectl("get --namespace=berth configmap/berth-cluster");
+    let record = "/api/v1/namespaces/berth/configmaps/berth-cluster";
+    eventually("the cluster is recorded", async || {
+        world.api.kubernetes.get(record).await
+    })
+    .await;
     assert!(
         world
             .api
@@ -45,7 +47,7 @@ async fn the_examples_hold(world: &World) {
         Some(api.kubectl("get ipc --namespace=shop")).filter(|text| text.contains("worker-1"))
     };
     assert!(
-        until("kubectl shows the holder", table)
+        eventually("kubectl shows the holder", table)
             .await
             .contains("10.5.0.130")
     );
@@ -206,9 +208,9 @@ async fn an_object_wins_unless_it_is_paused() {
             .contains("priority was set to 7")
     );
     assert_eq!(world.rule("queues").await.expect("there").priority, 0);
-    let claim = until("the claim is back", async || world.claim("any").await).await;
+    let claim = eventually("the claim is back", async || world.claim("any").await).await;
     assert_eq!(json!(claim.addresses), before["addresses"]);
-    let slot = until("the slots are back", async || world.claim("some#0").await).await;
+    let slot = eventually("the slots are back", async || world.claim("some#0").await).await;
     assert_eq!(slot.addresses[0], slots["addresses"][0]);
 
     api.kubectl("annotate pnw/queues berth.io/paused=True");

@@ -1,6 +1,6 @@
 //! What Kubernetes itself accepts and refuses.
 
-use crate::world::{Api, releases};
+use crate::world::{Api, repeated_releases};
 
 /// Kind, name, spec, and a part of the refusal. The names of the examples make it a change.
 const REFUSED: [[&str; 4]; 21] = [
@@ -116,9 +116,9 @@ const REFUSED: [[&str; 4]; 21] = [
 /// does not know, and objects that cannot work, with the cause.
 #[tokio::test(flavor = "multi_thread")]
 async fn kubernetes_accepts_the_chart() {
-    for release in releases() {
+    for release in repeated_releases() {
         println!("{}", release.display());
-        let api = Api::start(&release).await;
+        let api = Api::start_with(&release, &[]).await;
         accepts_every_option(&api);
         api.apply_examples();
         for [kind, name, spec, cause] in REFUSED {

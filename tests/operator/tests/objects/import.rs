@@ -1,12 +1,11 @@
 //! `berthctl import whereabouts` and `import pods`, against objects of Whereabouts' and Multus' form.
 
-use std::process::Command;
-
-use berth_operator_tests::wait::until;
-use berth_testkit::process::{Cluster, Setup, binary, reserve_port};
+use berth_testkit::berthctl::{self, Answer};
+use berth_testkit::polling::eventually;
+use berth_testkit::process::{Cluster, Setup, reserve_port};
 use serde_json::{Value, json};
 
-use crate::world::{Api, releases};
+use crate::world::Api;
 
 const DEFINITION: &str =
     "/apis/k8s.cni.cncf.io/v1/namespaces/shop/network-attachment-definitions/storage";
@@ -15,7 +14,7 @@ const DEFINITION: &str =
 /// the definition, and can be repeated. The way back lets the pool grow again.
 #[tokio::test(flavor = "multi_thread")]
 async fn whereabouts_is_taken_over() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     install_whereabouts(&api).await;
     record(&api, &[(2, "one"), (3, "two"), (4, "gone")]).expect("a pool");
     for (name, address) in [
@@ -101,7 +100,7 @@ async fn whereabouts_is_taken_over() {
         assert!(holds && report["subnets"][0]["adopted"] == 1, "{report}");
     }
     api.kubectl("delete validatingadmissionpolicy,validatingadmissionpolicybinding --selector=berth.io/import");
-    until("the pool grows again", async || record(&api, &grown).ok()).await;
+    eventually("the pool grows again", async || record(&api, &grown).ok()).await;
 }
 
 async fn install_whereabouts(api: &Api) {
@@ -129,7 +128,7 @@ async fn install_whereabouts(api: &Api) {
             },
         });
         api.apply(&definition.to_string()).expect("accepted");
-        until("it is served", async || {
+        eventually("it is served", async || {
             api.run("kubectl", &["get", plural], "").ok()
         })
         .await;
@@ -180,17 +179,14 @@ fn start_pod(api: &Api, name: &str, address: &str) {
 
 /// Whether it succeeded, and its document.
 fn berthctl(api: &Api, endpoint: &str, words: &str) -> (bool, Value) {
-    let output = Command::new(binary("berthctl").expect("built"))
-        .args(["--endpoint", endpoint, "--output=json", "--timeout=60s"])
-        .args(words.split(' '))
-        .env("HOME", api.folder.path())
-        .env("KUBECONFIG", api.kubernetes.kubeconfig())
-        .output()
-        .expect("it runs");
-    let document = serde_json::from_slice(&output.stdout);
-    let document =
-        document.unwrap_or_else(|_| panic!("{words}: {}", String::from_utf8_lossy(&output.stderr)));
-    (output.status.success(), document)
+    let answer = Answer::of(
+        berthctl::command(&[endpoint])
+            .args(["--output=json", "--timeout=60s"])
+            .args(words.split(' '))
+            .env("KUBECONFIG", api.kubernetes.kubeconfig()),
+    );
+    assert!(!answer.json.is_null(), "{words}: {}", answer.stderr);
+    (answer.exit == 0, answer.json)
 }
 
 fn found(report: &Value, kind: &str, address: &str) -> bool {

@@ -1,7 +1,6 @@
 //! The cluster's kind of network, through installs and upgrades.
 
 use berth_operator_tests::operator::Operator;
-use berth_operator_tests::wait::until;
 use berth_testkit::process::reserve_port;
 use serde_json::{Value, json};
 
@@ -25,10 +24,7 @@ async fn outcome(api: &Api) -> (String, Value) {
     let kubeconfig = api.kubeconfig_of("berth", "berth-operator");
     let operator = Operator::start_with("one", &kubeconfig, &endpoint, &flags);
     // It asks for the lease only after it has seen to the record.
-    until("the operator leads", async || {
-        operator.log().contains("leads").then_some(())
-    })
-    .await;
+    operator.await_log("leads").await;
     operator.stop().await;
     let data = api.kubernetes.get(RECORD).await.expect("a record")["data"].take();
     let text = |key: &str| data[key].as_str().expect(key).to_owned();
@@ -66,8 +62,9 @@ async fn apply(api: &Api, values: &str) -> (String, Value) {
 /// what older releases made too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_the_overlay() {
+    // No repetition: before Kubernetes 1.33 the operator finds the Service CIDR in another way.
     for release in releases() {
-        let api = Api::start(&release).await;
+        let api = Api::start_with(&release, &[]).await;
         let first = outcome(&api).await;
         let expected = json!({
             "type": "berth-cni",
@@ -92,7 +89,7 @@ async fn a_new_cluster_gets_the_overlay() {
 /// Promise: a cluster of a release without the record keeps its bridge until the values choose, and then keeps that choice.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_keeps_the_network() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     api.kubectl("create configmap --namespace=berth berth-cluster");
     let bridge = outcome(&api).await;
     assert_eq!((&*bridge.0, &bridge.1["bridge"]), ("off", &json!("berth0")));
@@ -126,7 +123,7 @@ async fn an_upgrade_keeps_the_network() {
 /// Promise: `helm upgrade` from a release without the record keeps a plugin that the new values no longer name.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_plugin_is_kept() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     api.kubectl("create configmap --namespace=berth berth-cluster");
     let plugin = json!({"type": "macvlan", "master": "eth1", "ipam": {"type": "berth-cni", "vswitch": "lan"}});
     let conflist = json!({"name": "pods", "plugins": [plugin]}).to_string();

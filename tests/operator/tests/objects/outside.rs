@@ -1,8 +1,8 @@
 //! Announced subnets and BGP peers.
 
-use berth_operator_tests::wait::until;
 use berth_proto::FieldMask;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 use serde_json::json;
 
 use crate::world::{World, path};
@@ -58,7 +58,7 @@ async fn selectors_follow_nodes(world: &World) {
     let api = &world.api;
     let selects = async |names: &[&str]| {
         let look = async || peer(world).await?.nodes.filter(|has| has.names == names);
-        until(&format!("the peer has the nodes {names:?}"), look).await;
+        eventually(&format!("the peer has the nodes {names:?}"), look).await;
     };
     let note = api.event("rack-a", "Warning").await;
     assert!(note.contains("match no node"), "{note}");

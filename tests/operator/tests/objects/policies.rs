@@ -6,11 +6,11 @@ use std::os::unix::net::UnixStream;
 
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 use prost::Message;
 
-use crate::world::{Api, releases};
+use crate::world::Api;
 
 const POLICY: &str = "
 apiVersion: networking.k8s.io/v1
@@ -95,7 +95,7 @@ fn operator(api: &Api, sink: &Sink) -> Operator {
 
 /// Waits until the newest stream has begun so.
 async fn begun(sink: &Sink, reports: bool, mode: NetworkPolicyMode) {
-    until(&format!("policies: {reports}, {mode:?}"), async || {
+    eventually(&format!("policies: {reports}, {mode:?}"), async || {
         let last = sink.begun().pop()?;
         (last.reports_network_policies == reports && last.network_policy_mode() == mode)
             .then_some(())
@@ -110,7 +110,7 @@ fn recorded_mode(api: &Api) -> String {
 /// Promise: a new cluster enforces. Its policies and its pods' named ports reach the servers, and a policy's trouble becomes its event.
 #[tokio::test(flavor = "multi_thread")]
 async fn policies_reach_the_servers() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     api.apply(&format!("{POLICY}---{POD}")).expect("accepted");
     let sink = Sink::start().await;
     sink.troubles().are(vec![Trouble {
@@ -122,7 +122,7 @@ async fn policies_reach_the_servers() {
         ..Trouble::default()
     }]);
     let _operator = operator(&api, &sink);
-    let picture = until("a first list", async || sink.picture()).await;
+    let picture = eventually("a first list", async || sink.picture()).await;
     assert_eq!(
         picture["policy shop/db"],
         format!("{:?}", expected_policy())
@@ -148,7 +148,7 @@ async fn policies_reach_the_servers() {
     let events = api.kubectl("events --namespace=shop --for=networkpolicy/db");
     assert!(events.contains("the cause"), "{events}");
     api.kubectl("delete --namespace=shop networkpolicy/db");
-    until("the policy is gone", async || {
+    eventually("the policy is gone", async || {
         (!sink.picture()?.contains_key("policy shop/db")).then_some(())
     })
     .await;
@@ -158,7 +158,7 @@ async fn policies_reach_the_servers() {
 /// A choice reaches the running operator's servers, and outlives the value.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_waits_for_a_choice() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     api.kubectl("create configmap --namespace=berth berth-cluster");
     api.apply(POLICY).expect("accepted");
     let notes = api.helm(&[]).expect("accepted");
@@ -174,13 +174,15 @@ async fn an_upgrade_waits_for_a_choice() {
 
     let sink = Sink::start().await;
     let operator = operator(&api, &sink);
-    let picture = until("a first list", async || sink.picture()).await;
+    let picture = eventually("a first list", async || sink.picture()).await;
     assert!(picture.contains_key("namespace shop") && !picture.contains_key("policy shop/db"));
     begun(&sink, false, NetworkPolicyMode::Unspecified).await;
-    assert!(operator.log().contains("to list and watch networkpolicies"));
+    operator
+        .await_log("to list and watch networkpolicies")
+        .await;
     replace(&role);
     begun(&sink, true, NetworkPolicyMode::Unspecified).await;
-    until("the policy", async || {
+    eventually("the policy", async || {
         sink.picture()?.remove("policy shop/db")
     })
     .await;
@@ -201,7 +203,7 @@ async fn an_upgrade_waits_for_a_choice() {
 /// nothing of other pods, and a failure never reads as "no policies".
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_looks_up_its_own_pods() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     let own = POD.replace("{name: db-0}", "{name: db-1, labels: {app: db}}");
     api.apply(&format!("{POLICY}---{POD}---{own}  nodeName: worker-1"))
         .expect("accepted");
@@ -224,7 +226,7 @@ async fn a_node_looks_up_its_own_pods() {
     let _node = Operator::start_with("node", &kubeconfig, sink.endpoint(), &flags);
     let look_up = async |namespace: &str, name: &str| {
         let connect = async || UnixStream::connect(folder.path().join("pods.sock")).ok();
-        let mut stream = until("it listens", connect).await;
+        let mut stream = eventually("it listens", connect).await;
         let pod = PolicyPod {
             namespace: namespace.into(),
             name: name.into(),
@@ -236,17 +238,29 @@ async fn a_node_looks_up_its_own_pods() {
         stream.read_to_end(&mut answer).expect("an answer");
         PodLookup::decode_length_delimited(&answer[..]).expect("a lookup")
     };
-    let found = look_up("shop", "db-1").await;
-    assert_eq!(found.policies, [expected_policy()], "{}", found.error);
+    // The node reports an error when the API server is slow.
+    let answer = async |namespace: &str, name: &str| {
+        eventually("the API server answers", async || {
+            let found = look_up(namespace, name).await;
+            if found.error.is_empty() {
+                Ok(found)
+            } else {
+                Err(found.error)
+            }
+        })
+        .await
+    };
+    let found = answer("shop", "db-1").await;
+    assert_eq!(found.policies, [expected_policy()]);
     assert_eq!(found.pod.expect("its own").labels["app"], "db");
     for name in ["db-0", "absent"] {
-        let found = look_up("shop", name).await;
+        let found = answer("shop", name).await;
         assert_eq!((found.policies.len(), found.pod), (1, None));
     }
-    assert_eq!(look_up("default", "any").await, PodLookup::default());
+    assert_eq!(answer("default", "any").await, PodLookup::default());
     assert!(look_up("shop", "no name").await.error.contains("not valid"));
     api.kubectl("delete clusterrolebinding/berth-agent");
-    until("it is refused", async || {
+    eventually("it is refused", async || {
         look_up("shop", "db-1")
             .await
             .error

@@ -1,8 +1,8 @@
 //! The admission policy that keeps a rollout from costing the servers' majority.
 
-use berth_operator_tests::wait::until;
+use berth_testkit::polling::eventually;
 
-use crate::world::{Api, releases};
+use crate::world::{Api, repeated_releases};
 
 const CONTROLLER: &str = "--as=system:serviceaccount:kube-system:statefulset-controller";
 const ADMINISTRATOR: &str = "--as=administrator";
@@ -48,24 +48,25 @@ fn delete(api: &Api, user: &str, pod: &str) -> Result<String, String> {
 /// down, and go on when all are ready; an administrator is never held up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollout_waits_for_a_server_that_is_down() {
-    for release in releases() {
-        let api = Api::start(&release).await;
+    for release in repeated_releases() {
+        let api = Api::start_with(&release, &[]).await;
         add_server(&api, "berth-0", "False");
         add_server(&api, "berth-2", "True");
         let is_held = async || delete(&api, CONTROLLER, "berth-2").err();
         let goes_on = async || delete(&api, CONTROLLER, "berth-2").ok();
         set_ready(&api, 2);
-        let refusal = until("the rollout is held", is_held).await;
+        let refusal = eventually("the rollout is held", is_held).await;
         assert!(refusal.contains("would cost the majority"), "{refusal}");
         delete(&api, CONTROLLER, "berth-0").expect("it is down already");
         delete(&api, ADMINISTRATOR, "berth-2").expect("not a rollout");
         set_ready(&api, 3);
-        until("the rollout goes on", goes_on).await;
+        eventually("the rollout goes on", goes_on).await;
         set_ready(&api, 2);
-        until("it is held again", is_held).await;
+        eventually("it is held again", is_held).await;
         patch(&api, "statefulset/berth", r#"{"spec":{"replicas":0}}"#);
-        until("scaling down is no rollout", goes_on).await;
+        eventually("scaling down is no rollout", goes_on).await;
 
+        // The policy never works again on this API server, so no other test may depend on it.
         api.kubectl("delete validatingadmissionpolicybinding berth-rollout.berth");
         let refusal = api.helm(&[]).expect_err("nothing would hold this upgrade");
         assert!(refusal.contains("only two"), "{refusal}");

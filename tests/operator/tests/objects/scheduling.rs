@@ -5,8 +5,8 @@ mod site;
 use std::time::Duration;
 
 use berth_operator_tests::pod::add;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::{AllocateRequest, CreateVSwitchRequest};
+use berth_testkit::polling::eventually;
 use serde_json::{Value, json};
 
 use site::{PODS, Site, WEBHOOKS, WITH_CLOUD};
@@ -34,7 +34,7 @@ async fn create(site: &Site, app: &str, count: u32, mut spec: Value) {
     spec["schedulingGates"] = json!([{"name": "test"}]);
     let path = |number| format!("{PODS}/{app}-{number}");
     for number in 0..count {
-        until("the webhook has the servers' answer", async || {
+        eventually("the webhook has the servers' answer", async || {
             let made = kubernetes
                 .create(PODS, &pod(app, number, spec.clone()))
                 .await;
@@ -61,7 +61,7 @@ async fn send_add(site: &Site, pod: &Value) {
         node: text("/spec/nodeName").to_owned(),
         ..add(text("/metadata/name"), text("/metadata/uid"))
     };
-    until("an address", async || {
+    eventually("an address", async || {
         site.berth.allocate(request.clone()).await.ok()
     })
     .await;

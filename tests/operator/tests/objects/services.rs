@@ -2,10 +2,10 @@
 
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 
-use crate::world::{Api, releases};
+use crate::world::Api;
 
 const OBJECTS: &str = "
 apiVersion: v1
@@ -97,24 +97,26 @@ fn expected_slice() -> EndpointSliceFact {
 /// operator that is told to report them.
 #[tokio::test(flavor = "multi_thread")]
 async fn services_reach_the_servers() {
-    let api = Api::start(&releases().pop().expect("one")).await;
+    let api = Api::start().await;
     api.apply(OBJECTS).expect("accepted");
     api.kubectl(&format!(
         "patch --namespace=shop service/db --subresource=status --type=merge --patch={BALANCERS}"
     ));
     let sink = Sink::start().await;
     let reporting = operator(&api, &sink, &["--services"]);
-    let picture = until("a first list", async || sink.picture()).await;
+    let picture = eventually("a first list", async || sink.picture()).await;
     assert!(!sink.begun()[0].reports_services && !picture.contains_key("service shop/db"));
 
     let notes = api.helm(&["network.dataPath=V2"]).expect("accepted");
     assert!(notes.contains("DataPath V2 is on"), "{notes}");
+    // Services and slices are listed independently.
     let has_services = async || {
+        let names = ["service shop/db", "slice shop/db-1", "slice shop/db-empty"];
+        let is_reported = sink.begun().pop()?.reports_services;
         sink.picture()
-            .filter(|all| all.contains_key("service shop/db"))
+            .filter(|all| is_reported && names.iter().all(|name| all.contains_key(*name)))
     };
-    let picture = until("the Services", has_services).await;
-    assert!(sink.begun().pop().expect("begun").reports_services);
+    let picture = eventually("the Services", has_services).await;
     let cluster_ip =
         api.kubectl("get --namespace=shop service/db --output=jsonpath={.spec.clusterIP}");
     assert_eq!(
@@ -133,7 +135,7 @@ async fn services_reach_the_servers() {
 
     api.kubectl("label --namespace=shop service/db service.kubernetes.io/service-proxy-name=other");
     api.kubectl("delete --namespace=shop endpointslice/db-1");
-    until("both are gone", async || {
+    eventually("both are gone", async || {
         let all = sink.picture()?;
         (!all.contains_key("service shop/db") && !all.contains_key("slice shop/db-1")).then_some(())
     })
@@ -142,6 +144,6 @@ async fn services_reach_the_servers() {
     reporting.stop().await;
     let sink = Sink::start().await;
     let _plain = operator(&api, &sink, &[]);
-    let picture = until("a first list", async || sink.picture()).await;
+    let picture = eventually("a first list", async || sink.picture()).await;
     assert!(!sink.begun()[0].reports_services && !picture.contains_key("slice shop/db-empty"));
 }

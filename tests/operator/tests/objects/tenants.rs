@@ -1,8 +1,8 @@
 //! Quotas and limited vSwitches, from their objects to a pod's event.
 
 use berth_operator_tests::pod;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::{AllocateRequest, ListQuotasRequest};
+use berth_testkit::polling::eventually;
 use serde_json::json;
 
 use crate::world::{World, path};
@@ -12,7 +12,9 @@ use crate::world::{World, path};
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_hold_against_a_pods_own_wishes() {
     let world = World::start().await;
-    let (api, _operator) = (&world.api, world.operator(&[]));
+    let api = &world.api;
+    let operator = world.operator(&[]);
+    operator.await_sync().await;
     let declare = async |kind, object: &str, spec| {
         let name = object.rsplit('/').next().expect("a name");
         api.declare(kind, name, spec).expect("accepted");
@@ -92,5 +94,5 @@ async fn refused(world: &World, request: &AllocateRequest, reason: &str) -> Stri
             .filter(|event| event["regarding"]["name"] == **name);
         Some(own.find(|event| event["reason"] == reason)?["note"].to_string())
     };
-    until(&format!("{name} has the event {reason}"), look).await
+    eventually(&format!("{name} has the event {reason}"), look).await
 }

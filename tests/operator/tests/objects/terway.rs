@@ -1,6 +1,6 @@
 //! Terway's own objects.
 
-use berth_operator_tests::wait::until;
+use berth_testkit::polling::eventually;
 
 use crate::world::World;
 
@@ -38,8 +38,9 @@ spec:
 async fn terways_rules_are_read() {
     let world = World::start().await;
     let (api, _operator) = (&world.api, world.operator(&[]));
+    api.reason("podnetworkings/queues", "Applied").await;
     api.apply(DEFINITION).expect("valid");
-    until("it is served", async || {
+    eventually("it is served", async || {
         api.apply(&rule("queues", "TTL")).ok()
     })
     .await;
@@ -49,7 +50,7 @@ async fn terways_rules_are_read() {
         ("log", "TTL", "ttl=5m"),
     ] {
         api.apply(&rule(name, strategy)).expect("valid");
-        let row = until(release, async || {
+        let row = eventually(release, async || {
             world.rule(name).await.filter(|row| row.release == release)
         })
         .await;
@@ -78,7 +79,7 @@ async fn terways_rules_are_read() {
     api.kubectl(r#"patch podnetworkings.network.alibabacloud.com odd --type=merge --patch={"metadata":{"finalizers":["example.org/hold"]}}"#);
     api.kubectl("delete crd podnetworkings.network.alibabacloud.com --wait=false");
     let original = "/apis/network.alibabacloud.com/v1beta1/podnetworkings";
-    until("the others are gone", async || {
+    eventually("the others are gone", async || {
         (api.kubernetes.list(original).await.len() == 1).then_some(())
     })
     .await;
@@ -87,7 +88,7 @@ async fn terways_rules_are_read() {
         api.kubernetes
             .patch(&format!("{original}/odd"), &change)
             .await;
-        until(release, async || {
+        eventually(release, async || {
             world.rule("odd").await.filter(|row| row.release == release)
         })
         .await;

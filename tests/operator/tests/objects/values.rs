@@ -2,22 +2,14 @@
 
 use serde_json::{Value, json};
 
-use crate::world::{Api, DEPLOY, releases};
+use crate::world::{Api, DEPLOY, items};
 
 const VALUES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/objects/values.yaml");
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
 
-async fn start() -> Api {
-    Api::start(&releases().pop().expect("one")).await
-}
-
 fn get(api: &Api, object: &str) -> Value {
     let text = api.kubectl(&format!("get --namespace=berth --output=json {object}"));
     serde_json::from_str(&text).expect("JSON")
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
@@ -28,7 +20,7 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 /// Promise: each value arrives in its workload, numbers as they were written, and what Berth needs there stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_value_arrives() {
-    let api = start().await;
+    let api = Api::start().await;
     let chart = format!("{DEPLOY}/chart");
     let upgrade = [
         "upgrade",
@@ -103,7 +95,7 @@ fn has_shared_values(workload: &Value, apart_by: &[&str]) {
 /// remedy that works.
 #[tokio::test(flavor = "multi_thread")]
 async fn pod_security_fails_at_once() {
-    let api = start().await;
+    let api = Api::start().await;
     let remedy = format!("label --overwrite namespace berth {ENFORCE}=privileged");
     let is_refused_for = |cause: &str| {
         let refusal = api.helm(&[]).expect_err(cause);

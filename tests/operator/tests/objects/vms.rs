@@ -2,8 +2,8 @@
 
 use berth_operator_tests::operator::Operator;
 use berth_operator_tests::pod;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
+use berth_testkit::polling::eventually;
 use serde_json::{Value, json};
 
 use crate::world::World;
@@ -24,26 +24,38 @@ async fn start() -> (World, Operator) {
     world.berth.register_node(node).await.expect("a node");
     let operator = world.operator(&[]);
     world.api.reason("vswitches/storage", "Applied").await;
+    operator.await_sync().await;
     world.start_pod("ordinary").await;
     for kind in [
         "VirtualMachine",
         "VirtualMachineInstance",
         "VirtualMachineInstanceMigration",
     ] {
-        define(&world, ("kubevirt.io", "v1"), kind, json!({})).await;
+        define(&world, "kubevirt.io", "v1", kind, json!({})).await;
     }
     // The last one, and with the standard's status subresource.
     define(
         &world,
-        ("k8s.cni.cncf.io", "v1alpha1"),
+        "k8s.cni.cncf.io",
+        "v1alpha1",
         "IPAMClaim",
         json!({"status": {}}),
     )
     .await;
+    // The operator finds each definition by itself, and until it has listed the instances a machine is an ordinary pod.
+    for kind in [
+        "virtualmachines",
+        "virtualmachineinstances",
+        "virtualmachineinstancemigrations",
+        "ipamclaims",
+    ] {
+        let is_list = |line: &str| line.contains("listed") && line.contains(kind);
+        eventually(kind, async || operator.log().lines().any(is_list)).await;
+    }
     (world, operator)
 }
 
-async fn define(world: &World, (group, version): (&str, &str), kind: &str, subresources: Value) {
+async fn define(world: &World, group: &str, version: &str, kind: &str, subresources: Value) {
     let plural = format!("{}s", kind.to_lowercase());
     let definition = json!({
         "metadata": {"name": format!("{plural}.{group}")},
@@ -63,7 +75,7 @@ async fn define(world: &World, (group, version): (&str, &str), kind: &str, subre
         )
         .await;
     let path = format!("/apis/{group}/{version}/{plural}");
-    until("the kind is served", async || kubernetes.get(&path).await).await;
+    eventually("the kind is served", async || kubernetes.get(&path).await).await;
 }
 
 async fn create(world: &World, kind: &str, name: &str, spec: Value) -> Value {
@@ -89,7 +101,8 @@ async fn set_status(world: &World, vm: &str, status: Value) {
 /// A pod with KubeVirt's labels, which names an IPAMClaim for net1. Returns the ADD of eth0.
 async fn create_pod(
     world: &World,
-    (name, node): (&str, &str),
+    name: &str,
+    node: &str,
     owners: Value,
     claim: &str,
 ) -> AllocateRequest {
@@ -113,10 +126,11 @@ async fn create_pod(
 async fn launch(
     world: &World,
     instance: &Value,
-    (name, node): (&str, &str),
+    name: &str,
+    node: &str,
     claim: &str,
 ) -> AllocateRequest {
-    let add = create_pod(world, (name, node), owned_by(instance), claim).await;
+    let add = create_pod(world, name, node, owned_by(instance), claim).await;
     let uid = &add.pod.as_ref().expect("a pod").uid;
     let vm = instance["metadata"]["name"].as_str().expect("a name");
     set_status(world, vm, json!({"activePods": {uid: node}})).await;
@@ -140,7 +154,7 @@ fn blue(add: &AllocateRequest) -> AllocateRequest {
 }
 
 async fn given(world: &World, add: &AllocateRequest) -> AllocateResponse {
-    until("an address", async || {
+    eventually("an address", async || {
         world.berth.allocate(add.clone()).await.ok()
     })
     .await
@@ -153,7 +167,7 @@ async fn refused(world: &World, add: &AllocateRequest, words: &str) {
         let error = berth.allocate(add.clone()).await.expect_err(words);
         error.to_string().contains(words).then_some(())
     };
-    until(words, look).await;
+    eventually(words, look).await;
 }
 
 async fn stop(world: &World, add: &AllocateRequest) {
@@ -180,13 +194,13 @@ async fn status(world: &World, claim: &str, is_so: impl Fn(&Value) -> bool) -> V
             .await?;
         Some(object["status"].clone()).filter(&is_so)
     };
-    until(&format!("the status of {claim}"), look).await
+    eventually(&format!("the status of {claim}"), look).await
 }
 
 async fn has_claim(world: &World, name: &str, node: Option<&str>) {
     let look =
         async || (world.claim(name).await.map(|claim| claim.node).as_deref() == node).then_some(());
-    until(&format!("{name} is on {node:?}"), look).await;
+    eventually(&format!("{name} is on {node:?}"), look).await;
 }
 
 /// Promise: a machine keeps both addresses through a migration and a restart, until it is deleted. Only its instance proves a pod.
@@ -199,7 +213,8 @@ async fn a_machine_keeps_its_addresses() {
     let source = launch(
         &world,
         &instance,
-        ("virt-launcher-db-a", "worker-1"),
+        "virt-launcher-db-a",
+        "worker-1",
         "db.blue",
     )
     .await;
@@ -225,7 +240,8 @@ async fn a_machine_keeps_its_addresses() {
     let target = launch(
         &world,
         &instance,
-        ("virt-launcher-db-b", "worker-2"),
+        "virt-launcher-db-b",
+        "worker-2",
         "db.blue",
     )
     .await;
@@ -239,7 +255,8 @@ async fn a_machine_keeps_its_addresses() {
     .await;
     let labelled = create_pod(
         &world,
-        ("virt-launcher-db-x", "worker-2"),
+        "virt-launcher-db-x",
+        "worker-2",
         json!([]),
         "db.blue",
     )
@@ -252,7 +269,8 @@ async fn a_machine_keeps_its_addresses() {
     );
     let forged = create_pod(
         &world,
-        ("virt-launcher-db-y", "worker-2"),
+        "virt-launcher-db-y",
+        "worker-2",
         owned_by(&instance),
         "db.blue",
     )
@@ -300,7 +318,8 @@ async fn a_machine_keeps_its_addresses() {
     let again = launch(
         &world,
         &instance,
-        ("virt-launcher-db-c", "worker-1"),
+        "virt-launcher-db-c",
+        "worker-1",
         "db.blue",
     )
     .await;
@@ -324,21 +343,12 @@ async fn a_machine_keeps_its_addresses() {
 /// Promise: once the pod network has a subnet for each zone, a new machine gets no claim by default, so it can restart in any zone.
 #[tokio::test(flavor = "multi_thread")]
 async fn zones_keep_machines_dynamic() {
-    let (world, operator) = start().await;
-    // The operator finds each definition by itself, and until it has listed the instances a machine is an ordinary pod.
-    until("the instances are listed", async || {
-        let log = operator.log();
-        let mut lists = log.lines().filter(|line| line.contains("listed"));
-        lists
-            .any(|line| line.contains("virtualmachineinstances"))
-            .then_some(())
-    })
-    .await;
+    let (world, _operator) = start().await;
     let claim_of = async |name: &str| {
         create(&world, "VirtualMachine", name, json!({})).await;
         let instance = create(&world, "VirtualMachineInstance", name, json!({})).await;
         let pod = format!("virt-launcher-{name}-a");
-        let add = launch(&world, &instance, (&pod, "worker-1"), "unused").await;
+        let add = launch(&world, &instance, &pod, "worker-1", "unused").await;
         // This answer shows that the servers know the pod, and so all that the operator has reported before it.
         refused(&world, &blue(&add), "shop/unused does not exist").await;
         given(&world, &add).await.claim
@@ -358,7 +368,7 @@ async fn zones_keep_machines_dynamic() {
         ..RegisterNodeRequest::default()
     };
     world.berth.register_node(node).await.expect("a node");
-    let mut far = create_pod(&world, ("web", "worker-3"), json!([]), "unused").await;
+    let mut far = create_pod(&world, "web", "worker-3", json!([]), "unused").await;
     far.vswitch = "far".into();
     given(&world, &far).await;
     assert_eq!(claim_of("cache").await, "");
@@ -378,7 +388,7 @@ async fn claims_that_do_not_fit() {
             .patch(&format!("{CLAIMS}/{name}/status"), &wish)
             .await;
         adds.push(blue(
-            &create_pod(&world, (name, "worker-1"), json!([]), name).await,
+            &create_pod(&world, name, "worker-1", json!([]), name).await,
         ));
     }
     // Its object was the last, so the servers know all of them by then.

@@ -6,12 +6,14 @@ use std::process::{Command, Stdio};
 use std::{env, fs};
 
 use berth_client::{Client, Options};
+use berth_operator_tests::history;
 use berth_operator_tests::kubernetes::Kubernetes;
 use berth_operator_tests::operator::Operator;
-use berth_operator_tests::wait::until;
 use berth_proto::v1::*;
 use berth_testkit::certificates::{Authority, Files};
+use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, Setup};
+use berth_testkit::repetitions;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -44,6 +46,21 @@ pub fn releases() -> Vec<PathBuf> {
     programs
 }
 
+/// The last kube-apiserver on the PATH.
+pub fn newest_release() -> PathBuf {
+    releases().pop().expect("one")
+}
+
+/// For a test in which Berth does the same on each release: only the long run takes all.
+pub fn repeated_releases() -> Vec<PathBuf> {
+    repetitions(vec![newest_release()], releases())
+}
+
+/// A missing list is empty.
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
 /// Of "vswitches/pods"; claims, templates and quotas are in the namespace shop.
 pub fn path(object: &str) -> String {
     match object.starts_with("ip") {
@@ -52,28 +69,26 @@ pub fn path(object: &str) -> String {
     }
 }
 
-// === impl Api ===
-
 impl Api {
-    /// With the chart installed.
-    pub async fn start(release: &Path) -> Self {
-        Self::start_with(release, &[]).await
+    /// The newest release, with the chart installed.
+    pub async fn start() -> Self {
+        Self::start_with(&newest_release(), &[]).await
     }
 
     pub async fn start_with(release: &Path, values: &[&str]) -> Self {
         let api = Self {
-            kubernetes: Kubernetes::of_programs("etcd".as_ref(), release).await,
+            kubernetes: crate::shared::api_server(release).await,
             folder: TempDir::new().expect("a folder"),
         };
         api.helm(values).expect("Kubernetes accepts the chart");
-        api.kubectl("create namespace shop");
+        history::begin(&api.kubernetes).await;
         api.await_definitions().await;
         api
     }
 
     pub async fn await_definitions(&self) {
         let kinds = ["get", "vsw,ipc,ipct,ipq,bnp,pnw,bgpp"];
-        until("all kinds are served", async || {
+        eventually("all kinds are served", async || {
             self.run("kubectl", &kinds, "").ok()
         })
         .await;
@@ -147,7 +162,7 @@ impl Api {
             let is_current = status["observedGeneration"] == found["metadata"]["generation"];
             (is_current && status["conditions"][0]["reason"] == reason).then(|| status.clone())
         };
-        until(&format!("{object} has the reason {reason}"), look).await
+        eventually(&format!("{object} has the reason {reason}"), look).await
     }
 
     pub async fn gone(&self, object: &str) {
@@ -158,7 +173,7 @@ impl Api {
                 .is_none()
                 .then_some(())
         };
-        until(&format!("{object} is gone"), look).await;
+        eventually(&format!("{object} is gone"), look).await;
     }
 
     /// Waits for an event about the object with this name; its note.
@@ -169,7 +184,7 @@ impl Api {
                 |event: &&Value| event["regarding"]["name"] == name && event["reason"] == reason;
             Some(events.iter().find(is_it)?["note"].to_string())
         };
-        until(&format!("{name} has the event {reason}"), look).await
+        eventually(&format!("{name} has the event {reason}"), look).await
     }
 
     /// With the rights of one of the chart's service accounts.
@@ -184,12 +199,10 @@ impl Api {
     }
 }
 
-// === impl World ===
-
 impl World {
     /// With the examples and one node, and without an operator.
     pub async fn start() -> Self {
-        let api = Api::start(&releases().pop().expect("one")).await;
+        let api = Api::start().await;
         api.apply_examples();
         let authority = Authority::new();
         let [member, admin, operator_files] = ["member/berth-1", "admin/eve", "operator/one"]
@@ -222,16 +235,7 @@ impl World {
         let Files { ca, cert, key } = &self.operator_files;
         let [ca, cert, key] = [ca, cert, key].map(|file| file.to_str().expect("text"));
         let mut flags = vec!["--objects", "--resync-seconds=1", "--lease-namespace=berth"];
-        // A real API server on a busy machine takes seconds for a renewal.
-        flags.extend([
-            "--lease-seconds=30",
-            "--tls-ca",
-            ca,
-            "--tls-cert",
-            cert,
-            "--tls-key",
-            key,
-        ]);
+        flags.extend(["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key]);
         flags.extend(more);
         let kubeconfig = self.api.kubeconfig_of("berth", "berth-operator");
         Operator::start_with("one", &kubeconfig, &self.cluster.endpoints()[0], &flags)
@@ -290,7 +294,7 @@ impl World {
             .await;
         let request =
             berth_operator_tests::pod::add(name, pod["metadata"]["uid"].as_str().expect("a uid"));
-        let given = until("an address", async || {
+        let given = eventually("an address", async || {
             self.berth.allocate(request.clone()).await.ok()
         });
         given.await.addresses.remove(0).address

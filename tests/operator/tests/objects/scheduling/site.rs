@@ -1,18 +1,18 @@
 //! Kubernetes' API server and scheduler, a berthd with a simulated cloud, and Nodes without kubelets.
 
-use std::process::{Child, Command, Stdio};
-
 use berth_client::{Client, Options};
 use berth_cloud_sim::Simulator;
 use berth_cloud_sim::http::Server;
 use berth_operator_tests::operator::Operator;
-use berth_operator_tests::wait::until;
+use berth_operator_tests::program::Program;
+use berth_testkit::berthctl;
 use berth_testkit::certificates::{Authority, Files};
-use berth_testkit::process::{Cluster, Setup, binary, reserve_port};
+use berth_testkit::polling::eventually;
+use berth_testkit::process::{Cluster, Setup, reserve_port};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::world::{Api, releases};
+use crate::world::{Api, newest_release};
 
 pub const PODS: &str = "/api/v1/namespaces/shop/pods";
 pub const WITH_CLOUD: &str = "server.config.cloud=alibaba,server.config.region=cn-hangzhou";
@@ -20,11 +20,12 @@ pub const WEBHOOKS: &str =
     "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/berth-admission";
 
 pub struct Site {
+    /// First, so that it ends before the next test gets the API server.
+    _scheduler: Program,
     pub api: Api,
     pub berth: Client,
     cluster: Cluster,
     admin: Files,
-    scheduler: Child,
     cloud: Option<Runtime>,
 }
 
@@ -56,7 +57,7 @@ async fn cloud() -> (Runtime, Setup) {
 
 impl Site {
     pub async fn start() -> Self {
-        let release = releases().pop().expect("one");
+        let release = newest_release();
         let api = Api::start_with(&release, &[WITH_CLOUD]).await;
         // There is no kube-proxy.
         let local = json!({"spec": {"type": "ExternalName", "externalName": "localhost"}});
@@ -80,17 +81,21 @@ impl Site {
             tls: Some(admin.client()),
             ..Options::endpoints(cluster.endpoints())
         };
-        let scheduler = Command::new(release.with_file_name("kube-scheduler"))
-            .args(["--secure-port=0", "--leader-elect=false", "--kubeconfig"])
-            .arg(api.kubernetes.kubeconfig())
-            .stderr(Stdio::null())
-            .spawn();
+        let scheduler = Program::start(
+            &release.with_file_name("kube-scheduler"),
+            &api.folder.path().join("scheduler.log"),
+            &[
+                ("secure-port", "0".into()),
+                ("leader-elect", "false".into()),
+                ("kubeconfig", api.kubernetes.kubeconfig().into()),
+            ],
+        );
         Self {
             api,
             berth: Client::new(options).expect("good files"),
             cluster,
             admin,
-            scheduler: scheduler.expect("this test needs kube-scheduler beside kube-apiserver"),
+            _scheduler: scheduler,
             cloud: Some(cloud),
         }
     }
@@ -115,7 +120,7 @@ impl Site {
         let kubeconfig = self.api.kubeconfig_of("berth", "berth-operator");
         let operator =
             Operator::start_with(name, &kubeconfig, &self.cluster.endpoints()[0], &flags);
-        until("the webhook is registered", async || {
+        eventually("the webhook is registered", async || {
             let found = self.api.kubernetes.get(WEBHOOKS).await?;
             (found["webhooks"][0]["clientConfig"]["service"]["port"] == port).then_some(())
         })
@@ -124,9 +129,9 @@ impl Site {
     }
 
     pub fn berthctl(&self, words: &str) {
-        let output = Command::new(binary("berthctl").expect("the program is built"))
+        let output = berthctl::command(&self.cluster.endpoints())
             .args(words.split(' '))
-            .args(["--timeout=60s", "--endpoint", &self.cluster.endpoints()[0]])
+            .arg("--timeout=60s")
             .envs([
                 ("BERTH_TLS_CA", &self.admin.ca),
                 ("BERTH_TLS_CERT", &self.admin.cert),
@@ -149,7 +154,7 @@ impl Site {
     /// Waits until the Node offers so much of `berth.io/RESOURCE`.
     pub async fn offers(&self, node: &str, resource: &str, count: Option<u32>) {
         let expected = json!(count.map(|count| count.to_string()));
-        until(
+        eventually(
             &format!("{node} offers {count:?} of {resource}"),
             async || {
                 let node = self
@@ -166,7 +171,7 @@ impl Site {
 
     /// Waits until exactly so many of the app's pods have a node, and the others are unschedulable. Returns the placed ones.
     pub async fn placed(&self, app: &str, count: usize) -> Vec<Value> {
-        until(&format!("{count} pods of {app} are placed"), async || {
+        eventually(&format!("{count} pods of {app} are placed"), async || {
             let pods = self.api.kubernetes.list(PODS).await.into_iter();
             let pods = pods.filter(|pod| pod["metadata"]["labels"]["app"] == app);
             let (placed, others): (Vec<_>, Vec<_>) =
@@ -190,8 +195,5 @@ impl Site {
 impl Drop for Site {
     fn drop(&mut self) {
         self.stop_cloud();
-        // It may have ended by itself.
-        drop(self.scheduler.kill());
-        drop(self.scheduler.wait());
     }
 }
