@@ -8,7 +8,6 @@ use berth_testkit::process::reserve_port;
 use tempfile::TempDir;
 
 use crate::api_server::{TOKEN, kubeconfig_text};
-use crate::kubernetes::Kubernetes;
 use crate::program::Program;
 
 /// An etcd and a kube-apiserver; they end when the value goes. A test that fails shows the end of their logs.
@@ -80,13 +79,14 @@ impl ControlPlane {
 }
 
 async fn wait_until_ready(kubeconfig: &Path, programs: &mut [Program]) {
-    let kubernetes = Kubernetes::connect(kubeconfig, None).await;
+    let client = berth_operator::cluster::client(Some(kubeconfig)).await;
+    let client = client.expect("a good kubeconfig");
     // The API server makes this Service once it is ready.
     let serves = async || {
         programs.iter_mut().for_each(Program::assert_running);
-        kubernetes
-            .get("/api/v1/namespaces/default/services/kubernetes")
-            .await
+        let request = http::Request::get("/api/v1/namespaces/default/services/kubernetes");
+        let request = request.body(Vec::new()).expect("a good path");
+        client.request_text(request).await
     };
     // On a busy machine it needs over a minute.
     eventually_within(2 * PATIENCE, serves)
