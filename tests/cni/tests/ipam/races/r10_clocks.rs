@@ -61,7 +61,7 @@ fn small(clock: &Clock, setup: Setup) -> Wanted {
 }
 
 /// All addresses are in use, one pod goes, and the servers' clock jumps by three hours. After that an address of another network has rested
-/// for its two seconds, which is recorded.
+/// for its twelve seconds, which is recorded.
 fn jump_while_one_rests(site: &Site, clock: &Clock) {
     let pods: Vec<Pod> = (0..)
         .map(|at| Pod::new(&format!("web-{at}")))
@@ -73,7 +73,8 @@ fn jump_while_one_rests(site: &Site, clock: &Clock) {
     let short = CreateVSwitchRequest {
         name: "short".to_owned(),
         zone: "a".to_owned(),
-        cooling_ms: 2_000,
+        // It must still rest when the clock jumps, also after a stall.
+        cooling_ms: 12_000,
         ..CreateVSwitchRequest::default()
     };
     let subnet = ("203.0.113.0/24", "203.0.113.1");
@@ -84,9 +85,9 @@ fn jump_while_one_rests(site: &Site, clock: &Clock) {
     site.add_by(0, &brief, &network).expect("there are many");
     site.del(0, &pods[0]);
     site.await_released(&pods[0]);
-    clock.set("+10800");
     site.del_by(0, &brief, &network);
     site.await_released(&brief);
+    clock.set("+10800");
     until("it is free again", || !site.admin.cools("short"));
 }
 
