@@ -195,6 +195,13 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
 fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
     let mut programs = programs.to_vec();
     programs.retain(|program| program.name == "tests/cni paths");
+    // These choose their data path themselves.
+    let unaffected = ["with_v2::", "fast_path::", "services::", "debian_kernel::"];
+    for program in &mut programs {
+        let is_affected = |test: &String| !unaffected.iter().any(|name| test.starts_with(name));
+        program.tests.retain(is_affected);
+    }
+    programs.retain(|program| !program.tests.is_empty());
     side_by_side::run(Name::PathsV2, &programs, &[("BERTH_TEST_DATA_PATH", "v2")])
 }
 
