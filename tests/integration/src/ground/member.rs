@@ -45,14 +45,14 @@ pub struct Member {
 // === impl Setup ===
 
 impl Setup {
-    /// The shipped program, with ticks as shipped for production, and snapshots so often that a run sees many.
+    /// The shipped program, with ticks as shipped for production, and snapshots so often that a short run sees some.
     pub fn shipped() -> Self {
         Self {
             program: "berthd".into(),
             ..Self::default()
         }
         .with("BERTH_TICK_MS", "50")
-        .with("BERTH_SNAPSHOT_EVERY_ENTRIES", "400")
+        .with("BERTH_SNAPSHOT_EVERY_ENTRIES", "150")
         .with("BERTH_SNAPSHOT_KEEP_ENTRIES", "100")
         .with("BERTH_BALLAST_MIB", "1")
         .with("BERTH_DISK_LOW_MIB", "1")
