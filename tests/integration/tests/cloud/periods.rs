@@ -14,6 +14,6 @@ pub const NO_ROUNDS: &str =
 
 /// The same for pods that start together. A busy machine spreads their ADDs over seconds; the long run keeps the shipped 20 ms.
 pub fn for_bursts() -> String {
-    let gather = berth_testkit::repetitions("gather=5000", SHIPPED);
-    format!("{NO_ROUNDS},{gather}")
+    let gather = berth_testkit::repetitions(5_000, 20);
+    format!("{NO_ROUNDS},gather={gather}")
 }

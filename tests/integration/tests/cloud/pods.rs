@@ -5,7 +5,7 @@ use crate::vswitches::two;
 use crate::world::{Came, World};
 use berth_cloud_sim::Chances;
 use berth_proto::v1;
-use berth_testkit::polling::eventually;
+use berth_testkit::polling::{PATIENCE, eventually};
 use std::collections::BTreeSet;
 
 /// Every pod has an address of its own on an ENI of its node.
@@ -124,14 +124,21 @@ async fn warm_addresses_are_there_at_once() {
 async fn two_thousand_pods_on_empty_nodes() {
     const NODES: usize = 20;
     const PODS: usize = 100;
-    let world =
-        World::with_periods(NODES, "ecs.g7.4xlarge", "shared", &periods::for_bursts()).await;
+    // The margin has room for audits.
+    let periods = format!("{},audit=60000", periods::for_bursts());
+    let mut world = World::with_periods(NODES, "ecs.g7.4xlarge", "shared", &periods).await;
     world.until_quiet().await;
     let for_registration: u64 = world.calls().values().sum();
     let pods =
         (0..PODS).flat_map(|n| (1..=NODES).map(move |node| (node, format!("pod-{node}-{n}"))));
     let began = std::time::Instant::now();
-    addresses(world.come(pods).await);
+    let Ok(answers) = tokio::time::timeout(PATIENCE, world.come(pods)).await else {
+        let status = world.client.cloud_status(Default::default()).await;
+        let jobs = world.jobs().await;
+        let log = world.cluster.members()[0].log_tail();
+        panic!("pods still wait: {status:?}\n{jobs:?}\n{log}");
+    };
+    addresses(answers);
     let took = began.elapsed();
     world.agree().await;
     let calls = world.calls();
