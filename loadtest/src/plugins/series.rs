@@ -84,6 +84,9 @@ mod tests {
     }
 
     fn turn(script: &str, seconds: u64) -> (Turns, u64, String) {
+        // Another test's child would inherit the script while it is written, and then it could not be executed.
+        static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        let _alone = ALONE.lock();
         let folder = tempfile::tempdir().unwrap();
         let program = folder.path().join("plugin");
         let seen = folder.path().join("seen");

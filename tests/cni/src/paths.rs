@@ -76,7 +76,7 @@ pub fn addresses(host: &Namespace) -> Vec<IpAddr> {
 /// `ip` with these words.
 pub fn ip(host: &Namespace, line: &str) -> String {
     // This is cheaper than `ip -n`, which copies the mount namespace and mounts /sys.
-host.inside(|| run("ip", &Vec::from_iter(line.split_whitespace())))
+    host.inside(|| run("ip", &Vec::from_iter(line.split_whitespace())))
 }
 
 impl World {

@@ -1,6 +1,6 @@
 //! Checks of the repository's structure, run by `cargo test`: each is a function from a tree of files to findings.
 //!
-//! Knows nothing of what the code does, and links nothing of ours. `tests/house.rs` runs every check on this
+//! Knows nothing of what the code does, and links nothing of ours. `tests/repository/structure.rs` runs every check on this
 //! repository; beside each check stands a test that runs it on a made-up bad tree, to show that it would fail.
 
 pub mod manifest;

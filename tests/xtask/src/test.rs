@@ -111,7 +111,12 @@ impl Arguments {
     }
 
     fn variables(&self) -> &'static [(&'static str, &'static str)] {
-        if self.long { &[(LONG_RUN, "1")] } else { &[] }
+        if self.long {
+            &[(LONG_RUN, "1")]
+        } else {
+            // Only the long run tries new inputs, so that a change fails only by its own fault.
+            &[("PROPTEST_RNG_SEED", "1")]
+        }
     }
 }
 

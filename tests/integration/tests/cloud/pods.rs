@@ -2,7 +2,7 @@
 
 use crate::periods;
 use crate::vswitches::two;
-use crate::world::{Came, World};
+use crate::world::{Came, World, region};
 use berth_cloud_sim::Chances;
 use berth_proto::v1;
 use berth_testkit::polling::{PATIENCE, eventually};
@@ -126,7 +126,11 @@ async fn two_thousand_pods_on_empty_nodes() {
     const PODS: usize = 100;
     // The margin has room for audits.
     let periods = format!("{},audit=60000", periods::for_bursts());
-    let mut world = World::with_periods(NODES, "ecs.g7.4xlarge", "shared", &periods).await;
+    let mut setup = region(NODES, "ecs.g7.4xlarge");
+    // The pods alone would fill the group, and a node whose jobs are slow orders spare addresses.
+    setup.limits.addresses_per_security_group = 2 * NODES * PODS;
+    let mut world = World::start_with(setup, 1, &periods).await;
+    world.furnish(NODES, "ecs.g7.4xlarge", "shared").await;
     world.until_quiet().await;
     let for_registration: u64 = world.calls().values().sum();
     let pods =

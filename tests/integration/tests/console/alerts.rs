@@ -5,6 +5,7 @@ use crate::world::*;
 use berth_client::{Client, Options, TlsFiles};
 use berth_proto::v1;
 use berth_testkit::certificates::Authority;
+use berth_testkit::polling::wait_for;
 use berth_testkit::process::Member;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +67,7 @@ impl Recording {
         noticed: impl Fn(f64) -> bool,
     ) {
         let mut scrape = Scrape::new();
-        until(series, || {
+        wait_for(series, || {
             scrape = self.scrape();
             let sum = |part: &str| {
                 scrape
@@ -285,7 +286,7 @@ impl Drop for Disk {
 
 /// `berthctl check` names the trouble too, whatever its exit status says of the cluster.
 fn check_warns(world: &World, reason: &str) {
-    until(reason, || {
+    wait_for(reason, || {
         let output = world.command("check -o json").output().expect("it runs");
         String::from_utf8_lossy(&output.stdout).contains(reason)
     });
@@ -366,11 +367,11 @@ fn trouble_of_the_network(world: &World, recording: &mut Recording, tls: TlsFile
         report(problems.clone());
         sum == 1.0
     });
-    until("check fails and names the problem", || {
+    wait_for("check fails and names the problem", || {
         report(problems.clone());
         check() == (Some(1), true)
     });
-    until("check passes once the problem is gone", || {
+    wait_for("check passes once the problem is gone", || {
         report(Vec::new());
         check() == (Some(0), false)
     });
@@ -449,7 +450,7 @@ fn each_trouble_raises_its_alert() {
     });
     check_warns(&world, "CertificateExpiring");
     // In the hour that passes now, a file is in the place of the backups' folder.
-    until("the backups' folder is gone", || {
+    wait_for("the backups' folder is gone", || {
         drop(fs::remove_dir_all(&backups));
         fs::write(&backups, "").is_ok()
     });

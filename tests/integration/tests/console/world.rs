@@ -13,8 +13,6 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::runtime::Runtime;
 
-pub use berth_testkit::polling::wait_for as until;
-
 pub struct World {
     pub cluster: Cluster,
     pub client: Client,

@@ -183,6 +183,9 @@ fn berthctl(api: &Api, endpoint: &str, words: &str) -> (bool, Value) {
         berthctl::command(&[endpoint])
             .args(["--output=json", "--timeout=60s"])
             .args(words.split(' '))
+            // It runs kubectl, which keeps a cache in its home.
+            .env("PATH", std::env::var_os("PATH").expect("a PATH"))
+            .env("HOME", api.folder.path())
             .env("KUBECONFIG", api.kubernetes.kubeconfig()),
     );
     assert!(!answer.json.is_null(), "{words}: {}", answer.stderr);

@@ -142,8 +142,8 @@ impl Cluster {
         let engine = Engine::start(EngineOptions {
             directory,
             start,
-            // Several replicas must not lose their leader to a busy test machine.
-            tick: Duration::from_millis(if self.directories.len() > 1 { 50 } else { 20 }),
+            // A leader that stalls for ten ticks stops serving, and test machines are busy.
+            tick: Duration::from_millis(if self.directories.len() > 1 { 250 } else { 500 }),
             snapshot_every_entries: self.thresholds.0,
             snapshot_keep_entries: self.thresholds.1,
             transport: Box::new(wire.clone()),

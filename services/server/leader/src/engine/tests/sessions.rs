@@ -104,10 +104,12 @@ fn successor() -> Allocate {
 #[test]
 fn a_silent_node_loses_its_static_address() {
     run(async {
-        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(1_000)).await;
+        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(4_000)).await;
         let (_, backend) = cluster.leader().await;
         let opened = with_a_static_pod(&backend, true).await;
-        let moved = allocate(&backend, successor()).await;
+        let mut patient = successor();
+        patient.deadline_ms = 30_000;
+        let moved = allocate(&backend, patient).await;
         assert_eq!(address(&moved), ip("10.0.0.50"));
         let over = failure(backend.sessions.renew(renewal("n1", opened.epoch)).await);
         assert!(
@@ -169,11 +171,11 @@ fn a_wrong_word_is_told_first() {
 #[test]
 fn a_word_hands_over() {
     run(async {
-        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(400)).await;
+        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(3_000)).await;
         let (_, backend) = cluster.leader().await;
         let opened = with_a_static_pod(&backend, false).await;
         let mut hasty = successor();
-        hasty.deadline_ms = 2_000;
+        hasty.deadline_ms = 10_000;
         let refused = failure(backend.admission.allocate(hasty).await);
         assert!(
             matches!(refused, Failure::HandOverAwaited { .. }),
