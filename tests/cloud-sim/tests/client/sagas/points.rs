@@ -188,11 +188,16 @@ fn a_crash_at_any_point() {
 /// Promise: a fault and a crash together, at any two points, do no harm either.
 #[test]
 fn a_fault_and_a_crash() {
+    let every = berth_testkit_core::repetitions(7, 1);
+    let mut is_tried = (0..every).map(|number| number == 0).cycle();
     for saga in SAGAS {
         for (action, _) in calls(saga).into_iter().filter(|(_, number)| *number == 1) {
             for fault in FAULTS {
                 let alone = run(saga, |world| script(world, action, 1, fault));
                 for crash in crashes(&alone, &[20_000]) {
+                    if is_tried.next() == Some(false) {
+                        continue;
+                    }
                     run(saga, |world| {
                         script(world, action, 1, fault);
                         world.crash = crash;
