@@ -127,6 +127,29 @@ fn the_folder_of_0_3_0_opens() {
     assert!(policies.is_some_and(|state| state.has_policies()));
 }
 
+/// Promise: so does a state folder of release 0.4.0, which also has a subnet's masquerading and a BGP peer. See `tests/golden/record.sh`.
+#[test]
+fn the_folder_of_0_4_0_opens() {
+    let folder = TempDir::new().expect("a folder");
+    copy(&Path::new(GOLDEN).with_file_name("3c721e62"), folder.path());
+    let boot = "00000000-0000-4000-8000-00003c721e62";
+    let store = Store::open(folder.path(), boot, false).expect("it opens");
+    let offline = "offline 10.88.0.5 /run/netns/offline link";
+    assert_eq!(summary(&store), [RUNNING[0], offline, RUNNING[2]]);
+    assert!(store.attachments().is_exhaustive());
+    let outbox = Outbox::open(&folder.path().join("releases")).expect("it opens");
+    assert!(outbox.concern(&Key::of_container("queued"), 0));
+    let mirror = crate::cluster::mirror::Mirror::load(&folder.path().join("cluster"), "worker-1");
+    let db = [10, 88, 0, 50].into();
+    assert!(mirror.is_announced(db));
+    let (_, outside) = mirror.outside_of(db).expect("the subnet's settings");
+    assert_eq!(outside.masquerade, Some(true));
+    assert_eq!(outside.announce, berth_datapath::Announce::Bgp);
+    assert_eq!(mirror.bgp_peers[0].name, "tor");
+    let policies = crate::policy::load(&folder.path().join("policies"));
+    assert!(policies.is_some_and(|state| state.has_policies()));
+}
+
 /// Promise: a crash at any step of the migration loses nothing.
 #[test]
 fn a_migration_can_stop_anywhere() {
