@@ -41,7 +41,7 @@ pub struct Arguments {
     #[arg(long, value_name = "STAGE")]
     only: Vec<Name>,
     /// Writes the slow programs' times to tests/xtask/times.txt, so that later runs start the slowest first
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["scope", "filter"])]
     keep_times: bool,
 }
 
