@@ -13,10 +13,11 @@ cd "$HARNESS/../.."
 export ALIBABA_CLOUD_ACCESS_KEY_ID=sim-key ALIBABA_CLOUD_ACCESS_KEY_SECRET=sim-secret
 export VSWITCHES=vsw-i REPOSITORY=localhost/berth APP=localhost/busybox:1 NODE=n2
 
-# An install also gets the simulator's endpoints, and what this machine's shared cgroup tree needs.
+# An install also gets the simulator's endpoints, what this machine's shared cgroup tree needs, and a webhook that outlasts its stalls.
 helm() {
   if [ "$1" = install ]; then
-    set -- "$@" --values "$STATE/cloud-values.yaml" --set cloud.ipv6=true --set "network.cgroup=/$NAME-\$(NODE)"
+    set -- "$@" --values "$STATE/cloud-values.yaml" --set cloud.ipv6=true --set "network.cgroup=/$NAME-\$(NODE)" \
+      --set 'operator.extraEnv[0].name=BERTH_TEST_PATIENT,operator.extraEnv[0].value=yes'
   fi
   outside helm "$@"
 }
@@ -51,12 +52,6 @@ move_db() { # NODE
 }
 is_in_pool() { [[ $(berthctl node show "$1") =~ pool:\ +$2 ]]; }
 fill_is() { # RUNNING UNSCHEDULABLE
-  local pod
-  # The webhook fails open on a machine that stalls, so a pod that it has missed is replaced.
-  for pod in $(kubectl get pods --selector app=fill --output json |
-    jq -r '.items[] | select(.spec.containers[0].resources.requests["berth.io/pod"] == null) | .metadata.name'); do
-    kubectl delete pod "$pod" --now
-  done
   [ "$(kubectl get pods --selector app=fill --output json | jq -r '[.items[].status] |
     [map(select(.phase == "Running")), map(select(.conditions[0].reason == "Unschedulable")) | length] | @sh')" = "$*" ]
 }

@@ -56,6 +56,9 @@ pub mod input;
 /// What they are told.
 pub mod output;
 
+mod fail_open;
+pub use fail_open::fail_open_limit;
+
 mod random;
 pub use random::request_id;
 

@@ -30,6 +30,7 @@ impl Operator {
         command
             .args(["--name", name, "--endpoint", endpoint])
             .env("BERTH_LEASE_SECONDS", LEASE_SECONDS)
+            .env("BERTH_TEST_PATIENT", "1")
             .args(flags)
             .arg("--kubeconfig")
             .arg(kubeconfig);

@@ -476,7 +476,9 @@ fn release(fleet: &Fleet, oracle: &Oracle, random: &mut Random) -> Option<Comman
     let stale: Vec<&AttachmentKey> = fleet
         .sandboxes
         .values()
-        .filter(|s| matches!(s.stage, Stage::Deleting | Stage::Gone) && !s.uses(fleet.now))
+        .filter(|s| matches!(s.stage, Stage::Deleting | Stage::Gone))
+        // A fenced sandbox sends again when its node is back.
+        .filter(|s| !s.uses_or_would(fleet.now))
         .filter(|s| fleet.by_key.get(&s.key) == Some(&s.id))
         .map(|s| &s.key)
         .filter(|key| oracle.generation(key).is_some())

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use berth_client::fail_open_limit;
 use berth_policy::{NodeState, local_rules};
 use berth_proto::v1::{PodRules, PolicyPod};
 use tokio::time::timeout;
@@ -82,7 +83,7 @@ impl Policy {
         };
         let mut applied = self.applied.subscribe();
         let ready = applied.wait_for(|state| state.as_ref().is_some_and(is_ready));
-        let is_in_time = timeout(RULES_WITHIN, ready).await.is_ok();
+        let is_in_time = timeout(fail_open_limit(RULES_WITHIN), ready).await.is_ok();
         self.is_late.store(!is_in_time, Ordering::Relaxed);
         is_in_time
     }

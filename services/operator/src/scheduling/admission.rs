@@ -6,8 +6,8 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::http::{StatusCode, header};
 use axum::routing::post;
-use berth_client::Client;
 use berth_client::resources::POD;
+use berth_client::{Client, fail_open_limit};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{GetPodPlacementRequest, GetPodPlacementResponse, PodFact, PodNetwork};
 use k8s_openapi::ByteString;
@@ -19,11 +19,14 @@ use super::{Settings, mutation};
 use crate::objects::{Object, Pod};
 
 pub const PATH: &str = "/pods";
-/// Outlasts an election among the servers.
-pub const ASK_WITHIN: Duration = Duration::from_secs(2);
 
 const UNASKED: &str = "Berth's servers did not answer, so this pod may be placed on a node that cannot give it its address";
 const OF_TERWAY: &str = "Berth removed the request for Terway's aliyun/eni or aliyun/member-eni; choose the ENI type in a PodNetworking";
+
+/// Outlasts an election among the servers.
+pub fn time_limit() -> Duration {
+    fail_open_limit(Duration::from_secs(2))
+}
 
 pub(super) fn router(berth: Client, settings: watch::Receiver<Option<Settings>>) -> Router {
     let answer = move |body: Bytes| async move {
@@ -92,6 +95,6 @@ async fn placement(
         network: Some(network),
         pod: Some(pod),
     };
-    let answer = berth.within(ASK_WITHIN).get_pod_placement(request).await;
+    let answer = berth.within(time_limit()).get_pod_placement(request).await;
     answer.inspect_err(|error| warn!(%error, "cannot ask the servers where a new pod can run; it only requests {POD}")).ok()
 }

@@ -138,7 +138,7 @@ impl<'a> Webhook<'a> {
             "objectSelector": {"matchExpressions": [{"key": "app.kubernetes.io/name", "operator": "NotIn", "values": ["berth"]}]},
             "failurePolicy": "Ignore",
             "sideEffects": "None",
-            "timeoutSeconds": admission::ASK_WITHIN.as_secs() + 1,
+            "timeoutSeconds": admission::time_limit().as_secs() + 1,
         })
     }
 }

@@ -73,13 +73,8 @@ fn two_empty_servers_join_at_once() {
     }
     let mut first = site.spawn(0, "127.0.0.1", 3, "existing");
     first.until_ready();
-    for (berthd, place) in empty.iter_mut().zip(1..) {
-        // A server asks for one minute, which a busy machine can spend on starting the member. Kubelet then starts it again.
-        let gave_up = "no server accepted the request";
-        let said = berthd.until_one_of(&["joined the cluster as a learner", gave_up]);
-        if said.contains(gave_up) {
-            *berthd = site.spawn(place, "127.0.0.1", 3, "existing");
-        }
+    for berthd in &mut empty {
+        berthd.until("joined the cluster as a learner");
     }
     empty.iter_mut().for_each(until_it_votes);
 }

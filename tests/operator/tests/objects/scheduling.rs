@@ -28,31 +28,27 @@ fn requests(pod: &Value) -> &Value {
     &pod["spec"]["containers"][0]["resources"]["requests"]
 }
 
-/// The webhook fails open on a machine that stalls. So each pod waits behind a gate, and is made again if that happened.
-async fn create(site: &Site, app: &str, count: u32, mut spec: Value) {
-    let kubernetes = &site.api.kubernetes;
-    spec["schedulingGates"] = json!([{"name": "test"}]);
-    let path = |number| format!("{PODS}/{app}-{number}");
+async fn create(site: &Site, app: &str, count: u32, spec: Value) {
     for number in 0..count {
-        eventually("the webhook has the servers' answer", async || {
-            let made = kubernetes
-                .create(PODS, &pod(app, number, spec.clone()))
-                .await;
-            if requests(&made)["berth.io/new-address"] == "1"
-                || made["spec"]["affinity"].is_object()
-            {
-                return Some(());
-            }
-            kubernetes.delete(&path(number)).await;
-            None
-        })
-        .await;
+        let pod = pod(app, number, spec.clone());
+        let made = site.api.kubernetes.create(PODS, &pod).await;
+        assert!(is_admitted(&made), "{made}");
     }
-    for number in 0..count {
-        kubernetes
-            .patch(&path(number), &json!({"spec": {"schedulingGates": null}}))
-            .await;
-    }
+}
+
+/// Whether the webhook has changed the pod by the servers' answer.
+fn is_admitted(pod: &Value) -> bool {
+    requests(pod)["berth.io/new-address"] == "1" || pod["spec"]["affinity"].is_object()
+}
+
+/// The API server learns of a new webhook by a watch.
+async fn await_webhook(site: &Site) {
+    let path = format!("{PODS}?dryRun=All");
+    let probe = pod("probe", 0, json!({}));
+    eventually("the API server calls the webhook", async || {
+        is_admitted(&site.api.kubernetes.create(&path, &probe).await)
+    })
+    .await;
 }
 
 async fn send_add(site: &Site, pod: &Value) {
@@ -172,6 +168,7 @@ async fn pods_are_placed_where_they_can_start() {
     let _leader = site.operator("leader").await;
     site.offers("exclusive", "new-address", UNLIMITED).await;
     let standby = site.operator("standby").await;
+    await_webhook(&site).await;
     nodes_take_what_their_enis_carry(&site).await;
     members_and_addresses_run_out(&site).await;
     pods_go_to_their_addresses(&site).await;

@@ -18,35 +18,27 @@ pub fn assert_cut_off(from: &Running, to: &Running) {
     assert!(is_cut_off(from, to, to.addresses[0]), "{names:?}");
 }
 
-/// A new pod whose ADD has waited for its rules. On a busy machine the agent may give up waiting; it logs that, and
-/// another pod is tried.
-fn run_with_rules(world: &World, kubernetes: &Kubernetes, at: usize, app: &str) -> Running {
-    let (node, mut started, mut tries) = (&world.nodes[at], None, 0);
-    until("the rules arrive while an ADD waits", || {
-        tries += 1;
-        let name = format!("{app}-{tries}");
-        started = Some(kubernetes.run(world, at, &name, app));
-        !node
-            .agent
-            .log()
-            .contains(&format!("/{name} {STARTS_CLOSED}"))
-    });
-    started.expect("it was waited for")
+/// Switches policies on, with agents whose ADDs wait for the rules even on a stalling machine.
+fn enforce_patiently(world: &mut World) -> Kubernetes {
+    for node in &mut world.nodes {
+        node.agent.run_through(&["env", "BERTH_TEST_PATIENT=1"]);
+    }
+    world.enforce()
 }
 
 /// Promise: the rules are in the kernel when ADD returns. The agent is frozen at that moment, and the node admits its own new client.
 #[test]
 fn add_returns_after_the_rules() {
     for mut world in [World::routed(1), World::in_vpc(&["--mode exclusive"])] {
-        let kubernetes = world.enforce();
+        let kubernetes = enforce_patiently(&mut world);
         let [db, web, other] = guarded(&world, &kubernetes);
         let agent = &world.nodes[0].agent;
-        let second = run_with_rules(&world, &kubernetes, 0, "db");
+        let second = kubernetes.run(&world, 0, "second", "db");
         agent.signal(Signal::STOP);
         assert_cut_off(&other, &second);
         reaches(&web, &second);
         agent.signal(Signal::CONT);
-        let client = run_with_rules(&world, &kubernetes, 0, "web");
+        let client = kubernetes.run(&world, 0, "client", "web");
         agent.signal(Signal::STOP);
         reaches(&client, &db);
         agent.signal(Signal::CONT);
@@ -99,7 +91,7 @@ fn an_unknown_pod_starts_closed() {
 pub fn the_next_holder_inherits_nothing() {
     let mut world = World::routed(2);
     world.berthctl("vswitch set pods --cooling 1s");
-    let kubernetes = world.enforce();
+    let kubernetes = enforce_patiently(&mut world);
     let [db, web, _other] = guarded(&world, &kubernetes);
     world.nodes[0].stop(&web);
     // Kubernetes still has the old pod.
@@ -115,7 +107,7 @@ pub fn the_next_holder_inherits_nothing() {
     let heir = world.nodes[0].run_with(heir, &asked);
     assert_eq!(heir.addresses, web.addresses);
     // Its ADD waits until the node of `db` has heard of the addresses' new holder.
-    run_with_rules(&world, &kubernetes, 1, "marker");
+    kubernetes.run(&world, 1, "marker", "marker");
     assert_cut_off(&heir, &db);
     kubernetes.report([gone(pod(0, "web", &[])), pod(0, "heir", &[("app", "web")])]);
     reaches(&heir, &db);
