@@ -36,8 +36,8 @@ const BUILT: &str = "BERTH_BIN_DIR";
 /// A test program that needs no crate that the server does not.
 const SMALL_TEST: &str = "adapters";
 
-/// Builds them and the node agent; cargo's own messages are shown.
-pub fn programs(release: bool, interrupt: &Interrupt) -> Result<Programs> {
+/// Builds these programs, or all for a release; cargo's own messages are shown.
+pub fn programs(names: &[&str], release: bool, interrupt: &Interrupt) -> Result<Programs> {
     match std::env::var_os(BUILT) {
         Some(folder) if !release => return Ok(Programs::in_folder(Path::new(&folder))),
         _ => {}
@@ -47,7 +47,7 @@ pub fn programs(release: bool, interrupt: &Interrupt) -> Result<Programs> {
         run(cargo(&PROGRAMS)?.arg("--release"), interrupt)?;
         return Ok(Programs::in_folder(&workspace::target()?.join("release")));
     }
-    let folder = debug_programs(&["berthd", PLUGIN, "berthctl", "berth-agent"]);
+    let folder = debug_programs(names);
     interrupt.check()?;
     Ok(Programs::in_folder(&folder?))
 }

@@ -44,6 +44,8 @@ enum Verb {
     Stop,
 }
 
+const PROGRAMS: [&str; 3] = ["berthd", build::PLUGIN, "berthctl"];
+
 const PLAN: &str = "\
 The demo builds berthd, berth-cni and berthctl, and then, without root and on loopback only,
   1. starts three berthd replicas with their data in a temporary directory;
@@ -67,7 +69,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     standing::refuse_if_running()?;
     println!("{PLAN}");
     let begun = Instant::now();
-    let programs = build::programs(arguments.release, &interrupt)?;
+    let programs = build::programs(&PROGRAMS, arguments.release, &interrupt)?;
     println!("built in {}", report::seconds(begun.elapsed()));
 
     let scratch = scratch::Scratch::create()?;
@@ -86,7 +88,8 @@ pub fn run(arguments: Arguments) -> Result<bool> {
 
 fn in_cloud(release: bool, interrupt: &Interrupt) -> Result<bool> {
     crate::test::packages::provide()?;
-    let programs = build::programs(release, interrupt)?;
+    let names = [&PROGRAMS[..], &["berth-agent"]].concat();
+    let programs = build::programs(&names, release, interrupt)?;
     let status = crate::drill::command(&programs.berthd, &["cloud-demo"])?.status();
     Ok(status
         .map_err(|error| Error::system("cannot run cargo", &error))?

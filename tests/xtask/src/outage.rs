@@ -24,7 +24,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         return Err(Error::new("network namespaces need root: run it as root"));
     }
     let interrupt = Interrupt::listen()?;
-    let programs = build::programs(true, &interrupt)?;
+    let programs = build::programs(&build::PROGRAMS, true, &interrupt)?;
     let seconds = (arguments.minutes * 60).to_string();
     let mut command = drill::command(&programs.berthd, &["outage", "--seconds", &seconds])?;
     if let Some(path) = arguments.json {

@@ -51,7 +51,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     let interrupt = Interrupt::listen()?;
     let mut soak = build::tool("berth-soak")?;
     if !is_check {
-        let programs = build::programs(true, &interrupt)?;
+        let programs = build::programs(&build::PROGRAMS, true, &interrupt)?;
         let folder = programs
             .berthd
             .parent()

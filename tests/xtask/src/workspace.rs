@@ -42,5 +42,9 @@ pub fn cargo() -> std::process::Command {
             command.env_remove(name);
         }
     }
+    // The compiler's allocator is jemalloc, which is faster with huge pages. On other systems it would complain of these options.
+    if cfg!(target_os = "linux") && std::env::var_os("MALLOC_CONF").is_none() {
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
+    }
     command
 }
