@@ -17,7 +17,6 @@ jobs:
       - run: |
           # shellcheck source=/dev/null
           . .ci/install
-          apt-get install --yes debootstrap
           cargo xtask test --long
   draft:
     needs: long
