@@ -308,7 +308,7 @@ async fn data_of_another_cluster_is_refused() {
     std::fs::rename(&own, format!("{own}.kept")).expect("moved");
     std::fs::rename(&foreign, &own).expect("moved");
     let before = std::fs::read(format!("{own}/log/db")).expect("its log");
-    let (success, said) = plan.spawn(0, 3, &[]).ended();
+    let (success, said) = Berthd::start(plan.command(0, 3).env("BERTH_TEST_PATIENT", "1")).ended();
     assert!(
         !success && said.contains(&ours) && said.contains(&theirs),
         "{said}"

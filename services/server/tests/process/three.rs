@@ -40,11 +40,15 @@ impl Plan {
 
     /// Replica `place`; `members` of the plan are in its list.
     pub fn spawn(&self, place: usize, members: usize, more: &[&str]) -> Berthd {
+        Berthd::start(self.command(place, members).args(more))
+    }
+
+    pub fn command(&self, place: usize, members: usize) -> std::process::Command {
         let mut command = command(self.servers.len());
         command.env("BERTH_TICK_MS", TICK_MS);
         command.args(self.servers[place].flags());
         command.args(member_flags(&self.servers[..members]));
-        Berthd::start(command.args(more))
+        command
     }
 
     pub fn begin(&self) -> Vec<Berthd> {

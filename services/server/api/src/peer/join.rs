@@ -1,6 +1,7 @@
 //! Joins a running cluster: asks any replica, follows its hint to the leader, and receives the members.
 
 use super::Dialer;
+use berth_client::fail_open_limit;
 use berth_domain::id::Endpoint;
 use berth_proto::peer::v1::peer_client::PeerClient;
 use berth_proto::peer::v1::{JoinRequest, JoinResponse, PeerMember};
@@ -43,9 +44,8 @@ const HINTS_MAX: usize = 3;
 /// One try: the leader answers after the membership change is committed.
 pub(super) const ANSWER: Duration = Duration::from_secs(15);
 
-/// Who does not say in this time which cluster it is of is not waited for: it may be starting itself, and a whole cluster
-/// that comes back must not wait long for each other.
-const LOOK: Duration = Duration::from_millis(500);
+/// How long a peer has to name its cluster. It may be starting too, and servers that come back together must not wait long for each other.
+const IDENTIFY_WITHIN: Duration = Duration::from_millis(500);
 
 /// What one replica answered.
 enum Answer {
@@ -116,7 +116,8 @@ pub async fn clusters(
         ..JoinRequest::default()
     };
     let asked = endpoints.into_iter().map(|endpoint| async {
-        let answer = timeout(LOOK, ask_one(&endpoint, dialer, &request)).await;
+        let limit = fail_open_limit(IDENTIFY_WITHIN);
+        let answer = timeout(limit, ask_one(&endpoint, dialer, &request)).await;
         match answer {
             Ok(Ok(Answer::Joined(joined))) => Some((endpoint, joined.cluster_id)),
             _ => None,
