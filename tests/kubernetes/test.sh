@@ -1,7 +1,7 @@
 #!/bin/bash
 # Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
 #
-# test.sh FOLDER [HELM-ARGUMENT...]: the stage `cluster` of `cargo xtask test`, with the programs in this folder.
+# test.sh FOLDER [HELM-ARGUMENT...]: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder.
 # It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also switches DataPath V2 off and on again.
 set -euo pipefail
 programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")

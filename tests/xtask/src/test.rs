@@ -1,7 +1,7 @@
 //! `cargo xtask test`: the checks of every change, and with `--long` those of a release.
 //!
 //! The test programs wait most of their time, so they run side by side. The simulation needs no clock, and runs beside them at the
-//! lowest priority. Kubernetes clusters come last and alone, because their programs take both cores.
+//! lowest priority. The two Kubernetes clusters come last, and run side by side too.
 
 mod built;
 pub mod packages;
@@ -12,7 +12,7 @@ mod stage;
 mod tally;
 mod times;
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::thread;
 
 use berth_testkit_core::LONG_RUN;
@@ -54,10 +54,8 @@ pub enum Name {
     Tests,
     /// The servers in one deterministic process, with faults drawn from seeds
     Simulation,
-    /// The chart on real kubelets, with packets on every path
+    /// The chart on real kubelets, with packets on every path: without a cloud, and in a simulated VPC
     Cluster,
-    /// The same in a simulated VPC
-    Vpc,
     /// With --long: all path tests again with DataPath V2
     PathsV2,
     /// With --long: the allowlist guide on real kubelets
@@ -90,7 +88,7 @@ impl Arguments {
         match stage {
             Name::Build | Name::Tests => true,
             Name::Simulation => !self.remaining,
-            Name::Cluster | Name::Vpc => !self.portable,
+            Name::Cluster => !self.portable,
             _ => self.long,
         }
     }
@@ -150,6 +148,8 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     for name in wanted {
         if name == Name::PathsV2 {
             stages.add(paths_with_v2(&programs)?);
+        } else if name == Name::Cluster {
+            stages.add(clusters(arguments.variables())?);
         } else if let Some(mut command) = exclusive(name)? {
             command.envs(arguments.variables().iter().copied());
             stages.add(Stage::run(name, command)?);
@@ -165,7 +165,28 @@ fn simulate(arguments: &Arguments) -> Result<Stage> {
         .args(["-n", "19"])
         .arg(workspace::target()?.join("debug/berth-sim"))
         .args(if arguments.long { SEEDS_LONG } else { SEEDS });
-    side_by_side::run_one(Name::Simulation, command)
+    side_by_side::run_one(&Name::Simulation.to_string(), command)
+}
+
+/// Each cluster waits for rollouts and probes much of its time, which the other one can use.
+fn clusters(variables: &[(&str, &str)]) -> Result<Stage> {
+    let scripts = workspace::root()?.join("tests/kubernetes");
+    let programs = workspace::target()?.join("debug");
+    let run = |name| {
+        let mut command = Command::new(scripts.join(name));
+        command.arg(&programs).envs(variables.iter().copied());
+        command.stdin(Stdio::null());
+        stage::announce(Name::Cluster, &command);
+        side_by_side::run_one(name, command).map(|stage| stage.success)
+    };
+    Stage::measure(Name::Cluster, || {
+        thread::scope(|scope| {
+            let in_vpc = scope.spawn(|| run("test-vpc.sh"));
+            let held = run("test.sh")?;
+            let died = |_| Error::new("the VPC's thread died; see above");
+            Ok(in_vpc.join().map_err(died)?? && held)
+        })
+    })
 }
 
 /// The command of a stage that needs the machine for itself.
@@ -174,10 +195,10 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
     let programs = workspace::target()?.join("debug");
     let script = |name| Command::new(tests.join("kubernetes").join(name));
     let mut command = match stage {
-        Name::Build | Name::Tests | Name::Simulation | Name::PathsV2 => return Ok(None),
+        Name::Build | Name::Tests | Name::Simulation | Name::Cluster | Name::PathsV2 => {
+            return Ok(None);
+        }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
-        Name::Cluster => script("test.sh"),
-        Name::Vpc => script("test-vpc.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Restore => script("restore"),
         Name::ReplaceNodes => script("replace-nodes"),

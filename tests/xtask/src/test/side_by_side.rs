@@ -74,9 +74,9 @@ pub fn run(name: Name, programs: &[Program], variables: &[(&str, &str)]) -> Resu
     Ok(sum(name, &ran, begun.elapsed()))
 }
 
-/// Runs a stage of one command beside others, and shows its output when it has ended.
-pub fn run_one(name: Name, command: Command) -> Result<Stage> {
-    let ran = Ran::of(&name.to_string(), command)?;
+/// Runs one command beside others, and shows its output when it has ended.
+pub fn run_one(name: &str, command: Command) -> Result<Stage> {
+    let ran = Ran::of(name, command)?;
     ran.show("===")?;
     Ok(Stage::without_tests(ran.cost, ran.success))
 }

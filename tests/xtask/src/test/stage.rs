@@ -168,7 +168,7 @@ mod tests {
         let both = |script: &str| {
             [
                 Stage::run(Name::Cluster, shell(script)).expect("sh runs"),
-                run_one(Name::Simulation, shell(script)).expect("sh runs"),
+                run_one("simulation", shell(script)).expect("sh runs"),
             ]
         };
         let held = |stage: Stage| {
