@@ -38,8 +38,10 @@ pub const OVERLAY: ClusterVersion = ClusterVersion(6);
 /// Restores whose result does not depend on the order in which nodes report. Addresses that are in use outside the ledger.
 /// Masquerading and announcements per vSwitch: `set-bgp-peer`, `delete-bgp-peer`.
 pub const AUDIT: ClusterVersion = ClusterVersion(7);
+/// Recoveries that begin on the nodes' word. Claims that store their life cycle. Acknowledged findings.
+pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// Of no release: what a program applies beyond this one when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(8);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(9);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
@@ -47,7 +49,7 @@ pub fn applies() -> VersionRange {
         lowest: BASE,
         highest: match has(Planted::NextVersion) {
             true => REHEARSAL,
-            false => AUDIT,
+            false => LIFE_CYCLE,
         },
     }
 }
