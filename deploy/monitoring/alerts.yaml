@@ -1,9 +1,12 @@
 # Prometheus alert rules. The label `job` identifies the Berth cluster.
+# `unless ... berth_open_findings == 0` keeps a rule quiet while all its findings are acknowledged.
 groups:
   - name: berth
     rules:
       - alert: BerthSubnetNearlyFull
-        expr: max by (job, vswitch, family) (berth_vswitch_used_ratio >= berth_vswitch_warning_ratio)
+        expr: |
+          max by (job, vswitch, family) (berth_vswitch_used_ratio >= berth_vswitch_warning_ratio)
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthSubnetNearlyFull"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -12,7 +15,9 @@ groups:
 
       - alert: BerthSubnetRunningOut
         # A full subnet has BerthSubnetNearlyFull.
-        expr: min by (job, vswitch, family) (berth_vswitch_full_in_seconds < 7 * 86400 and berth_vswitch_used_ratio < 1)
+        expr: |
+          min by (job, vswitch, family) (berth_vswitch_full_in_seconds < 7 * 86400 and berth_vswitch_used_ratio < 1)
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthSubnetRunningOut"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -20,7 +25,9 @@ groups:
           description: "See `berthctl forecast`. If it shows a network's range, widen that in the CNI configuration. Otherwise enlarge the vSwitch's CIDR where it is set (the Helm value `subnets`, its VSwitch object, or else `berthctl vswitch set`), or add a vSwitch to its zone."
 
       - alert: BerthQuotaNearlyFull
-        expr: max by (job, kubernetes_cluster, quota, limit) (berth_quota_used_ratio >= 0.8)
+        expr: |
+          max by (job, kubernetes_cluster, quota, limit) (berth_quota_used_ratio >= 0.8)
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthQuotaNearlyFull"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -36,7 +43,9 @@ groups:
           description: "Run `berthctl refusals` to see which pods were refused and why, and `berthctl check` for those that are still waiting."
 
       - alert: BerthStaticPodWithoutAddress
-        expr: max by (job) (berth_pods_in_trouble{reason=~"WaitingForProof|SlotsTaken|NoStaticAddress"} > 0 or berth_claims_lost > 0)
+        expr: |
+          max by (job) (berth_pods_in_trouble{reason=~"WaitingForProof|SlotsTaken|NoStaticAddress|ClaimLost"} > 0 or berth_claims_lost > 0)
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthStaticPodWithoutAddress"}) == 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -44,7 +53,9 @@ groups:
           description: "Run `berthctl check` to find the pod, and `berthctl explain NAMESPACE/POD` to see what it is waiting for."
 
       - alert: BerthAddressesLeaked
-        expr: max by (job) (berth_allocations_leaked + berth_allocations_on_silent_nodes) > 0
+        expr: |
+          max by (job) (berth_allocations_leaked + berth_allocations_on_silent_nodes) > 0
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthAddressesLeaked"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -52,7 +63,9 @@ groups:
           description: "Run `berthctl check` to list the addresses and see how to free them."
 
       - alert: BerthNetworkBroken
-        expr: max by (job) (berth_nodes_with_network_problems) > 0
+        expr: |
+          max by (job) (berth_nodes_with_network_problems) > 0
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthNetworkBroken"}) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -60,22 +73,37 @@ groups:
           description: "Run `berthctl check` to see each node's problem and how to fix it."
 
       - alert: BerthAddressConflict
-        expr: max by (job, reason) (berth_findings{reason=~"DuplicateAddress|AddressNotRecorded|AddressMissing|ClaimInUse"}) > 0
+        expr: |
+          max by (job, reason) (berth_findings{reason=~"DuplicateAddress|AddressNotRecorded|AddressMissing|ClaimInUse"}) > 0
+            unless on (job, reason) berth_open_findings{alert="BerthAddressConflict"} == 0
         labels: {severity: critical}
         annotations:
           summary: "Pods' addresses differ from Berth's ledger ({{ $labels.reason }})."
           description: "Run `berthctl check` to see the addresses, their users, and which pod to delete."
 
       - alert: BerthPolicyNotEnforced
-        expr: max by (job, reason) (berth_findings{reason=~"NotEnforced|PodNotEnforced|RulesNotInstalled|StalePolicyPeer"}) > 0
+        expr: |
+          max by (job, reason) (berth_findings{reason=~"NotEnforced|PodNotEnforced|RulesNotInstalled|StalePolicyPeer"}) > 0
+            unless on (job, reason) berth_open_findings{alert="BerthPolicyNotEnforced"} == 0
         for: 15s
         labels: {severity: critical}
         annotations:
           summary: "A NetworkPolicy may not be enforced ({{ $labels.reason }})."
           description: "Run `berthctl check` to see the policy or node, and how to fix it."
 
+      - alert: BerthCheckFails
+        # Every error that has no rule of its own, also one of a later release.
+        expr: max by (job, reason) (berth_open_findings{alert="BerthCheckFails",severity="error"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "`berthctl check` fails ({{ $labels.reason }})."
+          description: "Run `berthctl finding list` to see what is wrong and how to fix it."
+
       - alert: BerthAuditIncomplete
-        expr: max by (job) (berth_findings{reason="NotCompared"}) > 0
+        expr: |
+          max by (job) (berth_findings{reason="NotCompared"}) > 0
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthAuditIncomplete"}) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -120,7 +148,8 @@ groups:
         # The leader's finding stands in where the agents are not scraped.
         expr: |
           berth_agent_bgp_session_up == 0
-            or (max by (job) (berth_findings{reason="BgpSessionDown"}) > 0 unless on () berth_agent_bgp_session_up == 0)
+            or (max by (job) (berth_findings{reason="BgpSessionDown"}) > 0 unless on () berth_agent_bgp_session_up == 0
+              unless on (job) berth_open_findings{alert="BerthBgpSessionDown"} == 0)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -128,7 +157,9 @@ groups:
           description: "Run `berthctl bgp sessions` to see the cause and how to fix it. Until then, the router gets no routes from that node, and may not reach its pods."
 
       - alert: BerthAddressNotAnnounced
-        expr: max by (job, reason) (berth_findings{reason=~"AddressNotAnnounced|BgpPeerMissing|OutsideIgnored"}) > 0
+        expr: |
+          max by (job, reason) (berth_findings{reason=~"BgpPeerMissing|AddressNotAnnounced|OutsideIgnored"}) > 0
+            unless on (job, reason) berth_open_findings{alert="BerthAddressNotAnnounced"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -177,7 +208,9 @@ groups:
           description: "Compare `kubectl --namespace berth get pods` with Prometheus's targets. If one of three servers is down, the next failure stops new pods."
 
       - alert: BerthMemberSilent
-        expr: max by (job, member) (berth_raft_member_active) == 0
+        expr: |
+          max by (job, member) (berth_raft_member_active) == 0
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthMemberSilent"}) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -188,6 +221,7 @@ groups:
         expr: |
           max by (job, member) (berth_raft_member_matched_index)
             < on (job) group_left max by (job) (berth_raft{number="commit_index"} offset 5m)
+            unless on (job) sum by (job) (berth_open_findings{alert="BerthMemberBehind"}) == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -203,7 +237,9 @@ groups:
           description: "Start a majority of the servers. See `berthctl raft status`."
 
       - alert: BerthDiskShort
-        expr: berth_disk_free_bytes < 2 * 1024 ^ 3
+        expr: |
+          berth_disk_free_bytes < 2 * 1024 ^ 3
+            unless on (job, instance) berth_open_findings{alert="BerthDiskShort"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -219,7 +255,9 @@ groups:
           description: "Look for `the scheduled backup failed` in its log. Backups are also skipped while there is no leader, and during a recovery."
 
       - alert: BerthCertificateExpiring
-        expr: berth_certificate_left_seconds < 7 * 86400
+        expr: |
+          berth_certificate_left_seconds < 7 * 86400
+            unless on (job, instance) berth_open_findings{alert="BerthCertificateExpiring"} == 0
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -7131,6 +7131,7 @@ pub struct ListTroublesResponse {
     #[prost(string, repeated, tag = "300")]
     pub not_compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// A finding. Servers before 0.5.0 leave `severity` and the fields after it empty.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Trouble {
@@ -7150,6 +7151,38 @@ pub struct Trouble {
     /// The cause, and what to do.
     #[prost(string, tag = "6")]
     pub message: ::prost::alloc::string::String,
+    /// "error" fails `berthctl check`, "warning" needs attention, and "note" may be harmless. Take any other word for "error".
+    #[prost(string, tag = "7")]
+    pub severity: ::prost::alloc::string::String,
+    /// Reason and subject, for AcknowledgeFinding: "AgentSilent/Node/worker-1".
+    #[prost(string, tag = "8")]
+    pub id: ::prost::alloc::string::String,
+    /// What usually helps against this reason.
+    #[prost(string, tag = "9")]
+    pub remedy: ::prost::alloc::string::String,
+    /// The message is that of the node's agent, and may not name the node.
+    #[prost(bool, tag = "10")]
+    pub from_agent: bool,
+    /// Absent unless one is in force.
+    #[prost(message, optional, tag = "11")]
+    pub acknowledgement: ::core::option::Option<Acknowledgement>,
+}
+/// An administrator accepts a finding for a while.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Acknowledgement {
+    /// The finding's id.
+    #[prost(string, tag = "1")]
+    pub finding: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub principal: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970.
+    #[prost(uint64, tag = "4")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub until_wall_ms: u64,
 }
 /// The CNI network that gives a Kubernetes cluster's pods their eth0.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -8892,7 +8925,7 @@ pub struct ListWarningsRequest {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListWarningsResponse {
-    /// Their kinds include "VSwitch", "Quota", "Claim", "Member" and "Cluster".
+    /// Errors, then warnings. Their kinds include "VSwitch", "Quota", "Claim", "Member" and "Cluster".
     #[prost(message, repeated, tag = "1")]
     pub warnings: ::prost::alloc::vec::Vec<Trouble>,
     /// False: a follower answered, which knows nothing of waiting pods, leaks or the other members' health.
@@ -8901,6 +8934,43 @@ pub struct ListWarningsResponse {
     /// What the list lacks, a sentence each.
     #[prost(string, repeated, tag = "240")]
     pub left_out: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The answer has every kind of finding, with its severity, and the fields below. False from servers before 0.5.0.
+    #[prost(bool, tag = "3")]
+    pub has_severities: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub notes: ::prost::alloc::vec::Vec<Trouble>,
+    #[prost(message, repeated, tag = "5")]
+    pub acknowledged: ::prost::alloc::vec::Vec<Trouble>,
+    /// In force, although their findings are gone for now.
+    #[prost(message, repeated, tag = "6")]
+    pub unused_acknowledgements: ::prost::alloc::vec::Vec<Acknowledgement>,
+    /// What the ledger could not be compared with, and since when; a sentence each.
+    #[prost(string, repeated, tag = "7")]
+    pub not_compared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The leader is new, and has not heard all agents and the operator yet.
+    #[prost(bool, tag = "8")]
+    pub reports_pending: bool,
+    #[prost(uint64, tag = "9")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcknowledgeFindingRequest {
+    /// Its reason is required.
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// The id of a current or acknowledged finding.
+    #[prost(string, tag = "2")]
+    pub finding: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970; at most 366 days ahead.
+    #[prost(uint64, tag = "3")]
+    pub until_wall_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnacknowledgeFindingRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    #[prost(string, tag = "2")]
+    pub finding: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHoldersRequest {
@@ -9462,6 +9532,34 @@ pub mod usage_client {
                     .await?,
             )
         }
+        /// Keeps one finding out of ListWarnings' `warnings` until a time, or changes that time. Needs cluster version 8.
+        pub async fn acknowledge_finding(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcknowledgeFindingRequest>,
+        ) -> rpc::Reply<super::Acknowledgement> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Usage/AcknowledgeFinding",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        /// Ends an acknowledgement early.
+        pub async fn unacknowledge_finding(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UnacknowledgeFindingRequest>,
+        ) -> rpc::Reply<super::DeleteResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Usage/UnacknowledgeFinding",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
         /// WhoHas for every address of a range that is not free, lowest first.
         pub async fn list_holders(
             &mut self,
@@ -9712,6 +9810,14 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::ListWarningsRequest>,
         ) -> rpc::Reply<super::ListWarningsResponse>;
+        async fn acknowledge_finding(
+            &self,
+            request: tonic::Request<super::AcknowledgeFindingRequest>,
+        ) -> rpc::Reply<super::Acknowledgement>;
+        async fn unacknowledge_finding(
+            &self,
+            request: tonic::Request<super::UnacknowledgeFindingRequest>,
+        ) -> rpc::Reply<super::DeleteResponse>;
         async fn list_holders(
             &self,
             request: tonic::Request<super::ListHoldersRequest>,
@@ -9897,6 +10003,44 @@ pub mod usage_server {
                                     Ok(
                                         service
                                             .list_warnings(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/AcknowledgeFinding" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .acknowledge_finding(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/UnacknowledgeFinding" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .unacknowledge_finding(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

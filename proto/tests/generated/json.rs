@@ -42,6 +42,7 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
 
 /// (the field, the name that it is printed under)
 const RENAMED: &[(&str, &str)] = &[
+    ("Acknowledgement.until_wall_ms", "until"),
     ("Allocation.bound_wall_ms", "bound_at"),
     ("BgpSession.since_wall_ms", "since"),
     ("CallerIdentity.expires_wall_ms", "expires"),
@@ -64,6 +65,7 @@ const RENAMED: &[(&str, &str)] = &[
 
 /// (the field, the function of `src/json.rs` that writes it)
 const WRITTEN_BY: &[(&str, &str)] = &[
+    ("Acknowledgement.until_wall_ms", "time"),
     ("Allocation.bound_wall_ms", "time"),
     ("BgpSession.since_wall_ms", "time"),
     ("CallerIdentity.expires_wall_ms", "time"),

@@ -315,6 +315,10 @@ calls! { Usage:
     list_matches = ListMatches(ListMatchesRequest) -> ListMatchesResponse, REPEATABLE;
     /// What needs attention.
     list_warnings = ListWarnings(ListWarningsRequest) -> ListWarningsResponse, REPEATABLE;
+    /// Accepts a finding for a while.
+    acknowledge_finding = AcknowledgeFinding(AcknowledgeFindingRequest, change) -> Acknowledgement, REPEATABLE;
+    /// Ends that early.
+    unacknowledge_finding = UnacknowledgeFinding(UnacknowledgeFindingRequest, change) -> DeleteResponse, REPEATABLE;
     /// Who has the addresses of a range.
     list_holders = ListHolders(ListHoldersRequest) -> ListHoldersResponse, REPEATABLE;
     /// The pods that one replica has refused.

@@ -1,6 +1,6 @@
 // The pages that are one table.
 import { call, readLeader } from "./api.js";
-import { count, facts, h, link, links, live, paged, section, table } from "./dom.js";
+import { count, facts, h, link, links, live, paged, section, table, time } from "./dom.js";
 import { timeline } from "./history.js";
 import { refusals } from "./refusals.js";
 import { claimEnd } from "./things.js";
@@ -27,18 +27,35 @@ function subject({ kind, cluster, namespace, name }) {
   return ["VSwitch", "Node", "Claim"].includes(kind) ? link(kind.toLowerCase(), name) : name;
 }
 
+const FINDINGS = {
+  Problem: (one) => [h(one.severity === "error" ? "b.bad" : "b.warn", one.reason), h("small", one.severity)],
+  Where: (one) => [subject(one), h("small", one.kind)],
+  "Cause and remedy": (one) => [one.message, one.id && h("small", `ID: ${one.id}`)],
+};
+
+const ACKNOWLEDGED = {
+  ...FINDINGS,
+  Problem: (one) => [h("b", one.reason), h("small", one.severity)],
+  Acknowledged: ({ acknowledgement: { reason, principal, until_wall_ms } }) => [
+    reason,
+    h("small", `by ${principal}, until ${time(until_wall_ms)}`),
+  ],
+};
+
 export function attention() {
   const all = live(async () => {
-    const { warnings, complete, left_out = [] } = await readLeader("Usage/ListWarnings");
-    const columns = {
-      Problem: (one) => h("b.warn", one.reason),
-      Where: (one) => [subject(one), h("small", one.kind)],
-      "Cause and remedy": (one) => one.message,
-    };
+    const { warnings, complete, left_out = [], acknowledged = [] } = await readLeader("Usage/ListWarnings");
     const partial =
       !complete && h("p.warn", "A follower answered. Only the leader knows of waiting pods, leaks and silent members.");
     const lacking = left_out.map((sentence) => h("p.warn", `This list is not whole: ${sentence}.`));
-    return [partial, lacking, table(columns, warnings, "Nothing needs attention.")];
+    return [
+      partial,
+      lacking,
+      table(FINDINGS, warnings, "Nothing needs attention."),
+      warnings.some((one) => one.id) &&
+        h("p", "To accept one for a while, run ", h("code", "berthctl finding acknowledge ID"), "."),
+      acknowledged.length > 0 && [h("h2", "Acknowledged"), table(ACKNOWLEDGED, acknowledged)],
+    ];
   });
   return ["Needs attention", section("", all), expiring(), refusals("Pods that were refused")];
 }

@@ -13,6 +13,7 @@ pub mod context;
 mod denials;
 mod eni;
 mod facts;
+mod finding;
 mod forecast;
 mod history;
 mod identity;
@@ -220,6 +221,9 @@ pub enum Noun {
     Completion(completion::Completion),
     /// Check that all servers' ledgers agree and are consistent
     Check(check::Check),
+    /// List what is wrong, and acknowledge what you accept for a while
+    #[command(subcommand)]
+    Finding(finding::Command),
     /// Test the cluster's network with temporary pods
     Connectivity(connectivity::Connectivity),
     /// Runs in the pods of `connectivity`
@@ -273,6 +277,7 @@ impl Noun {
             Self::Quota(command) => command.run(session).await,
             Self::Context(command) => command.run(session.connection()),
             Self::Completion(command) => command.run(),
+            Self::Finding(command) => command.run(session).await,
             Self::Check(command) => command.run(session).await,
             Self::Connectivity(command) => command.run(session.connection().timeout).await,
             Self::ConnectivityServer(command) => command.run(),

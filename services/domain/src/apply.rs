@@ -2,6 +2,7 @@
 //!
 //! A decision installs nothing. All that it sees is the ledger, the command, and the time of the entry's header.
 
+mod acknowledgement;
 mod adopt;
 mod adopt_eni;
 mod advance_job;
@@ -100,7 +101,7 @@ pub(crate) struct Context<'a> {
     pub(crate) revision: Revision,
     /// Ledger time.
     pub(crate) now_ms: u64,
-    /// Wall time; only to be shown.
+    /// Wall time. No address depends on it.
     pub(crate) wall_ms: u64,
 }
 
@@ -172,6 +173,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::TransferClaim(command) => transfer_claim::decide(context, command),
         Command::MoveClaim(command) => move_claim::decide(context, command),
         Command::SwitchSandbox(command) => migration::switch(context, command),
+        Command::Acknowledge(command) => acknowledgement::set(context, command),
+        Command::Unacknowledge(command) => acknowledgement::delete(context, command),
         Command::SetBgpPeer(command) => bgp_peer::set(context, command),
         Command::DeleteBgpPeer(command) => bgp_peer::delete(context, command),
         Command::SetRevoked(command) => identity::set_revoked(context, command),

@@ -8,6 +8,7 @@ use crate::stored::{Error, Input, Message, Output, stored};
 use crate::version::ClusterVersion;
 use std::net::IpAddr;
 
+mod acknowledgement;
 mod adopt;
 mod bgp_peer;
 mod bind;
@@ -27,6 +28,7 @@ mod session;
 mod since;
 mod withhold;
 
+pub use acknowledgement::{Acknowledge, Unacknowledge};
 pub use adopt::{Adopt, AdoptEni};
 pub use bgp_peer::{DeleteBgpPeer, SetBgpPeer};
 pub use bind::{Bind, BindClaim};
@@ -151,6 +153,10 @@ stored! {
         SetRevoked(command: SetRevoked) = 90 hashed 74,
         /// Records which certificate a node uses.
         SetNodeCertificate(command: SetNodeCertificate) = 91 hashed 75,
+        /// Acknowledges a finding, or replaces its acknowledgement.
+        Acknowledge(command: Acknowledge) = 560 hashed 160,
+        /// Ends an acknowledgement early.
+        Unacknowledge(command: Unacknowledge) = 561 hashed 161,
         /// Creates a BGP peer, or replaces a known one.
         SetBgpPeer(command: SetBgpPeer) = 480 hashed 148,
         /// Deletes a BGP peer.
@@ -456,7 +462,7 @@ stored! {
 }
 
 /// Every name of [`Command::name`].
-pub const NAMES: [&str; 50] = [
+pub const NAMES: &[&str] = &[
     "create-vswitch",
     "delete-vswitch",
     "register-node",
@@ -507,11 +513,13 @@ pub const NAMES: [&str; 50] = [
     "adopt-eni",
     "set-bgp-peer",
     "delete-bgp-peer",
+    "acknowledge",
+    "unacknowledge",
 ];
 
 /// The static text of a command's name, for whoever reads one back.
 pub fn cause(name: &str) -> Option<&'static str> {
-    NAMES.into_iter().find(|known| *known == name)
+    NAMES.iter().copied().find(|known| *known == name)
 }
 
 // === impl Command ===
@@ -574,6 +582,8 @@ impl Command {
             Self::MoveClaim(_) => "move-claim",
             Self::SwitchSandbox(_) => "switch-sandbox",
             Self::Lend(_) => "lend",
+            Self::Acknowledge(_) => "acknowledge",
+            Self::Unacknowledge(_) => "unacknowledge",
             Self::SetBgpPeer(_) => "set-bgp-peer",
             Self::DeleteBgpPeer(_) => "delete-bgp-peer",
             // Its groups are its binds', and say so.

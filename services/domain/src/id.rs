@@ -383,6 +383,10 @@ name!(
     Owner, "owner", 128, Text<22>, WORDS, false
 );
 name!(
+    /// A finding's reason and subject: "AgentSilent/Node/worker-1".
+    FindingId, "finding", 768, Text<22>, WORDS, false
+);
+name!(
     /// Why, in the caller's words; empty = not said.
     Reason, "reason", 256, Text<22>, WORDS, true
 );

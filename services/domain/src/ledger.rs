@@ -1,5 +1,6 @@
 //! The ledger: the replicated truth. Commands are decided against it, and only installed changes alter it.
 
+mod acknowledgements;
 pub(crate) mod addresses;
 pub(crate) mod attachments;
 mod bgp_peers;
@@ -69,6 +70,7 @@ pub struct Ledger {
     identities: Identities,
     quotas: quotas::Quotas,
     bgp_peers: bgp_peers::BgpPeers,
+    acknowledgements: acknowledgements::Acknowledgements,
     pub(crate) nodes: nodes::Nodes,
     sessions: sessions::Sessions,
     pub(crate) addresses: addresses::Addresses,
@@ -154,6 +156,7 @@ impl Ledger {
             identities: Identities::default(),
             quotas: quotas::Quotas::default(),
             bgp_peers: Arc::default(),
+            acknowledgements: Arc::default(),
             nodes: nodes::Nodes::default(),
             sessions: sessions::Sessions::default(),
             addresses: addresses::Addresses::default(),

@@ -12,6 +12,7 @@ use crate::version::ClusterVersion;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+mod acknowledgement;
 mod address_state;
 mod bgp_peer;
 mod change;
@@ -31,6 +32,7 @@ mod recovery;
 mod session;
 mod transition;
 
+pub use acknowledgement::Acknowledgement;
 pub use address_state::{AddressState, OnEni};
 pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
 pub use change::{Change, Record};

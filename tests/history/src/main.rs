@@ -41,7 +41,7 @@ fn main() -> Result<()> {
             ledger: Ledger::new(ClusterId::new("dev-week")?),
             history: directory.history()?.0,
             events: events.parse()?,
-            began_wall_ms: berthd_leader::usage::now_wall_ms() - WEEK_MS,
+            began_wall_ms: berthd_leader::wall_clock::now_wall_ms() - WEEK_MS,
         };
         week.live()?;
         week.history.reach(BOOTSTRAP_INDEX);

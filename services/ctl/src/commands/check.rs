@@ -3,6 +3,7 @@
 mod cloud;
 mod history;
 mod observe;
+mod old_servers;
 mod repair;
 mod watch;
 
@@ -40,7 +41,9 @@ What is checked, with the rule ids that appear in findings:
 
 Health problems, such as a subnet that is nearly full or will be full within a week, are warnings and leave the exit status 0. If an
 agent or the operator does not report, the check says what it could not compare, and since when. It fails if a node's routes, policies or
-Services are outdated by that.";
+Services are outdated by that.
+
+`berthctl finding` lists the findings with their severities, and acknowledges those that you accept for a while.";
 
 /// Check that all servers' ledgers agree and are consistent, and optionally repair them
 ///

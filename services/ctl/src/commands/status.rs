@@ -66,6 +66,7 @@ async fn overview(
         allocations,
         subnets,
         warnings: warnings.warnings,
+        acknowledged: warnings.acknowledged,
     })
 }
 

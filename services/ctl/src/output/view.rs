@@ -13,6 +13,7 @@ pub mod eni;
 pub mod event;
 pub mod explanation;
 pub mod facts;
+pub mod finding;
 pub mod holder;
 pub mod holders;
 pub mod identity;

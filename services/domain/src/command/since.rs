@@ -7,7 +7,7 @@ use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Report, Vote};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Policy};
 use crate::version::{
-    AUDIT, BASE, CARE, CLOUD, ClusterVersion, MACHINES, OVERLAY, REHEARSAL, STATIC,
+    AUDIT, BASE, CARE, CLOUD, ClusterVersion, LIFE_CYCLE, MACHINES, OVERLAY, REHEARSAL, STATIC,
 };
 
 /// The first form, or the one that says what the cloud calls it.
@@ -46,6 +46,7 @@ impl Command {
             Self::CreateVSwitch(create) if create.outside.is_set() => AUDIT,
             Self::SetVSwitch(set) if set.outside.is_some() => AUDIT,
             Self::SetNodeEndpoint(set) if !set.endpoint.networks.is_empty() => AUDIT,
+            Self::Acknowledge(_) | Self::Unacknowledge(_) => LIFE_CYCLE,
             Self::SetBgpPeer(_) | Self::DeleteBgpPeer(_) => AUDIT,
             Self::CreateVSwitch(create) if create.lease => STATIC,
             Self::CreateVSwitch(create) => or_cloud(create.cloud.is_some()),

@@ -96,6 +96,9 @@ impl Ledger {
                 after,
                 ..
             } => self.set_quota((cluster.clone(), namespace.clone()), after.clone()),
+            Change::Acknowledgement { finding, after, .. } => {
+                self.set_acknowledgement(finding, after.clone())
+            }
             Change::BgpPeer { name, after, .. } => self.set_bgp_peer(name, after.clone()),
             Change::Identity { name, after, .. } => self.set_identity(name, after.clone()),
             Change::Eni { number, after, .. } => self.enis.set(*number, after.clone()),

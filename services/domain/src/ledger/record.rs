@@ -102,6 +102,7 @@ enum Part {
     Sessions,
     Identities,
     BgpPeers,
+    Acknowledgements,
     End,
 }
 
@@ -203,7 +204,11 @@ impl Records {
             }
             Part::BgpPeers => {
                 let rows = ledger.bgp_peers().cloned();
-                (rows.map(Record::BgpPeer).collect(), Part::End)
+                (rows.map(Record::BgpPeer).collect(), Part::Acknowledgements)
+            }
+            Part::Acknowledgements => {
+                let rows = ledger.acknowledgements().values().cloned();
+                (rows.map(Record::Acknowledgement).collect(), Part::End)
             }
             Part::End => return None,
         })

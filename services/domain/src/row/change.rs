@@ -1,9 +1,9 @@
 //! Changes of rows, and the records of a snapshot. Each kind of row is named once, in the table below.
 
 use super::{
-    AddressState, Allocation, BgpPeer, Claim, ClaimTemplate, Cluster, Eni, Identity, Job, Member,
-    Node, NodePool, PodNetworking, Quota, Recovery, RequestResult, Session, Stray, Tombstone,
-    VSwitch,
+    Acknowledgement, AddressState, Allocation, BgpPeer, Claim, ClaimTemplate, Cluster, Eni,
+    Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery, RequestResult, Session,
+    Stray, Tombstone, VSwitch,
 };
 use crate::id::*;
 use crate::ledger::SnapshotHeader;
@@ -148,6 +148,9 @@ kinds! {
     /// A caller's identity.
     Identity(Arc<Identity>) by { name: Principal = 1 } 2 3,
         changed 40 hashed 40, recorded 40 hashed 40;
+    /// A finding that an administrator accepts.
+    Acknowledgement(Arc<Acknowledgement>) by { finding: FindingId = 1 } 2 3,
+        changed 560 hashed 56, recorded 560 hashed 56;
     /// A router to which nodes announce addresses.
     BgpPeer(Arc<BgpPeer>) by { name: BgpPeerName = 1 } 2 3,
         changed 480 hashed 48, recorded 480 hashed 48;

@@ -14,7 +14,8 @@ mod retry;
 mod take_back;
 mod unconfirmed;
 
-pub(crate) use definitions::{Definitions, Place};
+pub(crate) use definitions::Definitions;
+pub use definitions::Place;
 pub(crate) use limits::{Limiter, REQUESTS_MAX};
 pub(crate) use moves::{Move, Moves, pod_names};
 

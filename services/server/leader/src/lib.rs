@@ -6,17 +6,16 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod auditor;
-pub mod diagnostics;
 pub mod engine;
 pub mod outside;
 pub mod refusals;
 pub mod registration;
+pub mod reservation_expiry;
 pub mod scheduling;
 pub mod sessions;
 pub mod terway;
-mod trouble;
 pub mod upgrade;
-pub mod usage;
+pub mod wall_clock;
 
 mod admission;
 mod backend;
@@ -25,6 +24,7 @@ mod disk;
 mod dispatch;
 mod reads;
 
+pub use admission::Place;
 pub use backend::Backend;
 pub use cloud::NoAnswer;
 pub use disk::Disk;

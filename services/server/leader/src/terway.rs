@@ -57,7 +57,7 @@ impl TerwayReports {
     }
 
     /// A message for each node that has Terway, or pods of it that Berth has not adopted.
-    pub(crate) fn troubles(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
+    pub fn remains(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
         // Also of nodes without an agent. A cluster without pools may keep Terway, and use Berth for secondary networks.
         if ledger.node_pools().next().is_some() {

@@ -144,6 +144,7 @@ impl Batches {
             | Change::Request { .. }
             | Change::Identity { .. }
             | Change::BgpPeer { .. }
+            | Change::Acknowledgement { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Stray { .. } => {}

@@ -1,7 +1,7 @@
 //! The age of this server's newest scheduled backup.
 
 use berth_telemetry::{Gauge, Registry, Unit};
-use berthd_leader::usage::now_wall_ms;
+use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -7,8 +7,9 @@ use berth_domain::row::Node;
 use berth_raft::status::Status;
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_api::peer::Links;
+use berthd_diagnostics::mismatches;
+use berthd_diagnostics::reason::{Reason, Severity};
 use berthd_leader::Backend;
-use berthd_leader::diagnostics::mismatches;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -256,8 +257,9 @@ fn look(ledger: &Ledger, status: &Status, backend: &Backend) -> Seen {
     let silent = ledger.nodes().filter(is_silent);
     let has_problems = |node: &&Arc<Node>| {
         let problems = backend.sessions.network_problems(ledger, node.id);
-        // A paused node works as it should, so it must raise no alert.
-        problems.iter().any(|one| one.reason != "DataPathPaused")
+        problems
+            .iter()
+            .any(|one| Reason::named(&one.reason).severity("Node") == Severity::Error)
     };
     Seen {
         vswitches,

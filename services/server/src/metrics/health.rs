@@ -1,16 +1,18 @@
 //! The gauges behind the alert rules in `deploy/monitoring`.
 
 use super::backups::{BackupGauges, LastBackup};
-use berth_proto::v1::AddressFamily;
+use berth_proto::v1::{AddressFamily, Forecast};
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
+use berthd_diagnostics::finding::Finding;
+use berthd_diagnostics::reason::Reason;
+use berthd_diagnostics::usage::Fill;
+use berthd_diagnostics::usage::forecaster::Forecaster;
+use berthd_diagnostics::usage::quotas::Limit;
+use berthd_diagnostics::usage::warnings::{self, OwnCertificates};
+use berthd_diagnostics::{lists, objects};
 use berthd_leader::Backend;
-use berthd_leader::diagnostics;
-use berthd_leader::usage::forecaster::Forecaster;
-use berthd_leader::usage::quotas::Limit;
-use berthd_leader::usage::warnings::{OwnCertificates, leaked};
-use berthd_leader::usage::{Fill, now_wall_ms};
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
-use berthd_replica::history::blocking;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -29,6 +31,7 @@ pub struct Health {
     active: GaugeFamily,
     troubles: GaugeFamily,
     findings: GaugeFamily,
+    open_findings: GaugeFamily,
     policies: NetworkPolicies,
     certificate: GaugeFamily,
     leaked: Gauge,
@@ -85,6 +88,11 @@ impl Health {
                 "findings",
                 "On the leader: number of findings about pods, nodes, addresses and NetworkPolicies, by the reason of their events; `berthctl check` lists them",
                 &["reason"],
+            ),
+            open_findings: family(
+                "open_findings",
+                "Number of findings that nobody has acknowledged; 0 if all of a reason are acknowledged. Only the leader knows those about pods, nodes and NetworkPolicies",
+                &["reason", "severity", "alert"],
             ),
             policies,
             certificate: registry.gauge_family(
@@ -164,14 +172,21 @@ impl Health {
                 .with(&[&one.member.to_string()])
                 .set(f64::from(is_active));
         }
-        tokio::join!(self.count_pods(backend), self.show_forecasts()).0
+        let (of_objects, forecasts) = tokio::join!(
+            objects::list(backend, &self.policies, None),
+            self.forecaster.recent(FORECAST_PATIENCE)
+        );
+        let forecasts = forecasts.unwrap_or_default();
+        self.show_forecasts(forecasts.clone());
+        let others = warnings::list(backend, &self.certificates, forecasts).await?;
+        // A follower refuses, and has nothing to show.
+        self.count_findings(&of_objects.unwrap_or_default(), &others);
+        Ok(())
     }
 
-    async fn show_forecasts(&self) {
-        let forecasts = self.forecaster.recent(FORECAST_PATIENCE).await;
+    fn show_forecasts(&self, mut forecasts: Vec<Forecast>) {
         self.full_in.clear();
         // Of a subnet's ranges, the first to run out is set last.
-        let mut forecasts = forecasts.unwrap_or_default();
         forecasts
             .sort_by_key(|one| Reverse(one.full_in_days.map(|days| (days * DAY_SECONDS) as u64)));
         for one in forecasts {
@@ -187,27 +202,29 @@ impl Health {
         }
     }
 
-    async fn count_pods(&self, backend: &Backend) -> Result<(), Failure> {
-        // A follower refuses, and has nothing to show.
-        let troubles = diagnostics::all(backend).await;
-        let of_policies = self.policies.troubles(None).await;
-        self.findings.clear();
-        for trouble in troubles.iter().chain(&of_policies).flatten() {
-            self.findings.with(&[&trouble.reason]).add(1.0);
+    fn count_findings(&self, of_objects: &[Finding], others: &[Finding]) {
+        for family in [&self.findings, &self.troubles, &self.open_findings] {
+            family.clear();
         }
-        self.troubles.clear();
-        for trouble in troubles.iter().flatten().filter(|one| one.kind == "Pod") {
-            self.troubles.with(&[&trouble.reason]).add(1.0);
+        for event in lists::events(of_objects) {
+            self.findings.with(&[event.reason.name()]).add(1.0);
+            if event.subject.kind == "Pod" {
+                self.troubles.with(&[event.reason.name()]).add(1.0);
+            }
         }
-        let mut count = 0;
-        if troubles.is_ok() {
-            let (ledger, facts) = (
-                backend.reads.read_stale(|ledger, _| ledger.clone()).await?,
-                backend.reads.facts().clone(),
-            );
-            count = blocking(move || Ok(leaked(&ledger, &facts).count())).await?;
+        for one in of_objects.iter().chain(others) {
+            let labels = [
+                one.reason.name(),
+                one.severity().name(),
+                one.reason.definition().alert,
+            ];
+            self.open_findings
+                .with(&labels)
+                .add(f64::from(one.acknowledgement.is_none()));
         }
-        self.leaked.set(count as f64);
-        Ok(())
+        let leaked = others
+            .iter()
+            .filter(|one| one.reason == Reason::AddressLeaked);
+        self.leaked.set(leaked.count() as f64);
     }
 }

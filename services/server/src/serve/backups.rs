@@ -6,7 +6,7 @@ use crate::config::{BackupSchedule, Config};
 use crate::metrics::LastBackup;
 use berth_client::chain;
 use berthd_leader::Reads;
-use berthd_leader::usage::now_wall_ms;
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_recovery::archive::{self, Archive, Name};
 use berthd_replica::backup::{self, Source};
 use berthd_replica::failure::Failure;

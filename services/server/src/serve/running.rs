@@ -19,11 +19,11 @@ use berthd_api::peer::{
     Announcement, Dialer, Links, LocalMember, LocalReplica, Membership, PeerHistories,
     PeerSnapshots, REMIND_EVERY, Registry, Replica, VitalsTable, slow_disk,
 };
+use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_leader::engine::{Engine, EngineOptions, Registered};
 use berthd_leader::refusals;
+use berthd_leader::reservation_expiry;
 use berthd_leader::upgrade::Raiser;
-use berthd_leader::usage::forecaster::Forecaster;
-use berthd_leader::usage::reservation_expiry;
 use berthd_watch::network::Network;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::future::Future;

@@ -14,6 +14,7 @@ mod definition_edits;
 mod definitions;
 mod example_shim;
 mod facts;
+mod findings;
 mod harness;
 mod imported_vms;
 mod interfaces;

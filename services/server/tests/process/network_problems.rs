@@ -5,7 +5,7 @@ use crate::network::{agent, client};
 use berth_client::Client;
 use berth_proto::v1;
 
-fn problem(reason: &str, message: &str, peer: &str) -> v1::NetworkProblem {
+pub fn problem(reason: &str, message: &str, peer: &str) -> v1::NetworkProblem {
     v1::NetworkProblem {
         reason: reason.into(),
         message: message.into(),

@@ -119,7 +119,7 @@ impl NetworkPolicies {
         let denials = std::mem::take(&mut report.denials);
         if !denials.is_empty() {
             let ledger = reads.read_stale(|ledger, _| ledger.clone()).await?;
-            let now_wall_ms = berthd_leader::usage::now_wall_ms();
+            let now_wall_ms = berthd_leader::wall_clock::now_wall_ms();
             for denial in denials {
                 let denial = denials::named(denial, &report.node, &ledger, now_wall_ms);
                 lock(&self.0.denials).add(denial);

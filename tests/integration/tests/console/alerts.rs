@@ -135,6 +135,21 @@ impl Recording {
             );
             self.scrapes.push((scrape.clone(), alerts));
         }
+        // Quiet while the finding is acknowledged, and firing once that has ended.
+        for (reason, alerts) in [
+            ("DuplicateAddress", &["AddressConflict"]),
+            ("NotCompared", &["AuditIncomplete"]),
+            ("Relabelled", &["CheckFails"]),
+        ] {
+            let series = format!(
+                r#"berth_open_findings{{job="berth",reason="{reason}",severity="error",alert="Berth{}"}}"#,
+                alerts[0]
+            );
+            scrape.insert(series.clone(), 0.0);
+            self.scrapes.push((scrape.clone(), &[]));
+            scrape.insert(series, 1.0);
+            self.scrapes.push((scrape.clone(), alerts));
+        }
     }
 
     /// No operator runs here, and no ledger is broken. A standby operator and a cluster of one server are healthy.

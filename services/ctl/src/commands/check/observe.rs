@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 use berth_client::Client;
 use berth_proto::v1;
 
-use super::Replicas;
+use super::{Replicas, old_servers};
 use crate::error::Error;
 use crate::output::view::check::{BgpSessions, CheckReport, Observations};
-use crate::session::{PAGE_SIZE, Session};
+use crate::session::Session;
 
 /// How often replicas are asked until they have been seen at one index; under load they seldom stand together.
 const ROUNDS_MAX: u32 = 40;
 /// Between two rounds.
 const PAUSE: Duration = Duration::from_millis(100);
 
+const NO_WARNINGS: &str = "the cluster's warnings are missing from this report, because the servers are too old to list them; upgrade them";
 const REPORTS_PENDING: &str =
     "could not compare all nodes, because the leader is new; run the check again";
 /// The leader gives up on a report after a minute.
@@ -57,25 +58,11 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
             seen.stands(&endpoint, &status);
         }
     }
-    let mut health = v1::ListWarningsResponse::default();
-    let mut not_compared = Vec::new();
+    let mut listed = v1::ListWarningsResponse::default();
     let mut bgp_sessions = None;
     if see_freshly(session, &mut seen).await {
-        see_gateways(session, &mut seen).await;
-        // First, so that the agents' problems are complete if no report is pending.
-        not_compared = look_at_troubles(session, &mut seen).await;
-        hear_agents(session, &mut seen).await;
-        look_at_pods(session, &mut seen).await;
+        listed = list_findings(session, &mut seen).await;
         bgp_sessions = count_bgp_sessions(session).await;
-        health = warnings(session).await;
-        // Until a recovery ends, no pod gets an address, and nodes' routes and rules may be incomplete.
-        let recovery = health
-            .warnings
-            .iter()
-            .find(|one| one.kind == "Cluster" && one.reason == "Recovering");
-        if let Some(recovery) = recovery {
-            seen.warned(&recovery.message);
-        }
     }
     for round in 0..ROUNDS_MAX {
         if round > 0 {
@@ -93,27 +80,47 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     }
     compare_histories(session, endpoints, &mut seen).await?;
     let mut report = seen.report();
-    report.not_compared = not_compared;
     report.bgp_sessions = bgp_sessions;
-    health.warnings.retain(|one| {
-        !report
-            .findings
-            .iter()
-            .any(|finding| finding.contains(&one.message))
-    });
-    (report.warnings, report.left_out) = (health.warnings, health.left_out);
+    if listed.reports_pending {
+        listed.not_compared.push(REPORTS_PENDING.to_owned());
+    }
+    report.add_findings(listed);
     Ok(report)
 }
 
-/// Their absence breaks no rule: a leader that went away meanwhile is found out otherwise, and release 0.1.0 knows no warnings.
-async fn warnings(session: &Session) -> v1::ListWarningsResponse {
-    let answer = session.client().list_warnings(Default::default()).await;
-    answer.unwrap_or_else(|error| v1::ListWarningsResponse {
-        left_out: vec![format!(
-            "the cluster's warnings are missing from this report, because they could not be fetched from the leader: {error}; run the check again, or upgrade the servers if they are older than berthctl"
-        )],
-        ..Default::default()
-    })
+/// Without the leader's findings the check cannot pass.
+async fn list_findings(session: &Session, seen: &mut Observations) -> v1::ListWarningsResponse {
+    let mut listed = match session
+        .patient_client()
+        .list_warnings(Default::default())
+        .await
+    {
+        Ok(listed) => listed,
+        Err(error) if is_unknown_call(&error) => v1::ListWarningsResponse {
+            left_out: vec![NO_WARNINGS.to_owned()],
+            ..Default::default()
+        },
+        Err(error) => {
+            seen.warned(&format!(
+                "cannot fetch the leader's findings: {error}; run the check again"
+            ));
+            return v1::ListWarningsResponse::default();
+        }
+    };
+    if !listed.has_severities {
+        old_servers::look(session, seen, &mut listed).await;
+    }
+    listed
+}
+
+fn is_unknown_call(error: &berth_client::Error) -> bool {
+    matches!(
+        error,
+        berth_client::Error::Protocol {
+            code: tonic::Code::Unimplemented,
+            ..
+        }
+    )
 }
 
 /// Older servers lack the call. A session that is down is among the troubles in any case.
@@ -138,128 +145,6 @@ async fn see_freshly(session: &Session, seen: &mut Observations) -> bool {
         Err(error) => seen.no_read(Error::from(error).sentence()),
     }
     is_answered
-}
-
-/// Pods that have their bridge's address.
-async fn see_gateways(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListVSwitchesRequest {
-        page_size: PAGE_SIZE,
-        ..Default::default()
-    };
-    // A leader that went away meanwhile is found out otherwise.
-    while let Ok(answer) = session.client().list_vswitches(request.clone()).await {
-        for row in &answer.vswitches {
-            let taken = row.gateways_taken.iter();
-            taken.for_each(|taken| seen.takes_gateway(&row.name, taken));
-        }
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() {
-            return;
-        }
-    }
-}
-
-/// Each may name twenty sandboxes, and an answer has room for 4 MiB.
-const SESSIONS_A_PAGE: u32 = 100;
-
-/// What nodes' agents report: addresses that differ from the ledger's, and problems of their networks.
-async fn hear_agents(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListSessionsRequest {
-        page_size: SESSIONS_A_PAGE,
-        ..Default::default()
-    };
-    // A leader that went away meanwhile is found out otherwise.
-    while let Ok(answer) = session.client().list_sessions(request.clone()).await {
-        for row in &answer.sessions {
-            let differences = row.differences.iter();
-            differences.for_each(|difference| seen.differs(&row.node, difference));
-            let others = row.others.iter();
-            others.for_each(|other| seen.is_doubled(row, other));
-            for v1::NetworkProblem {
-                reason, message, ..
-            } in &row.network_problems
-            {
-                // A paused node works as it should, and the leader lists it among the warnings.
-                if reason != "DataPathPaused" {
-                    seen.warned(&format!("node {}: {reason}: {message}", row.node));
-                }
-            }
-        }
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() {
-            return;
-        }
-    }
-}
-
-/// Pods that should have a static address and have a dynamic one, and annotations that mean nothing.
-async fn look_at_pods(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListAllocationsRequest {
-        only_with_warnings: true,
-        ..Default::default()
-    };
-    while let Ok(answer) = session.client().list_allocations(request.clone()).await {
-        // A server that does not know the question lists everything.
-        let known = { answer.allocations.iter() }.take_while(|row| !row.warnings.is_empty());
-        let warnings: Vec<&String> = known.flat_map(|row| &row.warnings).collect();
-        warnings.iter().for_each(|warning| seen.warned(warning));
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() || warnings.is_empty() {
-            return;
-        }
-    }
-}
-
-/// The troubles that fail the check. What only waits is no broken rule.
-const FAILURES: &[&str] = &[
-    "ChangedInCloud",
-    "AgentSilent",
-    "TerwayRemains",
-    "StalePolicyPeer",
-    "DuplicateAddress",
-    "AddressNotRecorded",
-    "PodNotEnforced",
-    "RulesNotInstalled",
-    "Relabelled",
-    "EniMissing",
-    "BgpSessionDown",
-    "BgpPeerMissing",
-    "AddressNotAnnounced",
-    "OutsideIgnored",
-];
-
-/// Notes where the world differs from the ledger, and returns what the leader could not compare.
-async fn look_at_troubles(session: &Session, seen: &mut Observations) -> Vec<String> {
-    let answer = match session.client().list_troubles(Default::default()).await {
-        Ok(answer) => answer,
-        Err(error) => {
-            return vec![format!(
-                "could not compare the ledger with the pods: {error}; run the check again"
-            )];
-        }
-    };
-    let failures = answer.troubles.iter().filter(|one| {
-        FAILURES.contains(&one.reason.as_str()) || one.kind == "Node" && one.reason == "UnknownNode"
-    });
-    let mut sentences: Vec<String> = failures
-        .map(|one| match one.kind.as_str() {
-            "NetworkPolicy" => format!(
-                "NetworkPolicy {}/{}: {}",
-                one.namespace, one.name, one.message
-            ),
-            _ => one.message.clone(),
-        })
-        .collect();
-    // Each user of a duplicate has the same one.
-    sentences.dedup();
-    sentences.iter().for_each(|sentence| seen.warned(sentence));
-    let is_pending = answer
-        .troubles
-        .iter()
-        .any(|one| one.reason == "ReportsPending");
-    let mut not_compared = answer.not_compared;
-    not_compared.extend(is_pending.then(|| REPORTS_PENDING.to_owned()));
-    not_compared
 }
 
 /// At the newest revision that all have, all histories have one hash.

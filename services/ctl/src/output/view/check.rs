@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use berth_proto::v1;
 use serde::Serialize;
 
+use super::finding::{acknowledged_line, is_error, sentence};
 use observations::Standing;
 
 use crate::output::Document;
@@ -52,6 +53,10 @@ pub struct CheckReport {
     pub notes: Vec<String>,
     /// What the ledger could not be compared with, and since when.
     pub not_compared: Vec<String>,
+    /// Those of `findings` that the leader has found, with their ids.
+    pub errors: Vec<v1::Trouble>,
+    /// They count neither as findings nor as warnings.
+    pub acknowledged: Vec<v1::Trouble>,
     /// Poor health, which breaks no rule.
     pub warnings: Vec<v1::Trouble>,
     /// None = the cluster has no BGP peer.
@@ -79,7 +84,31 @@ pub struct ReplicaCheck {
 impl CheckReport {
     /// Whether a witness that the cluster should have is missing.
     fn is_incomplete(&self) -> bool {
-        self.warnings.iter().any(|one| one.reason == NOT_COMPARED)
+        self.warnings
+            .iter()
+            .chain(&self.acknowledged)
+            .any(|one| one.reason == NOT_COMPARED)
+    }
+
+    /// What the leader has found. Its severities decide, whatever the reasons are.
+    pub fn add_findings(&mut self, listed: v1::ListWarningsResponse) {
+        (self.errors, self.warnings) = listed.warnings.into_iter().partition(is_error);
+        if !listed.has_severities {
+            self.warnings.retain(|one| {
+                !self
+                    .findings
+                    .iter()
+                    .any(|known| known.contains(&one.message))
+            });
+        }
+        self.findings.extend(self.errors.iter().map(sentence));
+        // Each user of a duplicate has the same one.
+        self.findings.dedup();
+        self.holds = self.findings.is_empty();
+        self.notes.extend(listed.notes.iter().map(sentence));
+        self.acknowledged = listed.acknowledged;
+        self.not_compared = listed.not_compared;
+        self.left_out = listed.left_out;
     }
 
     /// What was read of the histories.
@@ -118,6 +147,9 @@ impl Document for CheckReport {
             true if self.is_incomplete() => {
                 parts.push("all replicas agree, but the check is INCOMPLETE".to_owned())
             }
+            true if self.acknowledged.iter().any(is_error) => {
+                parts.push("all replicas agree, and all errors are acknowledged".to_owned())
+            }
             true => parts.push("all replicas agree, and all consistency checks passed".to_owned()),
             false => parts.push(
                 self.findings
@@ -139,6 +171,12 @@ impl Document for CheckReport {
                 .filter(|one| one.reason != NOT_COMPARED)
                 .map(warning),
         );
+        parts.extend(
+            self.acknowledged
+                .iter()
+                .flat_map(|one| &one.acknowledgement)
+                .map(acknowledged_line),
+        );
         parts.join("\n\n")
     }
 
@@ -159,4 +197,28 @@ fn warning(one: &v1::Trouble) -> String {
         name.trim_start_matches('/'),
         one.message
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Observations, v1};
+
+    /// Promise: the server's severity decides, also for a reason or a severity that this program does not know.
+    #[test]
+    fn the_severity_decides() {
+        for (severity, holds) in [("error", false), ("fatal", false), ("warning", true)] {
+            let finding = v1::Trouble {
+                reason: "Unheard".into(),
+                severity: severity.into(),
+                ..Default::default()
+            };
+            let mut report = Observations::default().report();
+            report.add_findings(v1::ListWarningsResponse {
+                warnings: vec![finding],
+                has_severities: true,
+                ..Default::default()
+            });
+            assert_eq!(report.holds, holds, "{severity}");
+        }
+    }
 }

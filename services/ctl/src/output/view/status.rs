@@ -29,8 +29,10 @@ pub struct Overview {
     pub allocations: u64,
     /// The fullest first.
     pub subnets: Vec<v1::Forecast>,
-    /// What needs attention.
+    /// What needs attention, errors first.
     pub warnings: Vec<v1::Trouble>,
+    /// What an administrator accepts for now.
+    pub acknowledged: Vec<v1::Trouble>,
 }
 
 impl Overview {
@@ -123,7 +125,14 @@ impl Document for Overview {
             ("nodes", self.nodes.to_string()),
             ("allocations", self.allocations.to_string()),
         ]);
-        let mut parts = vec![self.verdict(), self.warnings(), fields, self.subnets()];
+        let mut verdict = self.verdict();
+        if !self.acknowledged.is_empty() {
+            verdict += &format!(
+                " ({} acknowledged; see `berthctl finding list`)",
+                self.acknowledged.len()
+            );
+        }
+        let mut parts = vec![verdict, self.warnings(), fields, self.subnets()];
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }

@@ -359,6 +359,7 @@ fn changed(change: &Change) -> String {
             )
         }
         Change::Quota { namespace, .. } => format!("  quota {namespace}\n"),
+        Change::Acknowledgement { finding, .. } => format!("  acknowledgement {finding}\n"),
         Change::BgpPeer { name, .. } => format!("  BGP peer {name}\n"),
         Change::Identity { name, .. } => format!("  identity {name}\n"),
         Change::Member { id, before, after } => {

@@ -386,6 +386,7 @@ impl LedgerView {
             | Change::Request { .. }
             | Change::Identity { .. }
             | Change::BgpPeer { .. }
+            | Change::Acknowledgement { .. }
             | Change::Quota { .. }
             | Change::Member { .. } => {}
         }

@@ -10,6 +10,7 @@ mod cluster;
 mod description;
 mod eni;
 mod explain;
+mod findings;
 mod history;
 mod history_filter;
 mod history_imports;
@@ -46,9 +47,9 @@ use berth_proto::v1::identities_server::Identities;
 use berth_proto::v1::policies_server::Policies;
 use berth_proto::v1::usage_server::Usage;
 use berth_proto::v1::*;
+use berthd_diagnostics::usage::forecaster::Forecaster;
+use berthd_diagnostics::usage::warnings::OwnCertificates;
 use berthd_leader::Backend;
-use berthd_leader::usage::forecaster::Forecaster;
-use berthd_leader::usage::warnings::OwnCertificates;
 use berthd_replica::failure::Failure;
 use berthd_watch::network_policy::NetworkPolicies;
 use futures::stream::BoxStream;
@@ -513,7 +514,19 @@ impl Usage for AdminService {
         &self,
         request: Request<ListWarningsRequest>,
     ) -> Answered<ListWarningsResponse> {
-        answered!(self, request, usage::warnings)
+        answered!(self, request, findings::list)
+    }
+    async fn acknowledge_finding(
+        &self,
+        request: Request<AcknowledgeFindingRequest>,
+    ) -> Answered<Acknowledgement> {
+        answered!(self, request, findings::acknowledge)
+    }
+    async fn unacknowledge_finding(
+        &self,
+        request: Request<UnacknowledgeFindingRequest>,
+    ) -> Answered<DeleteResponse> {
+        answered!(self, request, findings::unacknowledge)
     }
     async fn list_holders(
         &self,

@@ -12,7 +12,7 @@ use berth_proto::v1::*;
 use berthd_facts::annotations;
 use berthd_facts::{Facts, Lookup};
 use berthd_leader::Backend;
-use berthd_leader::usage::now_wall_ms;
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::collections::BTreeSet;

@@ -152,6 +152,8 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Usage/ListConsumers", READERS, USUAL),
     row("/berth.v1.Usage/ListMatches", READERS, USUAL),
     row("/berth.v1.Usage/ListWarnings", READERS, USUAL),
+    row("/berth.v1.Usage/AcknowledgeFinding", ADMINS, USUAL),
+    row("/berth.v1.Usage/UnacknowledgeFinding", ADMINS, USUAL),
     row("/berth.v1.Usage/ListHolders", READERS, USUAL),
     row("/berth.v1.Usage/ListRefusedPods", READERS, USUAL),
     row("/berth.v1.Usage/SetDescription", ADMINS, USUAL),

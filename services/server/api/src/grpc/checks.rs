@@ -1,7 +1,7 @@
 //! The calls that check the invariants from outside, and repair findings. One file per call.
 
 mod hash_at;
-pub(super) mod list_troubles;
+mod list_troubles;
 mod load_test;
 mod plan_repair;
 mod repair;
@@ -103,8 +103,10 @@ impl Checks for ChecksService {
         &self,
         request: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
+        let is_old_client = list_troubles::is_old_client(request.metadata());
         let (_, request) = taken(request)?;
-        let troubles = list_troubles::list(&self.backend, &self.policies, request).await?;
+        let troubles =
+            list_troubles::list(&self.backend, &self.policies, request, is_old_client).await?;
         Ok(Response::new(troubles))
     }
 }

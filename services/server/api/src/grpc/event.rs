@@ -67,7 +67,7 @@ pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::Row
         let range = (one.range.size() > 1).then(|| format!("as part of {}", one.range));
         let until = one
             .until_wall_ms
-            .map(|until| format!("until {}", berthd_leader::usage::date(until)));
+            .map(|until| format!("until {}", berthd_leader::wall_clock::date(until)));
         let parts: Vec<String> = [Some(one.purpose()), range, until]
             .into_iter()
             .flatten()
@@ -321,6 +321,16 @@ impl Writer<'_> {
                 let (before, after) = (text(before, rows::quota), text(after, rows::quota));
                 sides("quota", format!("{cluster}/{namespace}"), before, after)
             }
+            Change::Acknowledgement {
+                finding,
+                before,
+                after,
+            } => sides(
+                "acknowledgement",
+                finding.to_string(),
+                text(before, rows::acknowledgement),
+                text(after, rows::acknowledgement),
+            ),
             Change::Identity {
                 name,
                 before,

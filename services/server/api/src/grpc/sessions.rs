@@ -19,7 +19,7 @@ use berthd_allocator::sessions::{Former, MissingEnis};
 use berthd_leader::Backend;
 use berthd_leader::registration::Opening;
 use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, Seen};
-use berthd_leader::usage::now_wall_ms;
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Carrier;
 use std::net::IpAddr;

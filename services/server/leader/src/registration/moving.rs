@@ -138,6 +138,14 @@ impl Registration {
         found.is_some_and(|one| one.is_due && one.node == joined.node.id)
     }
 
+    /// Why the node is not where its labels say, if so.
+    pub fn relabelled_warning(&self, ledger: &Ledger, node: NodeId) -> Option<String> {
+        self.move_warning(
+            &Joined::of(ledger, node)?,
+            ledger.node_allocations(node).cloned(),
+        )
+    }
+
     /// What a relabelled node with these pods waits for.
     pub(crate) fn move_warning(
         &self,

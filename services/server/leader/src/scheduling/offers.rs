@@ -259,5 +259,6 @@ fn stuck(pod: &NamedPod, why: &str) -> Trouble {
             "pod {namespace}/{name} cannot start on node {node}: {why}. The pod {cause}. To have it scheduled again, run `kubectl \
              --namespace {namespace} delete pod {name}`"
         ),
+        ..Trouble::default()
     }
 }

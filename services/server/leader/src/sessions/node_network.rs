@@ -60,7 +60,7 @@ impl NodeSessions {
     }
 
     /// Whether the node has had an agent, and this leader misses its renewals.
-    pub(crate) fn is_agent_silent(&self, ledger: &Ledger, node: NodeId) -> bool {
+    pub fn is_agent_silent(&self, ledger: &Ledger, node: NodeId) -> bool {
         let Some(session) = ledger.open_session(node) else {
             return ledger.last_session(node).is_some();
         };
@@ -68,7 +68,7 @@ impl NodeSessions {
     }
 
     /// Whether this leader has had no renewal from the node's agent, and does not miss one yet.
-    pub(crate) fn awaits_agent(&self, ledger: &Ledger, node: NodeId) -> bool {
+    pub fn awaits_agent(&self, ledger: &Ledger, node: NodeId) -> bool {
         let sessions = &self.sessions;
         ledger.open_session(node).is_some_and(|row| {
             !sessions.is_renewing(row.epoch) && !sessions.misses_renewals(row.epoch)
@@ -76,7 +76,7 @@ impl NodeSessions {
     }
 
     /// Whether this leader is new, and still expects the operator's first list.
-    pub(crate) fn awaits_operator(&self) -> bool {
+    pub fn awaits_operator(&self) -> bool {
         self.sessions.served_ms() < Some(OPERATOR_AWAITED_MS) && self.reads.facts().is_loading()
     }
 

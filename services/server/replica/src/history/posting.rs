@@ -91,6 +91,7 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
             | Change::Request { .. }
             | Change::Identity { .. }
             | Change::BgpPeer { .. }
+            | Change::Acknowledgement { .. }
             | Change::Quota { .. }
             | Change::Member { .. }
             | Change::Cluster { .. }

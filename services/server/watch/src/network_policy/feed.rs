@@ -96,7 +96,7 @@ impl Feed<'_> {
             let mut hub = lock(&self.shared.hub);
             hub.load(&ledger, Instant::now());
             if !hub.stale_peers.has_taken_over() {
-                let first_serial = berthd_leader::usage::now_wall_ms() << 20;
+                let first_serial = berthd_leader::wall_clock::now_wall_ms() << 20;
                 hub.stale_peers
                     .take_over(&ledger, first_serial, Instant::now());
             }

@@ -5,9 +5,8 @@ use super::nodes::Status;
 use super::{NetworkPolicies, lock};
 use berth_domain::id::ClusterName;
 use berth_policy::{Direction, ENTRIES_MAX, Policy};
-use berth_proto::v1::NetworkPolicyMode;
+use berth_proto::v1::{NetworkPolicyMode, Trouble};
 use berthd_facts::Facts;
-use berthd_leader::diagnostics::Trouble;
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashSet};
 
@@ -18,7 +17,7 @@ const NO_NODE: &str = "no node enforces NetworkPolicies. Berth cannot enforce th
  or set the Helm value network.policy=off if another plugin enforces them";
 
 impl NetworkPolicies {
-    /// As of now, of this cluster; none = of all.
+    /// As of now, of this cluster; none = of all. `berthd-diagnostics` gives them their severity.
     pub async fn troubles(&self, cluster: Option<&ClusterName>) -> Result<Vec<Trouble>, Failure> {
         let mut troubles = self.node_troubles();
         troubles.extend(self.policy_troubles(cluster).await?);
@@ -31,12 +30,11 @@ impl NetworkPolicies {
         let mut firsts = Vec::from_iter(reuses.iter());
         firsts.dedup_by(|next, kept| next.node == kept.node);
         let troubles = firsts.into_iter().map(|reuse| Trouble {
-            cluster: None,
             kind: "Node".into(),
-            namespace: String::new(),
             name: reuse.node.clone(),
             reason: "StalePolicyPeer".into(),
             message: reuse.to_string(),
+            ..Trouble::default()
         });
         troubles.collect()
     }
@@ -100,12 +98,13 @@ impl Enforcement<'_> {
             self.find_truncated(facts, &policies, &mut found);
         }
         let trouble = |((namespace, name, reason), message): (_, String)| Trouble {
-            cluster: Some(self.list.cluster.clone()),
+            cluster: self.list.cluster.to_string(),
             kind: "NetworkPolicy".into(),
             namespace,
             name,
             reason: String::from(reason),
             message,
+            ..Trouble::default()
         };
         found.0.into_iter().map(trouble).collect()
     }

@@ -293,6 +293,8 @@ impl Observations {
             findings,
             notes: self.notes,
             not_compared: Vec::new(),
+            errors: Vec::new(),
+            acknowledged: Vec::new(),
             warnings: Vec::new(),
             bgp_sessions: None,
             left_out: Vec::new(),

@@ -10,7 +10,7 @@ use crate::grpc::decode::{self, optional_name};
 use crate::grpc::principal::Caller;
 use berth_domain::id::{Generation, Namespace, NodeName, PodName, VSwitchName};
 use berth_proto::v1;
-use berthd_leader::diagnostics::mismatches::{self, Mismatch};
+use berthd_diagnostics::mismatches::{self, Mismatch};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 

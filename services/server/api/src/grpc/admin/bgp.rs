@@ -9,7 +9,7 @@ use berth_domain::id::{BgpPeerName, NodeName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{BgpPeer, NodeNames, Password};
 use berth_proto::v1;
-use berthd_leader::outside::OutsideView;
+use berthd_diagnostics::outside::OutsideView;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use berthd_watch::network::bgp_peer;

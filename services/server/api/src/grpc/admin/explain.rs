@@ -5,9 +5,9 @@ use crate::grpc::decode::{self, name};
 use crate::grpc::principal::Caller;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
 use berth_proto::v1;
+use berthd_diagnostics::mismatches;
+use berthd_diagnostics::outside::OutsideView;
 use berthd_facts::Lookup;
-use berthd_leader::diagnostics::mismatches;
-use berthd_leader::outside::OutsideView;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 
@@ -91,7 +91,7 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
             1 => "once".to_owned(),
             count => format!("{count} times"),
         };
-        let last = berthd_leader::usage::date(one.last_wall_ms);
+        let last = berthd_leader::wall_clock::date(one.last_wall_ms);
         format!(
             "The pod was refused an address {times} on {} ({}), most recently at {last}: {}.",
             one.node, one.reason, one.message
@@ -141,7 +141,8 @@ fn waits_for(
 ) -> Option<String> {
     const ROUNDING_MS: u64 = 10;
     let (why, ago_ms) = service.backend.reads.facts().waits(pod)?;
-    let waited_wall_ms = berthd_leader::usage::now_wall_ms().saturating_sub(ago_ms + ROUNDING_MS);
+    let waited_wall_ms =
+        berthd_leader::wall_clock::now_wall_ms().saturating_sub(ago_ms + ROUNDING_MS);
     let is_over = explained
         .allocations
         .iter()

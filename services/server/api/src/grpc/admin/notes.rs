@@ -8,7 +8,8 @@ use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{ClusterName, NetworkName, Reason, TagKey, TagValue, VSwitchName};
 use berth_domain::row::{NetworkRanges, Reservation, Tag, VSwitch};
 use berth_proto::v1;
-use berthd_leader::usage::{WARN_AT, now_wall_ms, percent};
+use berthd_diagnostics::usage::{WARN_AT, percent};
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 

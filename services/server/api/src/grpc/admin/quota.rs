@@ -9,7 +9,7 @@ use berth_domain::ledger::QuotaUsage;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Quota;
 use berth_proto::v1;
-use berthd_leader::usage::quotas::Limit;
+use berthd_diagnostics::usage::quotas::Limit;
 use berthd_replica::failure::Failure;
 
 pub(super) async fn set(

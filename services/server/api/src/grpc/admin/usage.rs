@@ -1,23 +1,18 @@
-//! Maps, forecasts, consumers, search and warnings.
+//! Maps, forecasts, consumers and search.
 
 use super::{AdminService, vswitch};
-use crate::grpc::checks::list_troubles::encode;
 use crate::grpc::decode::{self, Decoded, invalid, number, optional_name};
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::id::VSwitchName;
 use berth_domain::row::VSwitch;
 use berth_proto::v1;
-use berthd_leader::diagnostics;
-use berthd_leader::usage::map::Map;
-use berthd_leader::usage::{Fill, search, warnings};
+use berthd_diagnostics::usage::map::Map;
+use berthd_diagnostics::usage::{Fill, search};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The console gives the leader 2.5 s for its warnings.
-const FORECAST_PATIENCE: Duration = Duration::from_millis(1_500);
 const CONSUMERS_MAX: usize = 10_000;
 
 pub(super) async fn map(
@@ -163,59 +158,4 @@ async fn walk<T: Send + 'static>(
         query(&ledger)
     })
     .await
-}
-
-pub(super) async fn warnings(
-    service: &AdminService,
-    _caller: &Caller,
-    request: v1::ListWarningsRequest,
-) -> Result<v1::ListWarningsResponse, Failure> {
-    // In a task of its own, so that an abandoned call keeps its turn until its walks have ended.
-    let (service, turn) = (
-        service.clone(),
-        Arc::clone(&service.walking).lock_owned().await,
-    );
-    let listed = tokio::spawn(async move {
-        let _turn = turn;
-        list_warnings(&service, request).await
-    });
-    listed.await.map_err(|error| Failure::Unavailable {
-        reason: format!("listing the warnings failed: {error}; try again"),
-    })?
-}
-
-async fn list_warnings(
-    service: &AdminService,
-    request: v1::ListWarningsRequest,
-) -> Result<v1::ListWarningsResponse, Failure> {
-    let troubles = match diagnostics::all(&service.backend).await {
-        Err(_) if request.stale => None,
-        troubles => Some(troubles?),
-    };
-    let warnings = warnings::list(&service.backend, &service.certificates).await?;
-    let policies = service.network_policies.troubles(None).await?;
-    let vswitches: Vec<Arc<VSwitch>> = service
-        .backend
-        .reads
-        .read_stale(|ledger, _| ledger.vswitches().cloned().collect::<Vec<_>>())
-        .await?;
-    let forecasts = service.forecaster.recent(FORECAST_PATIENCE).await;
-    let running_out = forecasts
-        .iter()
-        .flatten()
-        .filter_map(|one| warnings::running_out(one, &vswitches));
-    let complete = troubles.is_some();
-    let all = running_out
-        .chain(warnings)
-        .chain(troubles.unwrap_or_default())
-        .chain(policies);
-    let (warnings, mut left_out) = warnings::capped(all);
-    if forecasts.is_none() {
-        left_out.push("subnets that will soon be full are not listed yet, because the server is still reading its history; ask again in a minute".into());
-    }
-    Ok(v1::ListWarningsResponse {
-        complete,
-        warnings: warnings.into_iter().map(encode).collect(),
-        left_out,
-    })
 }

@@ -3,6 +3,7 @@
 use crate::grpc::decode::name;
 use berth_domain::id::{ClusterName, Namespace, NetworkName, PodName};
 use berth_proto::v1;
+use berthd_diagnostics::finding::Finding;
 use berthd_leader::Backend;
 use berthd_leader::scheduling::{self, PodNetwork};
 use berthd_replica::failure::Failure;
@@ -12,7 +13,10 @@ pub(super) async fn node_resources(
     request: v1::ListNodeResourcesRequest,
 ) -> Result<v1::ListNodeResourcesResponse, Failure> {
     let network = network(request.network)?;
-    scheduling::node_resources(backend, network, request.switched_off).await
+    let mut answer = scheduling::node_resources(backend, network, request.switched_off).await?;
+    let findings = answer.troubles.into_iter().map(Finding::from);
+    answer.troubles = findings.map(Into::into).collect();
+    Ok(answer)
 }
 
 pub(super) async fn placement(

@@ -1,8 +1,8 @@
 //! Describes each kind of row in a sentence.
 
 use berth_domain::row::{
-    BgpPeer, ClaimTemplate, Identity, Job, Member, Node, NodePool, PodNetworking, Quota, Recovery,
-    Revocation, Session, VSwitch,
+    Acknowledgement, BgpPeer, ClaimTemplate, Identity, Job, Member, Node, NodePool, PodNetworking,
+    Quota, Recovery, Revocation, Session, VSwitch,
 };
 use berthd_allocator::release_policy;
 
@@ -176,4 +176,9 @@ pub(super) fn cloud(row: &berth_domain::row::Cluster) -> String {
         "in use"
     };
     format!("{state}, uid {:016x}", row.uid)
+}
+
+pub(super) fn acknowledgement(row: &Acknowledgement) -> String {
+    let until = berthd_leader::wall_clock::date(row.until_wall_ms);
+    format!("acknowledged until {until}: {}", row.reason)
 }

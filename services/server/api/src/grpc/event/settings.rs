@@ -154,7 +154,7 @@ pub(super) fn pod_networking(row: &PodNetworking, names: &Names) -> Settings {
 fn reservation(one: &Reservation) -> String {
     let until = one
         .until_wall_ms
-        .map(|until| format!("until {}", berthd_leader::usage::date(until)));
+        .map(|until| format!("until {}", berthd_leader::wall_clock::date(until)));
     let comment = Some(one.comment.to_string()).filter(|comment| !comment.is_empty());
     let parts: Vec<String> = [Some(one.owner.to_string()), comment, until]
         .into_iter()

@@ -4,7 +4,6 @@ use super::cluster::{Cluster, run};
 use super::samples::*;
 use super::sessions::{opening, renewal};
 use crate::backend::Backend;
-use crate::diagnostics;
 use crate::registration::Opening;
 use crate::sessions::{Opened, Renewal};
 use berth_domain::Ledger;
@@ -137,6 +136,13 @@ pub(super) async fn make_pool(backend: &Backend) {
     done(backend, proposal(Command::SetNodePool(set))).await;
 }
 
+pub(super) async fn relabelled(backend: &Backend) -> Vec<String> {
+    let ledger = backend.reads.read(Ledger::clone).await.expect("it leads");
+    let warning = |node| backend.registration.relabelled_warning(&ledger, node);
+    let nodes = ledger.nodes().filter(|node| warning(node.id).is_some());
+    nodes.map(|node| node.name.to_string()).collect()
+}
+
 /// Promise: a machine that Kubernetes has joins with its first session, in the zone of its label, and is known by its machine from then on. Without a
 /// label it is in the zone "default". One whose zone has no vSwitch is told so; so is one that Kubernetes does not have.
 #[test]
@@ -192,7 +198,7 @@ fn a_node_for_secondary_networks_needs_no_vswitch() {
             let joined = row(&backend, name).await.expect("registered");
             assert_eq!((joined.zone.as_str(), joined.warm_target), (zone, 0));
         }
-        assert_eq!(diagnostics::list(&backend, None).await, Ok(Vec::new()));
+        assert_eq!(relabelled(&backend).await, [""; 0]);
         cluster.shutdown().await;
     });
 }
@@ -293,11 +299,7 @@ fn a_relabelled_node_changes_with_its_next_boot() {
             warnings[0].contains("its Node now has zone b"),
             "{warnings:?}"
         );
-        let found = diagnostics::list(&backend, None).await.expect("it leads");
-        let found: Vec<_> = { found.iter() }
-            .map(|one| (&*one.name, &*one.reason))
-            .collect();
-        assert_eq!(found, [("w-1", diagnostics::RELABELLED)]);
+        assert_eq!(relabelled(&backend).await, ["w-1"]);
         let again = asks(&backend, "w-1", "boot-1").await.expect("as before");
         assert_eq!(again.allocations.len(), 1);
 
@@ -314,7 +316,7 @@ fn a_relabelled_node_changes_with_its_next_boot() {
             "b"
         );
         assert_eq!(row(&backend, "n1").await.expect("there").zone.as_str(), "");
-        assert_eq!(diagnostics::list(&backend, None).await, Ok(Vec::new()));
+        assert_eq!(relabelled(&backend).await, [""; 0]);
         cluster.shutdown().await;
     });
 }

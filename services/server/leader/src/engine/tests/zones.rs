@@ -1,10 +1,9 @@
 //! A subnet in the zone "default" spans the zones that have none of their own.
 
 use super::cluster::{Cluster, run};
-use super::joining::{Kubernetes, asks, make_pool, renews, row};
+use super::joining::{Kubernetes, asks, make_pool, relabelled, renews, row};
 use super::samples::*;
 use crate::backend::Backend;
-use crate::diagnostics;
 use crate::sessions::Opened;
 use berth_domain::command::{Command, CreateClaim, DeleteVSwitch};
 use berth_domain::id::*;
@@ -64,7 +63,7 @@ fn one_subnet_spans_zones() {
             release(&backend, ended).await;
             assert_eq!(renews(&backend, node, "boot-1", &opened).await, [""; 0]);
         }
-        assert_eq!(diagnostics::list(&backend, None).await, Ok(Vec::new()));
+        assert_eq!(relabelled(&backend).await, [""; 0]);
         let before = row(&backend, "w-a").await.expect("registered");
         asks(&backend, "w-a", "boot-2")
             .await

@@ -1,5 +1,6 @@
 //! Commands, rows and ledgers of every kind.
 
+mod acknowledgements;
 mod claims;
 mod identities;
 mod jobs;
@@ -167,6 +168,7 @@ pub fn command() -> impl Strategy<Value = Command> {
             }
         ),
         notes::command(),
+        acknowledgements::command(),
         identities::command(),
         outside::command(),
         vswitch_name().prop_map(|name| Command::DeleteVSwitch(DeleteVSwitch { name })),
@@ -694,6 +696,7 @@ pub fn change() -> impl Strategy<Value = Change> {
                 after,
             }
         ),
+        acknowledgements::change(),
         identities::change(),
         outside::change(),
         notes::change(),

@@ -10,7 +10,7 @@ use berth_domain::id::{Reason, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Reservation, VSwitch};
 use berth_proto::v1;
-use berthd_leader::usage::now_wall_ms;
+use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;

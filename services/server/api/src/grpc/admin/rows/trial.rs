@@ -66,7 +66,7 @@ impl Trial {
     fn apply(&mut self, command: Command) -> Decoded<bool> {
         let header = Header {
             ledger_time_ms: self.ledger.ledger_time_ms(),
-            wall_time_ms: berthd_leader::usage::now_wall_ms(),
+            wall_time_ms: berthd_leader::wall_clock::now_wall_ms(),
         };
         let proposal = Proposal {
             command,

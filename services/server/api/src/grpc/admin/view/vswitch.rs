@@ -76,8 +76,8 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
         ipv4_gateway: gateway(row.ipv4).unwrap_or_default(),
         ipv6_gateway: gateway(row.ipv6).unwrap_or_default(),
         exclusions: row.exclusions().iter().map(ToString::to_string).collect(),
-        available: berthd_leader::usage::available(ledger, row).to_string(),
-        tags: berthd_leader::usage::tags(row),
+        available: berthd_diagnostics::usage::available(ledger, row).to_string(),
+        tags: berthd_diagnostics::usage::tags(row),
         namespaces: row.namespaces().iter().map(ToString::to_string).collect(),
         reservations: row
             .reservations()
@@ -104,12 +104,8 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
     }
 }
 
-/// Where no gateway is said a bridge takes the first address, and a pod may have had it before.
 fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {
-    let routed = row.subnets().filter(|_| row.kind == NetworkKind::Routed);
-    let first = routed.filter(|subnet| subnet.gateway.is_none());
-    let first = first.filter_map(Subnet::first_host);
-    let taken = first.filter_map(|address| {
+    let taken = berthd_diagnostics::gateways::implied(row).filter_map(|address| {
         Some(v1::GatewayTaken {
             allocation: Some(allocation(ledger, ledger.holder(address)?)),
             address: address.to_string(),

@@ -1,9 +1,10 @@
 //! Finds networks that go on although they disagree with their definitions. Each gets one warning, on one of its pods.
 
 use super::Mismatch;
-use crate::admission::Place;
+use crate::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Allocation, Provenance, VSwitch};
+use berthd_leader::Place;
 use berthd_replica::definition::{Definition, described};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -34,7 +35,7 @@ pub(super) fn find(ledger: &Ledger, defined: &BTreeMap<Place, Arc<Definition>>) 
             allocation: Arc::clone(pods.example),
             warnings,
             is_dynamic: false,
-            reason: "NetworkKeysIgnored",
+            reason: Reason::NetworkKeysIgnored,
         })
     };
     networks.iter().enumerate().filter_map(mismatch).collect()

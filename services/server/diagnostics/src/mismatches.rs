@@ -1,10 +1,10 @@
 //! Finds pods that did not get what they asked for: a dynamic address in place of a static one, an annotation without effect, or
-//! something else than their network's definition says. Only diagnostics use this.
+//! something else than their network's definition says.
 
 mod definitions;
 mod ignored;
 
-use crate::backend::Backend;
+use crate::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::pod_networking::resolve;
@@ -13,11 +13,10 @@ use berthd_facts::annotations::{
     CLAIM_ANNOTATION, STATIC_ANNOTATION, Said, of_interface, socket_services, unknown,
 };
 use berthd_facts::{Facts, NamedPod};
+use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-const UNKNOWN_ANNOTATION: &str = "UnknownAnnotation";
 
 /// A pod's allocation, and what is wrong with it; a sentence each.
 pub struct Mismatch {
@@ -27,8 +26,7 @@ pub struct Mismatch {
     pub warnings: Vec<String>,
     /// Whether it should be static and is not.
     pub is_dynamic: bool,
-    /// In one word, for its event.
-    pub reason: &'static str,
+    pub reason: Reason,
 }
 
 // === impl Mismatch ===
@@ -36,7 +34,7 @@ pub struct Mismatch {
 impl Mismatch {
     /// Whether `berthctl check` fails for it. The others are only warnings, because a cluster may have them from before an upgrade.
     pub fn fails_check(&self) -> bool {
-        self.is_dynamic || self.reason == UNKNOWN_ANNOTATION
+        self.reason.severity("Pod") == Severity::Error
     }
 }
 
@@ -109,9 +107,9 @@ fn of_pod(ledger: &Ledger, pod: &NamedPod) -> Vec<Mismatch> {
             .filter(|_| place == 0)
             .collect();
         let reason = match (is_dynamic, strange.is_empty()) {
-            (true, _) => "NoStaticAddress",
-            (false, false) => UNKNOWN_ANNOTATION,
-            (false, true) => "AnnotationIgnored",
+            (true, _) => Reason::NoStaticAddress,
+            (false, false) => Reason::UnknownAnnotation,
+            (false, true) => Reason::AnnotationIgnored,
         };
         let ignored = ignored::find(ledger, &pod.fact, row, &rows);
         let warnings = dynamic.into_iter().chain(strange).chain(ignored);

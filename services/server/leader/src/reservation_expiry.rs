@@ -1,7 +1,7 @@
 //! The leader ends reservations when their date has come.
 
-use super::now_wall_ms;
 use crate::backend::Backend;
+use crate::wall_clock::now_wall_ms;
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berthd_replica::failure::Failure;
 use berthd_replica::versions::server_proposal;

@@ -1,13 +1,11 @@
 //! Says under which address outside hosts see a pod, and who announces it. It states as fact only what the pod's node has reported.
 
-use super::{
-    ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, masquerading, peer_label, peers_of,
-    why_down,
-};
+use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, why_down};
 use berth_domain::address::NetworkKind;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, Announce, Node, VSwitch};
 use berthd_allocator::sessions::{ESTABLISHED, Expected, OutsideReport};
+use berthd_leader::outside::{masquerading, peers_of};
 use ipnet::IpNet;
 use std::net::IpAddr;
 

@@ -1,13 +1,14 @@
 //! Makes forecasts from the history's index: on request, and in the background for warnings and metrics.
 
+use super::Fill;
 use super::forecast::{WINDOW_HOURS, forecast};
 use super::index::{HOUR_MS, Index};
-use super::{Fill, now_wall_ms};
-use crate::reads::Reads;
 use berth_domain::Ledger;
 use berth_domain::id::Revision;
 use berth_proto::v1;
 use berth_store::history::{HistoryReader, Order, Query};
+use berthd_leader::Reads;
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::{blocking, unreadable};
 use std::sync::Arc;

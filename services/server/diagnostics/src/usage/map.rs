@@ -2,13 +2,13 @@
 //! nothing from before the retained history.
 
 use super::index::{Index, state};
-use super::{date, now_wall_ms};
 use berth_domain::address::{AddressRange, Subnet, address, number};
 use berth_domain::id::Revision;
 use berth_domain::ledger::Phases;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, Phase, VSwitch};
 use berth_proto::v1;
+use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::{Query, Reader, Subject, blocking, unreadable};
 use ipnet::IpNet;

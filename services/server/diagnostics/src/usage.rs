@@ -6,7 +6,6 @@ pub(crate) mod index;
 pub mod map;
 mod networks;
 pub mod quotas;
-pub mod reservation_expiry;
 pub mod search;
 pub mod warnings;
 
@@ -16,7 +15,6 @@ use berth_domain::id::NetworkName;
 use berth_domain::row::VSwitch;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The tag with a vSwitch's warning threshold, in per cent.
 pub const WARN_AT: &str = "warn-at";
@@ -93,18 +91,4 @@ pub fn tags(row: &VSwitch) -> HashMap<String, String> {
         .iter()
         .map(|tag| (tag.key.to_string(), tag.value.to_string()))
         .collect()
-}
-
-/// This machine's wall clock, ms since 1970.
-pub fn now_wall_ms() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| since.as_millis() as u64)
-}
-
-/// "2026-01-31T14:02:11Z"
-pub fn date(wall_ms: u64) -> String {
-    // A year after 9999 cannot be written.
-    let since = Duration::from_millis(wall_ms.min(253_402_300_799_999));
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + since).to_string()
 }

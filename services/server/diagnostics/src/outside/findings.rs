@@ -1,13 +1,12 @@
 //! Finds BGP sessions that are down, set-ups in which routers cannot follow a move, and settings that have no effect.
 
-use super::{
-    ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, announcement, listed, masquerading, peer_label,
-    peers_of, pods_with_settings, why_down,
-};
-use crate::trouble::{Trouble, trouble};
+use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, why_down};
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
 use berthd_allocator::sessions::{ESTABLISHED, Expected};
+use berthd_leader::outside::{announcement, masquerading, peers_of, pods_with_settings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -18,8 +17,7 @@ const BECOME_MAIN_PLUGIN: &str =
 type Addresses<'a> = Vec<(&'a Allocation, IpAddr)>;
 
 impl OutsideView<'_> {
-    /// Those of the whole set-up come first, because a list of nodes may be cut.
-    pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> {
+    pub(crate) fn findings(&self) -> impl Iterator<Item = Finding> {
         let of_peers = self.ledger.bgp_peers().flat_map(|peer| {
             [
                 self.unused(peer),
@@ -44,7 +42,7 @@ impl OutsideView<'_> {
     }
 
     /// Nodes may have one AS for each router, as long as every router sees them all in the same one.
-    fn several_ases(&self) -> Option<Trouble> {
+    fn several_ases(&self) -> Option<Finding> {
         let used = Vec::from_iter(
             self.ledger
                 .bgp_peers()
@@ -69,12 +67,17 @@ impl OutsideView<'_> {
                     .map(|(asn, peer)| format!("{asn} for peer {peer}"))
             )
         );
-        (common.is_empty() || router_sees_two)
-            .then(|| trouble("Cluster", self.ledger.cluster(), "BgpSeveralAses", message))
+        (common.is_empty() || router_sees_two).then(|| {
+            Finding::new(
+                Reason::BgpSeveralAses,
+                Subject::cluster(self.ledger),
+                message,
+            )
+        })
     }
 
     /// A node may rank its routers, as long as all nodes' best routes are equal.
-    fn local_prefs_differ(&self) -> Option<Trouble> {
+    fn local_prefs_differ(&self) -> Option<Finding> {
         let best = BTreeSet::from_iter(self.nodes().filter_map(|node| {
             let internal = peers_of(self.ledger, node).filter(|peer| peer.is_internal());
             internal.map(|peer| peer.local_pref.unwrap_or(100)).max()
@@ -85,17 +88,16 @@ impl OutsideView<'_> {
             listed(best.iter())
         );
         (best.len() > 1).then(|| {
-            trouble(
-                "Cluster",
-                self.ledger.cluster(),
-                "BgpLocalPrefsDiffer",
+            Finding::new(
+                Reason::BgpLocalPrefsDiffer,
+                Subject::cluster(self.ledger),
                 message,
             )
         })
     }
 
     /// Also before the subnet has a pod.
-    fn not_configured(&self) -> Option<Trouble> {
+    fn not_configured(&self) -> Option<Finding> {
         let vswitch = self
             .ledger
             .vswitches()
@@ -106,11 +108,16 @@ impl OutsideView<'_> {
         };
         let message = "it is set to announce by BGP, but the cluster has no BGP peer; create a BGPPeer (or run `berthctl bgp set`), or set \
                        the Helm value network.bgp.routeTable";
-        (self.ledger.bgp_peers().next().is_none() && self.nodes().all(has_no_table))
-            .then(|| trouble("VSwitch", &vswitch.name, "BgpNotConfigured", message.into()))
+        (self.ledger.bgp_peers().next().is_none() && self.nodes().all(has_no_table)).then(|| {
+            Finding::new(
+                Reason::BgpNotConfigured,
+                Subject::named("VSwitch", &vswitch.name),
+                message.into(),
+            )
+        })
     }
 
-    fn unused(&self, peer: &BgpPeer) -> Option<Trouble> {
+    fn unused(&self, peer: &BgpPeer) -> Option<Finding> {
         let message = if self.nodes_of(peer).next().is_none() {
             "it selects no node; correct its nodeSelectors (or --node of `berthctl bgp set`), or delete it"
         } else if self
@@ -121,10 +128,9 @@ impl OutsideView<'_> {
         } else {
             return None;
         };
-        Some(trouble(
-            "BGPPeer",
-            &peer.name,
-            "BgpPeerUnused",
+        Some(Finding::new(
+            Reason::BgpPeerUnused,
+            Subject::named("BGPPeer", &peer.name),
             message.into(),
         ))
     }
@@ -137,7 +143,7 @@ impl OutsideView<'_> {
                 .is_ok_and(|report| report.session(&peer.name).is_some())
     }
 
-    fn no_graceful_restart(&self, peer: &BgpPeer) -> Option<Trouble> {
+    fn no_graceful_restart(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
         let without = sessions.filter(|one| one.state == ESTABLISHED && !one.graceful_restart);
         let (cause, place) = match listed(without.map(|one| one.node)).as_str() {
@@ -156,15 +162,14 @@ impl OutsideView<'_> {
         let message = format!(
             "{cause}, so each restart or upgrade of an agent withdraws its node's routes; turn it on {place}"
         );
-        Some(trouble(
-            "BGPPeer",
-            &peer.name,
-            "BgpNoGracefulRestart",
+        Some(Finding::new(
+            Reason::BgpNoGracefulRestart,
+            Subject::named("BGPPeer", &peer.name),
             message,
         ))
     }
 
-    fn routes_missing(&self, peer: &BgpPeer) -> Option<Trouble> {
+    fn routes_missing(&self, peer: &BgpPeer) -> Option<Finding> {
         let sessions = self.nodes_of(peer).map(|node| self.bgp_session(node, peer));
         let partial = Vec::from_iter(
             sessions.filter(|one| one.state == ESTABLISHED && !one.error.is_empty()),
@@ -174,11 +179,15 @@ impl OutsideView<'_> {
             listed(partial.iter().map(|one| &one.node)),
             partial.first()?.error
         );
-        Some(trouble("BGPPeer", &peer.name, "BgpRoutesMissing", message))
+        Some(Finding::new(
+            Reason::BgpRoutesMissing,
+            Subject::named("BGPPeer", &peer.name),
+            message,
+        ))
     }
 
     /// A silent agent is a finding of its own.
-    fn session_down(&self, node: &Node, peer: &BgpPeer) -> Option<Trouble> {
+    fn session_down(&self, node: &Node, peer: &BgpPeer) -> Option<Finding> {
         let reported = self
             .report(node)
             .ok()
@@ -194,12 +203,13 @@ impl OutsideView<'_> {
                 peer_label(peer),
                 why_down(&self.bgp_session(node, peer))
             );
-            trouble("Node", &node.name, "BgpSessionDown", message)
+            Finding::new(Reason::BgpSessionDown, Subject::node(&node.name), message)
+                .about(&peer.name)
         })
     }
 
     /// At most one for each vSwitch.
-    fn of_pods(&self, node: &Node) -> Vec<Trouble> {
+    fn of_pods(&self, node: &Node) -> Vec<Finding> {
         let session = self.ledger.open_session(node.id);
         let is_gone = |row: &Allocation| {
             session.is_some_and(|session| self.sessions.misses(session.epoch, row.generation))
@@ -215,6 +225,7 @@ impl OutsideView<'_> {
             self.ignored(node, vswitch, addresses)
                 .or_else(|| self.no_peer(node, vswitch, addresses))
                 .or_else(|| self.not_announced(node, vswitch, addresses))
+                .map(|finding| finding.about(&vswitch.name))
         });
         found.collect()
     }
@@ -224,7 +235,7 @@ impl OutsideView<'_> {
         node: &Node,
         vswitch: &VSwitch,
         addresses: &Addresses<'_>,
-    ) -> Option<Trouble> {
+    ) -> Option<Finding> {
         let lacks = |expected: &dyn Fn(IpAddr) -> Option<Expected>| {
             addresses
                 .iter()
@@ -247,7 +258,11 @@ impl OutsideView<'_> {
             "the masquerade and announce settings of vSwitch {} have no effect on node {}: {why}",
             vswitch.name, node.name
         );
-        Some(trouble("Node", &node.name, "OutsideIgnored", message))
+        Some(Finding::new(
+            Reason::OutsideIgnored,
+            Subject::node(&node.name),
+            message,
+        ))
     }
 
     fn no_peer(
@@ -255,7 +270,7 @@ impl OutsideView<'_> {
         node: &Node,
         vswitch: &VSwitch,
         addresses: &Addresses<'_>,
-    ) -> Option<Trouble> {
+    ) -> Option<Finding> {
         if vswitch.outside.announce != Announce::Bgp
             || !self.has_no_router(node, self.report(node).ok()?)
         {
@@ -263,16 +278,19 @@ impl OutsideView<'_> {
         }
         let (reason, effect) = match self.announcers(addresses.first()?.1).next() {
             Some(_) => (
-                "BgpThroughOtherNodes",
+                Reason::BgpThroughOtherNodes,
                 "routers reach them only through other nodes",
             ),
-            None => ("BgpPeerMissing", "routers do not learn their addresses"),
+            None => (
+                Reason::BgpPeerMissing,
+                "routers do not learn their addresses",
+            ),
         };
         let message = format!(
             "node {} has pods of vSwitch {}, but no BGP peer and no route table, so {effect}; {ADD_A_PEER}",
             node.name, vswitch.name
         );
-        Some(trouble("Node", &node.name, reason, message))
+        Some(Finding::new(reason, Subject::node(&node.name), message))
     }
 
     fn not_announced(
@@ -280,7 +298,7 @@ impl OutsideView<'_> {
         node: &Node,
         vswitch: &VSwitch,
         addresses: &Addresses<'_>,
-    ) -> Option<Trouble> {
+    ) -> Option<Finding> {
         let missing = addresses
             .iter()
             .filter(|(row, at)| self.is_overdue(node, announcement(&vswitch.outside, row, *at)));
@@ -293,7 +311,7 @@ impl OutsideView<'_> {
                  node's other findings and its agent's log, or move the pods to another node",
                 node.name, vswitch.name, vswitch.outside.announce.name()
             );
-            trouble("Node", &node.name, "AddressNotAnnounced", message)
+            Finding::new(Reason::AddressNotAnnounced, Subject::node(&node.name), message)
         })
     }
 

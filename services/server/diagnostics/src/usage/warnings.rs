@@ -1,10 +1,10 @@
-//! What needs an administrator's attention, although it breaks no rule of the ledger.
+//! Findings about subnets, quotas, holders and servers. They get no Kubernetes events.
 
+use super::Fill;
 use super::forecast::present;
 use super::quotas::Limit;
-use super::{Fill, date, now_wall_ms};
-use crate::backend::Backend;
-use crate::diagnostics::Trouble;
+use crate::finding::{Finding, Subject, with_acknowledgements};
+use crate::reason::Reason;
 use berth_client::Certificates;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, MemberId};
@@ -12,14 +12,12 @@ use berth_domain::row::{Allocation, VSwitch};
 use berth_proto::v1;
 use berth_raft::status::Status;
 use berthd_facts::{Facts, Lookup};
+use berthd_leader::Backend;
+use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// All of them fit into one gRPC message.
-const WARNINGS_MAX: usize = 3_000;
 const SOON: Duration = Duration::from_secs(7 * 86_400);
 const DISK_SHORT_BYTES: u64 = 2 << 30;
 const BEHIND_ENTRIES: u64 = 10_000;
@@ -29,11 +27,12 @@ const REPORTED_MS: u64 = 60_000;
 /// A replica's certificates, by listener.
 pub type OwnCertificates = Vec<(&'static str, Certificates)>;
 
-/// What this replica knows, apart from [`crate::diagnostics`].
+/// What this replica knows, also as a follower.
 pub async fn list(
     backend: &Backend,
     certificates: &OwnCertificates,
-) -> Result<Vec<Trouble>, Failure> {
+    forecasts: Vec<v1::Forecast>,
+) -> Result<Vec<Finding>, Failure> {
     let (ledger, status) = backend
         .reads
         .read_stale(|ledger, status| (ledger.clone(), status.clone()))
@@ -46,6 +45,7 @@ pub async fn list(
             &member_name(&ledger, status.member),
         );
         all.extend(members(&ledger, &status));
+        all.extend(forecasts.iter().filter_map(|one| running_out(one, &ledger)));
         all.extend(subnets(&ledger));
         all.extend(Limit::all(&ledger).iter().filter_map(quota));
         all.extend(holders(&ledger));
@@ -53,44 +53,21 @@ pub async fn list(
         if status.role.leads() {
             all.extend(leaked(&ledger, backend.reads.facts()).map(leak));
         }
-        Ok(all)
+        Ok(with_acknowledgements(all, &ledger))
     })
     .await
 }
 
-/// The first ones of each reason, and a sentence for each reason that has more.
-pub fn capped(all: impl Iterator<Item = Trouble>) -> (Vec<Trouble>, Vec<String>) {
-    let named_max = |reason: &str| match reason {
-        // Many of these have one cause.
-        "AddressLeaked" | "ClaimLost" | "NodeSilent" | "NotCompared" | "ReservationEnding" => 50,
-        _ => 1_000,
-    };
-    let (mut kept, mut counts) = (Vec::new(), BTreeMap::<String, (usize, usize)>::new());
-    for one in all {
-        let (shown, total) = counts.entry(one.reason.clone()).or_default();
-        *total += 1;
-        if *shown < named_max(&one.reason) && kept.len() < WARNINGS_MAX {
-            *shown += 1;
-            kept.push(one);
-        }
-    }
-    let cut = counts.iter().filter(|(_, (shown, total))| shown < total);
-    let left_out = cut.map(|(reason, (shown, total))| {
-        format!("only {shown} of {total} {reason} warnings are listed; the others appear as you resolve these")
-    });
-    (kept, left_out.collect())
-}
-
 /// Of a subnet that still has room, and will not have for long.
-pub fn running_out(forecast: &v1::Forecast, vswitches: &[Arc<VSwitch>]) -> Option<Trouble> {
+fn running_out(forecast: &v1::Forecast, ledger: &Ledger) -> Option<Finding> {
     let when = match forecast.full_in_days.filter(|_| forecast.running_out)? {
         ..=0.0 => "at its next peak".to_owned(),
         ..1.0 => "within a day".to_owned(),
         days => format!("in {days:.1} days"),
     };
     let (name, free) = (&forecast.vswitch, forecast.usable - forecast.used);
-    let row = vswitches
-        .iter()
+    let row = ledger
+        .vswitches()
         .find(|row| row.name.as_str() == name.as_str())?;
     let message = format!(
         "{} will be full {when}: {free} addresses are free, and use grows by {:.1} a day (see `berthctl forecast {name}`); {}",
@@ -98,7 +75,19 @@ pub fn running_out(forecast: &v1::Forecast, vswitches: &[Arc<VSwitch>]) -> Optio
         forecast.growth_per_day.unwrap_or(0.0),
         more_room(forecast, row),
     );
-    Some(warning("VSwitch", name, "SubnetRunningOut", message))
+    Some(
+        Finding::new(
+            Reason::SubnetRunningOut,
+            Subject::named("VSwitch", name),
+            message,
+        )
+        .about(part(forecast)),
+    )
+}
+
+/// Tells the subnets and ranges of one vSwitch apart.
+fn part(of: &v1::Forecast) -> &str {
+    of.ranges.first().unwrap_or(&of.cidr)
 }
 
 /// "10.0.3.0/24", or "the range 10.0.3.9-10.0.3.20 of network lan".
@@ -125,32 +114,18 @@ fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
     format!("{widen}, or add a vSwitch to its zone")
 }
 
-fn warning(kind: &str, name: impl ToString, reason: &'static str, message: String) -> Trouble {
-    Trouble {
-        cluster: None,
-        kind: kind.into(),
-        namespace: String::new(),
-        name: name.to_string(),
-        reason: reason.into(),
-        message,
-    }
-}
-
 fn member_name(ledger: &Ledger, id: u64) -> String {
     ledger
         .member(MemberId(id))
         .map_or_else(|| id.to_string(), |row| row.name.to_string())
 }
 
-fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Trouble> {
+fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Finding> {
     let disk = backend.disk
         .free()
         .filter(|free| *free < DISK_SHORT_BYTES)
         .map(|free| {
-            warning(
-                "Member",
-                name,
-                "DiskShort",
+            Finding::new(Reason::DiskShort, Subject::named("Member", name),
                 format!(
                     "only {} MiB are free on this server's data disk; free up space, enlarge the disk, or keep less history with \
                      berthd's --history-mib (Helm value `server.config.history_mib`)",
@@ -165,18 +140,15 @@ fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Tro
             .filter(|left| *left < SOON)?
             .as_secs()
             / 3_600;
-        Some(warning(
-            "Member",
-            name,
-            "CertificateExpiring",
+        Some(Finding::new(Reason::CertificateExpiring, Subject::named("Member", name),
             format!("this server's {listener} certificate expires in {hours} h; renew the file in tls_{listener}_cert, or check berth-operator's log \
              if it issues the certificates"),
-        ))
+        ).about(listener))
     });
     expiring.chain(disk).collect()
 }
 
-fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Trouble> {
+fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
     status
         .members
         .iter()
@@ -184,32 +156,28 @@ fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Trouble> {
         .filter_map(|one| {
             let (reason, message) = match status.commit.saturating_sub(one.matched) {
                 _ if !one.recent_active => (
-                    "MemberSilent",
+                    Reason::MemberSilent,
                     "this server is not responding to the leader; start it, or see `berthctl member replace --help` if it is lost for good"
                         .into(),
                 ),
                 behind @ BEHIND_ENTRIES.. => (
-                    "MemberBehind",
+                    Reason::MemberBehind,
                     format!("this server is {behind} log entries behind the leader; check its disk and network"),
                 ),
                 _ => return None,
             };
-            Some(warning(
-                "Member",
-                member_name(ledger, one.member),
-                reason,
+            Some(Finding::new(reason, Subject::named("Member", member_name(ledger, one.member)),
                 message,
             ))
         })
 }
 
-fn subnets(ledger: &Ledger) -> Vec<Trouble> {
+fn subnets(ledger: &Ledger) -> Vec<Finding> {
     if ledger.is_recovering() {
         let message = "a recovery is in progress, and no addresses are assigned until every node has reported its pods; see `berthctl recover status`";
-        return vec![warning(
-            "Cluster",
-            ledger.cluster(),
-            "Recovering",
+        return vec![Finding::new(
+            Reason::Recovering,
+            Subject::cluster(ledger),
             message.into(),
         )];
     }
@@ -224,39 +192,36 @@ fn subnets(ledger: &Ledger) -> Vec<Trouble> {
             fill.percent().floor(),
             more_room(&now, &fill.vswitch)
         );
-        warning(
-            "VSwitch",
-            name,
-            if free > 0.0 {
-                "SubnetNearlyFull"
-            } else {
-                "SubnetFull"
-            },
-            message,
-        )
+        let reason = if free > 0.0 {
+            Reason::SubnetNearlyFull
+        } else {
+            Reason::SubnetFull
+        };
+        Finding::new(reason, Subject::named("VSwitch", name), message).about(part(&now))
     })
     .collect()
 }
 
-fn quota(limit: &Limit) -> Option<Trouble> {
+fn quota(limit: &Limit) -> Option<Finding> {
     let reason = if limit.ratio() < 1.0 {
-        "QuotaNearlyFull"
+        Reason::QuotaNearlyFull
     } else {
-        "QuotaFull"
+        Reason::QuotaFull
     };
-    Some(Trouble {
-        cluster: Some(limit.quota.cluster.clone()),
-        ..warning("Quota", &limit.quota.namespace, reason, limit.warning()?)
-    })
+    let subject = Subject {
+        cluster: limit.quota.cluster.to_string(),
+        ..Subject::named("Quota", &limit.quota.namespace)
+    };
+    Some(Finding::new(reason, subject, limit.warning()?).about(limit.name))
 }
 
-fn holders(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
+fn holders(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     let lost = ledger.claims_lost().map(|claim| {
         let name = &claim.name;
         let message = format!(
             "the claim's address is in use by something else in the cloud; see `berthctl claim show {name}`"
         );
-        warning("Claim", name, "ClaimLost", message)
+        Finding::new(Reason::ClaimLost, Subject::named("Claim", name), message)
     });
     let silent = ledger.nodes().filter_map(|node| {
         ledger.last_session(node.id)?.expired.as_ref()?;
@@ -266,12 +231,12 @@ fn holders(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
              `berthctl node remove {} --confirmed-dead`",
             node.name
         );
-        (pods > 0).then(|| warning("Node", &node.name, "NodeSilent", message))
+        (pods > 0).then(|| Finding::new(Reason::NodeSilent, Subject::node(&node.name), message))
     });
     lost.chain(silent)
 }
 
-fn reservations(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
+fn reservations(ledger: &Ledger) -> impl Iterator<Item = Finding> {
     let soon = now_wall_ms() + SOON.as_millis() as u64;
     ledger.vswitches().flat_map(move |row| {
         row.reservations().iter().filter_map(move |one| {
@@ -280,13 +245,13 @@ fn reservations(ledger: &Ledger) -> impl Iterator<Item = Trouble> {
             let message = format!(
                 "the reservation {range} of {owner} ends at {until}; to extend it, run `berthctl reservation set {range} --until TIME`"
             );
-            Some(warning("VSwitch", &row.name, "ReservationEnding", message))
+            Some(Finding::new(Reason::ReservationEnding, Subject::named("VSwitch", &row.name), message).about(range))
         })
     })
 }
 
 /// Allocations of pods that Kubernetes no longer has. Only the leader has the facts.
-pub fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a Allocation> {
+fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a Allocation> {
     let settled = now_wall_ms().saturating_sub(REPORTED_MS);
     let fact = |row: &Allocation| {
         facts.of_claim(&ClaimName::of_pod(
@@ -313,7 +278,7 @@ pub fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = 
     })
 }
 
-fn leak(row: &Allocation) -> Trouble {
+fn leak(row: &Allocation) -> Finding {
     // By address, because a newer pod may have the same name.
     let address = row.addresses.first().map(ToString::to_string);
     let address = address.unwrap_or_default();
@@ -321,25 +286,5 @@ fn leak(row: &Allocation) -> Trouble {
         "the pod no longer exists in Kubernetes but still holds {address}; if its containers are gone from the node, run \
          `berthctl allocation release {address}`"
     );
-    Trouble {
-        cluster: Some(row.key.cluster.clone()),
-        namespace: row.pod.namespace.to_string(),
-        ..warning("Pod", &row.pod.name, "AddressLeaked", message)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Promise: warnings that are cut off are counted, and a list that fits says nothing (the control).
-    #[test]
-    fn a_cut_is_said() {
-        let leaks =
-            |count| (0..count).map(|pod| warning("Pod", pod, "AddressLeaked", String::new()));
-        assert_eq!(capped(leaks(50)), (leaks(50).collect(), Vec::new()));
-        let (kept, left_out) = capped(leaks(51));
-        assert_eq!(kept.len(), 50);
-        assert!(left_out[0].starts_with("only 50 of 51 AddressLeaked warnings"));
-    }
+    Finding::new(Reason::AddressLeaked, Subject::holder(row), message).about(address)
 }

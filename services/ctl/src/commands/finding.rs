@@ -1,0 +1,133 @@
+//! `berthctl finding`: what is wrong, and what an administrator accepts for a while.
+
+use std::time::Duration;
+
+use berth_proto::v1;
+use clap::{ArgGroup, Args, Subcommand};
+
+use crate::commands::options::change::Change;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::List;
+use crate::output::view::removal::Done;
+use crate::session::Session;
+use crate::time::{self, Moment};
+
+const EXAMPLES: &str = "\
+Example:
+  berthctl finding acknowledge AgentSilent/Node/worker-3 --for 2d --reason 'waits for a new disk'
+
+Until the end, the finding fails neither `check` nor `status`, also if it goes away and comes back. Repeat the command to change the end.";
+
+const OLD_SERVERS: &str = "servers before 0.5.0 list only some findings, without IDs and severities; run `berthctl check`, or upgrade them";
+
+/// What can be done with findings.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List the findings with their IDs, errors first
+    #[command(after_help = "Example:\n  berthctl finding list --filter severity=error")]
+    List,
+    /// Accept one finding for a while
+    #[command(visible_alias = "ack", after_help = EXAMPLES)]
+    Acknowledge(Acknowledge),
+    /// End an acknowledgement early
+    #[command(
+        visible_alias = "unack",
+        after_help = "Example:\n  berthctl finding unacknowledge AgentSilent/Node/worker-3"
+    )]
+    Unacknowledge {
+        /// Its ID in `berthctl finding list`
+        finding: String,
+        #[command(flatten)]
+        change: Change,
+    },
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("end").required(true)))]
+pub struct Acknowledge {
+    /// Its ID in `berthctl finding list`
+    finding: String,
+    /// Why it is acceptable, up to 256 bytes; recorded in the history
+    #[arg(long, value_name = "TEXT")]
+    reason: String,
+    /// When the acknowledgement ends, within a year
+    #[arg(long, value_name = "TIME", value_parser = end, group = "end")]
+    until: Option<Moment>,
+    /// How long it lasts from now, such as 2d
+    #[arg(long = "for", value_name = "TIME", value_parser = time::parse_distance, group = "end")]
+    lasts: Option<Duration>,
+}
+
+fn end(text: &str) -> Result<Moment, &'static str> {
+    let ahead = time::parse(text).ok().filter(|end| *end > Moment::now());
+    ahead.ok_or("expected a future date such as 2031-03-31 18:00; for a duration, use --for")
+}
+
+impl Command {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        match self {
+            Self::List => list(session).await,
+            Self::Acknowledge(command) => command.run(session).await,
+            Self::Unacknowledge { finding, change } => {
+                let request = v1::UnacknowledgeFindingRequest {
+                    change: Some(change.to_wire()),
+                    finding: finding.clone(),
+                };
+                let done = session.client().unacknowledge_finding(request).await?;
+                Ok(Box::new(Done::deleted(
+                    "acknowledgement",
+                    finding,
+                    done.revision,
+                )))
+            }
+        }
+    }
+}
+
+impl Acknowledge {
+    async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let lasts_ms =
+            u64::try_from(self.lasts.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let request = v1::AcknowledgeFindingRequest {
+            change: Some(v1::Change {
+                reason: self.reason,
+                ..Default::default()
+            }),
+            finding: self.finding,
+            until_wall_ms: self
+                .until
+                .map_or(Moment::now().0.saturating_add(lasts_ms), |until| until.0),
+        };
+        Ok(Box::new(
+            session
+                .patient_client()
+                .acknowledge_finding(request)
+                .await?,
+        ))
+    }
+}
+
+async fn list(session: &Session) -> Result<Box<dyn Document>, Error> {
+    let listed = session.client().list_warnings(Default::default()).await?;
+    let mut items = [listed.warnings, listed.notes, listed.acknowledged].concat();
+    for unused in listed.unused_acknowledgements {
+        items.push(v1::Trouble {
+            id: unused.finding.clone(),
+            message: "not found at present".into(),
+            acknowledgement: Some(unused),
+            ..Default::default()
+        });
+    }
+    let mut list = List::of(items, listed.revision);
+    list.left_out = listed.left_out;
+    if !listed.has_severities {
+        list.left_out.push(OLD_SERVERS.to_owned());
+    }
+    if listed.reports_pending {
+        list.left_out.push(
+            "the leader is new, and has not heard all nodes yet; ask again in a minute".into(),
+        );
+    }
+    Ok(Box::new(list))
+}

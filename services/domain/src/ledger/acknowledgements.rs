@@ -1,0 +1,28 @@
+//! Acknowledgements by finding.
+
+use super::Ledger;
+use crate::id::FindingId;
+use crate::row::Acknowledgement;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub(super) type Acknowledgements = Arc<BTreeMap<FindingId, Arc<Acknowledgement>>>;
+
+impl Ledger {
+    /// Some may have ended.
+    pub fn acknowledgements(&self) -> &BTreeMap<FindingId, Arc<Acknowledgement>> {
+        &self.acknowledgements
+    }
+
+    pub(super) fn set_acknowledgement(
+        &mut self,
+        finding: &FindingId,
+        after: Option<Arc<Acknowledgement>>,
+    ) {
+        let rows = Arc::make_mut(&mut self.acknowledgements);
+        match after {
+            Some(row) => rows.insert(finding.clone(), row),
+            None => rows.remove(finding),
+        };
+    }
+}

@@ -1,0 +1,189 @@
+//! Findings: list, acknowledge, unacknowledge.
+
+use super::AdminService;
+use crate::grpc::decode::{self, Decoded, invalid};
+use crate::grpc::principal::Caller;
+use berth_domain::Ledger;
+use berth_domain::command::{Acknowledge, Command, Unacknowledge};
+use berth_domain::id::FindingId;
+use berth_domain::row::Acknowledgement;
+use berth_proto::v1;
+use berthd_diagnostics::finding::{Finding, encode_acknowledgement};
+use berthd_diagnostics::usage::warnings;
+use berthd_diagnostics::{audit, lists, objects};
+use berthd_leader::wall_clock::{date, now_wall_ms};
+use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The console gives the leader 2.5 s for its warnings.
+const FORECAST_PATIENCE: Duration = Duration::from_millis(1_500);
+const ACKNOWLEDGED_DAYS_MAX: u64 = 366;
+const NO_FORECASTS: &str = "subnets that will soon be full are not listed yet, because the server is still reading its history; ask again in a minute";
+
+struct Found {
+    findings: Vec<Finding>,
+    is_from_leader: bool,
+    has_forecasts: bool,
+}
+
+pub(super) async fn list(
+    service: &AdminService,
+    _caller: &Caller,
+    request: v1::ListWarningsRequest,
+) -> Result<v1::ListWarningsResponse, Failure> {
+    // First, so that the findings are complete if no report is pending.
+    let pending = objects::reports_pending(&service.backend).await?;
+    let found = find(service, request.stale).await?;
+    let not_compared = if found.is_from_leader {
+        audit::not_compared(&service.backend).await?
+    } else {
+        Vec::new()
+    };
+    let ledger = service.look(true, Ledger::clone).await?;
+    blocking(move || {
+        let mut unused = ledger.acknowledgements().clone();
+        unused.retain(|_, row| row.is_in_force(now_wall_ms()));
+        for row in found.findings.iter().flat_map(|one| &one.acknowledgement) {
+            unused.remove(&row.finding);
+        }
+        let mut report = v1::ListWarningsResponse {
+            complete: found.is_from_leader,
+            reports_pending: found.is_from_leader && pending.is_some(),
+            not_compared,
+            unused_acknowledgements: unused
+                .values()
+                .map(|row| encode_acknowledgement(row))
+                .collect(),
+            revision: ledger.revision().0,
+            ..lists::report(found.findings)
+        };
+        if !found.has_forecasts {
+            report.left_out.push(NO_FORECASTS.into());
+        }
+        Ok(report)
+    })
+    .await
+}
+
+pub(super) async fn acknowledge(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::AcknowledgeFindingRequest,
+) -> Result<v1::Acknowledgement, Failure> {
+    let change = decode::change(request.change)?;
+    if change.reason.as_str().trim().is_empty() {
+        return Err(invalid(
+            "change.reason",
+            "is missing; say why the finding is acceptable",
+        )
+        .into());
+    }
+    check_end(request.until_wall_ms)?;
+    let typed = decode::name("finding", request.finding.trim(), FindingId::new)?;
+    let mut known = acknowledged(service).await?;
+    known.extend(find(service, false).await?.findings.iter().map(Finding::id));
+    let unknown = || {
+        invalid(
+            "finding",
+            "there is no such finding now; copy its ID from `berthctl finding list`",
+        )
+    };
+    let row = Arc::new(Acknowledgement {
+        finding: resolve(&typed, &known).ok_or_else(unknown)?,
+        principal: caller.principal.clone(),
+        reason: change.reason.clone(),
+        until_wall_ms: request.until_wall_ms,
+    });
+    let answer = encode_acknowledgement(&row);
+    service
+        .propose(caller, change, Command::Acknowledge(Acknowledge { row }))
+        .await?;
+    Ok(answer)
+}
+
+pub(super) async fn unacknowledge(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::UnacknowledgeFindingRequest,
+) -> Result<v1::DeleteResponse, Failure> {
+    let change = decode::change(request.change)?;
+    let typed = decode::name("finding", request.finding.trim(), FindingId::new)?;
+    let Some(finding) = resolve(&typed, &acknowledged(service).await?) else {
+        let missing = invalid(
+            "finding",
+            "it is not acknowledged; see `berthctl finding list`",
+        );
+        return service.ended_before(caller, &change, missing).await;
+    };
+    service
+        .propose_end(
+            caller,
+            change,
+            Command::Unacknowledge(Unacknowledge { finding }),
+        )
+        .await
+}
+
+async fn find(service: &AdminService, stale: bool) -> Result<Found, Failure> {
+    let turn = Arc::clone(&service.walking).lock_owned().await;
+    let service = service.clone();
+    // In a task of its own, so that an abandoned call keeps its turn until its walks have ended.
+    let found = tokio::spawn(async move {
+        let _turn = turn;
+        let of_objects =
+            match objects::list(&service.backend, &service.network_policies, None).await {
+                Err(_) if stale => None,
+                listed => Some(listed?),
+            };
+        let is_from_leader = of_objects.is_some();
+        let forecasts = service.forecaster.recent(FORECAST_PATIENCE).await;
+        let has_forecasts = forecasts.is_some();
+        let mut findings = warnings::list(
+            &service.backend,
+            &service.certificates,
+            forecasts.unwrap_or_default(),
+        )
+        .await?;
+        findings.extend(of_objects.unwrap_or_default());
+        Ok(Found {
+            findings,
+            is_from_leader,
+            has_forecasts,
+        })
+    });
+    found.await.map_err(|error| Failure::Unavailable {
+        reason: format!("listing the findings failed: {error}; try again"),
+    })?
+}
+
+async fn acknowledged(service: &AdminService) -> Result<Vec<String>, Failure> {
+    let ids = |ledger: &Ledger| {
+        Vec::from_iter(ledger.acknowledgements().keys().map(FindingId::to_string))
+    };
+    service.look(false, ids).await
+}
+
+/// Case matters only where two ids differ in nothing else.
+fn resolve(typed: &FindingId, known: &[String]) -> Option<FindingId> {
+    let exact = known.iter().find(|id| *id == typed.as_str());
+    let id = exact.or_else(|| {
+        known
+            .iter()
+            .find(|id| id.eq_ignore_ascii_case(typed.as_str()))
+    })?;
+    FindingId::new(id).ok()
+}
+
+fn check_end(until_wall_ms: u64) -> Decoded<()> {
+    let now_ms = now_wall_ms();
+    if now_ms < until_wall_ms && until_wall_ms <= now_ms + ACKNOWLEDGED_DAYS_MAX * 86_400_000 {
+        return Ok(());
+    }
+    let reason = format!(
+        "choose an end within the next {ACKNOWLEDGED_DAYS_MAX} days; the server's time is {}",
+        date(now_ms)
+    );
+    Err(invalid("until_wall_ms", reason))
+}

@@ -1,0 +1,82 @@
+//! Findings that come with the agents' sessions: pods with other addresses, second machines, and network problems.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::id::{BootId, NodeName};
+use berthd_allocator::sessions::{Difference, NetworkProblem, Rival};
+use berthd_leader::Backend;
+use std::net::IpAddr;
+
+pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for node in ledger.nodes() {
+        if let Some(session) = ledger.open_session(node.id) {
+            let differences = backend.sessions.differences(session.epoch);
+            found.extend(differences.iter().map(|one| of_difference(&node.name, one)));
+        }
+        if let Some(session) = ledger.last_session(node.id) {
+            let rivals = backend.sessions.rivals(&session.boot);
+            found.extend(
+                rivals
+                    .iter()
+                    .map(|one| of_rival(&node.name, &session.boot, one)),
+            );
+        }
+        let problems = backend.sessions.network_problems(ledger, node.id);
+        found.extend(problems.iter().map(|one| of_problem(&node.name, one)));
+    }
+    found
+}
+
+fn of_difference(node: &NodeName, difference: &Difference) -> Finding {
+    let listed = |all: &[IpAddr]| Vec::from_iter(all.iter().map(IpAddr::to_string)).join(", ");
+    let missing = listed(&difference.missing);
+    let others = listed(&difference.others);
+    let row = &difference.allocation;
+    let interface = &row.key.interface;
+    let reason = if missing.is_empty() {
+        Reason::ExtraAddress
+    } else {
+        Reason::AddressMissing
+    };
+    let what = if missing.is_empty() {
+        format!("also has {others} on {interface}, which Berth did not assign to it")
+    } else if others.is_empty() {
+        format!("was assigned {missing}, but does not have it on {interface}")
+    } else {
+        format!("was assigned {missing}, but has {others} on {interface} instead")
+    };
+    let message = format!(
+        "node {node}: pod {}/{} (sandbox {}) {what}; unless you changed its addresses on purpose, re-create the pod",
+        row.pod.namespace, row.pod.name, row.key.container
+    );
+    Finding::new(reason, Subject::holder(row), message).about(interface)
+}
+
+fn of_rival(node: &NodeName, boot: &BootId, rival: &Rival) -> Finding {
+    let identity = rival
+        .identity
+        .as_ref()
+        .map(|identity| format!(" ({identity})"));
+    let message = format!(
+        "node {node}: two machines use this name, with boot IDs {boot} and {}{}. The second was last refused {} s ago; rename it, or see \
+         its agent's log for the command that replaces the node",
+        rival.boot,
+        identity.unwrap_or_default(),
+        rival.heard_ms_ago / 1_000
+    );
+    Finding::new(Reason::DuplicateNodeName, Subject::node(node), message)
+}
+
+fn of_problem(node: &NodeName, problem: &NetworkProblem) -> Finding {
+    Finding {
+        detail: problem.peer.as_ref().map(NodeName::to_string),
+        is_from_agent: true,
+        ..Finding::new(
+            Reason::named(&problem.reason),
+            Subject::node(node),
+            problem.message.clone(),
+        )
+    }
+}

@@ -1,0 +1,62 @@
+//! The audit's findings and gaps.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berthd_facts::audit::{self, Gap, Object};
+use berthd_leader::Backend;
+use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// More have one cause.
+const GAPS_NAMED_MAX: usize = 50;
+
+/// What the ledger cannot be compared with, in a sentence each.
+pub async fn not_compared(backend: &Backend) -> Result<Vec<String>, Failure> {
+    let (ledger, backend) = (
+        backend.reads.read_stale(|ledger, _| ledger.clone()).await?,
+        backend.clone(),
+    );
+    let (_, gaps) = blocking(move || Ok(backend.auditor.findings(&ledger))).await?;
+    let mut sentences: Vec<String> = gaps.iter().take(GAPS_NAMED_MAX).map(sentence).collect();
+    if gaps.len() > GAPS_NAMED_MAX {
+        sentences.push(format!(
+            "could not compare {} more nodes; see `berthctl session list`",
+            gaps.len() - GAPS_NAMED_MAX
+        ));
+    }
+    Ok(sentences)
+}
+
+/// The worst first. Blocks.
+pub(super) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let (findings, gaps) = backend.auditor.findings(ledger);
+    let gaps = gaps
+        .iter()
+        .filter(|gap| gap.needs_attention)
+        .map(|gap| match &gap.node {
+            Some(node) => Finding::new(Reason::NotCompared, Subject::node(node), sentence(gap)),
+            None => Finding::new(Reason::NotCompared, Subject::cluster(ledger), sentence(gap)),
+        });
+    findings.into_iter().map(of_audit).chain(gaps).collect()
+}
+
+fn of_audit(found: audit::Finding) -> Finding {
+    let subject = match found.object {
+        Object::Node(name) => Subject::node(name),
+        Object::VSwitch(name) => Subject::named("VSwitch", name),
+        Object::Pod(pod) => Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
+    };
+    Finding::new(Reason::named(found.reason.name()), subject, found.message)
+}
+
+fn sentence(gap: &Gap) -> String {
+    let since = (SystemTime::now() - Duration::from_millis(gap.for_ms)).max(UNIX_EPOCH);
+    format!(
+        "could not compare the ledger with {} since {}: {}",
+        gap.what,
+        humantime::format_rfc3339_seconds(since),
+        gap.why
+    )
+}

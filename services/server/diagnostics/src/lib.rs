@@ -1,0 +1,18 @@
+//! What only observes: findings, forecasts, maps and search.
+//!
+//! Knows nothing of gRPC calls, or of how to change the ledger.
+
+// std's macros panic when their reader goes away: see berth_client::output.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod audit;
+pub mod finding;
+pub mod gateways;
+pub mod lists;
+pub mod mismatches;
+pub mod objects;
+pub mod outside;
+pub mod reason;
+pub mod usage;
+
+mod agents;

@@ -1,0 +1,158 @@
+//! Arranges findings for their readers, within the size of one answer.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::{Reason, Severity};
+use berth_proto::v1;
+use std::collections::{BTreeMap, HashMap};
+
+/// With ids and acknowledgements, they fit into one gRPC message.
+const FINDINGS_MAX: usize = 2_000;
+/// More is of one cause, and nobody reads it.
+const EVENTS_MAX: usize = 1_000;
+const POLICY_EVENTS_MAX: usize = 500;
+
+/// For `check`, `status` and the console, the worst first.
+pub fn report(mut all: Vec<Finding>) -> v1::ListWarningsResponse {
+    all.sort_by_key(|one| (one.acknowledgement.is_some(), one.severity()));
+    let totals = count_by_reason(&all);
+    let kept = limited(all, FINDINGS_MAX);
+    let mut report = v1::ListWarningsResponse {
+        has_severities: true,
+        ..Default::default()
+    };
+    let shown = count_by_reason(&kept);
+    for (reason, total) in totals {
+        let shown = shown.get(&reason).copied().unwrap_or(0);
+        if shown < total {
+            report.left_out.push(format!(
+                "only {shown} of {total} {} warnings are listed; the others appear as you resolve these", reason.name()
+            ));
+        }
+    }
+    for finding in kept {
+        if finding.acknowledgement.is_some() {
+            report.acknowledged.push(finding.into());
+        } else if finding.severity() == Severity::Note {
+            report.notes.push(finding.into());
+        } else {
+            report.warnings.push(finding.into());
+        }
+    }
+    report
+}
+
+/// What becomes a Kubernetes event. An agent's problems of one reason are one event, and a pod's workload may get its own.
+pub fn events(all: &[Finding]) -> Vec<Finding> {
+    let mut problems = HashMap::<_, usize>::new();
+    for one in all.iter().filter(|one| one.is_from_agent) {
+        *problems.entry((&one.subject, &one.reason)).or_default() += 1;
+    }
+    let mut events = Vec::new();
+    for one in all.iter().filter(|one| one.severity() != Severity::Note) {
+        if !one.is_from_agent {
+            events.push(one.clone());
+            events.extend(of_workload(one));
+        } else if let Some(count) = problems.remove(&(&one.subject, &one.reason)) {
+            let mut event = one.clone();
+            if count > 1 {
+                event.message += &format!(" (and {} more: see `berthctl check`)", count - 1);
+            }
+            events.push(event);
+        }
+    }
+    events
+}
+
+/// As many events as the operator gets at once; those of NetworkPolicies come last.
+pub fn first_events(all: &[Finding]) -> Vec<Finding> {
+    let (of_policies, others) = events(all)
+        .into_iter()
+        .partition(|one| one.subject.kind == "NetworkPolicy");
+    let mut first = limited(others, EVENTS_MAX);
+    first.extend(limited(of_policies, POLICY_EVENTS_MAX));
+    first
+}
+
+fn of_workload(of_pod: &Finding) -> Option<Finding> {
+    let (kind, name) = of_pod.workload.as_ref()?.split_once('/')?;
+    Some(Finding {
+        subject: Subject {
+            kind: kind.into(),
+            name: name.into(),
+            ..of_pod.subject.clone()
+        },
+        message: format!("pod {}: {}", of_pod.subject.name, of_pod.message),
+        ..of_pod.clone()
+    })
+}
+
+/// Keeps the order. The reasons share the room equally, so a blocked port that troubles every node hides no waiting pod.
+fn limited(all: Vec<Finding>, count_max: usize) -> Vec<Finding> {
+    let mut counts = HashMap::<Reason, usize>::new();
+    let mut ranked = Vec::new();
+    for (place, finding) in all.into_iter().enumerate() {
+        let rank = counts.entry(finding.reason.clone()).or_default();
+        *rank += 1;
+        if *rank <= listed_max(&finding.reason) {
+            ranked.push((*rank, place, finding));
+        }
+    }
+    ranked.sort_by_key(|(rank, _, _)| *rank);
+    ranked.truncate(count_max);
+    ranked.sort_by_key(|(_, place, _)| *place);
+    ranked.into_iter().map(|(_, _, finding)| finding).collect()
+}
+
+fn listed_max(reason: &Reason) -> usize {
+    match reason {
+        // Many of these have one cause.
+        Reason::AddressLeaked
+        | Reason::ClaimLost
+        | Reason::NodeSilent
+        | Reason::NotCompared
+        | Reason::ReservationEnding => 50,
+        _ => 1_000,
+    }
+}
+
+fn count_by_reason(all: &[Finding]) -> BTreeMap<Reason, usize> {
+    let mut counts = BTreeMap::new();
+    for one in all {
+        *counts.entry(one.reason.clone()).or_default() += 1;
+    }
+    counts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn many(reason: Reason, count: usize) -> Vec<Finding> {
+        let one = |node| Finding::new(reason.clone(), Subject::node(node), String::new());
+        (0..count).map(one).collect()
+    }
+
+    /// Promise: warnings that are cut off are counted, and a list that fits says nothing (the control).
+    #[test]
+    fn a_cut_is_said() {
+        assert_eq!(report(many(Reason::AddressLeaked, 50)).left_out, [""; 0]);
+        let cut = report(many(Reason::AddressLeaked, 51));
+        assert_eq!(cut.warnings.len(), 50);
+        assert!(cut.left_out[0].starts_with("only 50 of 51 AddressLeaked warnings"));
+    }
+
+    /// Promise: no flood of other findings hides an error.
+    #[test]
+    fn a_flood_hides_no_error() {
+        let floods = [Reason::SubnetFull, Reason::NodeFull, Reason::DiskLow];
+        let mut all = floods.map(|reason| many(reason, 1_500)).concat();
+        all.extend(many(Reason::DuplicateAddress, 1));
+        assert_eq!(
+            first_events(&all)[EVENTS_MAX - 1].reason,
+            Reason::DuplicateAddress
+        );
+        let listed = report(all).warnings;
+        assert_eq!(listed.len(), FINDINGS_MAX);
+        assert_eq!(listed[0].severity, "error");
+    }
+}

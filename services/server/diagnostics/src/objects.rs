@@ -1,0 +1,211 @@
+//! Findings about pods, nodes and NetworkPolicies, which only the leader knows. They become Kubernetes events.
+
+use crate::finding::{Finding, Subject, with_acknowledgements};
+use crate::mismatches::{self, Mismatch};
+use crate::outside::OutsideView;
+use crate::reason::Reason;
+use crate::{agents, audit, gateways};
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
+use berth_domain::row::Node;
+use berthd_facts::{Facts, Lookup, PodFact, Waiting};
+use berthd_leader::{Backend, outside};
+use berthd_replica::failure::Failure;
+use berthd_watch::network_policy::NetworkPolicies;
+use std::sync::Arc;
+
+/// Of nodes and of this cluster's objects; none = of all clusters.
+pub async fn list(
+    backend: &Backend,
+    policies: &NetworkPolicies,
+    cluster: Option<&ClusterName>,
+) -> Result<Vec<Finding>, Failure> {
+    let ledger = backend.reads.read(|ledger| ledger.clone()).await?;
+    let mismatches = mismatches::of(backend, None).await?;
+    let changed = changed_in_cloud(&ledger, backend).await;
+    let of_policies = policies.troubles(cluster).await?;
+    let cluster = cluster.cloned();
+    let (backend, facts) = (backend.clone(), backend.reads.facts().clone());
+    let found = tokio::task::spawn_blocking(move || {
+        let mut found = audit::findings(&ledger, &backend);
+        found.extend(nodes(&ledger, &backend));
+        found.extend(agents::findings(&ledger, &backend));
+        found.extend(gateways::findings(&ledger, &backend));
+        found.extend(changed);
+        if outside::is_used(&ledger) {
+            let view = OutsideView::new(&ledger, &backend.sessions.sessions);
+            found.extend(view.findings());
+        }
+        for waiting in facts.waiting() {
+            found.extend(of_waiting(&ledger, &facts, &waiting));
+        }
+        found.extend(ipam_claims(&ledger, &facts));
+        found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));
+        found.extend(of_policies.into_iter().map(Finding::from));
+        if let Some(cluster) = cluster {
+            found.retain(|one| ["", cluster.as_str()].contains(&one.subject.cluster.as_str()));
+        }
+        with_acknowledgements(found, &ledger)
+    });
+    found.await.map_err(|_| Failure::Unavailable {
+        reason: "the server was interrupted while checking pods for address problems; try again"
+            .into(),
+    })
+}
+
+/// Pods whose address, ENI or vSwitch differs in the cloud.
+async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let observed = backend.cloud.status().await.ok().flatten();
+    let harms = observed.into_iter().flat_map(|observed| observed.harms);
+    let current =
+        harms.filter(|harm| ledger.allocation(&harm.allocation.key) == Some(&harm.allocation));
+    current
+        .map(|harm| {
+            Finding::new(
+                Reason::ChangedInCloud,
+                Subject::holder(&harm.allocation),
+                harm.message,
+            )
+        })
+        .collect()
+}
+
+fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let facts = backend.reads.facts();
+    let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
+    let refused = facts.refused_nodes().into_iter();
+    let refused =
+        refused.map(|(name, wait)| of_node(name.as_str(), Reason::named(wait.reason), wait.why));
+    let moved = ledger.nodes().filter_map(|node| {
+        let moved = backend.registration.relabelled_warning(ledger, node.id)?;
+        Some(of_node(node.name.as_str(), Reason::Relabelled, moved))
+    });
+    let missing = ledger.nodes().flat_map(|node| {
+        let missing = backend
+            .sessions
+            .missing_enis(node.name.as_str())
+            .into_iter();
+        let counted_on = missing.filter(|(eni, _)| ledger.eni_named(node.id, eni).is_some());
+        counted_on.map(|(eni, message)| {
+            of_node(node.name.as_str(), Reason::EniMissing, message).about(eni)
+        })
+    });
+    let silent =
+        carrying_nodes(ledger).filter(|node| backend.sessions.is_agent_silent(ledger, node.id));
+    let silent = silent.map(|node| {
+        of_node(
+            node.name.as_str(),
+            Reason::AgentSilent,
+            silent_agent(node.name.as_str()),
+        )
+    });
+    let terway = backend.terway.remains(ledger, facts).into_iter();
+    let terway = terway.map(|(node, message)| of_node(&node, Reason::TerwayRemains, message));
+    refused
+        .chain(moved)
+        .chain(missing)
+        .chain(silent)
+        .chain(terway)
+        .collect()
+}
+
+/// The nodes whose pods depend on routes and rules of Berth's. None during a recovery, which refuses all sessions.
+fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
+    ledger.nodes().map(|node| &**node).filter(|node| {
+        node.endpoint.is_some()
+            && !ledger.is_recovering()
+            && ledger.node_allocations(node.id).next().is_some()
+    })
+}
+
+/// Some while a new leader cannot know yet whether the network works, so that `berthctl check` waits instead of passing.
+pub async fn reports_pending(backend: &Backend) -> Result<Option<Finding>, Failure> {
+    let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
+    let awaits_operator = backend.sessions.awaits_operator();
+    let is_pending = carrying_nodes(&ledger)
+        .any(|node| awaits_operator || backend.sessions.awaits_agent(&ledger, node.id));
+    let message = "the leader has not heard all agents and the operator yet; ask again in a minute";
+    Ok(is_pending.then(|| {
+        Finding::new(
+            Reason::ReportsPending,
+            Subject::cluster(&ledger),
+            message.into(),
+        )
+    }))
+}
+
+fn silent_agent(node: &str) -> String {
+    format!(
+        "the servers do not hear the berth-agent of node {node}, so its pods may not reach new pods, and their NetworkPolicies may be \
+         outdated; check that the node and its agent run and reach the servers, or delete the node if it is gone"
+    )
+}
+
+/// Those that have no addresses, because their pods were refused.
+fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
+    facts
+        .refused_ipam_claims()
+        .into_iter()
+        .filter_map(|(name, wait)| {
+            let ClaimIdentity::IpamClaim(object) = &name.identity else {
+                return None;
+            };
+            let subject = Subject {
+                kind: "IPAMClaim".into(),
+                ..Subject::pod(&name.cluster, &name.namespace, object)
+            };
+            ledger
+                .claim_named(&name)
+                .is_none()
+                .then(|| Finding::new(Reason::named(wait.reason), subject, wait.why))
+        })
+}
+
+/// None if the pod is gone, or has its address by now.
+fn of_waiting(ledger: &Ledger, facts: &Facts, waiting: &Waiting) -> Option<Finding> {
+    let (pod, wait) = (&waiting.pod, &waiting.wait);
+    let uid = wait.uid.as_ref().map_or("", |uid| uid.as_str());
+    let fact = match facts.of_claim(pod) {
+        Some(Lookup::Known(fact, _)) => Some(fact),
+        Some(Lookup::Gone(_)) => return None,
+        _ => None,
+    };
+    let is_another = |fact: &Arc<PodFact>| !uid.is_empty() && fact.uid != uid;
+    let name = pod
+        .pod()
+        .filter(|_| !fact.as_ref().is_some_and(is_another))?;
+    let rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, name);
+    if rows.iter().any(|row| row.pod.uid.as_str() == uid) {
+        return None;
+    }
+    let reason = Reason::named(wait.reason);
+    let subject = Subject::pod(&pod.cluster, &pod.namespace, name);
+    Some(Finding {
+        workload: fact
+            .filter(|_| reason == Reason::WaitingForProof)
+            .map(|fact| fact.owner.clone()),
+        ..Finding::new(reason, subject, wait.why.clone())
+    })
+}
+
+fn of_mismatch(facts: &Facts, mismatch: &Mismatch) -> Finding {
+    let row = &mismatch.allocation;
+    let identity = &row.pod;
+    let pod = ClaimName::of_pod(
+        row.key.cluster.clone(),
+        identity.namespace.clone(),
+        identity.name.clone(),
+    );
+    let fact = match facts.of_claim(&pod) {
+        Some(Lookup::Known(fact, _)) if mismatch.is_dynamic => Some(fact),
+        _ => None,
+    };
+    Finding {
+        workload: fact.map(|fact| fact.owner.clone()),
+        ..Finding::new(
+            mismatch.reason.clone(),
+            Subject::holder(row),
+            mismatch.warnings.join("; "),
+        )
+    }
+}

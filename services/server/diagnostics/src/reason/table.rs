@@ -1,0 +1,353 @@
+//! The table of all reasons. After a change, run `BERTH_REGENERATE=1 cargo test -p berthd-diagnostics` for the manual and the alerts.
+
+use super::{Definition, Severity};
+
+/// Each row has a reason, its severity on each kind of subject, its alert, its meaning and its remedy.
+macro_rules! reasons {
+    ($($topic:literal {
+        $($name:ident($($kind:ident: $severity:ident),+) alert $alert:literal, $meaning:literal, $remedy:literal;)+
+    })+) => {
+        #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Reason {
+            $($(#[doc = $meaning] $name,)+)+
+            /// A newer agent's. It is an error, because nobody here can tell that it is harmless.
+            Unknown(String),
+        }
+
+        /// The manual's sections.
+        #[cfg(test)]
+        pub(super) const TOPICS: &[(&str, &[Reason])] = &[$(($topic, &[$(Reason::$name),+])),+];
+
+        impl Reason {
+            /// For the words of agents, and of the crates below this one.
+            pub fn named(name: &str) -> Self {
+                match name {
+                    $($(stringify!($name) => Self::$name,)+)+
+                    _ => Self::Unknown(name.to_owned()),
+                }
+            }
+
+            /// As the API, events and metrics have it.
+            pub fn name(&self) -> &str {
+                match self {
+                    $($(Self::$name => stringify!($name),)+)+
+                    Self::Unknown(name) => name,
+                }
+            }
+
+            pub fn definition(&self) -> Definition {
+                match self {
+                    $($(Self::$name => Definition {
+                        subjects: &[$((stringify!($kind), Severity::$severity)),+],
+                        alert: $alert,
+                        meaning: $meaning,
+                        remedy: $remedy,
+                    },)+)+
+                    Self::Unknown(_) => Self::NetworkProblem.definition(),
+                }
+            }
+        }
+    };
+}
+
+reasons! {
+    "Addresses in use" {
+        DuplicateAddress(Pod: Error, Node: Error, VSwitch: Error) alert "BerthAddressConflict",
+            "an address has two users",
+            "delete the pod that the message names, or readdress the other user";
+        AddressNotRecorded(Pod: Error, Node: Error) alert "BerthAddressConflict",
+            "a pod still uses an address that the ledger has released",
+            "re-create the pod";
+        AddressMissing(Pod: Error) alert "BerthAddressConflict",
+            "a pod has lost its address",
+            "re-create the pod";
+        ExtraAddress(Pod: Error) alert "BerthCheckFails",
+            "a pod also has an address of a vSwitch that Berth did not assign to it",
+            "re-create the pod, or exclude the address from the vSwitch";
+        ClaimInUse(Pod: Warning, Node: Warning, VSwitch: Warning) alert "BerthAddressConflict",
+            "something else uses the address that a claim keeps for its next pod",
+            "remove that user before the pod starts";
+        GatewayTaken(Pod: Error) alert "BerthCheckFails",
+            "a pod has the address that its node's bridge takes",
+            "delete the pod, and give the vSwitch that gateway";
+        GatewayUnknown(Pod: Note) alert "",
+            "a pod has the address that a bridge would take",
+            "if the network has a bridge, delete the pod, and give the vSwitch that gateway";
+        ChangedInCloud(Pod: Error) alert "BerthCheckFails",
+            "a pod's address, ENI or vSwitch differs in the cloud",
+            "see `berthctl check --cloud`";
+        AddressesWithheld(VSwitch: Warning) alert "",
+            "addresses are in use outside the ledger, so no pod gets them",
+            "import their pods, or exclude the addresses";
+        NetworkStatusIgnored(Pod: Warning) alert "",
+            "an annotation names another pod's address, or one that its namespace may not withhold",
+            "correct the annotation, or re-create the pod";
+        AddressLeaked(Pod: Warning) alert "BerthAddressesLeaked",
+            "a pod that Kubernetes no longer has still holds an address",
+            "if its containers are gone, run `berthctl allocation release`";
+        NotCompared(Node: Warning, Cluster: Warning) alert "BerthAuditIncomplete",
+            "the operator, or the agent of a node with pods, does not report",
+            "check that it runs and reaches the servers";
+    }
+    "Pods that wait for an address" {
+        SubnetFull(Pod: Warning, VSwitch: Warning) alert "BerthSubnetNearlyFull",
+            "no address is free",
+            "widen the subnet, or add a vSwitch to its zone";
+        AddressesCooling(Pod: Warning) alert "",
+            "the only unused addresses are still cooling",
+            "wait, or shorten the vSwitch's `cooling`";
+        NodeFull(Pod: Warning) alert "",
+            "the node has no room for another address or ENI",
+            "move the pod to another node";
+        QuotaExceeded(Pod: Warning) alert "",
+            "the namespace has used up its quota",
+            "see `berthctl quota list`";
+        NamespaceNotAllowed(Pod: Warning) alert "",
+            "the vSwitch is limited to other namespaces",
+            "choose another vSwitch, or admit the namespace";
+        WaitingForProof(Pod: Warning) alert "BerthStaticPodWithoutAddress",
+            "another pod may still use the static address",
+            "see `berthctl explain NAMESPACE/POD`";
+        SlotsTaken(Pod: Warning) alert "BerthStaticPodWithoutAddress",
+            "all slots of the claim template are in use",
+            "add slots, or run fewer pods";
+        AddressInUse(Pod: Warning) alert "",
+            "the requested address is taken",
+            "see `berthctl whohas ADDRESS`";
+        AddressOutOfRange(Pod: Warning) alert "",
+            "the requested address is outside the subnet or the network's range",
+            "request another address";
+        FactsMissing(Pod: Warning) alert "",
+            "Berth cannot tell yet whether the pod is static",
+            "check that berth-operator runs";
+        DiskLow(Pod: Warning, Node: Warning) alert "",
+            "the leader assigns no addresses, because its disk is nearly full",
+            "free disk space on the servers";
+        Denied(Pod: Warning, Node: Warning) alert "",
+            "the caller's certificate may not make the request",
+            "give the node its own certificate";
+        Refused(Pod: Warning, Node: Warning) alert "",
+            "the request was refused for another cause",
+            "see `berthctl refusals`";
+    }
+    "Static addresses and annotations" {
+        NoStaticAddress(Pod: Error) alert "BerthStaticPodWithoutAddress",
+            "a pod should have a static address, and has a dynamic one",
+            "claim its address with `berthctl claim create`, or re-create the pod";
+        UnknownAnnotation(Pod: Error) alert "BerthCheckFails",
+            "an annotation of Berth's, or its value, is misspelt",
+            "correct it";
+        AnnotationIgnored(Pod: Warning) alert "",
+            "an annotation had no effect",
+            "correct or remove it, and re-create the pod";
+        NetworkKeysIgnored(Pod: Warning) alert "",
+            "the pod's network disagrees with the keys of its definition",
+            "make the definition and the vSwitch agree";
+        ClaimUnusable(Pod: Warning, Claim: Warning) alert "",
+            "no later pod can use the claim, because its workload gives each pod a new name",
+            "use a claim template or a key, and run `berthctl claim delete`";
+        ClaimInDoubt(Claim: Warning) alert "",
+            "Berth cannot tell whether the claim should have ended",
+            "run `berthctl claim delete`, or `berthctl claim extend --policy keep`";
+        ClaimLost(Claim: Warning) alert "BerthStaticPodWithoutAddress",
+            "something else in the cloud has the claim's address",
+            "see `berthctl claim show`";
+    }
+    "Nodes" {
+        UnknownNode(Node: Error, Pod: Warning) alert "BerthCheckFails",
+            "the node is not registered, and cannot register itself",
+            "correct its labels, or run `berthctl node register`";
+        DuplicateNodeName(Node: Error) alert "BerthCheckFails",
+            "two machines use one node's name",
+            "rename one, or remove the old node";
+        AnotherMachine(Node: Warning, Pod: Warning) alert "",
+            "a request was refused, because the node's name belongs to another machine",
+            "rename the machine, or remove the old node";
+        Relabelled(Node: Error) alert "BerthCheckFails",
+            "the node's zone or pool label has changed",
+            "drain the node, or restore the label";
+        EniMissing(Node: Error) alert "BerthCheckFails",
+            "the node does not see one of its ENIs",
+            "see `berthctl eni list` and the node's kernel log";
+        TerwayRemains(Node: Error) alert "BerthCheckFails",
+            "Terway runs there, or pods still have its interfaces",
+            "run `berthctl import terway`";
+        AgentSilent(Node: Error) alert "BerthCheckFails",
+            "the agent of a node whose pods' packets Berth carries has missed two renewals, so its routes and rules may be outdated",
+            "start the agent, or delete the node if it is gone";
+        NodeSilent(Node: Warning) alert "BerthAddressesLeaked",
+            "the node's session has ended, and its pods still hold addresses",
+            "if the machine is gone, run `berthctl node remove --confirmed-dead`";
+    }
+    "Network problems" {
+        PeerUnreachable(Node: Error) alert "BerthNetworkBroken",
+            "the UDP port is blocked, or nodes without a tunnel are not on one link",
+            "open the overlay's port between the nodes, or use the tunnel";
+        MtuTooLarge(Node: Error) alert "BerthNetworkBroken",
+            "the nodes' network carries less than their links say",
+            "lower the Helm value `network.mtu`, and re-create the pods";
+        Firewall(Node: Error) alert "BerthNetworkBroken",
+            "a chain drops pods' calls to the node; or it drops forwarded packets, and Berth may not open it: firewalld, your own nftables, or iptables without the overlay",
+            "admit the pods' subnets in that firewall";
+        KernelSupport(Node: Error) alert "BerthNetworkBroken",
+            "the module `vxlan` is missing",
+            "install and load it";
+        WrongUplink(Node: Error) alert "BerthNetworkBroken",
+            "two nodes have the same address, as on VirtualBox's NAT link",
+            "name the right address with the agent's `--node-ip`";
+        NoUplink(Node: Error) alert "BerthNetworkBroken",
+            "the node has no default route",
+            "add one, or set the agent's `--node-ip`";
+        OverlayMismatch(Node: Error) alert "BerthNetworkBroken",
+            "the agents differ in `--overlay`, port or address family",
+            "give all agents the same settings";
+        OverlayFailed(Node: Error) alert "BerthNetworkBroken",
+            "the kernel refused a step",
+            "see the agent's log";
+        NoRoute(Node: Error) alert "BerthNetworkBroken",
+            "the kernel does not send packets to one of the node's pods, or into the overlay for another node's",
+            "look for another program's routes and rules";
+        NoClusterState(Node: Error) alert "BerthNetworkBroken",
+            "the node's routes, policies or Services are too old",
+            "check that berth-operator runs, and that the node reaches the servers";
+        DataPathFallback(Node: Error) alert "BerthNetworkBroken",
+            "the node cannot use DataPath V2",
+            "supply what the message names, or set the Helm value `network.dataPath=v1`";
+        DataPathPaused(Node: Warning) alert "",
+            "the node leads pods' packets into a tunnel, so they take the ordinary path",
+            "acknowledge it if the tunnel is wanted";
+        NetworkProblem(Node: Error) alert "BerthNetworkBroken",
+            "an agent reports a problem without a reason. A newer agent's unknown reason counts the same",
+            "see the agent's log";
+    }
+    "NetworkPolicies" {
+        NotEnforced(NetworkPolicy: Error) alert "BerthPolicyNotEnforced",
+            "no mode is chosen, or a selected pod's node only audits or fetches no rules",
+            "set the Helm value `network.policy`, and finish the agents' rollout";
+        PodNotEnforced(NetworkPolicy: Error) alert "BerthPolicyNotEnforced",
+            "a selected pod is not filtered, or can bypass its filter",
+            "change the pod as the message says";
+        RulesNotInstalled(NetworkPolicy: Error) alert "BerthPolicyNotEnforced",
+            "a selected pod's node cannot install its rules",
+            "see the agent's log";
+        StalePolicyPeer(Node: Error) alert "BerthPolicyNotEnforced",
+            "the node's rules still admit an address that has gone to another pod",
+            "check that its agent runs and reaches the servers";
+        PodUnfiltered(Node: Error) alert "BerthNetworkBroken",
+            "a pod's filter was lost, or cannot be installed",
+            "see the agent's log";
+        PodClosed(Node: Error) alert "BerthNetworkBroken",
+            "the agent blocks a pod's traffic, because it lacks the pod's rules",
+            "check that berth-operator runs, and see the agent's log";
+        InvalidRule(NetworkPolicy: Warning) alert "",
+            "a part of the policy cannot be read",
+            "correct the policy";
+        TooManyRules(NetworkPolicy: Warning) alert "",
+            "a pod's policies exceed the limit, so this one allows nothing",
+            "merge or remove rules";
+    }
+    "Addresses outside the cluster" {
+        BgpSessionDown(Node: Error) alert "BerthBgpSessionDown",
+            "a session with a peer has failed, or does not come up",
+            "see `berthctl bgp sessions`";
+        BgpPeerMissing(Node: Error) alert "BerthAddressNotAnnounced",
+            "the node has pods of a BGP subnet but neither a peer nor a route table, and no other node announces the subnet",
+            "create a BGPPeer that selects the node";
+        AddressNotAnnounced(Node: Error) alert "BerthAddressNotAnnounced",
+            "the node does not announce a pod's address",
+            "see its other findings and its agent's log";
+        OutsideIgnored(Node: Error) alert "BerthAddressNotAnnounced",
+            "a vSwitch's settings have no effect there: the agent is missing, too old or behind, or Berth is only the IPAM plugin",
+            "run a current agent with berth-cni as the main plugin, or remove the settings";
+        AnnouncementFailed(Node: Error) alert "BerthNetworkBroken",
+            "the interface of a vSwitch that is announced on the link is missing, down or without an address, or the kernel refused an entry",
+            "bring the interface up, or correct the vSwitch";
+        BgpRouteTable(Node: Error) alert "BerthNetworkBroken",
+            "the agent cannot write the table for a routing daemon",
+            "see the agent's log";
+        BgpPeer(Node: Error) alert "BerthNetworkBroken",
+            "the agent is too old for a peer's settings",
+            "upgrade the agent";
+        BgpThroughOtherNodes(Node: Warning) alert "",
+            "as `BgpPeerMissing`, but other nodes announce the subnet",
+            "create a BGPPeer that selects the node";
+        BgpNoGracefulRestart(BGPPeer: Warning) alert "",
+            "graceful restart is off, so an agent's restart withdraws its routes",
+            "turn it on for the peer and on the router";
+        BgpSeveralAses(Cluster: Warning) alert "",
+            "the nodes are not in one AS, so routers may keep a dead node's route",
+            "give all peers the same `myASN`";
+        BgpLocalPrefsDiffer(Cluster: Warning) alert "",
+            "the nodes differ in `localPref`, so routers may keep a dead node's route",
+            "give all peers the same `localPref`";
+        BgpRoutesMissing(BGPPeer: Warning) alert "",
+            "a session is up but cannot carry all routes, for example those of IPv6",
+            "see `berthctl bgp sessions`";
+        BgpPeerUnused(BGPPeer: Warning) alert "",
+            "the peer selects no node, or only nodes on which Berth forwards no packets",
+            "correct or delete the peer";
+        BgpNotConfigured(VSwitch: Warning) alert "",
+            "it says `announce: bgp`, and the cluster has no peer and no route table",
+            "create a BGPPeer";
+    }
+    "Capacity" {
+        SubnetNearlyFull(VSwitch: Warning) alert "BerthSubnetNearlyFull",
+            "a subnet or a network's range has reached its threshold",
+            "widen it, or add a vSwitch to its zone";
+        SubnetRunningOut(VSwitch: Warning) alert "BerthSubnetRunningOut",
+            "a subnet or a network's range will be full within seven days",
+            "see `berthctl forecast`";
+        QuotaNearlyFull(Quota: Warning) alert "BerthQuotaNearlyFull",
+            "a namespace uses 80 % of its quota",
+            "raise the limit, or delete pods or claims";
+        QuotaFull(Quota: Warning) alert "BerthQuotaNearlyFull",
+            "a namespace uses all of its quota",
+            "raise the limit, or delete pods or claims";
+        ReservationEnding(VSwitch: Warning) alert "",
+            "a reservation ends within seven days",
+            "extend it with `berthctl reservation set`, or let it end";
+    }
+    "Servers" {
+        Recovering(Cluster: Error, Pod: Warning, Node: Warning) alert "BerthCheckFails",
+            "a recovery is open, so no pod gets an address",
+            "see `berthctl recover status`";
+        LedgerReplaced(Cluster: Error) alert "BerthCheckFails",
+            "an agent says that a recovery has replaced this cluster",
+            "stop these servers, unless that recovery was a mistake";
+        LedgerRolledBack(Cluster: Warning) alert "",
+            "the ledger was older than its nodes, and has recovered from their reports",
+            "find out why the servers lost data, and repeat the lost changes";
+        NodeNotReported(Node: Error) alert "BerthCheckFails",
+            "the node has not reported its pods since the ledger was rolled back",
+            "start its agent, or remove the node if it is gone";
+        ReportsPending(Cluster: Note) alert "",
+            "a new leader has not heard all agents and the operator yet",
+            "ask again in a minute";
+        MemberSilent(Member: Warning) alert "BerthMemberSilent",
+            "a server does not answer the leader",
+            "start or replace it";
+        MemberBehind(Member: Warning) alert "BerthMemberBehind",
+            "a server is 10,000 log entries behind the leader",
+            "check its disk and network";
+        DiskShort(Member: Warning) alert "BerthDiskShort",
+            "less than 2 GiB are free on a server's disk",
+            "free disk space, or keep less history";
+        CertificateExpiring(Member: Warning) alert "BerthCertificateExpiring",
+            "a server's certificate has less than a week left",
+            "renew it, or see berth-operator's log";
+    }
+    "Scheduling (only as events)" {
+        NoNewPods(Node: Warning) alert "",
+            "the node takes no new pods",
+            "see the node's other findings";
+        CloudUnavailable(Node: Warning) alert "",
+            "the node takes new pods only for its warm addresses",
+            "see `berthctl cloud status`";
+        AddressesExhausted(Node: Warning) alert "",
+            "the node's pool has no usable address in its zone",
+            "add a vSwitch to the pool";
+        StuckOnNode(Pod: Warning) alert "",
+            "the pod was placed on a node that cannot serve it",
+            "delete the pod, so that it is scheduled again";
+    }
+}

@@ -1,0 +1,136 @@
+use super::table::TOPICS;
+use super::{Reason, Severity};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berthd-diagnostics";
+const ALERTS: &str = "deploy/monitoring/alerts.yaml";
+const HEAD: &str = "\
+# Findings
+
+An error fails `berthctl check`. [Monitoring](../monitoring.md#findings) explains the severities, and how to acknowledge a finding.
+Each finding's message has the remedy for its own case.
+";
+
+fn path(from_root: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../..")
+        .join(from_root)
+}
+
+/// A file, or all files of a folder but its tests.
+fn read(path: &Path) -> String {
+    let Ok(entries) = fs::read_dir(path) else {
+        return fs::read_to_string(path).expect("a text file");
+    };
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    paths
+        .filter(|path| path.extension().is_none_or(|end| end == "rs"))
+        .filter(|path| path.file_stem().is_some_and(|stem| stem != "tests"))
+        .map(|path| read(&path))
+        .collect()
+}
+
+fn assert_current(file: &str, text: &str) {
+    if std::env::var_os("BERTH_REGENERATE").is_some() {
+        fs::write(path(file), text).expect("it can be written");
+    }
+    assert!(read(&path(file)) == text, "{file} is stale: {REGENERATE}");
+}
+
+fn all() -> impl Iterator<Item = &'static Reason> {
+    TOPICS.iter().flat_map(|(_, reasons)| *reasons)
+}
+
+/// Promise: the manual's table says what the program does.
+#[test]
+fn the_manual_is_current() {
+    let mut page = format!("<!-- Generated; do not edit. To update: {REGENERATE} -->\n{HEAD}");
+    for (topic, reasons) in TOPICS {
+        page += &format!(
+            "\n## {topic}\n\n| reason | severity and subject | meaning | remedy | alert |\n"
+        );
+        page += "| --- | --- | --- | --- | --- |\n";
+        for reason in *reasons {
+            let row = reason.definition();
+            let groups = row
+                .subjects
+                .chunk_by(|one, next| one.1 == next.1)
+                .map(|group| {
+                    let kinds = Vec::from_iter(group.iter().map(|(kind, _)| *kind));
+                    format!("{} on {}", group[0].1.name(), kinds.join(", "))
+                });
+            let subjects = Vec::from_iter(groups).join("; ");
+            page += &format!(
+                "| `{}` | {subjects} | {} | {} | {} |\n",
+                reason.name(),
+                row.meaning,
+                row.remedy,
+                row.alert
+            );
+        }
+    }
+    assert_current("deploy/docs/reference/findings.md", &page);
+}
+
+/// Promise: every error has an alert, and each alert selects the table's reasons and heeds acknowledgements.
+#[test]
+fn the_alerts_are_current() {
+    const RULE: &str = "- alert: ";
+    const SELECTOR: &str = "{reason=~\"";
+    let mut rules = Vec::from_iter(read(&path(ALERTS)).split(RULE).map(str::to_owned));
+    for reason in all() {
+        let row = reason.definition();
+        if row.alert.is_empty() {
+            let is_error = row.subjects.iter().any(|one| one.1 == Severity::Error);
+            assert!(!is_error, "{reason:?} needs an alert");
+            continue;
+        }
+        let rule = rules
+            .iter_mut()
+            .find(|rule| rule.lines().next() == Some(row.alert));
+        let rule = rule.unwrap_or_else(|| panic!("{ALERTS} lacks {}", row.alert));
+        let open = format!("berth_open_findings{{alert=\"{}\"", row.alert);
+        assert!(rule.contains(&open), "{} must use {open}", row.alert);
+        if let Some((before, rest)) = rule.split_once(SELECTOR) {
+            let (_, after) = rest.split_once('"').expect("a closing quote");
+            let own = all().filter(|one| one.definition().alert == row.alert);
+            let names = Vec::from_iter(own.map(Reason::name)).join("|");
+            *rule = format!("{before}{SELECTOR}{names}\"{after}");
+        }
+    }
+    assert_current(ALERTS, &rules.join(RULE));
+}
+
+/// Promise: the table has the reasons that other crates give as words. One that it lacks is an error (the control).
+#[test]
+fn the_table_has_the_words_of_other_crates() {
+    const KINDS: [&str; 3] = ["Node", "Pod", "NetworkPolicy"];
+    for (source, before) in [
+        ("agent/src", "Problem::new(\""),
+        ("agent/src/health/diagnose.rs", "  \""),
+        ("datapath/src", "Problem::new(\""),
+        ("server/facts/src/audit/findings.rs", "=> \""),
+        ("server/leader/src/scheduling/offers.rs", "\""),
+        ("server/replica/src/failure.rs", "\""),
+        ("server/watch/src/network_policy/enforcement.rs", "\""),
+        ("server/watch/src/network_policy/troubles.rs", "\""),
+    ] {
+        let text = read(&path("services").join(source));
+        let literals = text.split(before).filter_map(|rest| rest.split('"').next());
+        let words = Vec::from_iter(literals.filter(|word| {
+            word.starts_with(char::is_uppercase)
+                && word.ends_with(char::is_lowercase)
+                && word.chars().all(char::is_alphabetic)
+                && !KINDS.contains(word)
+        }));
+        assert!(!words.is_empty(), "{source} names no reason any more");
+        for word in words {
+            assert!(
+                all().any(|one| one.name() == word),
+                "add {word} of {source} to the table"
+            );
+        }
+    }
+    assert_eq!(Reason::named("Unheard").severity("Node"), Severity::Error);
+}
