@@ -9,7 +9,7 @@ mod signer;
 mod trouble;
 mod verdict;
 
-pub use authority::{Identity, Standing, Subject};
+pub use authority::{Identity, Standing, Subject, standing_by_dates};
 pub use keep::{Certificates, renew_files};
 pub use secrets::{PUBLIC, Secrets};
 pub use trouble::Trouble;

@@ -24,6 +24,7 @@ pub use known::Known;
 pub use objects::{NetworkPolicy, Object, Pod};
 
 mod certificates;
+mod clock;
 mod election;
 mod events;
 mod failure;

@@ -41,6 +41,8 @@ pub enum Standing {
     Good,
     /// In the last third of its life, or of an authority that is being replaced: good, and time for another.
     Old,
+    /// Its issuer's clock was ahead, or this machine's is slow.
+    NotYetValid,
     /// Nobody would take it, because of this.
     Bad(&'static str),
 }
@@ -57,14 +59,20 @@ pub struct Authority {
 impl Authority {
     /// A new one, which nobody trusts yet.
     pub fn make(name: &str) -> Result<Identity, rcgen::Error> {
-        let key = KeyPair::generate()?;
-        let mut parameters = parameters(name, Vec::new(), AUTHORITY_LIVES)?;
-        parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        Ok(Identity {
-            certificate: parameters.self_signed(&key)?.pem(),
-            key: key.serialize_pem(),
-        })
+        self_signed(name, &KeyPair::generate()?, since_1970())
+    }
+
+    /// New dates for one that [`Authority::make`] made with this name; none for any other. Key and name stay, so all that it has
+    /// signed stays valid, and nobody has to be told first.
+    pub fn renew(name: &str, old: &Identity) -> Result<Option<Identity>, rcgen::Error> {
+        let is_ours = |certificate: X509Certificate<'_>| {
+            certificate.issuer() == certificate.subject()
+                && certificate.subject().to_string() == format!("CN={name}")
+        };
+        if !first(&old.certificate).is_some_and(|pem| pem.parse_x509().is_ok_and(is_ours)) {
+            return Ok(None);
+        }
+        self_signed(name, &KeyPair::from_pem(&old.key)?, since_1970()).map(Some)
     }
 
     /// From what was kept; else what is wrong with it.
@@ -96,7 +104,7 @@ impl Authority {
         key: &impl PublicKeyData,
         lives: Duration,
     ) -> Result<String, rcgen::Error> {
-        let mut parameters = parameters(&subject.name, subject.hosts.clone(), lives)?;
+        let mut parameters = parameters(&subject.name, subject.hosts.clone(), since_1970(), lives)?;
         let uri = subject.uri().try_into()?;
         parameters.subject_alt_names.push(SanType::URI(uri));
         parameters.use_authority_key_identifier_extension = true;
@@ -118,9 +126,22 @@ impl Authority {
     }
 }
 
+fn self_signed(name: &str, key: &KeyPair, now: Duration) -> Result<Identity, rcgen::Error> {
+    let mut parameters = parameters(name, Vec::new(), now, AUTHORITY_LIVES)?;
+    // The default follows from the key, which a renewal keeps.
+    parameters.serial_number = Some(now.as_nanos().to_be_bytes().to_vec().into());
+    parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(Identity {
+        certificate: parameters.self_signed(key)?.pem(),
+        key: key.serialize_pem(),
+    })
+}
+
 fn parameters(
     name: &str,
     hosts: Vec<String>,
+    now: Duration,
     lives: Duration,
 ) -> Result<CertificateParams, rcgen::Error> {
     let mut parameters = CertificateParams::new(hosts)?;
@@ -129,7 +150,7 @@ fn parameters(
     parameters
         .distinguished_name
         .push(DnType::CommonName, common);
-    let now = date_time_ymd(1970, 1, 1) + since_1970();
+    let now = date_time_ymd(1970, 1, 1) + now;
     parameters.not_before = now - BACKDATED;
     parameters.not_after = now + lives;
     Ok(parameters)
@@ -179,17 +200,47 @@ impl Identity {
                 "the certificate was signed by another CA, which Berth does not currently trust",
             );
         };
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        let validity = certificate.validity();
-        let (from, until) = (
-            validity.not_before.timestamp(),
-            validity.not_after.timestamp(),
-        );
-        match until - now {
-            ..=0 => Standing::Bad("the certificate has expired"),
-            left if left < (until - from) / 3 || signer > 0 => Standing::Old,
-            _ => Standing::Good,
+        match by_dates(&certificate, now) {
+            Standing::Good | Standing::NotYetValid if signer > 0 => Standing::Old,
+            standing => standing,
         }
+    }
+}
+
+impl Standing {
+    /// A machine whose clock is slow would replace good certificates with worse ones.
+    pub fn needs_renewal(self, is_clock_slow: bool) -> bool {
+        match self {
+            Self::Good => false,
+            Self::NotYetValid => !is_clock_slow,
+            Self::Old | Self::Bad(_) => true,
+        }
+    }
+
+    pub fn is_valid(self) -> bool {
+        matches!(self, Self::Good | Self::Old)
+    }
+}
+
+/// Of the first certificate in a PEM text, whoever has signed it.
+pub fn standing_by_dates(text: &str) -> Standing {
+    let standing =
+        first(text).and_then(|pem| Some(by_dates(&pem.parse_x509().ok()?, since_1970())));
+    standing.unwrap_or(Standing::Bad("the certificate cannot be parsed"))
+}
+
+fn by_dates(certificate: &X509Certificate<'_>, now: Duration) -> Standing {
+    let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+    let from = certificate.validity().not_before.timestamp();
+    let until = certificate.validity().not_after.timestamp();
+    if now >= until {
+        Standing::Bad("the certificate has expired")
+    } else if now < from {
+        Standing::NotYetValid
+    } else if until - now < (until - from) / 3 {
+        Standing::Old
+    } else {
+        Standing::Good
     }
 }
 
@@ -241,73 +292,4 @@ fn since_1970() -> Duration {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::{Authority, DAY, Identity, Standing, Subject, since_1970};
-
-    fn subject(name: &str, hosts: &[&str]) -> Subject {
-        Subject {
-            name: name.to_owned(),
-            hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
-        }
-    }
-
-    fn authority() -> Authority {
-        let made = Authority::make("Berth test").expect("made");
-        Authority::read(&made).expect("its own text")
-    }
-
-    /// Promise: a certificate is replaced in the last third of its life, and at once when a name, the key or the authority is another.
-    #[test]
-    fn what_nobody_would_take_is_replaced() {
-        let (ours, other) = (authority(), authority());
-        let member = subject("member/berth-0", &["berth-0", "10.0.0.7", "::1"]);
-        let issue = || ours.issue(&member, DAY * 90).expect("issued");
-        let issued = issue();
-        let after = |days: u32| since_1970() + DAY * days;
-        let standing = |days| issued.standing_at(&member, &ours.pem, after(days));
-        assert_eq!(standing(0), Standing::Good);
-        assert_eq!(standing(59), Standing::Good);
-        assert_eq!(standing(61), Standing::Old);
-        assert_eq!(standing(91), Standing::Bad("the certificate has expired"));
-        let bad = |identity: &Identity, subject: &Subject, trusted: &str| {
-            matches!(identity.standing(subject, trusted), Standing::Bad(_))
-        };
-        assert!(bad(
-            &issued,
-            &subject("member/berth-0", &["berth-0"]),
-            &ours.pem
-        ));
-        assert!(bad(&issued, &member, &other.pem));
-        let both = format!("{}{}", other.pem, ours.pem);
-        assert_eq!(issued.standing(&member, &both), Standing::Old);
-        let both = format!("{}{}", ours.pem, other.pem);
-        assert_eq!(issued.standing(&member, &both), Standing::Good);
-        let mixed = Identity {
-            key: issue().key,
-            ..issued.clone()
-        };
-        assert!(bad(&mixed, &member, &ours.pem));
-    }
-
-    /// Promise: an authority that somebody else made is used if it can be, else it is said why not.
-    #[test]
-    fn a_wrong_authority_is_named() {
-        let (one, two) = (Authority::make("one"), Authority::make("two"));
-        let (one, two) = (one.expect("made"), two.expect("made"));
-        let refused = |certificate: &str, key: &str| {
-            let identity = Identity {
-                certificate: certificate.to_owned(),
-                key: key.to_owned(),
-            };
-            Authority::read(&identity).err().expect("refused")
-        };
-        assert!(refused(&one.certificate, &two.key).contains("does not match"));
-        assert!(refused(&one.certificate, "EC PRIVATE KEY").contains("openssl pkcs8"));
-        assert!(refused("", &one.key).contains("not in PEM format"));
-        let leaf = authority().issue(&subject("admin/eve", &[]), Duration::from_secs(60));
-        let leaf = leaf.expect("issued");
-        assert!(refused(&leaf.certificate, &leaf.key).contains("not a CA certificate"));
-    }
-}
+mod tests;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::authority::{Authority, Standing, Subject};
+use super::authority::{Authority, Standing, Subject, standing_by_dates};
 use super::secrets::{Authorities, Data, Secrets, identity, keep, set};
 use super::signer::Signer;
 use super::trouble::Trouble;
-use crate::chain;
 use crate::files::OwnFiles;
 use crate::pauses::Pauses;
+use crate::{chain, clock};
 
 /// Of the replicas' and our own. Two thirds pass before there are new ones.
 const LIVES: Duration = Duration::from_secs(90 * 24 * 3_600);
@@ -28,6 +28,7 @@ const OURSELVES: &str = "operator/berth-operator";
 
 /// All of a cluster's.
 pub struct Certificates {
+    kubernetes: kube::Client,
     secrets: Secrets,
     signer: Signer,
     namespace: String,
@@ -55,6 +56,7 @@ impl Certificates {
         own: OwnFiles,
     ) -> Self {
         Self {
+            kubernetes: kubernetes.clone(),
             secrets: Secrets::new(kubernetes, namespace, provided),
             signer: Signer::new(kubernetes, namespace),
             namespace: namespace.to_owned(),
@@ -113,7 +115,7 @@ impl Certificates {
 
     async fn look(&self, published: &mut Option<Published>) -> Result<(), Trouble> {
         self.secrets.begin_rotation().await?;
-        let authorities = self.secrets.authorities().await?;
+        let authorities = self.renewed_authorities().await?;
         let trusted = [&authorities.client, &authorities.peer].map(|one| one.pem.clone());
         let Some(same) = published.as_mut().filter(|last| last.trusted == trusted) else {
             self.renew(&authorities).await?;
@@ -137,7 +139,24 @@ impl Certificates {
         Ok(())
     }
 
+    async fn renewed_authorities(&self) -> Result<Authorities, Trouble> {
+        let found = self.secrets.authorities().await?;
+        let is_good = |one: &Authority| standing_by_dates(&one.pem) == Standing::Good;
+        if is_good(&found.client) && is_good(&found.peer) {
+            return Ok(found);
+        }
+        let is_clock_slow = clock::is_slow(&self.kubernetes).await;
+        self.secrets.renew_authorities(is_clock_slow).await?;
+        self.secrets.authorities().await
+    }
+
     async fn renew(&self, authorities: &Authorities) -> Result<(), Trouble> {
+        let is_clock_slow = clock::is_slow(&self.kubernetes).await;
+        if !standing_by_dates(&authorities.client.pem).is_valid() {
+            warn!(
+                "by this machine's clock, the client CA has expired or is not valid yet; correct the clock or, if you provided the CA, renew it"
+            );
+        }
         self.secrets.publish(&authorities.client.pem).await?;
         let together = self.hosts("berth").await?;
         for number in 0..self.replicas {
@@ -150,8 +169,14 @@ impl Certificates {
             let for_clients = member([&alone[..], &together].concat());
             let for_peers = member(alone);
             let change = |data: &mut Data| {
-                let client = renew("client", data, &authorities.client, &for_clients)?;
-                let peer = renew("peer", data, &authorities.peer, &for_peers)?;
+                let client = renew(
+                    "client",
+                    data,
+                    &authorities.client,
+                    &for_clients,
+                    is_clock_slow,
+                )?;
+                let peer = renew("peer", data, &authorities.peer, &for_peers, is_clock_slow)?;
                 Ok(client || peer)
             };
             let secret = format!("berth-member-{number}");
@@ -200,10 +225,11 @@ fn renew(
     data: &mut Data,
     authority: &Authority,
     subject: &Subject,
+    is_clock_slow: bool,
 ) -> Result<bool, Trouble> {
     let trusts = set(data, &format!("{part}-ca.pem"), &authority.pem);
     let standing = identity(data, part).standing(subject, &authority.pem);
-    if standing == Standing::Good {
+    if !standing.needs_renewal(is_clock_slow) {
         return Ok(trusts);
     }
     keep(data, part, &authority.issue(subject, LIVES)?);

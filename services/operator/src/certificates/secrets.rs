@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
-use super::authority::{Authority, Identity};
+use super::authority::{Authority, Identity, standing_by_dates};
 use super::rotation::{self, ANNOTATION, PARTS};
 use super::trouble::Trouble;
 use crate::failure::{CONFLICT, within};
@@ -168,6 +168,29 @@ impl Secrets {
         put(&self.secrets, AUTHORITY, change).await
     }
 
+    /// Gives Berth's own authorities new dates, if a wrong clock made theirs or they near their end. Berth ignores an
+    /// authority's dates, but the API server and other clients do not.
+    pub async fn renew_authorities(&self, is_clock_slow: bool) -> Result<(), Trouble> {
+        if self.provided.is_some() {
+            return Ok(());
+        }
+        let change = |data: &mut Data| {
+            let mut is_changed = false;
+            for part in PARTS {
+                let old = identity(data, part);
+                if standing_by_dates(&old.certificate).needs_renewal(is_clock_slow)
+                    && let Some(renewed) = Authority::renew(&common_name(part), &old)?
+                {
+                    info!(part, "renewing a CA's certificate, with the same key");
+                    keep(data, part, &renewed);
+                    is_changed = true;
+                }
+            }
+            Ok(is_changed)
+        };
+        self.put(AUTHORITY, change).await
+    }
+
     async fn make_authorities(&self) -> Result<Secret, Trouble> {
         let mut data = Data::new();
         for (part, made) in PARTS.iter().zip(make()?) {
@@ -224,9 +247,13 @@ impl Secrets {
     }
 }
 
+fn common_name(part: &str) -> String {
+    format!("Berth {part}")
+}
+
 /// One for each of [`PARTS`].
 fn make() -> Result<[Identity; 2], Trouble> {
-    let [client, peer] = PARTS.map(|part| Authority::make(&format!("Berth {part}")));
+    let [client, peer] = PARTS.map(|part| Authority::make(&common_name(part)));
     Ok([client?, peer?])
 }
 

@@ -28,6 +28,10 @@ pub enum Trouble {
         path: PathBuf,
         source: std::io::Error,
     },
+    #[error(
+        "the new certificate has expired or is not valid yet, so the old one stays; correct the clock of this node or of berth-operator's"
+    )]
+    Misdated,
     /// Nothing says where Kubernetes is.
     #[error("{0}")]
     Unconfigured(String),

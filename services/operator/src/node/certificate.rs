@@ -16,11 +16,13 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::certificates::{Identity, SIGNER, Standing, Subject, Trouble, has, issued};
+use crate::certificates::{
+    Identity, SIGNER, Standing, Subject, Trouble, has, issued, standing_by_dates,
+};
 use crate::failure::{Failure, within};
 use crate::files::OwnFiles;
 use crate::pauses::Pauses;
-use crate::{Error, chain, cluster};
+use crate::{Error, chain, clock, cluster};
 
 /// At the files.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -54,7 +56,7 @@ impl NodeCertificate {
     /// Until there is one that servers take. An error if it was denied.
     pub async fn get(&self) -> Result<(), Error> {
         let mut pauses = Pauses::new();
-        while let Standing::Bad(reason) = self.standing() {
+        while let Standing::Bad(reason) = self.standing().await {
             info!(
                 reason,
                 "requesting a certificate for this node through Kubernetes"
@@ -80,7 +82,7 @@ impl NodeCertificate {
                 ask_at = Instant::now() + ASK_EVERY;
             }
             let is_revoked = asks && self.is_revoked(socket).await;
-            if !is_revoked && self.standing() == Standing::Good {
+            if !is_revoked && self.standing().await == Standing::Good {
                 sleep(LOOK_EVERY).await;
                 continue;
             }
@@ -93,6 +95,7 @@ impl NodeCertificate {
                     sleep(AFTER_RENEWAL).await;
                 }
                 Err(denied @ Trouble::Denied { .. }) => self.failed(&denied, AFTER_DENIAL).await,
+                Err(Trouble::Misdated) => self.failed(&Trouble::Misdated, AFTER_RENEWAL).await,
                 Err(trouble) => self.failed(&trouble, pauses.after(Duration::ZERO)).await,
             }
         }
@@ -124,9 +127,17 @@ impl NodeCertificate {
         sleep(pause).await;
     }
 
-    fn standing(&self) -> Standing {
+    /// No new certificate helps a node whose own clock is slow.
+    async fn standing(&self) -> Standing {
         let identity = self.files.identity();
-        identity.standing(&self.subject(), &self.files.trusted())
+        let standing = identity.standing(&self.subject(), &self.files.trusted());
+        if standing != Standing::NotYetValid {
+            return standing;
+        }
+        match cluster::client(self.kubeconfig.as_deref()).await {
+            Ok(kubernetes) if clock::is_slow(&kubernetes).await => Standing::Good,
+            _ => Standing::Bad("the certificate is not valid yet, so its issuer's clock was ahead"),
+        }
     }
 
     fn subject(&self) -> Subject {
@@ -139,6 +150,9 @@ impl NodeCertificate {
     async fn renew(&self) -> Result<(), Trouble> {
         let key = KeyPair::generate()?;
         let certificate = self.ask(&key).await?;
+        if !standing_by_dates(&certificate).is_valid() && self.standing().await.is_valid() {
+            return Err(Trouble::Misdated);
+        }
         self.files.write(&Identity {
             certificate,
             key: key.serialize_pem(),

@@ -7,20 +7,15 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
-use k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
-use kube::api::GetParams;
-use kube::core::Request;
 use tokio::time::sleep;
 use tracing::debug;
 
 use super::reference;
+use crate::clock::{TOLERATED_MINUTES, of_api_server};
 use crate::events::{named, warn_once, warning};
-use crate::failure::within;
 use crate::{chain, cluster};
 
 const LOOK_EVERY: Duration = Duration::from_secs(300);
-/// Well below the hour by which certificates are backdated.
-const TOLERATED_MINUTES: i64 = 5;
 const REASON: &str = "ClockWrong";
 
 /// Reports a wrong clock as an event of the node, for ever.
@@ -35,13 +30,7 @@ pub async fn watch(node: &str, kubeconfig: Option<&Path>) -> Infallible {
 
 async fn look(node: &str, kubeconfig: Option<&Path>) -> Result<(), Box<dyn Error>> {
     let kubernetes = cluster::client(kubeconfig).await?;
-    let request = Request::new("").get("version", &GetParams::default())?;
-    let answer = within(kubernetes.send(request.map(Into::into))).await?;
-    let date = answer
-        .headers()
-        .get("date")
-        .ok_or("the answer has no date")?;
-    let theirs = DateTimeParser::new().parse_timestamp(date)?;
+    let theirs = of_api_server(&kubernetes).await?;
     if let Some(note) = complaint(Timestamp::now(), theirs) {
         let mut event = warning(reference(node), ("Compare", REASON), &note);
         event.metadata = named(&reference(node), REASON);

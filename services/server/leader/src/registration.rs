@@ -146,7 +146,7 @@ impl Registration {
         }
         let name = &node.name;
         let why = format!(
-            "the last certificate of node {name} is revoked or has expired, so Berth cannot tell whether its previous machine still runs; \
+            "the last certificate of node {name} is revoked, has expired or is not valid yet, so Berth cannot tell whether its previous machine still runs; \
              if this is the same machine, it is accepted shortly; if it is a replacement, run `berthctl node remove {name} \
              --confirmed-dead`"
         );

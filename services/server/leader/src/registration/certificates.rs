@@ -132,7 +132,7 @@ impl Registration {
         });
         let (nodes, sessions) = (nodes.await?, &self.sessions);
         for (_, node, _) in nodes.iter().filter(|(id, ..)| !sessions.is_locked_out(*id)) {
-            tracing::warn!(%node, "this node's certificate is revoked or has expired, so its addresses are not released even if its agent \
+            tracing::warn!(%node, "this node's certificate is revoked, has expired or is not valid yet, so its addresses are not released even if its agent \
              stays unreachable; issue a new certificate or, if the machine is gone, run `berthctl node remove {node} --confirmed-dead`");
         }
         sessions.lock_out(nodes.iter().map(|(id, _, epoch)| (*id, *epoch)).collect());
@@ -155,6 +155,7 @@ fn is_locked_out(row: &Identity, authorities: &Authorities, now_ms: u64) -> bool
     };
     let authority = own.authority.as_str();
     row.revokes(own)
+        || now_ms < own.not_before_ms
         || (1..now_ms).contains(&own.not_after_ms)
         || authorities.lists_serial(own.serial.as_str())
         || !authority.is_empty() && !authorities.has_key(authority)
