@@ -73,6 +73,17 @@ END
   [[ $namespaces != *berth-loadtest-* ]]
 }
 
+# Leaves the operator down. The verdict depends on how old its last facts are, so it does not count here.
+check_without_operator() {
+  local report
+  kubectl --namespace berth scale deployment/berth-operator --replicas=0 >/dev/null
+  retry "$PATIENCE" has_no_pods operator
+  rm -r "$STATE/config"
+  report=$(berthctl check --output json) || true
+  [ "$(jq '[.replicas[] | select(.answered)] | length' <<<"$report")" = 3 ] || fail "the check did not hear three servers: $report"
+  if berthctl node list 2>/dev/null; then fail "the control: there still is a login"; fi
+}
+
 step "three nodes in three zones, dual stack, topology $TOPOLOGY"
 start_cluster "$programs"
 for node in $(all_nodes); do kubectl label node "$node" "topology.kubernetes.io/zone=zone-$node" >/dev/null; done
@@ -142,6 +153,9 @@ if is_long_run; then
 fi
 
 if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
+  step "kubectl berth check, without the operator and without a login"
+  check_without_operator
+
   step "helm uninstall with V2, after Pod Security was tightened"
   finalizers() { kubectl get vswitches --output 'jsonpath={.items[*].metadata.finalizers}'; }
   [ -n "$(finalizers)" ]

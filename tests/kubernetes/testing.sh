@@ -11,6 +11,11 @@ fail() { echo "FAILED: $1" >&2; exit 1; }
 step() { printf '%4d s  %s\n' "$SECONDS" "$1"; }
 berthctl() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" kubectl berth "$@"; }
 
+has_no_pods() { # COMPONENT
+  local pods
+  pods=$(kubectl --namespace berth get pods --selector "app.kubernetes.io/component=$1" --output name) && [ -z "$pods" ]
+}
+
 show_state() {
   kubectl get nodes,pods,persistentvolumeclaims --all-namespaces --output wide
   kubectl get events --all-namespaces --field-selector type=Warning | tail -n 30

@@ -32,6 +32,9 @@ pub struct Connection {
     /// As in [`berth_client::Options`].
     #[arg(skip)]
     pub tunnels: BTreeMap<String, String>,
+    /// A file like /etc/hosts that says at which addresses the endpoints' hosts are now
+    #[arg(long, global = true, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
+    pub hosts_file: Option<PathBuf>,
     /// Total time to wait for a response, for example 10s
     #[arg(long, global = true, default_value = "10s", value_parser = time::parse_distance, allow_hyphen_values = true, value_name = "TIME")]
     pub timeout: Duration,

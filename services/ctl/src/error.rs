@@ -164,7 +164,10 @@ fn because(error: &CallError) -> Option<String> {
 /// What a person does about it. A refusal's own words say that themselves.
 fn next(error: &CallError) -> Option<&'static str> {
     match error {
-        CallError::Refused(_) | CallError::Distrusted { .. } => None,
+        CallError::Refused(_) => None,
+        CallError::Distrusted { .. } => {
+            Some("on Kubernetes, `berthctl login` replaces your certificate")
+        }
         CallError::Option { .. } => Some("see `berthctl --help`"),
         CallError::Unreachable { .. } => {
             Some("start berthd there, or name another server with --endpoint or BERTH_ENDPOINTS")

@@ -7,3 +7,4 @@ pub mod node;
 pub mod objects;
 pub mod plugin;
 pub mod port_forward;
+pub mod server_pod;

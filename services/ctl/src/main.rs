@@ -27,7 +27,7 @@ use std::time::Duration;
 use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
 use crate::error::Error;
-use crate::kubernetes::plugin;
+use crate::kubernetes::{plugin, server_pod};
 use crate::output::listing::Listing;
 use crate::output::pager;
 use crate::output::{Document, Format, note_left_out};
@@ -58,7 +58,11 @@ fn main() -> ExitCode {
             ));
         }
     };
-    match runtime.block_on(run(&matches)) {
+    let outcome = match runtime.block_on(run(&matches)) {
+        Err(error) if server_pod::can_help(&matches, &error) => server_pod::check(&error),
+        outcome => outcome,
+    };
+    match outcome {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_REFUSED),
         Err(error) => refused(&Typed::of(commands::command(), &matches).explain(&error)),

@@ -35,6 +35,7 @@ impl Session {
         let options = Options {
             tls,
             tunnels: connection.tunnels.clone(),
+            hosts_file: connection.hosts_file.clone(),
             deadline: connection.timeout,
             // Who mistyped an endpoint wants to hear of it at once.
             wait_for_server: false,

@@ -78,6 +78,7 @@ impl Login {
             }
         };
         let certificate = signed(&kubectl, name, patience).await?;
+        check_dates(&certificate)?;
         let key = key.serialize_pem();
         files.write([&authority, &certificate, &key], &namespace)?;
         let servers = port_forward::servers(&kubectl, &namespace)?;
@@ -170,12 +171,31 @@ async fn signed(kubectl: &Kubectl, name: &str, patience: Duration) -> Result<Str
         if tokio::time::Instant::now() > give_up {
             return Err(Error::NothingFound {
                 what: format!("timed out waiting for the certificate request {name} to be signed"),
-                next: "check that it is approved and that berth-operator runs with --authority-for, and see the operator's log"
+                next: "check that it is approved and that berth-operator runs with --authority-for, and see the operator's log; \
+                       `kubectl berth check` works without a login"
                     .into(),
             });
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// A certificate from a wrong clock must not replace one that works.
+fn check_dates(certificate: &str) -> Result<(), Error> {
+    if let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())
+        && let Ok(parsed) = pem.parse_x509()
+        && !parsed.validity().is_valid()
+    {
+        let dates = parsed.validity();
+        return Err(Error::with_remedy(
+            format!(
+                "the new certificate is not valid now, but from {} to {}",
+                dates.not_before, dates.not_after
+            ),
+            "correct the clock of this machine or of berth-operator's node, and log in again",
+        ));
+    }
+    Ok(())
 }
 
 fn lifetime(said: &str) -> Result<Duration, String> {

@@ -1,7 +1,7 @@
 //! Runs `kubectl`.
 
 use std::io::Write;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
 
@@ -91,17 +91,23 @@ impl Kubectl {
     }
 
     fn feed(&self, arguments: &[&str], input: &[u8]) -> Result<Vec<u8>, Error> {
+        let output = self.output(arguments, input)?;
+        if output.status.success() {
+            Ok(output.stdout)
+        } else {
+            Err(refused(arguments, &String::from_utf8_lossy(&output.stderr)))
+        }
+    }
+
+    /// All that it prints, whatever its exit status.
+    pub fn output(&self, arguments: &[&str], input: &[u8]) -> Result<Output, Error> {
         let mut child = self.start(arguments)?;
         if let Some(mut stdin) = child.stdin.take() {
             // If kubectl exits early, its stderr has the cause.
             let _ = stdin.write_all(input);
         }
         let output = child.wait_with_output();
-        let output = output.map_err(|error| refused(arguments, &error.to_string()))?;
-        match output.status.success() {
-            true => Ok(output.stdout),
-            false => Err(refused(arguments, &String::from_utf8_lossy(&output.stderr))),
-        }
+        output.map_err(|error| refused(arguments, &error.to_string()))
     }
 }
 

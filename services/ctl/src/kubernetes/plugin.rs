@@ -56,7 +56,7 @@ pub fn connect(
 }
 
 /// Whether a server is asked, and nobody said which.
-fn needs_port_forward(matches: &ArgMatches) -> bool {
+pub(super) fn needs_port_forward(matches: &ArgMatches) -> bool {
     let (noun, verbs) = matches.subcommand().unzip();
     let verb = verbs.and_then(ArgMatches::subcommand_name);
     let command = (noun.unwrap_or_default(), verb.unwrap_or_default());

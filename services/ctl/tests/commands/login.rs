@@ -2,10 +2,12 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Output;
 
-use serde_json::Value;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use serde_json::{Value, json};
 
 use super::{berthctl, text};
 
@@ -69,4 +71,57 @@ fn a_denied_login_changes_nothing() {
         "{said}"
     );
     assert!(!folder.path().join("berth").exists());
+}
+
+/// Promise: a certificate from a wrong clock is not saved, and the message names the clocks. A current one is saved (control).
+#[test]
+fn a_login_refuses_a_certificate_of_the_future() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (year, is_valid) in [(3000, false), (2000, true)] {
+        let mut parameters = rcgen::CertificateParams::default();
+        parameters.not_before = rcgen::date_time_ymd(year, 1, 1);
+        let key = rcgen::KeyPair::generate().expect("a key");
+        let pem = parameters.self_signed(&key).expect("signed").pem();
+        let answer = json!({"status": {"certificate": BASE64_STANDARD.encode(pem)}});
+        let output = login(folder.path(), &answer.to_string());
+        assert_eq!(
+            text(&output.stderr).contains("correct the clock"),
+            !is_valid
+        );
+        assert_eq!(folder.path().join("berth").exists(), is_valid);
+    }
+}
+
+/// Promise: without a login, `kubectl berth check` runs in a server that can be reached, and has its verdict. Changes do not, and
+/// a pod with the same labels in another namespace is not asked.
+#[test]
+fn a_check_needs_no_login() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let run = |arguments: &[&str], second_namespace: &str| {
+        let pods = json!({"items": [
+            {"metadata": {"name": "berth-0", "namespace": "berth"}},
+            {"metadata": {"name": "berth-1", "namespace": second_namespace}},
+        ]});
+        fs::write(folder.join("pods"), pods.to_string()).expect("a file");
+        let mut command = berthctl(&[], arguments);
+        command.arg0("kubectl-berth").env_remove("BERTH_ENDPOINTS");
+        command.env("PATH", PATH).env("XDG_CONFIG_HOME", folder);
+        let output = command.output().expect("berthctl runs");
+        (output.status.code(), text(&output.stdout))
+    };
+    let check = ["check", "-o", "json"];
+    let (status, said) = run(&check, "berth");
+    assert_eq!(status, Some(0));
+    assert!(
+        said.ends_with("berth-1/client.key check -o json\n"),
+        "{said}"
+    );
+    assert_eq!(run(&check, "tenant"), (Some(1), String::new()));
+    assert_eq!(
+        run(&["check", "--repair"], "berth"),
+        (Some(1), String::new())
+    );
+    fs::write(folder.join("broken"), "").expect("a file");
+    assert_eq!(run(&check, "berth"), (Some(1), said));
 }

@@ -35,7 +35,7 @@ fn allowed(method: &MethodDescriptor) -> &'static [&'static str] {
         "Report" if full_name == "berth.v1.Facts.Report" => &["operator/one"],
         _ if is_in(OF_NODES) => &["node/worker-1"],
         _ if is_in(OF_OPERATORS) => &["operator/one", "admin/eve"],
-        _ if reads => &["observer/one", "operator/one", "admin/eve"],
+        _ if reads => &["member/one", "observer/one", "operator/one", "admin/eve"],
         _ => &["admin/eve"],
     }
 }

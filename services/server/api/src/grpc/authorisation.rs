@@ -20,7 +20,7 @@ pub enum Role {
     Admin,
     /// Looks, changes nothing.
     Observer,
-    /// Another replica; only on the peers' listener.
+    /// A replica. On the clients' listener it may read, as it can on its own disk: `kubectl berth check` runs in its pod.
     Member,
 }
 
@@ -46,7 +46,7 @@ const RELEASERS: &[Role] = &[Local, Node, Admin];
 const FACTS: &[Role] = &[Local, Operator, Admin];
 const OPERATORS: &[Role] = &[Local, Operator, Admin];
 const ADMINS: &[Role] = &[Local, Admin];
-const READERS: &[Role] = &[Local, Operator, Admin, Observer];
+const READERS: &[Role] = &[Local, Operator, Admin, Observer, Member];
 const MEMBERS: &[Role] = &[Member];
 const ANYBODY: &[Role] = &[Local, Node, Operator, Admin, Observer, Member];
 

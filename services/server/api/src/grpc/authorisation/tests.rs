@@ -49,7 +49,7 @@ fn every_method_has_a_row() {
     assert!(ours.clone().all(|row| methods.contains(row.method)));
 }
 
-/// Promise: nodes and observers change nothing but their own attachments; a replica's certificate opens no client's call.
+/// Promise: nodes and observers change nothing but their own attachments; a replica's certificate opens only an observer's calls.
 #[test]
 fn the_table_keeps_roles_apart() {
     for row in TABLE {
@@ -74,7 +74,7 @@ fn the_table_keeps_roles_apart() {
             assert!(!row.allows(Node) && row.allows(Admin), "{method}");
         }
         if row.method.starts_with("/berth.v1.") {
-            assert!(!row.allows(Member), "{method}");
+            assert_eq!(row.allows(Member), row.allows(Observer), "{method}");
         }
         if row.method.starts_with("/berth.peer.") {
             assert_eq!(row.who, MEMBERS, "{method}");

@@ -1,0 +1,129 @@
+//! `kubectl berth check` without a login, which would need the operator: it runs in a server's pod, by `kubectl exec`.
+//!
+//! Kubernetes decides who may do that, and can audit it. The server's own certificate may only read, and its key stays in the pod.
+//! Signing a certificate here would instead bring the authority's key to the caller's machine.
+
+use berth_client::Error as CallError;
+use berth_client::output::{note, print};
+use berth_context::Files;
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use serde_json::Value;
+
+use super::json::{condition, items, name, text};
+use super::kubectl::Kubectl;
+use super::plugin;
+use crate::error::Error;
+
+const SERVERS: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
+/// What kubectl adds when the command ran and failed.
+const EXITED: &str = "command terminated with exit code";
+
+/// Whether this is a plain `kubectl berth check` that has failed for lack of a working login.
+pub fn can_help(matches: &ArgMatches, error: &Error) -> bool {
+    let Some(("check", check)) = matches.subcommand() else {
+        return false;
+    };
+    // A watch would outlive its caller in the pod.
+    let needs_login = ["repair", "watch", "context", "tls_ca", "tls_cert"]
+        .iter()
+        .any(|id| check.value_source(id) > Some(ValueSource::DefaultValue));
+    let is_locked_out = matches!(
+        error,
+        Error::Context(_)
+            | Error::Kubectl { .. }
+            | Error::NothingFound { .. }
+            | Error::Call(
+                CallError::Distrusted { .. }
+                    | CallError::Option { .. }
+                    | CallError::Unreachable { .. }
+            )
+    );
+    is_locked_out
+        && !needs_login
+        && check.subcommand().is_none()
+        && plugin::is_plugin()
+        && plugin::needs_port_forward(matches)
+}
+
+/// Runs this command line in the first server that Kubernetes reaches, and prints its answer. Whether the check passes.
+pub fn check(cause: &Error) -> Result<bool, Error> {
+    note(&format!(
+        "checking from a server's pod, because: {}",
+        cause.sentence()
+    ));
+    let kubectl = Kubectl::new(None);
+    let mut servers = servers(&kubectl)?;
+    servers.sort_by_key(|pod| condition(pod, "Ready") != "True");
+    for pod in &servers {
+        let arguments = exec_arguments(pod);
+        let output = kubectl.output(&Vec::from_iter(arguments.iter().map(String::as_str)), b"")?;
+        let notes = String::from_utf8_lossy(&output.stderr);
+        if output.status.success() || notes.contains(EXITED) {
+            notes
+                .lines()
+                .filter(|line| !line.starts_with(EXITED))
+                .for_each(note);
+            print(&String::from_utf8_lossy(&output.stdout)).map_err(Error::Output)?;
+            return Ok(output.status.success());
+        }
+        note(&format!("{}: {}", name(pod), notes.trim()));
+    }
+    Err(Error::with_remedy(
+        "cannot run the check in any server's pod",
+        "see that one runs and that you may create pods/exec in its namespace, or use `kubectl berth login`",
+    ))
+}
+
+fn exec_arguments(pod: &Value) -> Vec<String> {
+    let server = name(pod);
+    let mut arguments = vec![
+        "exec".to_owned(),
+        server.to_owned(),
+        format!("--namespace={}", namespace(pod)),
+        "--container=berthd".to_owned(),
+        "--".to_owned(),
+        "berthctl".to_owned(),
+        "--endpoint=https://127.0.0.1:7400".to_owned(),
+        format!("--tls-ca=/etc/berth/{server}/client-ca.pem"),
+        format!("--tls-cert=/etc/berth/{server}/client.pem"),
+        format!("--tls-key=/etc/berth/{server}/client.key"),
+    ];
+    let typed = std::env::args_os().skip(1);
+    arguments.extend(typed.map(|word| word.to_string_lossy().into_owned()));
+    arguments
+}
+
+/// Looks in the last login's namespace, then in all, then in kubectl's current one.
+fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
+    let saved = Files::of_user().and_then(|files| files.namespace());
+    let saved = saved.ok().map(|name| format!("--namespace={name}"));
+    let mut reason = "there are none".to_owned();
+    for scope in saved
+        .as_deref()
+        .into_iter()
+        .chain(["--all-namespaces", "--all-namespaces=false"])
+    {
+        let pods: Vec<Value> = match kubectl.json(&["get", "pods", scope, SERVERS]) {
+            Ok(found) => items(&found["items"]).cloned().collect(),
+            Err(error) => {
+                reason = error.sentence();
+                continue;
+            }
+        };
+        // Any tenant can give a pod these labels.
+        if pods.iter().any(|pod| namespace(pod) != namespace(&pods[0])) {
+            reason = "several namespaces have some".to_owned();
+        } else if !pods.is_empty() {
+            return Ok(pods);
+        }
+    }
+    Err(Error::with_remedy(
+        format!("cannot find the pods of Berth's servers: {reason}"),
+        "check kubectl's context, and choose Berth's namespace with `kubectl config set-context --current --namespace NAME`",
+    ))
+}
+
+fn namespace(pod: &Value) -> &str {
+    text(&pod["metadata"]["namespace"])
+}
