@@ -99,6 +99,8 @@ metadata:
   namespace: berth
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
+  BERTH_CLUSTER_VERSION_HOLD_OFF_S: "600"
+  BERTH_CLUSTER_VERSION_WAITS_FOR_AGENTS: "true"
 ---
 # A folder on the node that Kubernetes chooses; the operator makes the volume, and no pod address is needed for that.
 apiVersion: storage.k8s.io/v1
@@ -1880,7 +1882,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       annotations:
-        "berth.io/config": "44136fa355b3678a"
+        "berth.io/config": "12ddefffcee9af77"
     spec:
       serviceAccountName: berth
       priorityClassName: "system-cluster-critical"

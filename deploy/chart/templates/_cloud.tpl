@@ -13,11 +13,12 @@
 {{- regexSplit "[\\s,;]+" (. | default list | join "," | lower) -1 | compact | uniq | toJson }}
 {{- end }}
 
-{{/* server.config with the options that cloud.vSwitches implies, as JSON. */}}
+{{/* server.config with the chart's defaults and the options that cloud.vSwitches implies, as JSON. The defaults leave Helm time to
+roll a failed upgrade back; in values.yaml, --reuse-values would miss them. */}}
 {{- define "berth.serverConfig" }}
-{{- $config := .Values.server.config }}
+{{- $config := mergeOverwrite (dict "cluster_version_hold_off_s" 600 "cluster_version_waits_for_agents" true) (.Values.server.config | default dict) }}
 {{- if (.Values.cloud).vSwitches }}
-  {{- $config = mergeOverwrite (dict "cloud" "alibaba" "default_pool" "default") ($config | default dict) }}
+  {{- $config = mergeOverwrite (dict "cloud" "alibaba" "default_pool" "default") $config }}
 {{- end }}
 {{- toJson $config }}
 {{- end }}

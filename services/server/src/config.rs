@@ -204,6 +204,7 @@ impl Config {
             backup_keep: self.backups.as_ref().map(|backups| backups.keep),
             hold_cluster_version: self.hold.at.map(|at| at.0),
             cluster_version_hold_off_s: Some(self.hold.off.as_secs()),
+            cluster_version_waits_for_agents: Some(self.hold.waits_for_agents),
             session_ttl_s: Some(self.session_times.ttl_ms / 1_000),
             facts_stale_after_s: Some(self.facts_stale_after_ms / 1_000),
             orphan_after_s: Some(self.orphan_after_ms.unwrap_or(0) / 1_000),
@@ -326,6 +327,7 @@ fn hold(options: &Options) -> Result<Hold, Error> {
     let off_s = off_s.unwrap_or(options::CLUSTER_VERSION_HOLD_OFF_S);
     Ok(Hold {
         off: Duration::from_secs(off_s),
+        waits_for_agents: options.cluster_version_waits_for_agents.unwrap_or(false),
         at: at.transpose()?,
     })
 }

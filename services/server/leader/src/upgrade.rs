@@ -1,10 +1,12 @@
 //! The leader raises the cluster version once every member has supported a higher one for a while. Until then every member can go
 //! back to the older program.
 
+pub mod agents;
+
 use crate::backend::Backend;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal};
-use berth_domain::id::{MemberId, Revision};
+use berth_domain::id::{MemberId, NodeName, Revision};
 use berth_domain::outcome::Refusal;
 use berth_domain::planted::{Planted, has};
 use berth_domain::version::{ClusterVersion, applies};
@@ -12,6 +14,7 @@ use berth_raft::status::Status;
 use berthd_replica::failure::Failure;
 use berthd_replica::ticker;
 use berthd_replica::versions::{Hold, Seen, Versions, Wait, raise, server_proposal};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use tracing::info;
@@ -31,6 +34,8 @@ pub struct Raiser {
 struct Look {
     leads: bool,
     members: Vec<Seen>,
+    /// The nodes that have had an agent; empty if there is no version to rise to.
+    nodes: BTreeSet<NodeName>,
 }
 
 // === impl Raiser ===
@@ -64,6 +69,7 @@ impl Raiser {
             return self.versions.waits_for();
         };
         if !look.leads {
+            self.versions.forget_agents();
             *able = None;
             return String::new();
         }
@@ -97,6 +103,9 @@ impl Raiser {
         if let Some(at) = self.hold.at.filter(|at| to > *at) {
             return Err(Wait::Held { at, to });
         }
+        if self.hold.waits_for_agents {
+            agents::check(&self.backend.reads, &look.nodes, to).inspect_err(|_| *able = None)?;
+        }
         let since = match able {
             Some((version, since)) if *version == to => *since,
             _ => able.insert((to, now)).1,
@@ -106,7 +115,11 @@ impl Raiser {
             return Ok(Some(to));
         }
         // Rounded up: "in 0 s" would be wrong for a second.
-        let seconds = left.as_secs() + 1;
+        let mut seconds = left.as_secs() + 1;
+        if seconds > 60 {
+            // Each new sentence is logged.
+            seconds -= seconds % 60;
+        }
         Err(Wait::HoldOff { to, seconds })
     }
 
@@ -175,7 +188,7 @@ pub async fn raise_now(
     Ok(answer.revision)
 }
 
-fn see(_: &Ledger, status: &Status) -> Look {
+fn see(ledger: &Ledger, status: &Status) -> Look {
     let taking = &status.membership;
     let lists = [
         &taking.voters,
@@ -194,5 +207,10 @@ fn see(_: &Ledger, status: &Status) -> Look {
     Look {
         leads: status.role.leads() && status.role.ready,
         members: lists.into_iter().flatten().map(seen).collect(),
+        nodes: if ledger.version() < applies().highest {
+            agents::nodes(ledger)
+        } else {
+            BTreeSet::new()
+        },
     }
 }

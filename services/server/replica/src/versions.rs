@@ -7,9 +7,9 @@ use crate::journal::{Journal, Propose};
 use crate::request::proposal;
 use berth_actors::{Address, Reply};
 use berth_domain::command::{Command, Proposal, SetClusterVersion};
-use berth_domain::id::{MemberId, Principal, Reason};
+use berth_domain::id::{MemberId, NodeName, Principal, Reason};
 use berth_domain::version::{BASE, ClusterVersion, VersionRange, applies};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -26,6 +26,8 @@ struct Shared {
     /// Of this replica's ledger: written by the raft thread.
     current: AtomicU32,
     heard: Mutex<BTreeMap<MemberId, VersionRange>>,
+    /// The nodes, in lower case, whose agents last called this leader with its own release or a later one.
+    upgraded_agents: Mutex<BTreeSet<NodeName>>,
     /// Why the cluster version does not rise now; empty = there is no higher one, or nobody looks.
     waits_for: Mutex<String>,
     /// Between the look at all members and the raise nobody joins.
@@ -50,12 +52,14 @@ pub struct CannotApply {
 pub struct Hold {
     /// Every member must have been able to apply the new version for this long.
     pub off: Duration,
+    /// That time begins only when the agents of all ready nodes are upgraded too.
+    pub waits_for_agents: bool,
     /// Never above this one.
     pub at: Option<ClusterVersion>,
 }
 
 /// Why the version does not rise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wait {
     /// Nothing is known of its program.
     #[error(
@@ -84,6 +88,16 @@ pub enum Wait {
         applies: ClusterVersion,
         /// What this program applies.
         wanted: ClusterVersion,
+    },
+    /// The upgrade may still fail on a node, and be rolled back.
+    #[error(
+        "cluster version {to} waits for agents that run an older release or have not reported: {count}, the first on node {first}; upgrade or \
+         start them, or give up the rollback with `berthctl version raise --to {to}`"
+    )]
+    Agents {
+        to: ClusterVersion,
+        count: usize,
+        first: NodeName,
     },
     /// All members are ready, and the waiting time that allows a rollback still runs.
     #[error(
@@ -136,6 +150,7 @@ impl Versions {
             shared: Arc::new(Shared {
                 current: AtomicU32::new(BASE.0),
                 heard: Mutex::default(),
+                upgraded_agents: Mutex::default(),
                 waits_for: Mutex::default(),
                 joining: tokio::sync::Mutex::default(),
             }),
@@ -165,6 +180,32 @@ impl Versions {
     /// The versions that a member has reported to this process.
     pub fn of(&self, member: MemberId) -> Option<VersionRange> {
         self.heard().get(&member).copied()
+    }
+
+    /// Records whether a node's agent is upgraded, while there is a version to rise to.
+    pub fn hear_agent(&self, node: &NodeName, is_upgraded: bool) {
+        if self.current() >= applies().highest {
+            return;
+        }
+        if is_upgraded {
+            self.upgraded_agents().insert(node.small());
+        } else {
+            self.upgraded_agents().remove(&node.small());
+        }
+    }
+
+    pub fn is_agent_upgraded(&self, node: &NodeName) -> bool {
+        self.upgraded_agents().contains(&node.small())
+    }
+
+    /// A follower would not hear of an agent's rollback.
+    pub fn forget_agents(&self) {
+        self.upgraded_agents().clear();
+    }
+
+    fn upgraded_agents(&self) -> MutexGuard<'_, BTreeSet<NodeName>> {
+        let agents = self.shared.upgraded_agents.lock();
+        agents.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Why the cluster version does not rise now, in one sentence; empty = there is nothing to wait for.

@@ -97,6 +97,9 @@ pub struct Options {
     /// Seconds to wait before raising the cluster version, once all servers support the next one [default: 60]
     #[arg(long, env = "BERTH_CLUSTER_VERSION_HOLD_OFF_S")]
     pub cluster_version_hold_off_s: Option<u64>,
+    /// Begin that wait only when the agents of all ready nodes are upgraded too [default: false]
+    #[arg(long, env = "BERTH_CLUSTER_VERSION_WAITS_FOR_AGENTS", num_args = 0..=1, default_missing_value = "true")]
+    pub cluster_version_waits_for_agents: Option<bool>,
     /// Seconds until an agent's session expires if it is not renewed; with fencing "lease", the node's static addresses are
     /// blocked after three quarters of this time [default: 60]
     #[arg(long, env = "BERTH_SESSION_TTL_S")]

@@ -42,3 +42,4 @@ mod services;
 mod sessions;
 mod three;
 mod tls;
+mod upgrade;

@@ -19,6 +19,7 @@ use berthd_allocator::sessions::{Former, MissingEnis};
 use berthd_leader::Backend;
 use berthd_leader::registration::Opening;
 use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, Seen};
+use berthd_leader::upgrade::agents;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Carrier;
@@ -46,15 +47,23 @@ impl SessionsService {
     }
 }
 
+fn is_upgraded<T>(request: &Request<T>) -> bool {
+    let user_agent = request.metadata().get("user-agent");
+    user_agent.is_some_and(|value| value.to_str().is_ok_and(agents::is_upgraded))
+}
+
 #[tonic::async_trait]
 impl Sessions for SessionsService {
     async fn open(
         &self,
         request: Request<OpenSessionRequest>,
     ) -> Result<Response<OpenSessionResponse>, Status> {
+        let is_upgraded = is_upgraded(&request);
         let (caller, request) = taken(request)?;
         let opening = opening(&caller, &request).map_err(Failure::from)?;
         own_node(&caller, &opening.node)?;
+        let versions = self.backend.reads.versions();
+        versions.hear_agent(&opening.node, is_upgraded);
         let opened = self.backend.sessions.open(opening).await?;
         if let Some(note) = caller.certificate_note(true) {
             self.backend
@@ -78,6 +87,7 @@ impl Sessions for SessionsService {
         &self,
         request: Request<RenewSessionRequest>,
     ) -> Result<Response<RenewSessionResponse>, Status> {
+        let is_upgraded = is_upgraded(&request);
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
         let scan = request.scan.take().map(scan::decode);
@@ -88,6 +98,8 @@ impl Sessions for SessionsService {
         let renewal = renewal(request, endpoint.clone().unwrap_or_default());
         let renewal = renewal.map_err(Failure::from)?;
         own_node(&caller, &renewal.node)?;
+        let versions = self.backend.reads.versions();
+        versions.hear_agent(&renewal.node, is_upgraded);
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {

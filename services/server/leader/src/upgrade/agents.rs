@@ -1,0 +1,62 @@
+//! Which agents an upgrade still waits for.
+
+use crate::reads::Reads;
+use berth_domain::Ledger;
+use berth_domain::id::NodeName;
+use berth_domain::version::ClusterVersion;
+use berthd_facts::Kubelet;
+use berthd_replica::versions::Wait;
+use std::collections::BTreeSet;
+
+/// Whether a user agent, such as "berth/0.4.0", names this release or a later one.
+pub fn is_upgraded(user_agent: &str) -> bool {
+    let theirs = user_agent.strip_prefix("berth/");
+    theirs.is_some_and(|theirs| numbers(theirs).ge(numbers(env!("CARGO_PKG_VERSION"))))
+}
+
+fn numbers(release: &str) -> impl Iterator<Item = u32> {
+    let parts = release.split(['.', '-', '+', ' ']).take(3);
+    parts.map_while(|part| part.parse().ok())
+}
+
+/// In lower case, as Kubernetes names them. An ended session counts: the new agent may be failing to start.
+pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
+    ledger
+        .nodes()
+        .filter(|node| ledger.last_session(node.id).is_some() && !node.zone.is_load_test())
+        .map(|node| node.name.small())
+        .collect()
+}
+
+/// Passes if each of these nodes has an upgraded agent, or is down.
+pub(super) fn check(
+    reads: &Reads,
+    nodes: &BTreeSet<NodeName>,
+    to: ClusterVersion,
+) -> Result<(), Wait> {
+    let mut awaited = nodes
+        .iter()
+        .filter(|node| !reads.versions().is_agent_upgraded(node) && !is_down(reads, node, nodes));
+    match awaited.next() {
+        None => Ok(()),
+        Some(first) => Err(Wait::Agents {
+            to,
+            count: 1 + awaited.count(),
+            first: first.clone(),
+        }),
+    }
+}
+
+/// Only on Kubernetes' word: an operator that says nothing may be the part of the upgrade that has failed.
+fn is_down(reads: &Reads, node: &NodeName, all: &BTreeSet<NodeName>) -> bool {
+    let is_ours = |name: &str| NodeName::new(name).is_ok_and(|name| all.contains(&name));
+    let mut is_down = false;
+    for cluster in reads.facts().clusters_with_source() {
+        match reads.facts().kubelet(&cluster, node.as_str(), is_ours) {
+            Kubelet::There { is_ready: true, .. } => return false,
+            Kubelet::There { .. } | Kubelet::Gone => is_down = true,
+            Kubelet::Unsaid => {}
+        }
+    }
+    is_down
+}
