@@ -2,6 +2,7 @@
 //!
 //! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart`, and commit both.
 
+mod privileges;
 mod shell;
 
 use std::path::{Path, PathBuf};
@@ -35,9 +36,13 @@ fn rendered(values: &[&str]) -> Result<String, String> {
 }
 
 fn rendered_with(flags: &[&str], values: &[&str]) -> Result<String, String> {
+    rendered_from(&deploy().join("chart"), flags, values)
+}
+
+fn rendered_from(chart: &Path, flags: &[&str], values: &[&str]) -> Result<String, String> {
     let mut helm = Command::new("helm");
     helm.args(["template", "berth", "--namespace", "berth"])
-        .arg(deploy().join("chart"))
+        .arg(chart)
         .args(flags);
     for value in values {
         helm.args(["--set", value]);
@@ -73,6 +78,16 @@ fn the_plain_manifest_is_the_chart() {
         there == made,
         "deploy/berth.yaml is stale: BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart"
     );
+}
+
+/// Promise: the cluster version waits for the agents and ten minutes more, unless the values say otherwise.
+#[test]
+fn an_upgrade_leaves_time_for_a_rollback() {
+    let usual = rendered(&[VSWITCHES]).expect("it renders");
+    assert!(usual.contains("HOLD_OFF_S: \"600\"") && usual.contains("FOR_AGENTS: \"true\""));
+    let own = "server.config.cluster_version_hold_off_s=0,server.config.cluster_version_waits_for_agents=false";
+    let own = rendered(&[VSWITCHES, own]).expect("it renders");
+    assert!(own.contains("HOLD_OFF_S: \"0\"") && own.contains("FOR_AGENTS: \"false\""));
 }
 
 /// Promise: the subnets are all that has to be said, and a slip is refused by its name.
