@@ -62,6 +62,8 @@ pub enum Name {
     Allowlist,
     /// With --long: the servers' data are destroyed and restored under load
     Restore,
+    /// With --long: the only server's folder is rolled back under pinged pods
+    Rollback,
     /// With --long: every worker is replaced under load
     ReplaceNodes,
     /// With --long: five minutes of overlapping faults on real kubelets
@@ -201,6 +203,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
         Name::Allowlist => script("allowlist.sh"),
         Name::Restore => script("restore"),
+        Name::Rollback => script("rollback"),
         Name::ReplaceNodes => script("replace-nodes"),
         Name::Soak => {
             let mut soak = Command::new(programs.join("xtask"));
