@@ -214,6 +214,7 @@ impl Attachments {
             listed.sandbox.clone_from(&known.sandbox);
             listed.eni.clone_from(&known.eni);
             listed.handover = known.handover;
+            listed.was_set_up = known.was_set_up;
             listed.invoked_at_ms = listed.invoked_at_ms.max(known.invoked_at_ms);
         } else {
             let former = self.records.get(key).and_then(Record::sandbox);
@@ -227,6 +228,15 @@ impl Attachments {
         self.edit(key, |record| {
             if let Some(allocation) = &mut record.allocation {
                 allocation.sandbox.get_or_insert(sandbox);
+            }
+        });
+    }
+
+    /// A scan has found the addresses of this bind in its sandbox.
+    pub fn note_set_up(&mut self, key: &Key, generation: u64) {
+        self.edit(key, |record| {
+            if let Some(allocation) = &mut record.allocation {
+                allocation.was_set_up |= allocation.generation == generation;
             }
         });
     }

@@ -1,11 +1,13 @@
 //! Drift: pods whose namespaces have other addresses than they were given. Each renewal reports it, and `berthctl check`
 //! shows it. The agent repairs nothing.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use berth_datapath::Owner;
 use berth_proto::v1::{AddressDifference, AttachmentKey};
+use prost::Message;
 
 use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
@@ -19,8 +21,8 @@ use crate::pods::sandbox::Standing;
 const LASTS_MS: u64 = 17_000;
 /// Another main plugin may take so long to set up the address that it was given.
 const SET_UP_WITHIN_MS: u64 = 300_000;
-/// What the servers are told; see sessions.proto. With so many, something is wrong with all of them.
-const DIFFERENCES_MAX: usize = 20;
+/// Of a renewal. Only the servers know which pods' runtimes take their addresses over, so a full node's differences have to fit.
+const REPORT_BYTES_MAX: usize = 20 * 1024;
 /// Of one interface.
 const OTHERS_MAX: usize = 4;
 
@@ -32,8 +34,6 @@ struct State {
     lasting: Vec<Difference>,
     /// When each present difference has lasted long enough.
     due_ms: BTreeMap<Key, u64>,
-    /// The attachments that were as they should be.
-    sound: BTreeSet<Key>,
 }
 
 /// A sandbox in which other addresses stand than it was given.
@@ -46,18 +46,6 @@ struct Difference {
     missing: Vec<IpAddr>,
     /// On its interface, and not given to it.
     others: Vec<IpAddr>,
-}
-
-/// `standing`: in the network namespace of each of `held`, in their order.
-fn compare(held: &[(Key, Allocation)], standing: &[Option<Standing>]) -> Vec<Difference> {
-    let given = held.iter().flat_map(|(_, one)| &one.addresses);
-    let given: BTreeSet<IpAddr> = given.copied().collect();
-    let pairs = held.iter().zip(standing);
-    pairs
-        .filter_map(|((key, allocation), standing)| {
-            Difference::of(key, allocation, standing.as_ref()?, &given)
-        })
-        .collect()
 }
 
 impl Difference {
@@ -89,6 +77,16 @@ impl Difference {
         is_one.then_some(difference)
     }
 
+    /// How long it must last to be reported; none = it is healthy. A device that a program drives itself, as with DPDK, is no link.
+    fn patience_ms(&self, was_set_up: bool, links: &[String]) -> Option<u64> {
+        if was_set_up || !self.others.is_empty() {
+            return Some(LASTS_MS);
+        }
+        links
+            .contains(&self.key.interface)
+            .then_some(SET_UP_WITHIN_MS)
+    }
+
     fn is_of_held(&self, attachments: &Attachments) -> bool {
         let held = attachments.get(&self.key);
         held.is_some_and(|held| held.generation == self.generation)
@@ -108,6 +106,25 @@ impl From<&Difference> for AddressDifference {
     }
 }
 
+impl State {
+    /// Takes the present differences, each with its patience. Whether the lasting ones have changed.
+    fn replace(&mut self, found: Vec<(Difference, u64)>, now_ms: u64) -> bool {
+        let before = std::mem::take(&mut self.due_ms);
+        let mut lasting = Vec::new();
+        for (one, patience_ms) in found {
+            let earlier_ms = before.get(&one.key).copied().unwrap_or(u64::MAX);
+            let due_ms = earlier_ms.min(now_ms + patience_ms);
+            self.due_ms.insert(one.key.clone(), due_ms);
+            if now_ms >= due_ms {
+                lasting.push(one);
+            }
+        }
+        // If not all fit, the latest loss comes first.
+        lasting.sort_by_key(|one| (one.missing.is_empty(), Reverse(self.due_ms.get(&one.key))));
+        std::mem::replace(&mut self.lasting, lasting) != self.lasting
+    }
+}
+
 impl Drift {
     /// Compares after a scan; `links` has the addresses of the links that Berth has made. Whether the result has changed.
     pub fn update(
@@ -119,62 +136,29 @@ impl Drift {
         let mut held = pods.attachments().with_sandbox();
         // Its plugin waits for the answer still.
         held.retain(|(key, _)| !pods.in_flight.has(key));
-        let (mut standing, mut set_up) = (Vec::new(), BTreeSet::new());
-        for (key, one) in &mut held {
-            let link = links.get(&key.owner());
-            if link.is_some()
-                || one
-                    .sandbox
-                    .as_ref()
-                    .is_some_and(|sandbox| pods.attachments().is_inherited(sandbox))
-            {
-                set_up.insert(key.clone());
+        let given = BTreeSet::from_iter(held.iter().flat_map(|(_, one)| &one.addresses).copied());
+        let mut found = Vec::new();
+        for (key, mut one) in held {
+            let Some(contents) = one.sandbox.as_ref().and_then(|at| inventory.contents(at)) else {
+                continue;
+            };
+            if let Some(addresses) = links.get(&key.owner()) {
+                // A link may have only one family of them.
+                one.addresses.clone_from(addresses);
+                one.was_set_up = true;
             }
-            // A link may have only one family of them.
-            one.addresses = link.unwrap_or(&one.addresses).clone();
-            standing.push(
-                one.sandbox
-                    .as_ref()
-                    .and_then(|sandbox| inventory.standing(sandbox))
-                    .cloned(),
-            );
+            let difference = Difference::of(&key, &one, &contents.standing, &given);
+            if !one.was_set_up && difference.iter().all(|it| it.missing.is_empty()) {
+                pods.update(|attachments| attachments.note_set_up(&key, one.generation));
+            }
+            if let Some(difference) = difference
+                && let Some(patience_ms) =
+                    difference.patience_ms(one.was_set_up, &contents.wiring.names)
+            {
+                found.push((difference, patience_ms));
+            }
         }
-        let (mut found, now_ms, mut state) =
-            (compare(&held, &standing), boot_time_ms(), self.0.lock());
-        let due_ms = |one: &Difference| {
-            let was_set_up = set_up.contains(&one.key)
-                || state.sound.contains(&one.key)
-                || !one.others.is_empty();
-            let first_ms = now_ms
-                + if was_set_up {
-                    LASTS_MS
-                } else {
-                    SET_UP_WITHIN_MS
-                };
-            (
-                one.key.clone(),
-                state
-                    .due_ms
-                    .get(&one.key)
-                    .map_or(first_ms, |due_ms| first_ms.min(*due_ms)),
-            )
-        };
-        state.due_ms = found.iter().map(due_ms).collect();
-        let read = held
-            .into_iter()
-            .zip(standing)
-            .filter_map(|((key, _), standing)| standing.map(|_| key));
-        state.sound = read.filter(|key| !state.due_ms.contains_key(key)).collect();
-        found.retain(|one| {
-            state
-                .due_ms
-                .get(&one.key)
-                .is_some_and(|due_ms| now_ms >= *due_ms)
-        });
-        // A pod without its address comes first.
-        found.sort_by_key(|one| one.missing.is_empty());
-        found.truncate(DIFFERENCES_MAX);
-        std::mem::replace(&mut state.lasting, found) != state.lasting
+        self.0.lock().replace(found, boot_time_ms())
     }
 
     /// Those of what the node still holds, for the servers.
@@ -184,7 +168,12 @@ impl Drift {
             .lasting
             .iter()
             .filter(|one| one.is_of_held(attachments));
-        held.map(AddressDifference::from).collect()
+        let mut bytes = 0;
+        let fits = |one: &AddressDifference| {
+            bytes += one.encoded_len();
+            bytes <= REPORT_BYTES_MAX
+        };
+        held.map(AddressDifference::from).take_while(fits).collect()
     }
 }
 
@@ -192,7 +181,7 @@ impl Drift {
 mod tests {
     use std::net::IpAddr;
 
-    use super::{Difference, Drift, compare};
+    use super::{Difference, Drift, LASTS_MS, SET_UP_WITHIN_MS};
     use crate::pods::attachments::Attachments;
     use crate::pods::record::{Allocation, Key};
     use crate::pods::sandbox::Standing;
@@ -210,6 +199,19 @@ mod tests {
             ..Allocation::default()
         };
         (key, allocation)
+    }
+
+    fn compare(held: &[(Key, Allocation)], standing: &[Option<Standing>]) -> Vec<Difference> {
+        let given = held
+            .iter()
+            .flat_map(|(_, one)| one.addresses.clone())
+            .collect();
+        let pairs = held.iter().zip(standing);
+        pairs
+            .filter_map(|((key, one), standing)| {
+                Difference::of(key, one, standing.as_ref()?, &given)
+            })
+            .collect()
     }
 
     fn all(texts: &[&str]) -> Vec<IpAddr> {
@@ -267,6 +269,18 @@ mod tests {
             (container, missing, others)
         });
         assert_eq!(said, expected);
+    }
+
+    /// Promise: an address without a kernel interface is healthy. One that was there, or whose interface lacks it, is not (the controls).
+    #[test]
+    fn an_address_may_never_reach_the_kernel() {
+        let found = compare(&[held("a", &["198.51.100.7"])], &[standing(&[])]).remove(0);
+        assert_eq!(found.patience_ms(false, &["lo".into()]), None);
+        assert_eq!(found.patience_ms(true, &["lo".into()]), Some(LASTS_MS));
+        assert_eq!(
+            found.patience_ms(false, &["eth0".into()]),
+            Some(SET_UP_WITHIN_MS)
+        );
     }
 
     /// Promise: the servers hear of no difference whose bind is over.

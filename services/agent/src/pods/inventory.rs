@@ -10,7 +10,7 @@ use berth_proto::v1::{SeenAddress, SeenAddressKind as Kind};
 use super::attachments::Attachments;
 use super::namespaces::{self, Contents};
 use super::record::{Allocation, Key};
-use super::sandbox::{Sandbox, Standing};
+use super::sandbox::Sandbox;
 
 /// Every namespace is read so often, and the machine searched for those that no runtime has mounted.
 const READ_EVERY_MS: u64 = 15_000;
@@ -20,8 +20,10 @@ const SETTLES_MS: u64 = 4_000;
 const FOREIGN_PER_REFRESH: usize = 4;
 /// Of one namespace. A pod with NET_ADMIN can give itself any number.
 const FOREIGN_ADDRESSES_MAX: usize = 32;
-/// These lead nowhere: the loopback's aliases, KubeVirt's and Docker's bridges, and kube-proxy's list of Services.
-const INTERNAL_PREFIXES: [&str; 4] = ["lo:", "k6t-", "docker0", "kube-ipvs"];
+/// A node may have many virtual addresses.
+const HOST_ADDRESSES_MAX: usize = 256;
+/// These lead nowhere: KubeVirt's and Docker's bridges, and kube-proxy's list of Services.
+const INTERNAL_PREFIXES: [&str; 3] = ["k6t-", "docker0", "kube-ipvs"];
 
 /// The attachments of each sandbox, by its inode; none = the allocation has ended.
 pub type Records = BTreeMap<u64, Vec<(Key, Sandbox, Option<Allocation>)>>;
@@ -152,12 +154,12 @@ impl Inventory {
     }
 
     /// None = the sandbox is gone or cannot be read, or is the node's own namespace.
-    pub fn standing(&self, sandbox: &Sandbox) -> Option<&Standing> {
+    pub fn contents(&self, sandbox: &Sandbox) -> Option<&Contents> {
         let entry = self
             .entries
             .get(&sandbox.inode)
             .filter(|one| one.contents.id != 0 && one.sandbox == *sandbox)?;
-        (sandbox.inode != self.own_inode).then_some(&entry.contents.standing)
+        (sandbox.inode != self.own_inode).then_some(&entry.contents)
     }
 
     /// For the servers; those that the agent did not assign come first.
@@ -165,7 +167,8 @@ impl Inventory {
         let mut all = Vec::new();
         for (inode, entry) in &self.entries {
             if *inode == self.own_inode {
-                all.extend(entry.unassigned().map(|(interface, address)| {
+                let own = entry.unassigned(|_| true).take(HOST_ADDRESSES_MAX);
+                all.extend(own.map(|(interface, address)| {
                     entry.seen(*address, Kind::Host, format!("interface {interface}"))
                 }));
             } else if !entry.attachments.is_empty()
@@ -213,16 +216,25 @@ impl Entry {
             .filter_map(|(_, allocation)| allocation.as_ref())
     }
 
-    fn unassigned(&self) -> impl Iterator<Item = &(String, IpAddr)> {
+    /// Whether an address on this interface of a container, or on an alias of it, stays inside the container.
+    fn is_inner(&self, interface: &str) -> bool {
+        let link = interface
+            .split_once(':')
+            .map_or(interface, |(link, _)| link);
+        let bridges = &self.contents.wiring.inner_bridges;
+        link == "lo" || bridges.iter().any(|bridge| bridge == link)
+    }
+
+    /// On the interfaces that `counts` accepts.
+    fn unassigned(&self, counts: impl Fn(&str) -> bool) -> impl Iterator<Item = &(String, IpAddr)> {
         let mut known: BTreeSet<IpAddr> = self
             .allocations()
             .flat_map(|one| one.addresses.clone())
             .collect();
         let all = self.contents.standing.iter();
         all.filter(move |(interface, address)| {
-            is_reachable(interface, *address) && known.insert(*address)
+            counts(interface) && is_reachable(interface, *address) && known.insert(*address)
         })
-        .take(FOREIGN_ADDRESSES_MAX)
     }
 
     fn addresses(&self) -> Vec<SeenAddress> {
@@ -250,7 +262,8 @@ impl Entry {
                 all.push(self.seen(*address, kind, user.clone()));
             }
         }
-        for (interface, address) in self.unassigned() {
+        let foreign = self.unassigned(|interface| !self.is_inner(interface));
+        for (interface, address) in foreign.take(FOREIGN_ADDRESSES_MAX) {
             let is_reused = self
                 .attachments
                 .iter()
@@ -282,7 +295,7 @@ fn is_reachable(interface: &str, address: IpAddr) -> bool {
         IpAddr::V6(address) => address.is_unicast_link_local(),
     };
     !is_link_local
-        && interface != "lo"
+        && !address.is_loopback()
         && !INTERNAL_PREFIXES
             .iter()
             .any(|prefix| interface.starts_with(prefix))

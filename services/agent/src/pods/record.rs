@@ -54,6 +54,8 @@ pub struct Allocation {
     pub eni: String,
     /// The network namespace, if `berth-cni` has named it.
     pub sandbox: Option<Sandbox>,
+    /// A scan has found the addresses in the sandbox. Not set for a link of Berth's, which always gets them.
+    pub was_set_up: bool,
     /// When the ADD was invoked, boot-time clock.
     pub invoked_at_ms: u64,
     /// The agent's own answer, while the ADD is in the outbox. The outbox stores it.

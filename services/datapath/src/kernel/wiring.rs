@@ -2,7 +2,7 @@
 
 use std::os::fd::AsRawFd;
 
-use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage};
 use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
 
 use super::{Kernel, Message, Namespace};
@@ -19,6 +19,10 @@ pub struct Wiring {
     pub macs: Vec<u8>,
     /// The indexes of the peers and parents that are in the node's namespace.
     pub node_links: Vec<u32>,
+    /// The names of all links.
+    pub names: Vec<String>,
+    /// The bridges whose ports lead only to guests or nested containers, as with Docker in Docker.
+    pub inner_bridges: Vec<String>,
 }
 
 impl Wiring {
@@ -29,7 +33,7 @@ impl Wiring {
         let links = kernel.dump(
             Message::GetLink(LinkMessage::default()),
             |message| match message {
-                Message::NewLink(link) => Some(link.attributes),
+                Message::NewLink(link) => Some(link),
                 _ => None,
             },
         )?;
@@ -42,23 +46,53 @@ impl Wiring {
         let mut wiring = Self::default();
         let is_to_node =
             |one: &LinkAttribute| matches!(one, LinkAttribute::LinkNetNsId(id) if is_node(*id));
-        for attribute in links
+        let mut outer_bridges = Vec::new();
+        for link in &links {
+            let leads_to_node = link.attributes.iter().any(is_to_node);
+            let leads_out = leads_to_node
+                || !matches!(
+                    kind(link),
+                    Some(InfoKind::Veth | InfoKind::Tun | InfoKind::Dummy)
+                );
+            wiring.leads_to_node |= leads_to_node;
+            for attribute in &link.attributes {
+                match attribute {
+                    LinkAttribute::Link(index) if leads_to_node => wiring.node_links.push(*index),
+                    LinkAttribute::LinkNetNsId(_) if !leads_to_node => {
+                        wiring.leads_elsewhere = true
+                    }
+                    LinkAttribute::Controller(index) if leads_out => outer_bridges.push(*index),
+                    LinkAttribute::Address(mac) => wiring.macs.extend(mac),
+                    _ => {}
+                }
+            }
+        }
+        wiring.names = links.iter().filter_map(name).collect();
+        wiring.inner_bridges = links
             .iter()
-            .filter(|link| link.iter().any(is_to_node))
-            .flatten()
-        {
-            if let LinkAttribute::Link(index) = attribute {
-                wiring.node_links.push(*index);
-            }
-        }
-        for attribute in links.into_iter().flatten() {
-            match attribute {
-                LinkAttribute::LinkNetNsId(id) if is_node(id) => wiring.leads_to_node = true,
-                LinkAttribute::LinkNetNsId(_) => wiring.leads_elsewhere = true,
-                LinkAttribute::Address(mac) => wiring.macs.extend(mac),
-                _ => {}
-            }
-        }
+            .filter(|link| kind(link) == Some(&InfoKind::Bridge))
+            .filter(|link| !outer_bridges.contains(&link.header.index))
+            .filter_map(name)
+            .collect();
         Ok(wiring)
     }
+}
+
+fn name(link: &LinkMessage) -> Option<String> {
+    link.attributes.iter().find_map(|one| match one {
+        LinkAttribute::IfName(name) => Some(name.clone()),
+        _ => None,
+    })
+}
+
+/// None for a physical device.
+fn kind(link: &LinkMessage) -> Option<&InfoKind> {
+    let infos = link.attributes.iter().find_map(|one| match one {
+        LinkAttribute::LinkInfo(infos) => Some(infos),
+        _ => None,
+    })?;
+    infos.iter().find_map(|info| match info {
+        LinkInfo::Kind(kind) => Some(kind),
+        _ => None,
+    })
 }

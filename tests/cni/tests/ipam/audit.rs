@@ -96,7 +96,7 @@ fn host_locals_pods_keep_their_addresses() {
 }
 
 /// Promise: two pods with one address fail the check until one is deleted. Meanwhile the ledger does not change, and the pod with an address
-/// of its own is not named (the control).
+/// of its own is not named, although a bridge inside it has the same one (the control).
 #[test]
 fn two_users_fail_the_check() {
     apart(|| {
@@ -105,12 +105,18 @@ fn two_users_fail_the_check() {
             [&web, &sound].map(|pod| site.add(0, pod, DEADLINE_MS)),
             [Ok(address(2)), Ok(address(3))]
         );
+        for command in [
+            "link add br-1 up type bridge",
+            "addr add 198.51.100.2/32 dev br-1",
+        ] {
+            sound.namespace.ip(&Vec::from_iter(command.split(' ')));
+        }
         let (network, revision) = (host_local(&site), site.admin.revision());
         assert_eq!(site.add_to(&network, 0, &second), Ok(address(2)));
         let found = || findings(&site.cluster.endpoints());
         until_within(FOUND_WITHIN, "the check fails", || !found().is_empty());
         assert!(
-            matches!(&found()[..], [one] if one.starts_with("198.51.100.2 is in use twice") && one.contains("/web ")),
+            matches!(&found()[..], [one] if one.starts_with("198.51.100.2 is in use twice") && one.contains("/web ") && !one.contains("/sound ")),
             "{:?}",
             found()
         );

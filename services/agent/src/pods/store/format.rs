@@ -57,6 +57,8 @@ struct Bind {
     eni: String,
     #[prost(uint64, tag = "7")]
     invoked_at_ms: u64,
+    #[prost(bool, tag = "20")]
+    was_set_up: bool,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +122,7 @@ impl Bind {
                 .collect(),
             claim: allocation.claim.clone(),
             lease: allocation.lease,
+            was_set_up: allocation.was_set_up,
             pod: allocation.pod.clone(),
             eni: allocation.eni.clone(),
             invoked_at_ms: allocation.invoked_at_ms,
@@ -132,6 +135,7 @@ impl Bind {
             addresses: addresses(&self.addresses),
             claim: self.claim,
             lease: self.lease,
+            was_set_up: self.was_set_up,
             pod: self.pod,
             eni: self.eni,
             sandbox,

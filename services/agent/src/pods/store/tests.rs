@@ -78,6 +78,7 @@ fn allocation(container: &str) -> Allocation {
         claim: "shop/db-0".into(),
         lease: true,
         eni: "eni-1".into(),
+        was_set_up: true,
         invoked_at_ms: 5,
         sandbox: Some(Sandbox {
             path: format!("/run/netns/nobody-{container}"),

@@ -53,7 +53,9 @@ pub const VALID_ATTACHMENTS_MAX: usize = 1024;
 /// Sandboxes that an agent misses at once: what fits a message.
 pub const ABSENT_MAX: usize = 250;
 /// Sandboxes in which an agent sees other addresses than it gave them; see sessions.proto.
-pub const DIFFERENCES_MAX: usize = 20;
+pub const DIFFERENCES_MAX: usize = 250;
+/// ENIs that an agent does not find.
+pub const MISSING_ENIS_MAX: usize = 20;
 /// Addresses that it names of one of them.
 pub const DIFFERING_ADDRESSES_MAX: usize = 4;
 /// Addresses that a shim names of its node's link.

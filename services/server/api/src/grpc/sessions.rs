@@ -259,7 +259,7 @@ fn missing(enis: &[MissingEni]) -> MissingEnis {
         Some((EniId::new(&said.eni).ok()?, pod.collect()))
     };
     enis.iter()
-        .take(limits::DIFFERENCES_MAX)
+        .take(limits::MISSING_ENIS_MAX)
         .filter_map(one)
         .collect()
 }
