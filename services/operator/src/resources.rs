@@ -12,6 +12,7 @@ mod outside;
 mod pod_networking;
 mod quota;
 mod spec;
+mod tenants;
 mod terway;
 mod vswitch;
 

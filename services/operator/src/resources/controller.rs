@@ -19,6 +19,7 @@ use super::api::{Resources, has_finalizer, is_observed};
 use super::condition::Ready;
 use super::outside::is_announced;
 use super::spec::{INPUTS, Problem, Row, Spec, Target, hash};
+use super::tenants::hide_holder;
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 
@@ -234,7 +235,10 @@ impl<'a, S: Spec> Controller<'a, S> {
             }
         };
         let ready = match outcome {
-            Err(problem) => problem.into(),
+            Err(mut problem) => {
+                problem.message = hide_holder(&problem.message, at.cluster, at.namespace);
+                problem.into()
+            }
             Ok(()) => Ready::True(
                 self.round
                     .troubles

@@ -4,12 +4,13 @@
 mod findings;
 mod index;
 mod judge;
+mod limits;
 mod reports;
 mod withheld;
 mod witnesses;
 
 pub use findings::{Finding, Object, Reason};
-pub use reports::{Kind, PodKey, PodReport, Sighting};
+pub use reports::{Kind, PodKey, PodReport, Sighting, has_own_kernel};
 pub use witnesses::{Gap, Kubernetes};
 
 use berth_domain::Ledger;
@@ -17,7 +18,7 @@ use berth_domain::command::Command;
 use berth_domain::id::{ClaimName, ClusterName, NodeName, VSwitchId};
 use berth_domain::row::VSwitch;
 use berthd_replica::planted::{self, Planted};
-use index::Index;
+use index::{Index, Source};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -109,23 +110,44 @@ impl Audit {
 
     /// Lets an import on this node take a withheld address, unless it has a user elsewhere.
     pub fn allow_import(&mut self, address: IpAddr, node: &NodeName, now_ms: u64) -> bool {
-        let is_local = self
-            .index
-            .uses(address)
-            .iter()
-            .all(|one| one.source.node() == node);
+        let is_local = self.index.users(address).all(|one| one.node() == node);
         is_local && self.withheld.pause(address, now_ms)
     }
 
     /// The same for a new claim, if Kubernetes says that the claim's own pod is the user.
     pub fn allow_claim(&mut self, address: IpAddr, claim: &ClaimName, now_ms: u64) -> bool {
-        let own = self
-            .index
-            .uses(address)
-            .iter()
-            .find(|one| one.source.is_pod_of(claim));
-        let node = own.map(|one| one.source.node().clone());
-        node.is_some_and(|node| self.allow_import(address, &node, now_ms))
+        let own = self.index.users(address).find(|one| one.is_pod_of(claim));
+        if let Some(node) = own.map(|one| one.node().clone()) {
+            return self.allow_import(address, &node, now_ms);
+        }
+        claim.pod().is_some_and(|name| {
+            let pod = PodKey {
+                cluster: claim.cluster.clone(),
+                namespace: claim.namespace.clone(),
+                name: name.clone(),
+            };
+            self.allow_pod(address, &pod, None, now_ms)
+        })
+    }
+
+    /// Lets a pod take an address that only its own word withholds: its annotation, or its status if it `starts_on` the same node
+    /// again, which ends its former sandbox. Another pod's cooling period still holds.
+    pub fn allow_pod(
+        &mut self,
+        address: IpAddr,
+        pod: &PodKey,
+        starts_on: Option<&NodeName>,
+        now_ms: u64,
+    ) -> bool {
+        let is_own = |user: &Source| {
+            user.pod().is_some_and(|its| its.key == *pod)
+                && (user.is_annotation() || Some(user.node()) == starts_on)
+        };
+        let is_only_user =
+            self.index.users(address).all(is_own) && !self.withheld.is_inherited(address);
+        let has_cooled =
+            self.withheld.has_cooled(address, now_ms) || self.index.is_last_holder(address, pod);
+        is_only_user && has_cooled && self.withheld.pause(address, now_ms)
     }
 
     /// One round; call it each second. It judges the addresses whose reports or subnets have changed, those that still differ, and a
@@ -139,14 +161,8 @@ impl Audit {
         self.follow(ledger, now_ms);
         let mut round = withheld::Round::new(ledger, now_ms);
         for address in self.index.take_due() {
-            let judged = judge::address(
-                ledger,
-                &self.witnesses,
-                address,
-                self.index.uses_mut(address),
-                now_ms,
-            );
-            let is_pending = self.withheld.decide(&mut round, address, judged.user);
+            let judged = judge::address(ledger, &self.witnesses, address, &mut self.index, now_ms);
+            let is_pending = self.withheld.decide(&mut round, address, judged.users);
             if is_pending || judged.is_undecided {
                 self.index.mark(address);
             }
@@ -162,7 +178,7 @@ impl Audit {
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
         let mut all: Vec<Finding> = self.findings.values().flatten().cloned().collect();
         all.extend(self.withheld.findings(ledger));
-        if let Some(address) = self.withheld.without_user(ledger).next()
+        if let Some(address) = self.withheld.awaiting_witness(ledger)
             && let Some(node) = self.witnesses.overdue_node(ledger, self.last_round_ms)
         {
             all.push(findings::awaits_node(address, node));

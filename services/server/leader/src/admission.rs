@@ -5,6 +5,7 @@
 
 mod defined_vswitch;
 mod definitions;
+mod in_use;
 mod limits;
 mod moves;
 mod own_address;
@@ -16,6 +17,7 @@ mod unconfirmed;
 
 pub(crate) use definitions::Definitions;
 pub use definitions::Place;
+pub use in_use::in_use;
 pub(crate) use limits::{Limiter, REQUESTS_MAX};
 pub(crate) use moves::{Move, Moves, pod_names};
 

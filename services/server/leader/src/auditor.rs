@@ -9,7 +9,7 @@ use berth_domain::command::{Command, Withhold};
 use berth_domain::id::{NetworkName, NodeId, NodeName, Principal, Revision};
 use berth_domain::row::{AddressState, NO_NODE};
 use berth_domain::version::AUDIT;
-use berthd_facts::audit::{Audit, Finding, Gap, Kind, Sighting};
+use berthd_facts::audit::{Audit, Finding, Gap, Kind, PodKey, Sighting};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, proposal};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -182,6 +182,26 @@ impl Auditor {
             kept.extend(self.take_withheld(address, end, allows).await);
         }
         kept
+    }
+
+    /// Frees an address that is withheld only on the word of the pod that now asks for it.
+    pub(crate) async fn free_for_pod(
+        &self,
+        address: IpAddr,
+        request: &Allocate,
+        end: Instant,
+    ) -> Option<TakenBack> {
+        if !self.state().is_running {
+            return None;
+        }
+        let pod = PodKey {
+            cluster: request.key.cluster.clone(),
+            namespace: request.pod.namespace.clone(),
+            name: request.pod.name.clone(),
+        };
+        let allows =
+            |audit: &mut Audit, now_ms| audit.allow_pod(address, &pod, Some(&request.node), now_ms);
+        self.take_withheld(address, end, allows).await
     }
 
     /// Frees a withheld address if the audit `allows` it, and keeps it for the caller.

@@ -24,7 +24,7 @@ mod disk;
 mod dispatch;
 mod reads;
 
-pub use admission::Place;
+pub use admission::{Place, in_use};
 pub use backend::Backend;
 pub use cloud::NoAnswer;
 pub use disk::Disk;

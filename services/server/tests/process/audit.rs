@@ -1,6 +1,7 @@
 //! The audit on a real server, with Kubernetes as its witness.
 
 mod decisions;
+mod ranks;
 mod world;
 
 use crate::harness::*;
@@ -60,5 +61,51 @@ async fn a_subnet_is_compared_before_its_first_address() {
     assert_eq!(
         address(&Berthd::dev(folder.path(), &[]), "second").await,
         "10.0.0.4"
+    );
+}
+
+/// Promise: a pod gets the address that its own annotation withholds, and a refusal names it to no other namespace. Controls: another pod
+/// does not get it, and is told the holder in its own namespace.
+#[tokio::test]
+async fn a_pod_gets_its_annotated_address_and_other_tenants_learn_nothing() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let addresses = v1::PodAddresses {
+        annotated: vec!["10.0.0.7".into()],
+        ..Default::default()
+    };
+    let db = v1::PodFact {
+        addresses: Some(addresses),
+        ..pod("db")
+    };
+    let stranger = v1::PodFact {
+        namespace: "lab".into(),
+        ..pod("stranger")
+    };
+    let pods = [db, stranger, pod("other")];
+    let _source = list(&berthd, "main", None, pods.map(Report::Pod).into()).await;
+    world(&mut berthd.admin().await, "10.0.0.0/24").await;
+    let mut allocator = berthd.allocator().await;
+    let mut ask = async |namespace: &str, name: &str| {
+        let mut request = v1::AllocateRequest {
+            annotations: Some(Default::default()),
+            requested_addresses: vec!["10.0.0.7".into()],
+            // Without it the request would be an import's.
+            host_local: Some(Default::default()),
+            ..add(name)
+        };
+        request.pod.as_mut().expect("a pod").namespace = namespace.into();
+        let answer = allocator.allocate(request).await;
+        answer.map_err(|status| format!("{:?}", refusal(&status)))
+    };
+    let said = ask("web", "other").await.expect_err("it is withheld");
+    assert!(said.contains("state: foreign"), "{said}");
+    ask("web", "db").await.expect("its own address");
+    let said = ask("web", "other").await.expect_err("it is taken");
+    assert!(said.contains("web/db"), "{said}");
+    let said = ask("lab", "stranger").await.expect_err("it is taken");
+    assert!(
+        said.contains("state: bound") && !said.contains("web"),
+        "{said}"
     );
 }

@@ -2,6 +2,7 @@
 
 use crate::claims::claim;
 use crate::harness::*;
+use crate::network_policy;
 use berth_proto::v1;
 use berth_proto::v1::sessions_client::SessionsClient;
 
@@ -113,6 +114,59 @@ async fn an_agent_speaks_for_its_node() {
     assert_eq!(seen.missing, [fixed.addresses[0].address.as_str()]);
     assert_eq!(seen.others, ["10.0.3.99"]);
     assert_eq!(seen.pod, add("db-0").pod);
+}
+
+/// Promise: pods whose runtime takes their addresses over are no differences, and do not crowd out an ordinary pod's loss (the control).
+#[tokio::test]
+async fn a_runtime_may_take_the_address_over() {
+    let directory = directory();
+    let berthd = Berthd::dev(directory.path(), &[]);
+    let mut admin = berthd.admin().await;
+    let pods = vswitch("pods", "10.0.3.0/24");
+    admin.create_v_switch(pods).await.expect("a vSwitch");
+    let worker = admin.register_node(node("worker-1")).await.expect("a node");
+    let mut sessions = SessionsClient::new(berthd.channel().await);
+    let opened = sessions.open(opening(&worker.get_ref().identity)).await;
+    let epoch = opened.expect("a session").get_ref().epoch;
+    let mut renewal = v1::RenewSessionRequest {
+        node: "worker-1".into(),
+        boot_id: "boot-1".into(),
+        epoch,
+        ..Default::default()
+    };
+    let mut allocator = berthd.allocator().await;
+    let mut facts = Vec::new();
+    for number in 0..=20 {
+        let name = format!("pod-{number}");
+        let request = v1::AllocateRequest {
+            session_epoch: epoch,
+            ..add(&name)
+        };
+        let given = allocator
+            .allocate(request)
+            .await
+            .expect("an address")
+            .into_inner();
+        renewal.differences.push(v1::AddressDifference {
+            attachment: key(&name),
+            generation: given.generation,
+            missing: vec![given.addresses[0].address.clone()],
+            ..Default::default()
+        });
+        let mut fact = network_policy::pod(&name);
+        if number < 20 {
+            fact.unconfined = "its runtime class gvisor is a virtual machine or sandbox".into();
+        }
+        facts.push(v1::facts_report::Report::Pod(fact));
+    }
+    let _source = network_policy::list(&berthd, "main", None, facts).await;
+    sessions.renew(renewal).await.expect("renewed");
+    let listed = admin
+        .list_sessions(v1::ListSessionsRequest::default())
+        .await;
+    let session = listed.expect("a list").into_inner().sessions.remove(0);
+    let pods = Vec::from_iter(session.differences.into_iter().map(|one| one.pod));
+    assert_eq!(pods, [add("pod-20").pod]);
 }
 
 /// Promise: while the agent of a holder's node is silent, its claim says when the wait ends by itself, and so does whoever explains the pod.

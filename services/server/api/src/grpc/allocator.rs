@@ -11,8 +11,8 @@ use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::*;
 use berthd_facts::annotations;
 use berthd_facts::{Facts, Lookup};
-use berthd_leader::Backend;
 use berthd_leader::wall_clock::now_wall_ms;
+use berthd_leader::{Backend, in_use};
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::collections::BTreeSet;
@@ -74,7 +74,7 @@ impl AllocatorService {
                 Ok(allocated) => return Ok(encode::allocated(&allocated)),
                 Err(failure) => omitted::explain_add(failure, &request),
             };
-            let failure = Box::pin(self.explained(failure, request.requested.clone())).await;
+            let failure = Box::pin(self.explained(failure, Arc::clone(&request))).await;
             self.backend
                 .refusals
                 .count(&request, &failure, now_wall_ms());
@@ -127,13 +127,13 @@ impl AllocatorService {
     }
 
     /// Whoever asked for a specific address that could not be had is told who has it.
-    async fn explained(&self, failure: Failure, requested: Vec<IpAddr>) -> Failure {
-        if requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
+    async fn explained(&self, failure: Failure, request: Arc<request::Allocate>) -> Failure {
+        if request.requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
             return failure;
         }
         let look = move |ledger: &Ledger| {
-            let taken = |address: &IpAddr| ledger.in_use(*address);
-            requested.iter().find_map(taken)
+            let taken = |address: &IpAddr| in_use(ledger, *address, &request);
+            request.requested.iter().find_map(taken)
         };
         match self.backend.reads.read(look).await {
             Ok(Some(refusal)) => Failure::Refused(refusal),

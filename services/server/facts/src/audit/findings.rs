@@ -1,15 +1,17 @@
-//! What the audit tells people, each with its remedy.
+//! What the audit tells people, each with its remedy. A finding about a pod becomes an event in its namespace, so it names no other tenant.
 
 use super::index::Source;
+use super::limits::Limit;
 use super::reports::PodKey;
 use berth_domain::Ledger;
-use berth_domain::id::{NodeName, VSwitchName};
+use berth_domain::id::{ClusterName, Namespace, NodeName, VSwitchName};
 use berth_domain::row::{Allocation, Claim, VSwitch};
 use std::fmt;
 use std::net::IpAddr;
 
 /// An event's message has room for 1,024 bytes.
 const USERS_NAMED_MAX: usize = 3;
+const OTHER_TENANT: &str = "a pod of another namespace";
 
 /// One thing that is wrong with one object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,59 +77,109 @@ impl fmt::Display for Source {
     }
 }
 
+impl Object {
+    fn of(user: &Source) -> Self {
+        match user.pod() {
+            Some(pod) => Self::Pod(pod.key.clone()),
+            None => Self::Node(user.node().clone()),
+        }
+    }
+
+    /// Whether a finding about this object may name what is in that namespace.
+    fn may_name(&self, cluster: &ClusterName, namespace: &Namespace) -> bool {
+        match self {
+            Self::Pod(pod) => pod.cluster == *cluster && pod.namespace == *namespace,
+            Self::Node(_) | Self::VSwitch(_) => true,
+        }
+    }
+
+    fn name(&self, user: &Source) -> String {
+        let is_hidden = match (self, user) {
+            (_, Source::Status(pod) | Source::Annotation(pod)) => {
+                !self.may_name(&pod.key.cluster, &pod.key.namespace)
+            }
+            (Self::Pod(reader), Source::Node(seen)) => {
+                let pod = seen.sighting.user.strip_prefix("pod ");
+                pod.is_some_and(|pod| pod.split('/').next() != Some(reader.namespace.as_str()))
+            }
+            _ => false,
+        };
+        if is_hidden {
+            OTHER_TENANT.into()
+        } else {
+            user.to_string()
+        }
+    }
+}
+
 fn about(user: &Source, reason: Reason, message: String) -> Finding {
-    let object = match user.pod() {
-        Some(pod) => Object::Pod(pod.key.clone()),
-        None => Object::Node(user.node().clone()),
-    };
     Finding {
         reason,
-        object,
+        object: Object::of(user),
         message,
     }
 }
 
-/// The same message for each user.
+/// One finding for each object. If none of them may have all names, one about the vSwitch has them for the administrators.
+fn about_each(
+    ledger: &Ledger,
+    address: IpAddr,
+    reason: Reason,
+    objects: Vec<Object>,
+    message: impl Fn(&Object) -> String,
+) -> Vec<Finding> {
+    let finding = |object| Finding {
+        reason,
+        message: message(&object),
+        object,
+    };
+    let mut all: Vec<Finding> = objects.into_iter().map(&finding).collect();
+    all.dedup();
+    if let Some(vswitch) = ledger.vswitch_containing(address) {
+        let whole = finding(Object::VSwitch(vswitch.name.clone()));
+        if all.iter().all(|one| one.message != whole.message) {
+            all.insert(0, whole);
+        }
+    }
+    all
+}
+
 pub(super) fn duplicate(
     ledger: &Ledger,
     address: IpAddr,
     holder: Option<&Allocation>,
     users: &[&Source],
 ) -> Vec<Finding> {
-    let (reason, users) = (
-        Reason::DuplicateAddress,
-        &users[..users.len().min(USERS_NAMED_MAX)],
-    );
-    let names = users
-        .iter()
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(" and ");
-    let message = match holder {
-        Some(row) => format!(
-            "{address} is in use twice: Berth assigned it to {}, but it is also used by {names}; delete one of them",
-            describe(ledger, row)
-        ),
-        None => format!("{address} is in use twice, by {names}; delete all but one of them"),
+    let users = &users[..users.len().min(USERS_NAMED_MAX)];
+    let remedy = if users.iter().any(|user| user.is_host()) {
+        "take the address off the node, or delete the pod and exclude the address from its vSwitch"
+    } else if holder.is_some() {
+        "delete one of them"
+    } else {
+        "delete all but one of them"
     };
-    let mut all: Vec<Finding> = users
-        .iter()
-        .map(|user| about(user, reason, message.clone()))
-        .collect();
+    let message = |object: &Object| {
+        let names = Vec::from_iter(users.iter().map(|user| object.name(user))).join(" and ");
+        let assigned = match holder {
+            None => return format!("{address} is in use twice, by {names}; {remedy}"),
+            Some(row) if object.may_name(&row.key.cluster, &row.pod.namespace) => {
+                describe(ledger, row)
+            }
+            Some(_) => OTHER_TENANT.into(),
+        };
+        format!(
+            "{address} is in use twice: Berth assigned it to {assigned}, but it is also used by {names}; {remedy}"
+        )
+    };
+    let mut objects: Vec<Object> = users.iter().copied().map(Object::of).collect();
     if let Some(row) = holder.filter(|row| !row.pod.name.as_str().is_empty()) {
-        let object = Object::Pod(PodKey {
+        objects.push(Object::Pod(PodKey {
             cluster: row.key.cluster.clone(),
             namespace: row.pod.namespace.clone(),
             name: row.pod.name.clone(),
-        });
-        all.push(Finding {
-            reason,
-            object,
-            message,
-        });
+        }));
     }
-    all.dedup();
-    all
+    about_each(ledger, address, Reason::DuplicateAddress, objects, message)
 }
 
 fn describe(ledger: &Ledger, row: &Allocation) -> String {
@@ -145,25 +197,49 @@ pub(super) fn unrecorded(address: IpAddr, user: &Source) -> Finding {
     about(user, Reason::AddressNotRecorded, message)
 }
 
-pub(super) fn claim_in_use(address: IpAddr, claim: &Claim, user: &Source) -> Finding {
-    let message = format!(
-        "{user} uses {address}, which claim {} keeps; stop it before the claim's next pod starts",
-        claim.name
-    );
-    about(user, Reason::ClaimInUse, message)
+pub(super) fn claim_in_use(
+    ledger: &Ledger,
+    address: IpAddr,
+    claim: &Claim,
+    user: &Source,
+) -> Vec<Finding> {
+    let remedy = if user.is_host() {
+        "take the address off the node"
+    } else {
+        "stop it"
+    };
+    let message = |object: &Object| {
+        let keeper = if object.may_name(&claim.name.cluster, &claim.name.namespace) {
+            format!("claim {}", claim.name)
+        } else {
+            "a claim of another namespace".into()
+        };
+        format!(
+            "{user} uses {address}, which {keeper} keeps; {remedy} before the claim's next pod starts"
+        )
+    };
+    let objects = vec![Object::of(user)];
+    about_each(ledger, address, Reason::ClaimInUse, objects, message)
 }
 
 pub(super) fn wrong_annotation(address: IpAddr, user: &Source) -> Finding {
     let message = format!(
-        "{user} claims {address}, which another pod holds, but that node's agent does not find it there; correct the annotation, or delete the pod"
+        "{user} claims {address}, which another pod holds, and no agent confirms that; correct the annotation, or delete the pod"
     );
     about(user, Reason::NetworkStatusIgnored, message)
 }
 
-pub(super) fn over_limit(address: IpAddr, user: &Source, count: usize) -> Finding {
+pub(super) fn over_limit(address: IpAddr, user: &Source, limit: Limit, count: usize) -> Finding {
+    let why = match limit {
+        Limit::Namespace => "their vSwitch is limited to other namespaces",
+        Limit::Quota => "the namespace's quota has no room for them",
+        Limit::Half => {
+            "they would take more than half of the room in the subnet or in a network's range"
+        }
+    };
     let message = format!(
-        "{count} addresses that only this namespace's annotations name are not withheld, because they would take more than half of the \
-         subnet's room. One is {address} of {user}. If the pods really have them, run `berthctl import pods`; otherwise delete the pods"
+        "addresses that only this namespace's annotations name are not withheld ({count} in all), because {why}. One is {address} of \
+         {user}. If the pods really have them, run `berthctl import pods`; otherwise delete the pods"
     );
     about(user, Reason::NetworkStatusIgnored, message)
 }

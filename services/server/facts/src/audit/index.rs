@@ -18,12 +18,15 @@ const NODE_SIGHTINGS_MAX: usize = 8_192;
 #[derive(Debug, Default)]
 pub(super) struct Index {
     uses: BTreeMap<IpAddr, Vec<Use>>,
-    /// Each list is sorted.
-    nodes: BTreeMap<NodeName, Vec<Arc<OnNode>>>,
+    scans: Scans,
     pods: BTreeMap<PodKey, Arc<Pod>>,
     due: BTreeSet<IpAddr>,
     swept_to: Option<IpAddr>,
 }
+
+/// Each node's sightings, sorted.
+#[derive(Debug, Default)]
+pub(super) struct Scans(BTreeMap<NodeName, Vec<Arc<OnNode>>>);
 
 #[derive(Debug)]
 pub(super) struct OnNode {
@@ -52,6 +55,32 @@ pub(super) struct Use {
     /// The ledger had it once. So a difference may only mean that the report is older than a DEL.
     pub was_recorded: bool,
     pub differs_since_ms: Option<u64>,
+    /// Whether its pod was the address' last holder; none = there has been no holder since the report.
+    pub is_last_holder: Option<bool>,
+    pub credit: Credit,
+}
+
+/// How far a report counts. Only Kubernetes' reports are ever less than believed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Credit {
+    Believed,
+    /// Its node's agent has not confirmed it. It withholds the address, but makes no duplicate.
+    Doubted,
+    /// An annotation of a namespace that could not be given the address.
+    Barred,
+    /// A later scan shows that it has no sandbox.
+    Refuted,
+}
+
+impl Scans {
+    pub fn has_sandbox_with(&self, node: &NodeName, address: IpAddr) -> bool {
+        let all = self.0.get(node).map_or(&[][..], Vec::as_slice);
+        let first = all.partition_point(|one| one.sighting.address < address);
+        all[first..]
+            .iter()
+            .take_while(|one| one.sighting.address == address)
+            .any(|one| !matches!(one.sighting.kind, Kind::Host | Kind::Lease))
+    }
 }
 
 impl Source {
@@ -82,6 +111,15 @@ impl Source {
 
     pub(crate) fn is_annotation(&self) -> bool {
         matches!(self, Self::Annotation(_))
+    }
+
+    pub(crate) fn is_host(&self) -> bool {
+        self.kind() == Some(Kind::Host)
+    }
+
+    /// The pod whose annotation this is.
+    pub(crate) fn author(&self) -> Option<&PodKey> {
+        Some(&self.pod().filter(|_| self.is_annotation())?.key)
     }
 
     /// By the kubelet's word: an annotation must not win a claim on another pod's address.
@@ -123,14 +161,24 @@ impl Index {
         self.uses.is_empty() && self.due.is_empty()
     }
 
-    pub fn uses(&self, address: IpAddr) -> &[Use] {
-        self.uses.get(&address).map_or(&[], Vec::as_slice)
+    /// Those who may be using the address, as of the last round.
+    pub fn users(&self, address: IpAddr) -> impl Iterator<Item = &Source> {
+        let uses = self.uses.get(&address).into_iter().flatten();
+        uses.filter(|one| matches!(one.credit, Credit::Believed | Credit::Doubted))
+            .map(|one| &one.source)
     }
 
-    pub(crate) fn uses_mut(&mut self, address: IpAddr) -> &mut [Use] {
-        self.uses
-            .get_mut(&address)
-            .map_or(&mut [], Vec::as_mut_slice)
+    pub fn is_last_holder(&self, address: IpAddr, key: &PodKey) -> bool {
+        let mut uses = self.uses.get(&address).into_iter().flatten();
+        uses.any(|one| {
+            one.is_last_holder == Some(true) && one.source.pod().is_some_and(|pod| pod.key == *key)
+        })
+    }
+
+    /// The reports of one address, and the scans that they are weighed against.
+    pub(crate) fn uses_mut(&mut self, address: IpAddr) -> (&mut [Use], &Scans) {
+        let uses = self.uses.get_mut(&address);
+        (uses.map_or(&mut [], Vec::as_mut_slice), &self.scans)
     }
 
     /// Replaces a node's sightings, except for those that `stays`. An unchanged one costs only a comparison.
@@ -141,7 +189,7 @@ impl Index {
         stays: impl Fn(&Sighting) -> bool,
     ) {
         let place = |one: &Sighting| (one.address, one.sandbox);
-        let before = self.nodes.remove(&node).unwrap_or_default();
+        let before = self.scans.0.remove(&node).unwrap_or_default();
         sightings.extend(
             before
                 .iter()
@@ -154,9 +202,10 @@ impl Index {
         sightings.dedup_by_key(|one| place(one));
         let mut before = before.into_iter().peekable();
         let mut after = Vec::with_capacity(sightings.len());
+        let mut ended = Vec::new();
         for sighting in sightings {
             while let Some(gone) = before.next_if(|one| place(&one.sighting) < place(&sighting)) {
-                self.remove(gone.sighting.address, &Source::Node(gone));
+                ended.push(gone);
             }
             let earlier = before.next_if(|one| place(&one.sighting) == place(&sighting));
             after.push(
@@ -172,9 +221,12 @@ impl Index {
                     }),
             );
         }
-        before.for_each(|gone| self.remove(gone.sighting.address, &Source::Node(gone)));
+        // Last, because a new sighting may continue one of them.
+        for gone in ended.into_iter().chain(before) {
+            self.remove(gone.sighting.address, &Source::Node(gone));
+        }
         if !after.is_empty() {
-            self.nodes.insert(node, after);
+            self.scans.0.insert(node, after);
         }
     }
 
@@ -186,7 +238,10 @@ impl Index {
         let pod = report.map(|report| Arc::new(Pod { key, report }));
         let after = pod.as_ref().map(Pod::sources).unwrap_or_default();
         for (address, source) in before.unwrap_or_default() {
-            if !after.iter().any(|(kept, _)| *kept == address) {
+            if !after
+                .iter()
+                .any(|(kept, new)| *kept == address && new.node() == source.node())
+            {
                 self.remove(address, &source);
             }
         }
@@ -240,7 +295,13 @@ impl Index {
             .entry(address)
             .or_insert_with(|| Vec::with_capacity(2));
         let was_recorded = matches!(source.kind(), Some(Kind::Assigned | Kind::Released));
-        match uses.iter_mut().find(|one| one.source.is_same(&source)) {
+        // The id of a node's own namespace changes with each pod's link.
+        let is_same_host =
+            |known: &Source| known.is_host() && source.is_host() && known.node() == source.node();
+        match uses
+            .iter_mut()
+            .find(|one| one.source.is_same(&source) || is_same_host(&one.source))
+        {
             Some(known) => {
                 known.source = source;
                 known.was_recorded |= was_recorded;
@@ -249,6 +310,8 @@ impl Index {
                 source,
                 was_recorded,
                 differs_since_ms: None,
+                is_last_holder: None,
+                credit: Credit::Believed,
             }),
         }
         self.mark(address);

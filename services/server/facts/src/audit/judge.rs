@@ -2,8 +2,10 @@
 //!
 //! Reports are older than the ledger. So one that may only be late counts once its witness has repeated it.
 
+mod ranks;
+
 use super::findings::{self, Finding};
-use super::index::{Pod, Source, Use};
+use super::index::{Credit, Index, Pod, Scans, Source, Use};
 use super::reports::{Kind, Sighting};
 use super::witnesses::Witnesses;
 use berth_domain::Ledger;
@@ -20,8 +22,8 @@ const REPORTED_AFTER_MS: u64 = 17_000;
 
 #[derive(Default)]
 pub(super) struct Judged {
-    /// The best witness of a user that the ledger lacks.
-    pub user: Option<Source>,
+    /// The witnesses of users that the ledger lacks: statuses, which name a pod, then nodes, then annotations.
+    pub users: Vec<Source>,
     pub findings: Vec<Finding>,
     /// A difference is too young to tell.
     pub is_undecided: bool,
@@ -30,6 +32,7 @@ pub(super) struct Judged {
 struct Case<'a> {
     ledger: &'a Ledger,
     witnesses: &'a Witnesses,
+    scans: &'a Scans,
     address: IpAddr,
     holder: Option<&'a Allocation>,
     now_ms: u64,
@@ -39,9 +42,10 @@ pub(super) fn address(
     ledger: &Ledger,
     witnesses: &Witnesses,
     address: IpAddr,
-    uses: &mut [Use],
+    index: &mut Index,
     now_ms: u64,
 ) -> Judged {
+    let (uses, scans) = index.uses_mut(address);
     let holder = ledger.holder(address).map(|row| &**row);
     if holder.is_none()
         && ledger
@@ -57,13 +61,14 @@ pub(super) fn address(
             .find(|one| matches!(one.kind(), Some(Kind::Foreign | Kind::Host)))
             .cloned();
         return Judged {
-            user,
+            users: Vec::from_iter(user),
             ..Judged::default()
         };
     }
     let case = Case {
         ledger,
         witnesses,
+        scans,
         address,
         holder,
         now_ms,
@@ -73,11 +78,17 @@ pub(super) fn address(
         let one = &mut uses[at];
         one.was_recorded |= agrees;
         one.differs_since_ms = (!agrees).then(|| one.differs_since_ms.unwrap_or(now_ms));
+        if holder.is_some() {
+            one.is_last_holder = one.source.pod().map(|pod| case.is_holder(pod));
+        }
     }
-    match uses.iter().any(|one| one.differs_since_ms.is_some()) {
-        true => case.judge(uses),
-        false => Judged::default(),
+    for at in 0..uses.len() {
+        uses[at].credit = case.credit(&uses[at], uses);
     }
+    if uses.iter().all(|one| one.differs_since_ms.is_none()) {
+        return Judged::default();
+    }
+    case.judge(uses)
 }
 
 impl Case<'_> {
@@ -106,7 +117,8 @@ impl Case<'_> {
     fn sandbox_agrees(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
         match seen.kind {
             Kind::Silent => true,
-            Kind::Host | Kind::Lease => self.holder.is_some(),
+            Kind::Lease => self.holder.is_some(),
+            Kind::Host => self.is_holders_host(node, seen, all),
             Kind::Assigned => {
                 self.holder.is_some_and(|row| self.is_node(row.node, node)) || self.is_standby(node)
             }
@@ -119,6 +131,24 @@ impl Case<'_> {
                     || self.is_holders_sandbox(node, seen, all)
             }
         }
+    }
+
+    /// A node may itself be the holder: by an attachment that is no pod's, or as a pod of another node in the same kernel.
+    fn is_holders_host(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
+        let Some(holder) = self.holder else {
+            return false;
+        };
+        let own = all
+            .iter()
+            .filter(|one| self.is_node(holder.node, one.source.node()))
+            .filter_map(|one| one.source.sighting())
+            .find(|one| one.kind <= Kind::Released);
+        // A report after a restore does not say where on the node an address is.
+        seen.sandbox == 0
+            || match own {
+                Some(own) => own.sandbox == seen.sandbox,
+                None => holder.pod.name.as_str().is_empty() && self.is_node(holder.node, node),
+            }
     }
 
     /// An agent has no record of a sandbox that was imported, or bound without it. So one sandbox on the holder's node passes for it.
@@ -181,12 +211,15 @@ impl Case<'_> {
         };
         let lasting =
             differing().filter(|one| self.has_lasted(one) && self.may_be_second_user(one));
-        let best = differing()
+        let mut users: Vec<Source> = differing()
+            .filter(|one| one.credit != Credit::Refuted)
             .filter(counts)
-            .min_by_key(|one| (one.source.is_annotation(), one.source.pod().is_none()));
+            .map(|one| one.source.clone())
+            .collect();
+        users.sort_by_key(|one| (one.is_annotation(), one.pod().is_none()));
         Judged {
-            user: best.map(|one| one.source.clone()),
-            findings: self.findings(&lasting.map(|one| &one.source).collect::<Vec<_>>(), uses),
+            users,
+            findings: self.findings(&lasting.collect::<Vec<_>>(), uses),
             is_undecided: state != Some(AddressState::Foreign) && uses.iter().any(is_young),
         }
     }
@@ -213,7 +246,7 @@ impl Case<'_> {
 
     fn may_be_second_user(&self, one: &Use) -> bool {
         let Some(pod) = one.source.pod() else {
-            return !matches!(one.source.kind(), Some(Kind::Host | Kind::Lease));
+            return one.source.kind() != Some(Kind::Lease);
         };
         let claim = self
             .ledger
@@ -233,25 +266,20 @@ impl Case<'_> {
         has_no_agent || !one.was_recorded && claim.is_none()
     }
 
-    fn findings(&self, lasting: &[&Source], all: &[Use]) -> Vec<Finding> {
-        // Where an agent would see the address, an annotation alone is not believed.
-        let is_refuted = |one: &&Source| {
-            let is_seen = lasting
-                .iter()
-                .any(|other| other.pod().is_none() && other.node() == one.node());
-            one.is_annotation() && !is_seen && self.witnesses.is_scanned(one.node(), self.now_ms)
-        };
-        let (refuted, believed): (Vec<&Source>, Vec<&Source>) =
-            lasting.iter().copied().partition(is_refuted);
+    fn findings(&self, lasting: &[&Use], all: &[Use]) -> Vec<Finding> {
+        let believed: Vec<&Source> = lasting
+            .iter()
+            .filter(|one| one.credit == Credit::Believed)
+            .map(|one| &one.source)
+            .collect();
         let users = distinct_users(&believed);
         if users.len() + usize::from(self.holder.is_some()) > 1 {
             return findings::duplicate(self.ledger, self.address, self.holder, &users);
         }
         if self.holder.is_some() {
+            let wrong = lasting.iter().find(|one| one.source.is_annotation());
             return Vec::from_iter(
-                refuted
-                    .first()
-                    .map(|one| findings::wrong_annotation(self.address, one)),
+                wrong.map(|one| findings::wrong_annotation(self.address, &one.source)),
             );
         }
         // A stray is known to the ledger, and has its route.
@@ -261,36 +289,47 @@ impl Case<'_> {
         let is_ours = believed
             .iter()
             .any(|one| matches!(one.kind(), Some(Kind::Assigned | Kind::Released)));
-        let claim = self.ledger.claim_with(self.address);
-        Vec::from_iter(users.first().and_then(|user| match claim {
-            _ if is_ours => Some(findings::unrecorded(self.address, user)),
-            Some(claim)
-                if all.iter().any(|one| {
-                    one.source.is_pod_of(&claim.name) && one.source.node() == user.node()
-                }) =>
-            {
-                None
-            }
-            Some(claim) => Some(findings::claim_in_use(self.address, claim, user)),
-            None => None,
-        }))
+        let Some(user) = users.first() else {
+            return Vec::new();
+        };
+        if is_ours {
+            return vec![findings::unrecorded(self.address, user)];
+        }
+        let Some(claim) = self.ledger.claim_with(self.address) else {
+            return Vec::new();
+        };
+        let is_claims_pod =
+            |one: &Use| one.source.is_pod_of(&claim.name) && one.source.node() == user.node();
+        if !user.is_host() && all.iter().any(is_claims_pod) {
+            return Vec::new();
+        }
+        findings::claim_in_use(self.ledger, self.address, claim, user)
     }
 }
 
-/// A pod and a sandbox on its node count as one user, under the pod's name.
+/// A pod and a sandbox on its node count as one user, under the pod's name. So do all nodes, which may share a gateway's address.
 fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
-    let (mut users, mut sandboxes): (Vec<&Source>, Vec<&Source>) =
-        sources.iter().copied().partition(|one| one.pod().is_some());
+    let others = sources.iter().copied().filter(|one| !one.is_host());
+    let (mut users, seen): (Vec<&Source>, Vec<&Source>) =
+        others.partition(|one| one.pod().is_some());
     let sandbox = |one: &Source| one.sighting().map(|seen| seen.sandbox);
-    for pod in &users {
-        let own = sandboxes
-            .iter()
-            .find(|one| one.node() == pod.node())
-            .and_then(|one| sandbox(one));
+    let mut sandboxes = seen.clone();
+    users.sort_by_key(|one| one.is_annotation());
+    users.retain(|pod| {
+        let is_near = |one: &&Source| one.node() == pod.node();
+        let own = sandboxes.iter().copied().find(is_near).and_then(sandbox);
         sandboxes.retain(|one| sandbox(one) != own);
-    }
+        // An annotation adds no user to those that its node's agent has counted.
+        own.is_some() || !pod.is_annotation() || !seen.iter().any(is_near)
+    });
     sandboxes.sort_by_key(|one| sandbox(one));
     sandboxes.dedup_by_key(|one| sandbox(one));
     users.extend(sandboxes);
+    users.extend(
+        sources
+            .iter()
+            .copied()
+            .find(|one| one.is_host() && sandbox(one) != Some(0)),
+    );
     users
 }

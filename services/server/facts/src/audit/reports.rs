@@ -8,7 +8,7 @@ use std::net::IpAddr;
 pub struct Sighting {
     /// In any subnet: Berth may get that subnet later.
     pub address: IpAddr,
-    /// Identifies the network namespace, also across nodes.
+    /// Identifies the network namespace, also across nodes; 0 = not known.
     pub sandbox: u64,
     /// What the node knows of it.
     pub kind: Kind,
@@ -53,4 +53,11 @@ pub struct PodReport {
     pub annotated: Vec<IpAddr>,
     /// It may show addresses that it has given back.
     pub is_terminating: bool,
+    /// gVisor or a virtual machine may have its addresses, where no scan finds them.
+    pub has_own_kernel: bool,
+}
+
+/// Whether a pod with this `PodFact.unconfined` has a network stack of its own. The API promises these words.
+pub fn has_own_kernel(unconfined: &str) -> bool {
+    unconfined.contains("virtual machine")
 }

@@ -3,12 +3,11 @@
 use super::Verdict;
 use super::findings::{self, Finding};
 use super::index::Source;
-use super::reports::Kind;
+use super::limits::{Limit, Limits};
 use berth_domain::Ledger;
-use berth_domain::address::Family;
 use berth_domain::apply::ADDRESSES_MAX;
 use berth_domain::command::{Command, NoteForeign, Withhold};
-use berth_domain::id::{ClusterName, Namespace, Revision, VSwitchId};
+use berth_domain::id::{Revision, VSwitchId};
 use berth_domain::row::{AddressState, NO_NODE, Phase, VSwitch};
 use berth_domain::version::{AUDIT, CLOUD};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,25 +22,17 @@ pub(super) struct Withheld {
     /// A former leader withheld these, on the word of a witness that this one may not have heard yet.
     inherited: BTreeSet<IpAddr>,
     /// Named only by annotations, beyond their namespace's limit.
-    over_limit: BTreeMap<IpAddr, Source>,
+    over_limit: BTreeMap<IpAddr, (Source, Limit)>,
 }
 
 #[derive(Debug)]
 struct Entry {
     vswitch: VSwitchId,
-    user: Source,
+    /// None = the address is about to be freed.
+    user: Option<Source>,
     /// Withholding must not cut a cooling period short.
     cools_until_ms: u64,
     paused_until_ms: u64,
-}
-
-/// The annotations of one namespace in one subnet.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Claimant {
-    cluster: ClusterName,
-    namespace: Namespace,
-    vswitch: VSwitchId,
-    is_ipv6: bool,
 }
 
 /// What one round has decided so far.
@@ -52,21 +43,7 @@ pub(super) struct Round<'a> {
     free: BTreeMap<VSwitchId, Vec<IpAddr>>,
     lent: BTreeSet<IpAddr>,
     /// Counted when the first annotation needs it.
-    claimed: Option<BTreeMap<Claimant, u128>>,
-    /// Counts of [`Withheld::without_user`], by vSwitch and whether they are IPv6.
-    without_user: BTreeMap<(VSwitchId, bool), u128>,
-}
-
-impl Claimant {
-    fn of(user: &Source, vswitch: VSwitchId, address: IpAddr) -> Option<Self> {
-        let key = &user.pod().filter(|_| user.is_annotation())?.key;
-        Some(Self {
-            cluster: key.cluster.clone(),
-            namespace: key.namespace.clone(),
-            vswitch,
-            is_ipv6: address.is_ipv6(),
-        })
-    }
+    limits: Option<Limits<'a>>,
 }
 
 impl Withheld {
@@ -94,12 +71,30 @@ impl Withheld {
         !self.inherited.is_empty()
     }
 
-    /// The addresses that a former leader withheld, and for which this one knows no user.
-    pub(crate) fn without_user(&self, ledger: &Ledger) -> impl Iterator<Item = IpAddr> {
-        self.inherited.iter().copied().filter(move |address| {
-            !self.entries.contains_key(address)
-                && ledger.address_state(*address) == Some(AddressState::Foreign)
-        })
+    /// The addresses that a former leader withheld, and that no node has reported to this one.
+    fn unconfirmed(&self, ledger: &Ledger) -> impl Iterator<Item = IpAddr> {
+        let all = self.inherited.iter().copied();
+        all.filter(move |address| ledger.address_state(*address) == Some(AddressState::Foreign))
+    }
+
+    /// One of those that only a silent witness keeps from the pods, or from the pod whose annotation names it.
+    pub(crate) fn awaiting_witness(&self, ledger: &Ledger) -> Option<IpAddr> {
+        self.unconfirmed(ledger)
+            .find(|address| self.user(*address).is_none_or(Source::is_annotation))
+    }
+
+    /// Whether a witness that this leader has not heard may know a user.
+    pub(crate) fn is_inherited(&self, address: IpAddr) -> bool {
+        self.inherited.contains(&address)
+    }
+
+    pub(crate) fn has_cooled(&self, address: IpAddr, now_ms: u64) -> bool {
+        let entry = self.entries.get(&address);
+        entry.is_none_or(|entry| now_ms >= entry.cools_until_ms)
+    }
+
+    fn user(&self, address: IpAddr) -> Option<&Source> {
+        self.entries.get(&address)?.user.as_ref()
     }
 
     pub(crate) fn take_inherited(&mut self) -> BTreeSet<IpAddr> {
@@ -116,7 +111,7 @@ impl Withheld {
     }
 
     /// Whether the next round must look at the address again.
-    pub fn decide(&mut self, round: &mut Round<'_>, address: IpAddr, user: Option<Source>) -> bool {
+    pub fn decide(&mut self, round: &mut Round<'_>, address: IpAddr, users: Vec<Source>) -> bool {
         self.over_limit.remove(&address);
         let ledger = round.ledger;
         let vswitch = ledger
@@ -130,10 +125,10 @@ impl Withheld {
             self.entries.remove(&address);
             return false;
         };
-        match user {
-            Some(user) => self.withhold(round, vswitch, address, user),
-            None => self.free(round, vswitch, address),
+        if users.is_empty() {
+            return self.free(round, vswitch, address);
         }
+        self.withhold(round, vswitch, address, users)
     }
 
     fn withhold(
@@ -141,7 +136,7 @@ impl Withheld {
         round: &mut Round<'_>,
         vswitch: &VSwitch,
         address: IpAddr,
-        user: Source,
+        users: Vec<Source>,
     ) -> bool {
         let state = round.ledger.address_state(address);
         let phase = Phase::of(state.as_ref());
@@ -150,24 +145,16 @@ impl Withheld {
             self.entries.remove(&address);
             return false;
         }
-        let is_counted = self
-            .entries
-            .get(&address)
-            .is_some_and(|entry| entry.user.is_annotation());
-        // What a former leader withheld for an annotation has passed the limit then.
-        if !is_counted
-            && !self.inherited.contains(&address)
-            && !self.is_within_limit(round, vswitch, address, &user)
-        {
-            self.over_limit.insert(address, user);
-            return self.free(round, vswitch, address);
-        }
-        if !user.is_annotation() {
+        // Kubernetes' word may be refuted later, and must not take the place of a node that has not spoken yet.
+        if users.iter().any(|user| user.sighting().is_some()) {
             self.inherited.remove(&address);
         }
+        let Some(user) = self.first_within_limits(round, address, users) else {
+            return self.free(round, vswitch, address);
+        };
         let entry = self.entries.entry(address).or_insert_with(|| Entry {
             vswitch: vswitch.id,
-            user: user.clone(),
+            user: None,
             cools_until_ms: if phase == Phase::Cooling {
                 round.now_ms + vswitch.cooling_ms
             } else {
@@ -175,7 +162,8 @@ impl Withheld {
             },
             paused_until_ms: 0,
         });
-        (entry.user, entry.vswitch) = (user, vswitch.id);
+        entry.user = Some(user);
+        entry.vswitch = vswitch.id;
         let version = round.ledger.version();
         match state {
             Some(AddressState::Foreign) => return false,
@@ -189,40 +177,46 @@ impl Withheld {
         true
     }
 
-    /// A namespace's annotations never take more addresses of a subnet than they leave.
-    fn is_within_limit(
-        &self,
+    /// Limits apply only to annotations, and anew each time: they may have changed since the address was withheld.
+    fn first_within_limits(
+        &mut self,
         round: &mut Round<'_>,
-        vswitch: &VSwitch,
         address: IpAddr,
-        user: &Source,
-    ) -> bool {
-        let Some(claimant) = Claimant::of(user, vswitch.id, address) else {
-            return true;
-        };
-        let left = round.available(vswitch, address);
-        // They may be this namespace's too, or it could take another half under each new leader.
-        let (ledger, subnet) = (round.ledger, (vswitch.id, address.is_ipv6()));
-        let inherited = *round.without_user.entry(subnet).or_insert_with(|| {
-            let subnet_of = |at: &IpAddr| Some((ledger.vswitch_containing(*at)?.id, at.is_ipv6()));
-            let all = self.without_user(ledger);
-            all.filter(|at| subnet_of(at) == Some(subnet)).count() as u128
-        });
-        let claimed = round.claimed.get_or_insert_with(|| {
-            let mut claimed = BTreeMap::new();
-            for one in self
-                .entries
-                .iter()
-                .filter_map(|(at, entry)| Claimant::of(&entry.user, entry.vswitch, *at))
-            {
-                *claimed.entry(one).or_default() += 1;
+        users: Vec<Source>,
+    ) -> Option<Source> {
+        if !users.first()?.is_annotation() {
+            return users.into_iter().next();
+        }
+        let ledger = round.ledger;
+        let limits = round.limits.get_or_insert_with(|| self.limits(ledger));
+        let former = self.user(address).and_then(Source::author);
+        if let Some(pod) = former {
+            limits.count(pod, address, -1);
+        }
+        let mut refused = None;
+        for user in users {
+            let pod = user.author()?;
+            let was_admitted = former == Some(pod) || self.is_inherited(address);
+            match limits.admit(pod, address, was_admitted) {
+                Ok(()) => return Some(user),
+                Err(limit) => refused = Some((user, limit)),
             }
-            claimed
-        });
-        let count = claimed.entry(claimant).or_default();
-        let is_within = *count + inherited + 1 < left;
-        *count += u128::from(is_within);
-        is_within
+        }
+        self.over_limit.insert(address, refused?);
+        None
+    }
+
+    fn limits<'a>(&self, ledger: &'a Ledger) -> Limits<'a> {
+        let without_user = self
+            .unconfirmed(ledger)
+            .filter(|address| self.user(*address).is_none());
+        let mut limits = Limits::new(ledger, without_user);
+        for (address, entry) in &self.entries {
+            if let Some(pod) = entry.user.as_ref().and_then(Source::author) {
+                limits.count(pod, *address, 1);
+            }
+        }
+        limits
     }
 
     fn free(&mut self, round: &mut Round<'_>, vswitch: &VSwitch, address: IpAddr) -> bool {
@@ -232,11 +226,10 @@ impl Withheld {
             self.entries.remove(&address);
             return false;
         }
-        let has_cooled = self
-            .entries
-            .get(&address)
-            .is_none_or(|entry| round.now_ms >= entry.cools_until_ms);
-        if has_cooled && !round.ledger.is_recovering() {
+        if let Some(entry) = self.entries.get_mut(&address) {
+            entry.user = None;
+        }
+        if self.has_cooled(address, round.now_ms) && !round.ledger.is_recovering() {
             round.free.entry(vswitch.id).or_default().push(address);
         }
         true
@@ -244,20 +237,21 @@ impl Withheld {
 
     /// One for each vSwitch, and one for each namespace that is over its limit. The nodes' own addresses need no attention.
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
-        let (mut by_vswitch, mut by_namespace) = (BTreeMap::new(), BTreeMap::new());
-        for (address, entry) in self
-            .entries
-            .iter()
-            .filter(|(_, entry)| entry.user.kind() != Some(Kind::Host))
-        {
-            let (.., count) = by_vswitch
-                .entry(entry.vswitch)
-                .or_insert((*address, &entry.user, 0));
-            *count += 1;
+        let mut by_vswitch = BTreeMap::new();
+        for (address, entry) in &self.entries {
+            if let Some(user) = entry.user.as_ref().filter(|user| !user.is_host()) {
+                let (.., count) = by_vswitch
+                    .entry(entry.vswitch)
+                    .or_insert((*address, user, 0));
+                *count += 1;
+            }
         }
-        for (address, user) in &self.over_limit {
-            let namespace = user.pod().map(|pod| (&pod.key.cluster, &pod.key.namespace));
-            let (.., count) = by_namespace.entry(namespace).or_insert((*address, user, 0));
+        let mut by_namespace = BTreeMap::new();
+        for (address, (user, limit)) in &self.over_limit {
+            let namespace = user.author().map(|pod| (&pod.cluster, &pod.namespace));
+            let (.., count) = by_namespace
+                .entry((namespace, *limit))
+                .or_insert((*address, user, 0));
             *count += 1;
         }
         let withheld = by_vswitch
@@ -271,8 +265,10 @@ impl Withheld {
                 ))
             });
         let ignored = by_namespace
-            .into_values()
-            .map(|(address, user, count)| findings::over_limit(address, user, count));
+            .into_iter()
+            .map(|((_, limit), (address, user, count))| {
+                findings::over_limit(address, user, limit, count)
+            });
         withheld.chain(ignored).collect()
     }
 }
@@ -285,19 +281,8 @@ impl<'a> Round<'a> {
             withhold: BTreeMap::new(),
             free: BTreeMap::new(),
             lent: BTreeSet::new(),
-            claimed: None,
-            without_user: BTreeMap::new(),
+            limits: None,
         }
-    }
-
-    /// What pods can still get of this address' subnet.
-    fn available(&self, vswitch: &VSwitch, address: IpAddr) -> u128 {
-        let counts = self.ledger.counts(vswitch.id).unwrap_or_default();
-        let available = counts
-            .family(Family::of(address))
-            .map_or(0, |one| one.free + one.idle + one.cooling);
-        let taken = self.withhold.get(&vswitch.id).map_or(0, Vec::len) + self.lent.len();
-        available.saturating_sub(taken as u128)
     }
 
     pub fn verdict(self) -> Verdict {

@@ -85,6 +85,12 @@ impl Witnesses {
         self.agents.get(node).map_or(0, |agent| agent.heard_ms)
     }
 
+    /// When its last complete scan came.
+    pub(crate) fn node_scanned_ms(&self, node: &NodeName) -> u64 {
+        let agent = self.agents.get(node);
+        agent.and_then(|agent| agent.complete_ms).unwrap_or(0)
+    }
+
     pub(crate) fn cluster_heard_ms(&self, cluster: &ClusterName) -> u64 {
         self.clusters
             .get(cluster)

@@ -1,7 +1,7 @@
 //! Passes the pods' addresses on to the audit. A list keeps only what the audit has not taken yet.
 
 use super::{FENCED, Facts};
-use crate::audit::{Audit, Kubernetes, PodKey, PodReport};
+use crate::audit::{Audit, Kubernetes, PodKey, PodReport, has_own_kernel};
 use berth_domain::address::parse;
 use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_proto::v1;
@@ -46,6 +46,7 @@ fn report(pod: &v1::PodFact) -> Option<PodReport> {
         status: parsed(&said.status),
         annotated: parsed(&said.annotated),
         is_terminating: said.is_terminating,
+        has_own_kernel: has_own_kernel(&pod.unconfined),
     })
 }
 

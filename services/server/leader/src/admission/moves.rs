@@ -84,9 +84,16 @@ impl AdmissionGate {
         if is_running || !self.is_drained(&pods) {
             return Ok(());
         }
-        let until = match pods.is_empty() {
-            true => "within 30 s".to_owned(),
-            false => format!("once you have deleted these pods: {}", pod_names(&pods)),
+        let is_neighbour = |row: &Arc<Allocation>| {
+            row.key.cluster == request.key.cluster && row.pod.namespace == request.pod.namespace
+        };
+        let until = if pods.is_empty() {
+            "within 30 s".to_owned()
+        } else if pods.iter().all(is_neighbour) {
+            format!("once you have deleted these pods: {}", pod_names(&pods))
+        } else {
+            // The pod's namespace reads this in an event.
+            "once its other pods are deleted; `berthctl check` names them".to_owned()
         };
         let failure = Failure::Refused(Refusal::InUse {
             what: "node",

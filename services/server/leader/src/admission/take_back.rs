@@ -2,7 +2,7 @@
 //!
 //! Without an agent on the node the servers' word is enough: only they bind there.
 
-use super::AdmissionGate;
+use super::{AdmissionGate, in_use};
 use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal};
@@ -34,20 +34,24 @@ impl AdmissionGate {
         loop {
             let answer = ask(deadline_ms).await;
             // The node's actor chooses again by itself, unless the request or the pod's annotation has named the address.
-            let Some(address) = answer.as_ref().err().and_then(Failure::taken) else {
+            let address = answer.as_ref().err().and_then(Failure::taken);
+            let Some((address, request)) = address.zip(requests.first()) else {
                 return answer;
             };
             if kept.len() >= TAKEN_BACK_MAX {
-                return Err(self.who_has(address).await);
+                return Err(self.who_has(address, request).await);
             }
             self.recall_address(address).await?;
-            let taken = match self.take_back(address, end).await {
-                None => self.take_own(address, requests, end).await,
-                taken => taken,
-            };
+            let mut taken = self.take_back(address, end).await;
+            if taken.is_none() {
+                taken = self.take_own(address, requests, end).await;
+            }
+            if taken.is_none() {
+                taken = self.auditor.free_for_pod(address, request, end).await;
+            }
             match taken {
                 Some(taken) => kept.push(taken),
-                None => return Err(self.who_has(address).await),
+                None => return Err(self.who_has(address, request).await),
             }
             let left = end.saturating_duration_since(Instant::now()).as_millis();
             deadline_ms = u64::try_from(left).unwrap_or(deadline_ms);
@@ -111,8 +115,13 @@ impl AdmissionGate {
     }
 
     /// Why a specific address was not to be had.
-    async fn who_has(&self, address: IpAddr) -> Failure {
-        match self.reads.read(move |ledger| ledger.in_use(address)).await {
+    async fn who_has(&self, address: IpAddr, request: &Allocate) -> Failure {
+        let request = request.clone();
+        match self
+            .reads
+            .read(move |ledger| in_use(ledger, address, &request))
+            .await
+        {
             Ok(Some(refusal)) => Failure::Refused(refusal),
             Ok(None) => Failure::Unavailable {
                 reason: format!("{address} was in use but has just been released; try again"),

@@ -3,11 +3,15 @@
 use super::NodeSessions;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, EniId, Generation, NodeName, SessionEpoch};
-use berth_domain::row::VSwitch;
+use berth_domain::row::{Allocation, VSwitch};
 use berthd_allocator::sessions::{Difference, MissingEnis};
+use berthd_facts::audit::has_own_kernel;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// Of one node. With so many, something is wrong with all of them.
+const LISTED_MAX: usize = 20;
 
 /// A sandbox in which an agent sees other addresses than it gave it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +54,26 @@ impl NodeSessions {
             .unwrap_or_default()
     }
 
-    /// What the agent of this session saw last; empty on a replica that does not lead.
+    /// What the agent of this session saw last, without the healthy sandboxes; empty on a replica that does not lead.
     pub fn differences(&self, session: SessionEpoch) -> Vec<Difference> {
-        self.sessions.differences(session)
+        let mut all = self.sessions.differences(session);
+        all.retain_mut(|one| {
+            if self.may_have_own_kernel(&one.allocation) {
+                one.missing.clear();
+            }
+            !one.missing.is_empty() || !one.others.is_empty()
+        });
+        all.truncate(LISTED_MAX);
+        all
+    }
+
+    /// gVisor and virtual machines take the addresses off the interface. A new leader cannot tell before it has the operator's list.
+    fn may_have_own_kernel(&self, row: &Allocation) -> bool {
+        let facts = self.reads.facts();
+        match facts.last_of(&row.key.cluster, &row.pod) {
+            Some(fact) => has_own_kernel(&fact.unconfined),
+            None => facts.is_loading(),
+        }
     }
 }
 

@@ -7,17 +7,17 @@ use berth_domain::row::{AddressState, Policy};
 use berthd_facts::audit::{Audit, Kind, Kubernetes, PodReport, Reason, Sighting};
 use std::net::IpAddr;
 
-fn ip(last: u8) -> IpAddr {
+pub(super) fn ip(last: u8) -> IpAddr {
     IpAddr::from([10, 0, 0, last])
 }
 
-fn world() -> World {
+pub(super) fn world() -> World {
     World::new("10.0.0.0/24", 2)
 }
 
 impl World {
     /// So many seconds, in which the first nodes report this every 15 s. Returns how many commands were written.
-    fn run(&mut self, seconds: u32, nodes: &[&[Sighting]]) -> usize {
+    pub(super) fn run(&mut self, seconds: u32, nodes: &[&[Sighting]]) -> usize {
         let mut written = 0;
         for second in 0..seconds {
             for (sightings, number) in nodes.iter().zip(1..).filter(|_| second % 15 == 0) {
@@ -29,7 +29,7 @@ impl World {
         written
     }
 
-    fn release(&mut self, address: IpAddr) {
+    pub(super) fn release(&mut self, address: IpAddr) {
         let row = self.ledger.holder(address).expect("a holder").clone();
         self.apply(Command::Release(Release {
             key: (*row.key).clone(),
@@ -42,11 +42,11 @@ impl World {
         }));
     }
 
-    fn is_withheld(&self, address: IpAddr) -> bool {
+    pub(super) fn is_withheld(&self, address: IpAddr) -> bool {
         self.ledger.address_state(address) == Some(AddressState::Foreign)
     }
 
-    fn reasons(&self) -> Vec<Reason> {
+    pub(super) fn reasons(&self) -> Vec<Reason> {
         let mut reasons: Vec<Reason> = self
             .audit
             .findings(&self.ledger)
@@ -117,8 +117,8 @@ fn late_reports_are_no_difference() {
     assert_eq!(world.reasons()[0], Reason::AddressNotRecorded);
 }
 
-/// Promise: a second user is found within half a minute, on any node and by either witness. The holder itself, and fenced or terminating
-/// pods, are none.
+/// Promise: a second user is found within half a minute, on any node and by either witness. The holder itself, fenced or terminating
+/// pods, and a status without a sandbox are none.
 #[test]
 fn only_real_second_users_are_duplicates() {
     let at = |sandbox, kind| seen(ip(7), sandbox, kind);
@@ -127,12 +127,17 @@ fn only_real_second_users_are_duplicates() {
         is_terminating: true,
         ..status(2, ip(7))
     };
+    let guest = PodReport {
+        has_own_kernel: true,
+        ..status(2, ip(7))
+    };
     for (here, there, other, is_duplicate) in [
         (vec![own(), at(2, Kind::Foreign)], vec![], None, true),
         (vec![own()], vec![at(2, Kind::Foreign)], None, true),
         (vec![own()], vec![at(2, Kind::Assigned)], None, true),
         (vec![own()], vec![at(2, Kind::Released)], None, true),
-        (vec![own()], vec![], Some(status(2, ip(7))), true),
+        (vec![own()], vec![], Some(guest), true),
+        (vec![own()], vec![], Some(status(2, ip(7))), false),
         (
             vec![at(1, Kind::Foreign), at(2, Kind::Foreign)],
             vec![],
@@ -205,7 +210,7 @@ fn annotations_cannot_drain_a_subnet() {
                 .audit
                 .report_pod(pod(&format!("liar-{last}")), Some(report));
         }
-        world.run(60, &[&[seen(ip(7), 7, Kind::Assigned)], &[]]);
+        world.run(60, &[&[seen(ip(7), 7, Kind::Assigned)]]);
         assert_eq!(withheld(&world), 126);
         assert_eq!(
             world.reasons(),
@@ -231,7 +236,8 @@ fn an_election_does_not_renew_the_limit() {
             let report = PodReport {
                 status: Vec::new(),
                 annotated: vec![ip(last)],
-                ..status(1, ip(last))
+                // No agent refutes it there.
+                ..status(3, ip(last))
             };
             let key = pod(&format!("liar-{last}"));
             world.audit.report_pod(key, Some(report));

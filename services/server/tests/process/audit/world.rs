@@ -33,6 +33,7 @@ pub fn status(node_number: u32, address: IpAddr) -> PodReport {
         status: vec![address],
         annotated: Vec::new(),
         is_terminating: false,
+        has_own_kernel: false,
     }
 }
 

@@ -1,0 +1,57 @@
+//! Weighs what Kubernetes says of a pod against what the agent of its node sees.
+
+use super::{Case, NODE_LAG_MS};
+use crate::audit::index::{Credit, Pod, Use};
+use crate::audit::limits;
+use crate::audit::reports::Kind;
+
+impl Case<'_> {
+    pub(super) fn credit(&self, one: &Use, all: &[Use]) -> Credit {
+        let Some((pod, since_ms)) = one.source.pod().zip(one.differs_since_ms) else {
+            return Credit::Believed;
+        };
+        let node = &pod.report.node;
+        let is_annotation = one.source.is_annotation();
+        let has_agent = self
+            .ledger
+            .node_named(node)
+            .is_some_and(|row| self.ledger.last_session(row.id).is_some());
+        let is_unseen = has_agent && !all.iter().any(|other| self.confirms(other, pod));
+        let should_be_seen = is_unseen
+            && self.witnesses.is_scanned(node, self.now_ms)
+            && !self.may_be_hidden(one, pod);
+        // An earlier scan may be older than the sandbox.
+        if should_be_seen && self.witnesses.node_scanned_ms(node) >= since_ms + NODE_LAG_MS {
+            Credit::Refuted
+        } else if is_annotation && limits::allowance(self.ledger, &pod.key, self.address).is_err() {
+            Credit::Barred
+        } else if should_be_seen || is_unseen && is_annotation {
+            Credit::Doubted
+        } else {
+            Credit::Believed
+        }
+    }
+
+    /// Whether this may be the pod's sandbox. The holder's is not, and neither is one whose DEL the scan has not seen yet.
+    fn confirms(&self, other: &Use, pod: &Pod) -> bool {
+        *other.source.node() == pod.report.node
+            && match other.source.kind() {
+                Some(Kind::Foreign) => other.differs_since_ms.is_some(),
+                Some(Kind::Assigned | Kind::Released) => self.is_repeated(other),
+                Some(Kind::Silent) => self.holder.is_none(),
+                Some(Kind::Host | Kind::Lease) | None => false,
+            }
+    }
+
+    /// Whether the pod may use the address where no scan finds it: in a guest, or with DPDK beside the sandbox's first interface.
+    fn may_be_hidden(&self, one: &Use, pod: &Pod) -> bool {
+        let report = &pod.report;
+        if !one.source.is_annotation() {
+            return report.has_own_kernel;
+        }
+        let mut status = report.status.iter();
+        let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&report.node, *at));
+        // An annotation that has named another pod's address does not inherit it.
+        one.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
+    }
+}

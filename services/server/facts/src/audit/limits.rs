@@ -1,0 +1,182 @@
+//! How many addresses a namespace's annotations may withhold: none that it could not be given, and never more than they leave.
+
+use super::reports::PodKey;
+use berth_domain::Ledger;
+use berth_domain::address::{AddressRange, Family, number, without};
+use berth_domain::id::{ClusterName, Namespace, VSwitchId};
+use berth_domain::row::{Phase, VSwitch};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// Why an annotation withholds nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Limit {
+    Namespace,
+    Quota,
+    Half,
+}
+
+/// A subnet, or what one network may use of it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Part {
+    vswitch: VSwitchId,
+    is_ipv6: bool,
+    /// An index into [`VSwitch::networks`]; none = the whole subnet.
+    network: Option<usize>,
+}
+
+#[derive(Clone, Copy)]
+struct Room {
+    size: u128,
+    available: u128,
+}
+
+/// What one namespace's annotations withhold.
+#[derive(Default)]
+struct Taken {
+    /// IPv4 and IPv6. A quota counts one of each once.
+    by_family: [u128; 2],
+    by_part: BTreeMap<Part, u128>,
+}
+
+/// The counts of one round.
+pub(super) struct Limits<'a> {
+    ledger: &'a Ledger,
+    /// A former leader withheld these. They count for every namespace, or one could take another half after each election.
+    unexplained: BTreeMap<Part, u128>,
+    taken: BTreeMap<(ClusterName, Namespace), Taken>,
+    rooms: BTreeMap<Part, Room>,
+}
+
+/// How many more addresses the pod's namespace could be given where this one is; never 0.
+pub(super) fn allowance(ledger: &Ledger, pod: &PodKey, address: IpAddr) -> Result<u128, Limit> {
+    let vswitch = ledger.vswitch_containing(address);
+    if vswitch.is_some_and(|row| row.check_namespace(&pod.namespace).is_err()) {
+        return Err(Limit::Namespace);
+    }
+    let usage = ledger.quota(&pod.cluster, &pod.namespace);
+    match usage.and_then(|usage| Some(usage.quota.addresses?.saturating_sub(usage.addresses))) {
+        Some(0) => Err(Limit::Quota),
+        Some(left) => Ok(left.into()),
+        None => Ok(u128::MAX),
+    }
+}
+
+impl<'a> Limits<'a> {
+    pub fn new(ledger: &'a Ledger, without_user: impl Iterator<Item = IpAddr>) -> Self {
+        let mut unexplained = BTreeMap::new();
+        for part in without_user.flat_map(|address| parts(ledger, address)) {
+            *unexplained.entry(part).or_default() += 1;
+        }
+        Self {
+            ledger,
+            unexplained,
+            taken: BTreeMap::new(),
+            rooms: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the address to its namespace's counts, or with -1 takes it out.
+    pub fn count(&mut self, pod: &PodKey, address: IpAddr, step: i128) {
+        let parts = parts(self.ledger, address);
+        let taken = self.taken_by(pod);
+        let add = |count: &mut u128| *count = count.saturating_add_signed(step);
+        add(&mut taken.by_family[usize::from(address.is_ipv6())]);
+        for part in parts {
+            add(taken.by_part.entry(part).or_default());
+        }
+    }
+
+    /// Counts the address if it fits. One that `was_admitted` stays while other pods fill the subnet, because its user may be real.
+    pub fn admit(
+        &mut self,
+        pod: &PodKey,
+        address: IpAddr,
+        was_admitted: bool,
+    ) -> Result<(), Limit> {
+        let allowed = allowance(self.ledger, pod, address)?;
+        if self.taken_by(pod).by_family[usize::from(address.is_ipv6())] >= allowed {
+            return Err(Limit::Quota);
+        }
+        let parts = parts(self.ledger, address);
+        for part in &parts {
+            let count = self.taken_by(pod).by_part.get(part).unwrap_or(&0) + 1;
+            let room = *self.room(*part, address);
+            let fits =
+                was_admitted || count + self.unexplained.get(part).unwrap_or(&0) < room.available;
+            if !fits || count > room.size / 2 {
+                return Err(Limit::Half);
+            }
+        }
+        if !was_admitted {
+            for part in parts {
+                self.room(part, address).available -= 1;
+            }
+        }
+        self.count(pod, address, 1);
+        Ok(())
+    }
+
+    fn taken_by(&mut self, pod: &PodKey) -> &mut Taken {
+        let namespace = (pod.cluster.clone(), pod.namespace.clone());
+        self.taken.entry(namespace).or_default()
+    }
+
+    fn room(&mut self, part: Part, address: IpAddr) -> &mut Room {
+        let ledger = self.ledger;
+        self.rooms.entry(part).or_insert_with(|| {
+            match ledger.vswitch(part.vswitch).zip(part.network) {
+                Some((vswitch, network)) => {
+                    Room::of_network(ledger, vswitch, network, part.is_ipv6)
+                }
+                None => Room::of_subnet(ledger, part.vswitch, Family::of(address)),
+            }
+        })
+    }
+}
+
+impl Room {
+    fn of_subnet(ledger: &Ledger, vswitch: VSwitchId, family: Family) -> Self {
+        let counts = ledger.counts(vswitch).unwrap_or_default();
+        let counts = counts.family(family);
+        Self {
+            size: counts.map_or(0, |one| one.size.saturating_sub(one.excluded)),
+            available: counts.map_or(0, |one| one.free + one.idle + one.cooling),
+        }
+    }
+
+    fn of_network(ledger: &Ledger, vswitch: &VSwitch, network: usize, is_ipv6: bool) -> Self {
+        let mut ranges = vswitch.networks()[network].ranges.clone();
+        ranges.retain(|range| range.first.is_ipv6() == is_ipv6);
+        let ranges = without(ranges, &vswitch.excluded);
+        let phases = ledger.phases();
+        let used = ranges
+            .iter()
+            .flat_map(|range| phases.span((number(range.first), number(range.last))))
+            .filter(|(_, phase)| !matches!(phase, Phase::Free | Phase::Idle | Phase::Cooling))
+            .count();
+        let size: u128 = ranges.iter().map(AddressRange::size).sum();
+        Self {
+            size,
+            available: size.saturating_sub(used as u128),
+        }
+    }
+}
+
+/// Those that contain the address.
+fn parts(ledger: &Ledger, address: IpAddr) -> Vec<Part> {
+    let Some(vswitch) = ledger.vswitch_containing(address) else {
+        return Vec::new();
+    };
+    let networks = vswitch.networks().iter().enumerate();
+    networks
+        .filter(|(_, one)| one.ranges.iter().any(|range| range.contains(address)))
+        .map(|(index, _)| Some(index))
+        .chain([None])
+        .map(|network| Part {
+            vswitch: vswitch.id,
+            is_ipv6: address.is_ipv6(),
+            network,
+        })
+        .collect()
+}
