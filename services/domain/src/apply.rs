@@ -29,6 +29,7 @@ mod identity;
 mod lend;
 mod migration;
 mod move_claim;
+mod note_claim;
 mod note_cloud;
 mod note_foreign;
 mod note_vswitch;
@@ -172,6 +173,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::ExtendClaim(command) => extend_claim::decide(context, command),
         Command::TransferClaim(command) => transfer_claim::decide(context, command),
         Command::MoveClaim(command) => move_claim::decide(context, command),
+        Command::NoteClaim(command) => Ok(note_claim::decide(context, command)),
         Command::SwitchSandbox(command) => migration::switch(context, command),
         Command::Acknowledge(command) => acknowledgement::set(context, command),
         Command::Unacknowledge(command) => acknowledgement::delete(context, command),

@@ -34,7 +34,8 @@ pub use bgp_peer::{DeleteBgpPeer, SetBgpPeer};
 pub use bind::{Bind, BindClaim};
 pub use bind_all::BindAll;
 pub use claim::{
-    DeleteClaimTemplate, ExtendClaim, MoveClaim, SetClaimTemplate, SwitchSandbox, TransferClaim,
+    ClaimNote, DeleteClaimTemplate, ExtendClaim, MoveClaim, NoteClaim, SetClaimTemplate,
+    SwitchSandbox, TransferClaim,
 };
 pub use cloud::NoteCloud;
 pub use entry::{Entry, FactsVersion, Header, Proposal, decode_entry, encode_entry};
@@ -147,6 +148,8 @@ stored! {
         TransferClaim(command: TransferClaim) = 63 hashed 47,
         /// A claim gets addresses of another vSwitch.
         MoveClaim(command: MoveClaim) = 64 hashed 48,
+        /// Records what the leader has found out about a claim.
+        NoteClaim(command: NoteClaim) = 65 hashed 49,
         /// A migrating guest runs in its other sandbox, and its claim's addresses follow it.
         SwitchSandbox(command: SwitchSandbox) = 220 hashed 220,
         /// Revokes an identity or one of its certificates, or takes that back.
@@ -508,6 +511,7 @@ pub const NAMES: &[&str] = &[
     "set-node-groups",
     "set-revoked",
     "set-node-certificate",
+    "note-claim",
     "switch-sandbox",
     "withhold",
     "adopt-eni",
@@ -580,6 +584,7 @@ impl Command {
             Self::ExtendClaim(_) => "extend-claim",
             Self::TransferClaim(_) => "transfer-claim",
             Self::MoveClaim(_) => "move-claim",
+            Self::NoteClaim(_) => "note-claim",
             Self::SwitchSandbox(_) => "switch-sandbox",
             Self::Lend(_) => "lend",
             Self::Acknowledge(_) => "acknowledge",

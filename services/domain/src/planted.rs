@@ -12,6 +12,8 @@ pub enum Planted {
     CoolingIgnored,
     /// A snapshot leaves the requests' answers out.
     SnapshotWithoutRequests,
+    /// Whether a claim had a holder is inferred from its times, which an agent's DEL leaves equal.
+    HolderInferred,
     /// A DEL is not remembered: an ADD that comes after it binds.
     TombstonesIgnored,
     /// A static address is given back with its sandbox, whatever its policy.

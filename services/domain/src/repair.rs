@@ -86,7 +86,7 @@ fn idle_claims(
     let ends = ledger
         .claims()
         .filter(move |claim| claim.policy == Policy::Delete && held(&claim.state));
-    ends.filter(move |claim| pod_is_gone(&claim.name))
+    ends.filter(move |claim| !claim.is_unused() && pod_is_gone(&claim.name))
         .map(|claim| Finding {
             rule: "A13",
             what: format!(

@@ -36,7 +36,7 @@ pub use acknowledgement::Acknowledgement;
 pub use address_state::{AddressState, OnEni};
 pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
 pub use change::{Change, Record};
-pub use claim::{Claim, ClaimState, LastUse, Lost, Migration, Policy};
+pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
 pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};

@@ -159,15 +159,17 @@ impl Cluster {
             + counts.groups
     }
 
-    /// A13: attachments that hold addresses and whose sandboxes are gone.
+    /// A13: attachments that hold addresses and whose sandboxes are gone, and addresses that stay taken without a reason.
     pub fn leaks(&self) -> Vec<String> {
         let is_alive = |key: &AttachmentKey| {
             let sandbox = self.fleet.sandbox_of(key);
             sandbox.is_some_and(|sandbox| sandbox.stage == Stage::Live)
         };
+        let has_facts = self.plan.lag.has_facts && !self.source.is_stopped();
         let held = self.oracle.holding().into_iter();
         held.filter(|key| !is_alive(key))
             .map(|key| key.to_string())
+            .chain(self.oracle.taken_without_reason(&self.fleet, has_facts))
             .collect()
     }
 

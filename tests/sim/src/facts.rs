@@ -49,6 +49,11 @@ impl Source {
         self.stream.is_some()
     }
 
+    /// Whether it is dead for good.
+    pub fn is_stopped(&self) -> bool {
+        self.dead_until == u64::MAX
+    }
+
     /// It dies, and comes back by that moment.
     pub fn die(&mut self, until: u64) {
         self.dead_until = until;

@@ -63,6 +63,8 @@ pub struct Pod {
     again: Option<AttachmentKey>,
     /// When its object was last not there.
     pub absent_at: u64,
+    /// Its object goes when this sandbox has had its DEL.
+    terminating: Option<SandboxId>,
 }
 
 /// What the fleet wants sent, and for whom.
@@ -172,6 +174,7 @@ impl Fleet {
             failures: 0,
             again: None,
             absent_at: 0,
+            terminating: None,
         };
         Self {
             machines: vec![machine; fleet.nodes],
@@ -401,7 +404,7 @@ fn policy(pod: usize, ttl_ms: u64) -> Policy {
 
 pub fn annotation(policy: Policy) -> String {
     match policy {
-        Policy::Never => "never".into(),
+        Policy::Never => "keep".into(),
         Policy::Delete => "delete".into(),
         Policy::OnScaleDown => "scale-down".into(),
         Policy::Ttl { ttl_ms } => format!("ttl={ttl_ms}ms"),

@@ -5,6 +5,7 @@ mod addresses;
 mod answers;
 mod claims;
 mod entries;
+mod leaks;
 mod sessions;
 
 use crate::answer::Sight;
@@ -42,6 +43,7 @@ struct Kept {
     free_since_ms: Option<u64>,
     /// When it got its first holder, in moments.
     began_at: u64,
+    had_holder: bool,
 }
 
 #[derive(Clone)]

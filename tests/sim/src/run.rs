@@ -167,6 +167,10 @@ pub(crate) fn settle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
             return violation;
         }
         let (pods, leaks) = (world.cluster.fleet.unsettled(), world.cluster.leaks());
+        if world.cluster.fleet.is_settled() && is_even(world) {
+            let count = leaks.len();
+            return Violation::new("A13", format!("{patience} moments after healing, {count} stay taken without a reason: {leaks:?}"));
+        }
         let replicas = replicas(world);
         let cloud = match plan.cloud {
             Some(_) => cloud::in_words(world.cluster.oracle.ledger()),
@@ -239,12 +243,13 @@ fn leaderless(world: &World) -> String {
     all.join("; ")
 }
 
-/// Elections that tie, snapshots fetched twice, addresses that rest, links that settle, facts that come back.
+/// Elections that tie, snapshots fetched twice, addresses that rest, TTLs, links that settle, facts that come back.
 fn patience(plan: &Plan) -> u64 {
     let timeouts = 60 * plan.replicas.options.election_ticks as u64 * 10;
     // Calls whose end nobody knows, attaches, and a cloud that was asked less because it failed.
     let cloud_ms = if plan.cloud.is_some() { 240_000 } else { 0 };
-    timeouts + (2 * plan.fleet.cooling_ms + 10_000 + cloud_ms) / plan.moment_ms
+    timeouts
+        + (2 * (plan.fleet.cooling_ms + plan.fleet.ttl_ms) + 10_000 + cloud_ms) / plan.moment_ms
 }
 
 fn report(world: &World, plan: &Plan, past: &Past) -> Report {

@@ -131,6 +131,12 @@ impl Script {
         cluster.happens(|fleet, random, wishes| fleet.end(id, random, wishes));
     }
 
+    /// The kubelet ends the sandbox, and removes the pod's object after the DEL.
+    pub fn terminate(&mut self, id: SandboxId) {
+        let cluster = &mut self.world.cluster;
+        cluster.happens(|fleet, random, wishes| fleet.terminate(id, random, wishes));
+    }
+
     /// The kubelet has given a sandbox up without a word, and makes another for the same pod.
     pub fn give_up(&mut self, id: SandboxId) {
         self.world.cluster.fleet.give_up(id);

@@ -12,7 +12,7 @@ use crate::row::{
     AddressState, Allocation, Change, Claim, ClaimState, LastUse, Phase, Policy, Provenance,
     VSwitch,
 };
-use crate::version::AUDIT;
+use crate::version::{AUDIT, LIFE_CYCLE};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -84,6 +84,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         migration: None,
         last_use: None,
         handover: 0,
+        life_cycle: (context.ledger.version() >= LIFE_CYCLE).then(Arc::default),
     }
 }
 
@@ -147,10 +148,10 @@ pub(super) fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), Refus
         (ClaimIdentity::Slot { .. }, Policy::OnScaleDown) => return Ok(()),
         (_, Policy::Delete) if name.has_owner() => return Ok(()),
         (_, Policy::Delete) => {
-            "\"delete\" removes a claim when its pod is deleted, but this claim is shared by successive pods; use never or ttl"
+            "\"delete\" removes a claim when its pod is deleted, but this claim is shared by successive pods; use keep or ttl"
         }
         (_, Policy::OnScaleDown) => {
-            "\"scale-down\" works only for StatefulSet pods and claim template slots, not for a key or a virtual machine; use never or ttl"
+            "\"scale-down\" works only for StatefulSet pods and claim template slots, not for a key or a virtual machine; use keep or ttl"
         }
     };
     Err(invalid("policy", reason))

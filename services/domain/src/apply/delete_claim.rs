@@ -5,7 +5,8 @@ use super::{Context, Decided, Decision, extend_claim, migration, recovering};
 use crate::command::DeleteClaim;
 use crate::id::{AttachmentKey, NodeId};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{AddressState, Change, Claim, ClaimState};
+use crate::row::{AddressState, Change, Claim, ClaimState, Policy};
+use crate::version::LIFE_CYCLE;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
@@ -18,6 +19,9 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
     };
     if !command.policy_fired {
         extend_claim::not_a_slot(claim, "deleted")?;
+    }
+    if command.policy_fired && context.ledger.version() >= LIFE_CYCLE && !may_fire(context, claim) {
+        return Ok(Decision::nothing(Outcome::Done));
     }
     migration::none_under_way(claim)?;
     let mut changes = Vec::new();
@@ -44,6 +48,13 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
         changes,
         outcome: Outcome::Done,
     })
+}
+
+/// Another policy, a transfer or a recovery may have overtaken the leader's proposal.
+fn may_fire(context: &Context, claim: &Claim) -> bool {
+    matches!(claim.policy, Policy::Delete | Policy::OnScaleDown)
+        && !claim.is_unused()
+        && !context.ledger.is_recovering()
 }
 
 /// The addresses of a claim that ends without a holder.

@@ -4,7 +4,7 @@ use super::{Context, FOREIGN_MS, SETTLE_MS, TOMBSTONE_MS, migration, recovering}
 use crate::id::{AttachmentKey, BootId, EniId, EthernetAddress, NodeId, VSwitchId};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Allocation, Change, Claim, ClaimState, OnEni, Policy, Tombstone};
-use crate::version::{MACHINES, STATIC};
+use crate::version::{LIFE_CYCLE, MACHINES, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -55,7 +55,11 @@ pub(super) fn end(
                 on: on_its_eni(context, allocation).filter(|_| !ending.node_gone),
             };
             pass(context, changes, allocation, ending.kept, |_| state.clone());
-            changes.push(replaced(claim, held(context, claim, ending.settle_ms)));
+            changes.push(vacated(
+                context,
+                claim,
+                held(context, claim, ending.settle_ms),
+            ));
         }
         claim => {
             let eni = allocation.eni.as_ref().filter(|_| !ending.node_gone);
@@ -172,11 +176,44 @@ pub(super) fn held(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimSta
 }
 
 /// When a policy ends a claim by time whose clock begins now.
-pub(super) fn release_at(context: &Context, policy: Policy) -> Option<u64> {
+fn release_at(context: &Context, policy: Policy) -> Option<u64> {
     match policy {
         Policy::Ttl { ttl_ms } => Some(context.now_ms.saturating_add(ttl_ms)),
         Policy::Delete | Policy::Never | Policy::OnScaleDown => None,
     }
+}
+
+/// Gives a claim a policy. A new TTL counts from now, unless the claim still waits for its first holder.
+pub(super) fn set_policy(context: &Context, claim: &mut Claim, policy: Policy) {
+    let due_ms = release_at(context, policy).filter(|_| !claim.is_unused());
+    if let ClaimState::Held { release_at_ms, .. } = &mut claim.state
+        && policy != claim.policy
+    {
+        *release_at_ms = due_ms;
+    }
+    claim.policy = policy;
+    if claim.is_policy_assumed() {
+        claim.life_cycle_mut().is_policy_assumed = false;
+    }
+}
+
+/// The change by which a claim loses its holder, and remembers that it had one.
+pub(super) fn vacated(context: &Context, claim: &Arc<Claim>, state: ClaimState) -> Change {
+    let mut after = Claim {
+        state,
+        migration: None,
+        ..(**claim).clone()
+    };
+    if context.ledger.version() >= LIFE_CYCLE {
+        let holder = match &claim.state {
+            ClaimState::Bound { key, .. } => context.ledger.allocation(key),
+            ClaimState::Held { .. } => None,
+        };
+        let life_cycle = after.life_cycle_mut();
+        life_cycle.had_holder = true;
+        life_cycle.bound_at_ms = holder.map_or(context.now_ms, |row| row.bound_at_ms);
+    }
+    changed(claim, after)
 }
 
 pub(super) fn replaced(claim: &Arc<Claim>, state: ClaimState) -> Change {

@@ -13,12 +13,7 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
     if let Some(policy) = command.policy {
         not_a_slot(claim, "given another policy")?;
         create_claim::check_policy(&claim.name, policy)?;
-        after.policy = policy;
-        if let ClaimState::Held { release_at_ms, .. } = &mut after.state
-            && policy != claim.policy
-        {
-            *release_at_ms = ending::release_at(context, policy);
-        }
+        ending::set_policy(context, &mut after, policy);
     }
     if let Some(for_ms) = command.for_ms {
         last(context, &mut after, for_ms)?;

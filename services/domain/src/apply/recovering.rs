@@ -169,7 +169,13 @@ pub(super) fn settled(
             (*since, *release) = (since_ms, release_at_ms);
         }
     }
-    (state != claim.state).then(|| ending::replaced(claim, state))
+    (state != claim.state).then(|| {
+        if own {
+            ending::vacated(context, claim, state)
+        } else {
+            ending::replaced(claim, state)
+        }
+    })
 }
 
 /// Whether a sandbox is of the pod that the claim is for.

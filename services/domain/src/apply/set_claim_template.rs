@@ -129,10 +129,7 @@ fn with_policy(context: &Context, claim: &Arc<Claim>, template: &ClaimTemplate) 
         return None;
     }
     let mut after = (**claim).clone();
-    after.policy = policy;
-    if let ClaimState::Held { release_at_ms, .. } = &mut after.state {
-        *release_at_ms = ending::release_at(context, policy);
-    }
+    ending::set_policy(context, &mut after, policy);
     Some(ending::changed(claim, after))
 }
 

@@ -6,6 +6,7 @@ use crate::command::TransferClaim;
 use crate::id::AttachmentKey;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Claim, ClaimState};
+use crate::version::LIFE_CYCLE;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
@@ -26,6 +27,13 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
         {
             let after = Arc::make_mut(after);
             (after.name, after.last_use) = (command.to.clone(), None);
+            // It waits for its new owner, whose pod may not exist yet.
+            if context.ledger.version() >= LIFE_CYCLE
+                && let ClaimState::Held { release_at_ms, .. } = &mut after.state
+            {
+                *release_at_ms = None;
+                after.life_cycle = Some(Arc::default());
+            }
         }
     }
     Ok(Decision {

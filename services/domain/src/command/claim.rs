@@ -1,6 +1,6 @@
 //! Commands about claims beside making and ending one.
 
-use crate::id::{ClaimId, ClaimName, ClaimTemplateName, Generation, VSwitchId};
+use crate::id::{ClaimId, ClaimName, ClaimTemplateName, Generation, VSwitchId, WorkloadName};
 use crate::row::{ClaimTemplate, Policy};
 use crate::stored::stored;
 use std::net::IpAddr;
@@ -73,5 +73,31 @@ stored! {
         pub claim: ClaimId = 1,
         /// The bind of the sandbox in which the guest runs now.
         pub to: Generation = 2,
+    }
+}
+
+stored! {
+    /// See [`super::Command::NoteClaim`]. Changes nothing if the claim is gone or transferred, or knows better by now.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NoteClaim {
+        /// The claim that the note is about.
+        pub claim: ClaimId = 1,
+        /// Its name when the leader looked.
+        pub name: ClaimName = 2,
+        /// What the leader has found out.
+        pub note: ClaimNote = 3,
+    }
+}
+
+stored! {
+    /// A part of a claim's [`crate::row::LifeCycle`] that the ledger cannot see by itself.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub enum ClaimNote {
+        /// From the history of a claim that is older than cluster version 8.
+        HadHolder(had_holder: bool = 1) = 1 hashed 1,
+        /// From facts: its pod's owner, which gives every pod a new name.
+        RenamingWorkload(workload: WorkloadName = 1) = 2 hashed 2,
+        /// From facts, in place of an assumed one.
+        Policy(policy: Policy = 1) = 3 hashed 3,
     }
 }

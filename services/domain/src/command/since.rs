@@ -62,6 +62,7 @@ impl Command {
             | Self::RemoveMember(_) => BASE,
             Self::CreateClaim(create) if create.name.has_owner() => OVERLAY,
             Self::TransferClaim(transfer) if transfer.to.has_owner() => OVERLAY,
+            Self::NoteClaim(_) => LIFE_CYCLE,
             Self::SwitchSandbox(_) => OVERLAY,
             Self::CreateClaim(create) if !create.security_groups.is_empty() => STATIC,
             Self::CreateClaim(create) => of_claim(&create.name, create.policy),

@@ -8,6 +8,7 @@ use crate::event::Writer;
 use crate::stored::{self, Input, Message, Output, stored};
 use crate::version::{AUDIT, ClusterVersion, STATIC};
 use std::fmt;
+use std::net::IpAddr;
 
 /// Whose a claim's addresses are. Written "cluster/namespace/identity".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -76,6 +77,7 @@ const AT: char = '@';
 /// Every container runtime calls a pod's interface in the cluster network so.
 const CLUSTER_INTERFACE: &str = "eth0";
 const KEY: &str = "key=";
+const ADDRESS: &str = "address-";
 const VM: &str = "vm=";
 const IPAM_CLAIM: &str = "ipamclaim=";
 /// An id's lower bits are the revision that made the claim; revisions stay far below, as they jump by microseconds at most.
@@ -340,6 +342,19 @@ impl fmt::Display for ClaimIdentity {
             Self::Vm(of) => write!(f, "{VM}{}{AT}{}", of.vm, of.interface),
             Self::IpamClaim(name) => write!(f, "{IPAM_CLAIM}{name}"),
         }
+    }
+}
+
+impl ClaimKey {
+    /// Of the claim that keeps an address which a pod's annotation names.
+    pub fn of_address(address: IpAddr) -> Result<Self, Error> {
+        Self::new(&format!("{ADDRESS}{address}").replace(':', "-"))
+    }
+
+    /// The reverse of [`Self::of_address`].
+    pub fn address(&self) -> Option<IpAddr> {
+        let text = self.as_str().strip_prefix(ADDRESS)?;
+        text.replace('-', ":").parse().ok()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::event::Writer;
 use crate::id::*;
+use crate::planted::{self, Planted};
 use crate::stored::{Error, Input, Message, Output, stored};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,6 +74,30 @@ stored! {
         pub last_use: Option<Arc<LastUse>> = 300 => (hash_last_use),
         /// Grows with each new holder once its vSwitch uses BGP; 0 until then. See [`crate::Ledger::handover`].
         pub handover: u32 = 480 => (hash_handover),
+        /// None while it has the holder that made it, and until something happens to a claim from before cluster version 8.
+        pub life_cycle: Option<Arc<LifeCycle>> = 560 => (hash_life_cycle),
+    }
+}
+
+stored! {
+    /// What a claim's policy needs to know of its past. A transfer begins it anew.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct LifeCycle {
+        /// Until then no policy ends the claim.
+        pub had_holder: bool = 1,
+        /// Ledger time at which its last former holder got it; 0 = not known. Older facts cannot say that this pod was deleted.
+        pub bound_at_ms: u64 = 2,
+        /// Its pod's owner, if that gives every pod a new name.
+        pub renaming_workload: Option<WorkloadName> = 3,
+        /// A recovery made the claim again, and no facts have said yet which policy its pod asks for.
+        pub is_policy_assumed: bool = 4,
+    }
+}
+
+fn hash_life_cycle(row: &Claim, to: &mut Writer<'_>) {
+    if let Some(life_cycle) = &row.life_cycle {
+        to.no_text(56);
+        to.put(life_cycle);
     }
 }
 
@@ -145,17 +170,54 @@ impl Claim {
         matches!(&self.state, ClaimState::Bound { key, .. } if key.container == own.container && key.interface != own.interface)
     }
 
-    /// True only if that is certain: it was bound again after its making, or has settled after a DEL.
+    /// True only if that is certain.
     pub fn had_a_holder(&self) -> bool {
-        let settled = match self.state {
-            ClaimState::Held {
-                since_ms,
-                settled_at_ms,
-                ..
-            } => settled_at_ms > since_ms,
-            ClaimState::Bound { .. } => true,
+        let ClaimState::Held {
+            since_ms,
+            settled_at_ms,
+            ..
+        } = self.state
+        else {
+            return true;
         };
-        settled || self.generation.0 != self.id.revision().0
+        match &self.life_cycle {
+            Some(stored) if !planted::has(Planted::HolderInferred) => stored.had_holder,
+            // An older row shows a holder only if it has settled after a DEL, or was bound again. An agent's DEL needs no settling.
+            _ => settled_at_ms > since_ms || self.generation.0 != self.id.revision().0,
+        }
+    }
+
+    /// Whether it certainly waits for its first holder.
+    pub fn is_unused(&self) -> bool {
+        self.life_cycle.is_some() && !self.had_a_holder()
+    }
+
+    /// Whether it ends with its pod, and its row is too old to say if that pod has come yet.
+    pub fn is_in_doubt(&self) -> bool {
+        self.policy == Policy::Delete
+            && self.name.pod().is_some()
+            && self.life_cycle.is_none()
+            && !self.had_a_holder()
+    }
+
+    /// See [`LifeCycle::is_policy_assumed`].
+    pub fn is_policy_assumed(&self) -> bool {
+        self.life_cycle
+            .as_ref()
+            .is_some_and(|row| row.is_policy_assumed)
+    }
+
+    /// See [`LifeCycle::renaming_workload`].
+    pub fn renaming_workload(&self) -> Option<&WorkloadName> {
+        self.life_cycle.as_ref()?.renaming_workload.as_ref()
+    }
+
+    /// Only from cluster version 8 on.
+    pub(crate) fn life_cycle_mut(&mut self) -> &mut LifeCycle {
+        let had_holder = self.had_a_holder();
+        let row = Arc::make_mut(self.life_cycle.get_or_insert_default());
+        row.had_holder = had_holder;
+        row
     }
 
     /// The second sandbox of its holder, during a live migration.

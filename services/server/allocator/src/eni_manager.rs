@@ -16,4 +16,5 @@ mod work;
 mod tests;
 
 pub(crate) use actor::{Changed, End, EniManager, Shelter, Wake};
+pub(crate) use pod_networking::applying_rule;
 pub use pod_networking::no_statics;

@@ -7,6 +7,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod capacity;
+pub mod claims;
 pub mod cloud;
 pub mod eni_manager;
 pub mod hand_over;

@@ -1,13 +1,15 @@
-//! A claim's policy as people write it: "never", "delete", "scale-down", "ttl=10m".
+//! A claim's policy as people write it: "keep" or "never", "delete", "scale-down", "ttl=10m".
 
 use berth_client::input::length_of_time;
 use berth_domain::row::Policy;
 use berthd_facts::annotations::plain;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+/// Keeps an annotated address after its last pod, unless the pod or its rule says otherwise.
+pub(crate) const OF_NAMED_ADDRESS: Policy = Policy::Ttl { ttl_ms: 600_000 };
 /// A claim that outlives its pod by less cannot survive a rescheduling: a new node may have to be started, and its images fetched.
 const TTL_LEAST_MS: u64 = 300_000;
-/// Ten years; what lasts longer is `never`.
+/// Ten years; what lasts longer is `keep`.
 const TTL_MOST_MS: u64 = 315_360_000_000;
 /// What is accepted in this process; see [`accept_ttls_from`].
 static LEAST_MS: AtomicU64 = AtomicU64::new(TTL_LEAST_MS);
@@ -19,7 +21,7 @@ const UNITS: [(&str, u64); 5] = [
     ("d", 86_400_000),
 ];
 const FORM: &str =
-    "use \"never\", \"delete\", \"scale-down\" or \"ttl=10m\" (units ms, s, m, h, d)";
+    "use \"keep\" (or \"never\"), \"delete\", \"scale-down\" or \"ttl=10m\" (units ms, s, m, h, d)";
 
 /// Accepts shorter TTLs in this process, for the simulation. The ledger itself has no minimum.
 pub fn accept_ttls_from(least_ms: u64) {
@@ -29,7 +31,7 @@ pub fn accept_ttls_from(least_ms: u64) {
 /// Takes any letter case and spaces. The error lists the allowed values.
 pub fn parse(text: &str) -> Result<Policy, String> {
     match plain(text).as_str() {
-        "never" => Ok(Policy::Never),
+        "keep" | "never" => Ok(Policy::Never),
         "delete" => Ok(Policy::Delete),
         "scaledown" => Ok(Policy::OnScaleDown),
         _ => {
@@ -56,7 +58,7 @@ pub fn parse(text: &str) -> Result<Policy, String> {
     }
 }
 
-/// Uses the largest unit that is exact.
+/// Uses the largest unit that is exact. Writes "keep" as "never", which released programs compare with.
 pub fn text(policy: Policy) -> String {
     match policy {
         Policy::Never => "never".into(),
@@ -87,6 +89,9 @@ mod tests {
             "ttl=7d",
         ] {
             assert_eq!(parse(said).map(text).as_deref(), Ok(said));
+        }
+        for said in ["keep", "Keep", " KEEP\r\n", "keep\u{a0}"] {
+            assert_eq!(parse(said), Ok(Policy::Never), "{said}");
         }
         for said in [
             "ttl=600s",

@@ -5,7 +5,6 @@
 //! that rests on it.
 
 mod actors;
-mod claim_expiry;
 mod cloud_limits;
 mod handlers;
 mod housekeeping;

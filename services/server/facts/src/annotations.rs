@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 /// The pod's address, or a list that a StatefulSet's pods take by ordinal. Like `claim`, `static-address` and `vswitch`, the key may end in an
 /// interface or network: `.net1`.
 pub const ADDRESS_ANNOTATION: &str = "berth.io/address";
-/// Makes a claim at the pod's first ADD: "never", "delete" or "ttl=10m".
+/// Makes a claim at the pod's first ADD: "keep" (or "never"), "delete", "scale-down" or "ttl=10m".
 pub const STATIC_ANNOTATION: &str = "berth.io/static-address";
 /// The name of the vSwitch from which the pod gets its address.
 pub const VSWITCH_ANNOTATION: &str = "berth.io/vswitch";

@@ -7,6 +7,7 @@
 
 pub mod auditor;
 pub mod engine;
+pub mod old_claims;
 pub mod outside;
 pub mod refusals;
 pub mod registration;

@@ -168,6 +168,8 @@ impl Running {
             )));
         self.helpers
             .push(tokio::spawn(self.engine.backend().auditor.run()));
+        let old_claims = berthd_leader::old_claims::supervise(self.engine.backend());
+        self.helpers.push(tokio::spawn(old_claims));
         let labels = self.engine.backend().registration.watch_labels();
         self.helpers.push(tokio::spawn(labels));
         let refusals = self.engine.backend().refusals.clone();

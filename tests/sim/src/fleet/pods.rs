@@ -12,6 +12,18 @@ impl Fleet {
     pub(super) fn pod_moment(&mut self, pod: usize, random: &mut Random, wishes: &mut Vec<Wish>) {
         let acts = random.below(10_000) < self.plan.churn_per_ten_thousand;
         let now = self.now;
+        if let Some(id) = self.pods[pod].terminating {
+            if self
+                .sandboxes
+                .get(&id)
+                .is_none_or(|s| s.stage == Stage::Gone)
+            {
+                self.pods[pod].terminating = None;
+                self.pods[pod].uid = None;
+                self.pods[pod].absent_at = now;
+            }
+            return;
+        }
         let Pod {
             uid,
             sandbox,
@@ -67,8 +79,9 @@ impl Fleet {
 
     fn disturb(&mut self, pod: usize, id: SandboxId, random: &mut Random, wishes: &mut Vec<Wish>) {
         match random.below(100) {
-            // Deleted: its object goes, and its sandbox ends.
-            0..45 => {
+            0..25 => self.terminate(id, random, wishes),
+            // Deleted without a grace period: its object goes, and its sandbox ends.
+            25..45 => {
                 self.pods[pod].uid = None;
                 self.pods[pod].absent_at = self.now;
                 self.kill(id, false, random, wishes);
@@ -96,6 +109,12 @@ impl Fleet {
                 self.make_object(pod, random);
             }
         }
+    }
+
+    /// Deletes a pod in a kubelet's ordinary order: the link goes, then the DEL, and last the object.
+    pub fn terminate(&mut self, id: SandboxId, random: &mut Random, wishes: &mut Vec<Wish>) {
+        self.pods[self.sandboxes[&id].pod].terminating = Some(id);
+        self.kill(id, true, random, wishes);
     }
 
     /// Sandboxes whose pods are gone end when their kubelets notice.

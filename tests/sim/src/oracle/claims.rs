@@ -49,6 +49,7 @@ impl Oracle {
             free_since_ms: free_since(claim, group),
             // One that a report brings back began at some time before.
             began_at: if group.cause == ADOPTS { 0 } else { fleet.now },
+            had_holder: free_since(claim, group).is_none(),
         };
         self.claims.insert(id, kept);
         Ok(())
@@ -68,6 +69,10 @@ impl Oracle {
                 "A3",
                 format!("claim {id} of {} had {:?}", kept.name, kept.addresses),
             );
+        }
+        kept.had_holder |= free_since(claim, group).is_none();
+        if before.is_policy_assumed() {
+            kept.policy = claim.policy;
         }
         // A claim beside which a stray ends settles later, and is free no shorter for that.
         if !held_on(before, claim) {

@@ -36,6 +36,21 @@ fn the_last_address_cools() {
     });
 }
 
+/// Promise (A13): a `delete` claim ends if an agent's DEL comes before the pod's deletion.
+#[test]
+fn a_claim_ends_with_its_pod() {
+    let mut plan = with_sessions(quiet(1));
+    // The third has the policy `delete`.
+    plan.fleet.static_pods = 3;
+    // The wait for a leak to end is counted in elections.
+    plan.replicas.options.election_ticks = 4;
+    finds(plan, Bug::Ledger(Ledger::HolderInferred), "A13", |script| {
+        let (sandbox, _) = script.start(2, 0)?;
+        script.terminate(sandbox);
+        Ok(())
+    });
+}
+
 /// Promise (A8): an ADD that its DEL has overtaken binds nothing.
 #[test]
 fn an_add_after_its_del_binds_nothing() {

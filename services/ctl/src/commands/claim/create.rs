@@ -35,7 +35,7 @@ pub struct Create {
     /// A specific address, or a range to choose from; at most one per IP family [default: any free address]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
-    /// When to release the address: "never", "delete" (when the pod is deleted), "scale-down" (when scaling down its StatefulSet removes the pod), or "ttl=10m" (that long after the pod is gone)
+    /// When to release the address: "keep" (or "never"), "delete" (when the pod is deleted), "scale-down" (when scaling down its StatefulSet removes the pod), or "ttl=10m" (that long after the pod is gone)
     #[arg(long, default_value = "never")]
     policy: String,
     /// A security group for the ENI that carries the address; may be repeated [default: from the pod's PodNetworking rule or its node's pool]

@@ -14,7 +14,7 @@ use crate::time;
 const EXAMPLES: &str = "\
 Examples:
   berthctl claim extend shop/db-0 --for 2h --reason 'its node is being repaired'
-  berthctl claim extend shop/db-0 --policy never
+  berthctl claim extend shop/db-0 --policy keep
 
 `berthctl claim list --expiring 1h` shows which claims expire soon. --for never shortens a claim's lifetime.";
 
@@ -28,7 +28,7 @@ pub struct Extend {
     /// Postpone the claim's expiry until at least this long from now, such as 2h or 3d; only for a claim whose TTL is counting down
     #[arg(long = "for", value_name = "TIME", value_parser = time::parse_distance, required_unless_present = "policy")]
     lasts: Option<Duration>,
-    /// The new release policy: never, delete, scale-down, or ttl=10m
+    /// The new release policy: keep (or never), delete, scale-down, or ttl=10m
     #[arg(long)]
     policy: Option<String>,
     #[command(flatten)]

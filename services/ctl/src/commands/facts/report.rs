@@ -22,7 +22,7 @@ const EXAMPLES: &str = r#"Each line of the input describes one object:
   {"kind":"node","name":"worker-1","uid":"6f0c"}
   {"kind":"workload","namespace":"shop","name":"StatefulSet/db","replicas":3}
   {"kind":"pod","namespace":"shop","name":"db-0","uid":"81ab","node":"worker-1","owner":"StatefulSet/db",
-   "annotations":{"berth.io/static-address":"never","berth.io/vswitch":"zone-a"}}        (on one line)
+   "annotations":{"berth.io/static-address":"keep","berth.io/vswitch":"zone-a"}}        (on one line)
   {"kind":"pod","namespace":"shop","name":"db-0","uid":"81ab","gone":true}
   {"kind":"synced"}
 List all existing objects before "synced"; they are sent together. Later lines are changes, and are sent as they arrive.

@@ -62,7 +62,7 @@ pub struct Set {
     /// member ENI of the node's trunk [default: default]
     #[arg(long, value_parser = ["default", "eni", "trunk"])]
     eni_type: Option<String>,
-    /// Give the pods static addresses, and set when they are released: "never", "delete" (when the pod is deleted) or "ttl=10m" (that long
+    /// Give the pods static addresses, and set when they are released: "keep" (or "never"), "delete" (when the pod is deleted) or "ttl=10m" (that long
     /// after the deletion). "none" turns this off
     #[arg(long, value_name = "RELEASE", conflicts_with = "no_static")]
     fixed: Option<String>,

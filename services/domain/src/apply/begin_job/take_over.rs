@@ -89,7 +89,11 @@ pub(super) fn ended(
         })
         .collect();
     changes.push(ending::row_removed(holder));
-    changes.push(ending::replaced(claim, ending::held(context, claim, 0)));
+    changes.push(ending::vacated(
+        context,
+        claim,
+        ending::held(context, claim, 0),
+    ));
     changes.push(ending::tombstone(
         context,
         &holder.key,

@@ -116,12 +116,21 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
             Some(AddressState::Disputed { claim }),
         )
     });
-    let made = create_claim::made(Claim {
+    let mut row = Claim {
         vswitch,
         addresses: stray.addresses.clone(),
         ..create_claim::fresh(context, claim, name, policy)
-    });
-    Some(disputed.chain([made]).collect())
+    };
+    if let Some(life_cycle) = row.life_cycle.as_mut().map(Arc::make_mut) {
+        life_cycle.had_holder = true;
+        // These are what a report says if nobody knows better.
+        life_cycle.is_policy_assumed = match name.identity {
+            ClaimIdentity::Slot { .. } | ClaimIdentity::IpamClaim(_) => false,
+            ClaimIdentity::Vm(_) => policy == Policy::Delete,
+            _ => policy == Policy::Never,
+        };
+    }
+    Some(disputed.chain([create_claim::made(row)]).collect())
 }
 
 /// None for a slot that no template has.

@@ -46,6 +46,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "confirm-node",
                 "describe-claim",
                 "extend-claim",
+                "note-claim",
                 "set-claim-template",
                 "set-cluster-version",
                 // The guest moves, or one of its two sandboxes ends.
@@ -63,6 +64,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             &[
                 "describe-claim",
                 "extend-claim",
+                "note-claim",
                 "transfer-claim",
                 "move-claim",
                 "set-claim-template",

@@ -414,7 +414,7 @@ fn static_policy(fact: &PodFact) -> Result<Option<Policy>, Failure> {
     let is_of_a_set = fact.owner.starts_with("StatefulSet/");
     let refused = match policy {
         Ok(Some(Policy::OnScaleDown)) if !is_of_a_set => {
-            "scale-down works only for pods of a StatefulSet; use never, delete or ttl=10m".into()
+            "scale-down works only for pods of a StatefulSet; use keep, delete or ttl=10m".into()
         }
         Ok(policy) => return Ok(policy),
         Err(reason) => reason,

@@ -4,6 +4,7 @@
 
 use super::state::World;
 use crate::eni_manager::work::Add;
+use crate::term::LedgerView;
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::{
     ClaimIdentity, ClaimName, ClusterName, Namespace, PodName, SecurityGroup, Zone,
@@ -14,7 +15,7 @@ use berth_domain::row::{
     AllocationType, EniType, Node, NodePool, PodNetworking, Policy, VSwitch, VSwitchChoice,
 };
 use berthd_facts::annotations::STATIC_ANNOTATION;
-use berthd_facts::{Lookup, PodFact};
+use berthd_facts::{Facts, Lookup, PodFact};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,26 +32,34 @@ pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
 
 /// The one that applies to the pod, if one does.
 pub(super) fn applying(add: &Add, fact: &PodFact, world: &World<'_>) -> Option<Arc<PodNetworking>> {
-    applying_in((&add.key.cluster, &add.request.pod.namespace), fact, world)
+    applying_rule(
+        &add.key.cluster,
+        &add.request.pod.namespace,
+        fact,
+        world.view,
+        world.facts,
+    )
 }
 
-fn applying_in(
-    (cluster, namespace): (&ClusterName, &Namespace),
+pub(crate) fn applying_rule(
+    cluster: &ClusterName,
+    namespace: &Namespace,
     fact: &PodFact,
-    world: &World<'_>,
+    view: &LedgerView,
+    facts: &Facts,
 ) -> Option<Arc<PodNetworking>> {
-    let mut rules = world.view.pod_networkings();
+    let mut rules = view.pod_networkings();
     // A rule for all pods would send a load test's to real vSwitches.
     if rules.len() == 0 || cluster.is_load_test() {
         return None;
     }
-    let (labels, _) = world.facts.namespace(cluster, namespace);
+    let (labels, _) = facts.namespace(cluster, namespace);
     let subject = Subject {
         labels: &fact.labels,
         namespace: &labels,
         owner: &fact.owner,
     };
-    let all = world.view.pod_networkings();
+    let all = view.pod_networkings();
     let id = resolve(all.map(|rule| &**rule), subject).applies?.id;
     rules.find(|rule| rule.id == id).cloned()
 }
@@ -224,7 +233,7 @@ pub(super) fn takes_a_warm_one(
     let Lookup::Known(fact, _) = world.facts.pod(cluster, namespace, name) else {
         return true;
     };
-    let Some(rule) = applying_in((cluster, namespace), &fact, world) else {
+    let Some(rule) = applying_rule(cluster, namespace, &fact, world.view, world.facts) else {
         return true;
     };
     let wish = EniRequirements::of(Some(&rule), None);

@@ -4,6 +4,7 @@ mod claims;
 mod default_vswitch;
 mod ends;
 mod interfaces;
+mod life_cycle;
 mod order;
 mod pod_networkings;
 mod pools;

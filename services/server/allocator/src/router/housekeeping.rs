@@ -2,19 +2,16 @@
 
 use super::Router;
 use super::actors::TermActors;
-use super::claim_expiry::ClaimExpiry;
 use super::orphans::{Evidence, Orphans, Seen};
+use crate::claims::{Look, Sweep};
 use crate::eni_manager::Shelter;
 use crate::ip_allocator::state::EXPIRE_ROWS;
 use crate::term::LedgerView;
 use berth_actors::{Context, Handler, Reply, Unanswered};
-use berth_domain::command::{
-    BeginJob, Command, DeleteClaim, Expire, FactsVersion, Plan, Proof, Release,
-};
+use berth_domain::command::{BeginJob, Command, Expire, Plan, Proof, Release};
 use berth_domain::id::{ClaimId, EniId, EniNumber, NodeId, Principal};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::{Claim, ClaimState, Eni, EniState, NO_NODE};
-use berthd_facts::Lookup;
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::{Caller, Released, Request, proposal, released};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,13 +30,11 @@ pub(super) struct Housekeeping {
     /// The ledger time at which something is due next.
     pub due_ms: Option<u64>,
     expiring: bool,
-    /// Claims up to here were looked at.
-    claim: ClaimId,
     /// Claims that had pods and stand nowhere, and since when; monotonic.
     nowhere: BTreeMap<ClaimId, u64>,
     /// ENIs that were kept for claims which are gone, and when each is next asked to go; monotonic.
     abandoned: BTreeMap<EniNumber, u64>,
-    claim_expiry: ClaimExpiry,
+    claims: Sweep,
     orphans: Orphans,
     is_seeking: bool,
 }
@@ -62,10 +57,9 @@ impl Housekeeping {
         Self {
             due_ms,
             expiring: false,
-            claim: ClaimId(0),
             nowhere: BTreeMap::new(),
             abandoned: BTreeMap::new(),
-            claim_expiry: ClaimExpiry::default(),
+            claims: Sweep::default(),
             orphans: Orphans::default(),
             is_seeking: false,
         }
@@ -80,7 +74,6 @@ impl Router {
         self.expire(context);
         let now_ms = context.now_ms();
         if let Some(leading) = self.leading() {
-            leading.end_fleeting_claims();
             leading.follow_guests();
             leading.claim_imported();
             leading.shelter_claims(now_ms);
@@ -108,7 +101,7 @@ impl Router {
             let committed = committed.ok();
             address.deliver(Expired { term, committed });
         });
-        leading.propose(Command::Expire(Expire { limit: EXPIRE_ROWS }), None, reply);
+        leading.propose(Command::Expire(Expire { limit: EXPIRE_ROWS }), reply);
     }
 
     /// One look after the other: a large ledger takes some minutes.
@@ -213,50 +206,17 @@ impl Handler<Expired> for Router {
 // === impl TermActors ===
 
 impl TermActors {
-    /// A claim that ends with its pod ends when synced facts do not name the pod, provided that it had a holder:
-    /// one that was made ahead of its pod waits for it.
-    fn end_fleeting_claims(&mut self) {
-        let claims = self
-            .term
-            .view
-            .borrow()
-            .fleeting_claims(self.housekeeping.claim, CLAIMS_PER_LOOK);
-        self.housekeeping.claim = match claims.last() {
-            Some(last) if claims.len() == CLAIMS_PER_LOOK => last.id,
-            _ => ClaimId(0),
-        };
-        self.end_ownerless(&claims);
-        for claim in claims.iter().filter(|claim| claim.had_a_holder()) {
-            let Some(Lookup::Gone(version)) = self.term.facts.of_claim(&claim.name) else {
-                continue;
-            };
-            let command = Command::DeleteClaim(DeleteClaim {
-                claim: claim.id,
-                override_holder: false,
-                policy_fired: true,
-            });
-            // Looked at again later if it did not work.
-            let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.propose(command, Some(version), reply);
-        }
-    }
-
     /// Ends and keeps claims by what Kubernetes says of their workloads and pods.
     fn watch_claims(&mut self, now_ms: u64) {
-        let ledger_ms = self.term.clock.ledger_ms(now_ms);
-        let commands = {
-            let view = self.term.view.borrow();
-            let claim_expiry = &mut self.housekeeping.claim_expiry;
-            claim_expiry.look(
-                (&view, &self.term.facts),
-                (now_ms, ledger_ms),
-                CLAIMS_PER_LOOK,
-            )
-        };
-        for (command, version) in commands {
+        let all = self.housekeeping.claims.advance(&Look {
+            view: &self.term.view.borrow(),
+            facts: &self.term.facts,
+            ledger_ms: self.term.clock.ledger_ms(now_ms),
+        });
+        for due in all {
             // Looked at again later if it did not work.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.propose(command, Some(version), reply);
+            self.say(due.command, due.facts, due.reason, reply);
         }
     }
 
@@ -312,14 +272,14 @@ impl TermActors {
             let trunk_too = false;
             let (node, plan) = (NO_NODE, Plan::DeleteEni { eni, trunk_too });
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.propose(Command::BeginJob(BeginJob { node, plan }), None, reply);
+            self.propose(Command::BeginJob(BeginJob { node, plan }), reply);
         }
     }
 
-    fn propose(&self, command: Command, facts: Option<FactsVersion>, reply: Reply<Committed>) {
+    fn propose(&self, command: Command, reply: Reply<Committed>) {
         let principal = Principal::new("berthd/housekeeping").expect("plain"); // fixed text within the limit
         let span = Span::none();
-        let proposal = proposal(&principal, None, facts, command);
+        let proposal = proposal(&principal, None, None, command);
         self.term.journal.deliver(Propose {
             proposal,
             span,

@@ -346,6 +346,7 @@ fn release_of(gone: &Gone) -> Release {
         proof: Proof::Absent {
             session: gone.session,
         },
-        pod_gone: gone.without_pod.is_some(),
+        // The pod may only have ended, or have a successor of its name. `claims` decides whether its claim ends.
+        pod_gone: false,
     }
 }

@@ -1,15 +1,14 @@
-//! Follows virtual machines: an address goes where its guest runs, and a claim ends with its machine or IPAMClaim.
+//! Follows virtual machines: an address goes where its guest runs.
 
 use super::actors::TermActors;
 use crate::imported::{self, ipam_claim};
 use crate::term::LedgerView;
 use berth_actors::{Reply, Unanswered};
-use berth_domain::command::{Command, DeleteClaim, FactsVersion, SwitchSandbox};
+use berth_domain::command::{Command, FactsVersion, SwitchSandbox};
 use berth_domain::row::{Claim, ClaimState};
 use berthd_facts::{Facts, INSTANCE, Object};
 use berthd_replica::journal::Committed;
 use berthd_replica::planted::{self, Planted};
-use std::sync::Arc;
 
 // === impl TermActors ===
 
@@ -42,25 +41,6 @@ impl TermActors {
         drop(view);
         for (command, version) in due {
             self.say(command, Some(version), imported::REASON, unheeded());
-        }
-    }
-
-    /// Of claims that have no holder and end with their owner.
-    pub(super) fn end_ownerless(&self, claims: &[Arc<Claim>]) {
-        for claim in claims {
-            if let Some(version) = self.term.facts.without_owner(&claim.name) {
-                let end = Command::DeleteClaim(DeleteClaim {
-                    claim: claim.id,
-                    override_holder: false,
-                    policy_fired: true,
-                });
-                self.say(
-                    end,
-                    Some(version),
-                    "the claim's owner was deleted from Kubernetes",
-                    unheeded(),
-                );
-            }
         }
     }
 }

@@ -49,10 +49,10 @@ pub struct LedgerView {
     /// Slots that an ADD was given, whose bind is on its way.
     promises: SlotPromises,
     claim_names: HashMap<ClaimName, ClaimId>,
-    /// Claims that end with their pod and have no holder.
-    fleeting: BTreeSet<ClaimId>,
-    /// Claims without a holder that end when their workload is smaller, or some time after their pod was seen.
-    watched: BTreeSet<ClaimId>,
+    /// Claims that have lost their holder, and whose policy may end them.
+    expiring: BTreeSet<ClaimId>,
+    /// Claims that have a holder.
+    bound: BTreeSet<ClaimId>,
     /// The sandboxes that have a claim's addresses.
     static_sandboxes: HashMap<Arc<AttachmentKey>, Arc<Allocation>>,
     /// Imported pods of virtual machines that have no claim.
@@ -257,18 +257,24 @@ impl LedgerView {
         self.bound_at_ms.get(&id).copied().unwrap_or_default()
     }
 
-    /// Up to `limit` claims after `after` that end with their pod and have no holder, the oldest first.
-    pub(crate) fn fleeting_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
+    /// Up to `limit` claims after `after` that have lost their holder and may end, the oldest first.
+    pub(crate) fn expiring_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
+        self.page(&self.expiring, after, limit)
+    }
+
+    /// The same for claims that have a holder.
+    pub(crate) fn bound_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
+        self.page(&self.bound, after, limit)
+    }
+
+    fn page(&self, ids: &BTreeSet<ClaimId>, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
         let after = (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded);
-        let ids = self.fleeting.range(after).take(limit);
+        let ids = ids.range(after).take(limit);
         ids.filter_map(|id| self.claims.get(id).cloned()).collect()
     }
 
-    /// Up to `limit` claims after `after` that end when their workload is smaller, or some time after their pod was seen, and have no holder.
-    pub(crate) fn watched_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
-        let after = (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded);
-        let ids = self.watched.range(after).take(limit);
-        ids.filter_map(|id| self.claims.get(id).cloned()).collect()
+    pub(crate) fn claim_templates(&self) -> impl Iterator<Item = &Arc<ClaimTemplate>> {
+        self.claim_templates.values()
     }
 
     pub fn claim_template(&self, name: &ClaimTemplateName) -> Option<&Arc<ClaimTemplate>> {
@@ -460,8 +466,8 @@ impl LedgerView {
             if let Some(entry) = secondary(before) {
                 self.secondary_claims.remove(&entry);
             }
-            self.fleeting.remove(&id);
-            self.watched.remove(&id);
+            self.expiring.remove(&id);
+            self.bound.remove(&id);
             self.migrating.remove(&id);
         }
         if after.is_none() {
@@ -476,13 +482,10 @@ impl LedgerView {
             self.migrating.extend(after.standby().map(|_| id));
             if matches!(after.state, ClaimState::Bound { .. }) {
                 self.promises.end(&after.name);
-                return;
+                self.bound.insert(id);
+            } else if after.policy != Policy::Never && !after.is_unused() {
+                self.expiring.insert(id);
             }
-            match after.policy {
-                Policy::Delete => self.fleeting.insert(id),
-                Policy::OnScaleDown | Policy::Ttl { .. } => self.watched.insert(id),
-                Policy::Never => false,
-            };
         }
     }
 }

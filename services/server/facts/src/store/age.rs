@@ -18,6 +18,14 @@ pub(super) struct Age {
 }
 
 impl Facts {
+    /// Whether the cluster has a source that has not synced yet, or has been silent too long.
+    pub fn is_awaited(&self, cluster: &ClusterName) -> bool {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let known = state.clusters.get(cluster);
+        known.is_some_and(|known| known.usable(now_ms).is_err())
+    }
+
     /// None while the cluster has no complete list.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.state().clusters.get(cluster)?.age.ms(self.now_ms())

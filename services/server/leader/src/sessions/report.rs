@@ -12,7 +12,7 @@ use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy};
 use berth_domain::version::AUDIT;
 use berthd_allocator::release_policy;
 use berthd_facts::Lookup;
-use berthd_facts::annotations::STATIC_ANNOTATION;
+use berthd_facts::annotations::{STATIC_ANNOTATION, of_interface};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
 use std::collections::BTreeSet;
@@ -179,16 +179,16 @@ impl NodeSessions {
             while matches!(look(), Lookup::Missing(_)) && Instant::now() < deadline {
                 sleep(FACTS_POLL).await;
             }
-            bind.policy = annotated_policy(look()).unwrap_or(bind.policy);
+            bind.policy = annotated_policy(look(), key).unwrap_or(bind.policy);
         }
     }
 }
 
-fn annotated_policy(pod: Lookup) -> Option<Policy> {
+fn annotated_policy(pod: Lookup, key: &AttachmentKey) -> Option<Policy> {
     let Lookup::Known(fact, _) = pod else {
         return None;
     };
-    release_policy::parse(fact.annotations.get(STATIC_ANNOTATION)?).ok()
+    release_policy::parse(&of_interface(&fact.annotations, STATIC_ANNOTATION, key)?.value).ok()
 }
 
 pub(super) fn registered(

@@ -3,13 +3,15 @@
 use super::fleet::Fleet;
 use crate::programs::berthctl;
 use berth_testkit::berthctl::Facts;
-use berth_testkit::process::Cluster;
+use berth_testkit::process::{Cluster, Setup};
 
-/// Promise: a claim that ends with its pod, and whose pod does not exist, is found; a dry run changes nothing; a repair
+/// Promise: an old claim that ends with its pod, and whose pod does not exist, is found; a dry run changes nothing; a repair
 /// ends it, with who asked and why in the history; then there is nothing left to mend.
 #[test]
 fn what_is_kept_for_nobody_is_mended() {
-    let cluster = Cluster::dev().expect("a server");
+    // From version 8 on, a claim records that it still waits for its pod.
+    let setup = Setup::default().flag("--hold-cluster-version", "7");
+    let cluster = Cluster::start_with(1, &setup).expect("a server");
     let endpoint = cluster.endpoints()[0].clone();
     let mut fleet = Fleet::new(&cluster.endpoints(), "10.8.0.0/24");
     fleet.start(3);

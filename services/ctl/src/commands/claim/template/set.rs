@@ -44,7 +44,7 @@ pub struct Set {
     /// What a pod does if no slot is free: wait for one, or take a dynamic address [default: wait]
     #[arg(long, value_parser = ["wait", "dynamic"])]
     overflow: Option<String>,
-    /// When to release a slot's address: "never", "scale-down" (when the workload is scaled down below the slot's number), or "ttl=10m" (that long after its last pod is gone) [default: never]
+    /// When to release a slot's address: "keep" (or "never"), "scale-down" (when the workload is scaled down below the slot's number), or "ttl=10m" (that long after its last pod is gone) [default: never]
     #[arg(long)]
     policy: Option<String>,
     /// An address or a range for new slots to choose from; may be repeated [default: any free addresses]

@@ -6,7 +6,7 @@ use super::placement::Interface;
 use super::{Allocations, Decision, await_fact, definition, has_waited, is_of, key, missing_facts};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
-use crate::out_of_range;
+use crate::{out_of_range, release_policy};
 use berth_domain::command::BindClaim;
 use berth_domain::id::{ClaimKey, ClaimName, VSwitchName};
 use berth_domain::outcome::Refusal;
@@ -21,9 +21,6 @@ use berthd_replica::failure::Failure;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-
-/// An annotated address is kept so long after its last pod, unless the pod or its rule says otherwise.
-const ADDRESS_TTL_MS: u64 = 600_000;
 
 /// What a pod's annotations say for one interface.
 #[derive(Debug)]
@@ -73,8 +70,7 @@ pub(super) fn claim_of_address(
     policy: Option<Policy>,
     pods: Option<ClaimName>,
 ) -> BindClaim {
-    let ttl_ms = ADDRESS_TTL_MS;
-    match (policy.unwrap_or(Policy::Ttl { ttl_ms }), pods) {
+    match (policy.unwrap_or(release_policy::OF_NAMED_ADDRESS), pods) {
         // These go by one pod's name.
         (policy @ (Policy::Delete | Policy::OnScaleDown), Some(name)) => {
             BindClaim::New { name, policy }
@@ -158,7 +154,6 @@ fn read(
         .flatten()
         .next()
         .filter(|_| claim.is_none());
-    let address_key = first.map(|address| format!("address-{address}").replace(':', "-"));
     let mut annotations = fact.annotations.clone();
     for (known, said) in [
         (VSWITCH_ANNOTATION, vswitch),
@@ -172,7 +167,7 @@ fn read(
         annotations,
         vswitch: exact,
         // An address has only characters that a key may have, and is short enough.
-        address_key: address_key.and_then(|key| ClaimKey::new(&key).ok()),
+        address_key: first.and_then(|address| ClaimKey::of_address(*address).ok()),
     };
     Ok((wishes, addresses))
 }

@@ -2,6 +2,7 @@
 
 use super::callers::rebooted;
 use super::{Effect, EniManagerState, Tag, World, chosen, lane_full};
+use crate::claims::Look;
 use crate::eni_manager::choice::{self, Choice, Decision, Found, Plan};
 use crate::eni_manager::work::*;
 use crate::term::message::without;
@@ -291,7 +292,16 @@ impl EniManagerState {
             .facts
             .pod(&key.cluster, &row.pod.namespace, &row.pod.name)
         {
-            Lookup::Gone(version) => (!row.pod.name.as_str().is_empty(), Some(version)),
+            Lookup::Gone(version) => {
+                let look = Look {
+                    view: world.view,
+                    facts: world.facts,
+                    ledger_ms: world.clock.ledger_ms(world.now_ms),
+                };
+                let is_gone = !row.pod.name.as_str().is_empty()
+                    && look.has_facts_since(&key.cluster, row.bound_at_ms);
+                (is_gone, Some(version))
+            }
             Lookup::Known(_, version) => (false, Some(version)),
             Lookup::NoSource | Lookup::Missing(_) => (false, None),
         }

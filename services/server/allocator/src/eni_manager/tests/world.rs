@@ -8,6 +8,7 @@ use crate::term::{CloudErrors, LedgerView};
 use berth_actors::{ManualClock, Reply, Waiting};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Header, Proposal};
+use berth_domain::event::EventGroup;
 use berth_domain::id::*;
 use berth_domain::outcome::{Answer, Refusal};
 use berth_proto::v1;
@@ -39,7 +40,9 @@ pub struct Play {
     pub sessions: Sessions,
     pub clock: Arc<ManualClock>,
     pub out: Vec<Effect>,
-    node: NodeId,
+    /// All that [`Play::apply`] has changed under this leader.
+    pub history: Vec<EventGroup>,
+    pub node: NodeId,
     version: u64,
 }
 
@@ -82,9 +85,21 @@ impl Play {
             sessions,
             clock,
             out: Vec::new(),
+            history: Vec::new(),
             node,
             version: 0,
         }
+    }
+
+    /// A new leader, which knows only the ledger.
+    pub fn elect(&mut self) {
+        self.state =
+            EniManagerState::new(NodeSnapshot::of(&self.ledger, self.node).expect("there"));
+        self.view = LedgerView::of(&self.ledger);
+        self.facts = Facts::new(self.clock.clone());
+        self.facts.lead([]);
+        self.out.clear();
+        self.history.clear();
     }
 
     pub fn now_ms(&self) -> u64 {
@@ -233,6 +248,7 @@ impl Play {
                 .map(|(_, change)| change)
                 .collect::<Vec<_>>(),
         );
+        self.history.extend(applied.groups);
         applied.answers[0].clone()
     }
 

@@ -125,6 +125,28 @@ pub fn shared_claim() -> impl Strategy<Value = BindClaim> {
     ]
 }
 
+pub fn life_cycle(seed: u64) -> Option<Arc<LifeCycle>> {
+    match seed % 3 {
+        0 => None,
+        1 => Some(Arc::default()),
+        _ => Some(Arc::new(LifeCycle {
+            had_holder: true,
+            bound_at_ms: seed,
+            renaming_workload: WorkloadName::new("Job/report").ok(),
+            is_policy_assumed: seed.is_multiple_of(2),
+        })),
+    }
+}
+
+fn claim_note() -> impl Strategy<Value = ClaimNote> {
+    let workload = WorkloadName::new("Job/report").expect("allowed");
+    prop_oneof![
+        any::<bool>().prop_map(ClaimNote::HadHolder),
+        Just(ClaimNote::RenamingWorkload(workload)),
+        policy().prop_map(ClaimNote::Policy),
+    ]
+}
+
 /// Any of these commands.
 pub fn command() -> impl Strategy<Value = Command> {
     let claim = || any::<u64>().prop_map(ClaimId);
@@ -137,6 +159,8 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         (claim(), any::<u64>().prop_map(Generation))
             .prop_map(|(claim, to)| Command::SwitchSandbox(SwitchSandbox { claim, to })),
+        (claim(), claim_name(), claim_note())
+            .prop_map(|(claim, name, note)| Command::NoteClaim(NoteClaim { claim, name, note })),
         template_name().prop_map(|name| Command::DeleteClaimTemplate(DeleteClaimTemplate { name })),
         (claim(), option::of(policy()), option::of(any::<u64>())).prop_map(
             |(claim, policy, for_ms)| {

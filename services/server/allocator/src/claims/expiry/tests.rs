@@ -1,4 +1,6 @@
 use super::*;
+use crate::claims::Sweep;
+use crate::term::LedgerView;
 use berth_actors::ManualClock;
 use berth_domain::Ledger;
 use berth_domain::command::{
@@ -8,7 +10,7 @@ use berth_domain::id::*;
 use berth_domain::version::STATIC;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
-use berthd_facts::Session;
+use berthd_facts::{Facts, Session};
 use berthd_replica::samples::{create_vswitch, ip, proposal};
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ struct World {
     session: Session,
     version: u64,
     clock: Arc<ManualClock>,
-    claim_expiry: ClaimExpiry,
+    sweep: Sweep,
 }
 
 fn db_2() -> ClaimName {
@@ -50,7 +52,7 @@ impl World {
             session,
             version: 0,
             clock,
-            claim_expiry: ClaimExpiry::default(),
+            sweep: Sweep::default(),
         };
         let raise = SetClusterVersion { to: STATIC };
         world.apply(Command::SetClusterVersion(raise));
@@ -147,19 +149,23 @@ impl World {
         }));
     }
 
+    fn look(&mut self) -> Vec<Due> {
+        let ledger_ms = self.now_ms();
+        self.sweep.advance(&Look {
+            view: &LedgerView::of(&self.ledger),
+            facts: &self.facts,
+            ledger_ms,
+        })
+    }
+
     /// So many seconds, with a look in each; whether the claim is still there.
     fn pass(&mut self, seconds: u64) -> bool {
         for _ in 0..seconds {
             self.clock.advance(1_000);
             self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
-            let now_ms = self.now_ms();
-            let view = LedgerView::of(&self.ledger);
-            let looked = self
-                .claim_expiry
-                .look((&view, &self.facts), (now_ms, now_ms), 256);
-            looked
-                .into_iter()
-                .for_each(|(command, _)| self.apply(command));
+            for due in self.look() {
+                self.apply(due.command);
+            }
             self.apply(Command::Expire(berth_domain::command::Expire {
                 limit: 100,
             }));
@@ -185,12 +191,7 @@ fn a_scaled_down_pod_loses_its_address() {
     world.pod(true);
     assert!(world.pass(29));
     world.clock.advance(berthd_facts::STALE_AFTER_MS + 1);
-    let view = LedgerView::of(&world.ledger);
-    let now_ms = world.now_ms();
-    let looked = world
-        .claim_expiry
-        .look((&view, &world.facts), (now_ms, now_ms), 256);
-    assert_eq!(looked, [], "what is stale says nothing");
+    assert_eq!(world.look(), [], "what is stale says nothing");
     assert!(!world.pass(32));
 }
 

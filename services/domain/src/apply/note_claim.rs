@@ -1,0 +1,32 @@
+//! Adds to a claim's life cycle what the leader has learnt from facts or from the history.
+
+use super::{Context, Decision, create_claim, ending};
+use crate::command::{ClaimNote, NoteClaim};
+use crate::outcome::Outcome;
+
+pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
+    let mut decision = Decision::nothing(Outcome::Done);
+    let claim = context.ledger.claim(command.claim);
+    let Some(claim) = claim.filter(|claim| claim.name == command.name) else {
+        return decision;
+    };
+    let mut after = (**claim).clone();
+    match &command.note {
+        ClaimNote::HadHolder(had_holder) if claim.is_in_doubt() => {
+            after.life_cycle_mut().had_holder = *had_holder;
+        }
+        ClaimNote::RenamingWorkload(workload) if claim.had_a_holder() => {
+            after.life_cycle_mut().renaming_workload = Some(workload.clone());
+        }
+        ClaimNote::Policy(asked) if claim.is_policy_assumed() => {
+            let policy =
+                create_claim::check_policy(&claim.name, *asked).map_or(claim.policy, |()| *asked);
+            ending::set_policy(context, &mut after, policy);
+        }
+        _ => {}
+    }
+    if after != **claim {
+        decision.changes.push(ending::changed(claim, after));
+    }
+    decision
+}

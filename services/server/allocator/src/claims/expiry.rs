@@ -1,0 +1,144 @@
+//! Keeps and ends claims that have no holder, by their policies. What the facts do not say ends nothing.
+
+use super::waiting::WaitingPods;
+use super::{Due, Look};
+use berth_domain::command::{Command, DeleteClaim, ExtendClaim, FactsVersion};
+use berth_domain::id::{ClaimId, ClaimIdentity, Generation};
+use berth_domain::row::{Claim, ClaimState, Policy};
+use berthd_facts::Lookup;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Between the two looks that find a workload too small: who scales down and up again within that time keeps the address.
+const SEEN_TWICE_MS: u64 = 30_000;
+/// A claim is extended so often at most: it ends later by that, and never earlier.
+const EXTENDED_EVERY_MS: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// Claims that were one too many: in which generation, and since which ledger time.
+    surplus: BTreeMap<ClaimId, (Generation, u64)>,
+    waiting: WaitingPods,
+}
+
+impl Expiry {
+    pub fn due(&mut self, claims: &[Arc<Claim>], look: &Look<'_>) -> Vec<Due> {
+        self.surplus
+            .retain(|id, _| look.view.claim_by_id(*id).is_some());
+        // Until all nodes have reported, any claim may have a holder.
+        let may_end = look.view.recovering().is_none();
+        let due = claims.iter().filter_map(|claim| match claim.policy {
+            Policy::Ttl { ttl_ms } => self.extended(claim, ttl_ms, look),
+            Policy::Delete if may_end && !claim.is_in_doubt() => {
+                let version = owner_deleted(claim, look)?;
+                Some(end(
+                    claim,
+                    version,
+                    "the claim's owner was deleted from Kubernetes",
+                ))
+            }
+            Policy::OnScaleDown if may_end => self.scaled_down(claim, look),
+            _ => None,
+        });
+        due.collect()
+    }
+
+    fn scaled_down(&mut self, claim: &Claim, look: &Look<'_>) -> Option<Due> {
+        let seen = self.surplus.remove(&claim.id);
+        let version = surplus(claim, look)?;
+        let since_ms = match seen {
+            Some((generation, since_ms)) if generation == claim.generation => since_ms,
+            _ => look.ledger_ms,
+        };
+        self.surplus.insert(claim.id, (claim.generation, since_ms));
+        (look.ledger_ms >= since_ms + SEEN_TWICE_MS)
+            .then(|| end(claim, version, "the claim's workload was scaled down"))
+    }
+
+    /// A TTL counts from when a pod for the claim was last seen, with or without a sandbox.
+    fn extended(&mut self, claim: &Claim, ttl_ms: u64, look: &Look<'_>) -> Option<Due> {
+        let ClaimState::Held { release_at_ms, .. } = claim.state else {
+            return None;
+        };
+        let left_ms = release_at_ms?.saturating_sub(look.ledger_ms);
+        if left_ms >= ttl_ms {
+            return None;
+        }
+        let cluster = &claim.name.cluster;
+        let step_ms = EXTENDED_EVERY_MS.min(ttl_ms / 4);
+        let (for_ms, reason) = if self.waiting.has_pod_for(&claim.name, look) {
+            (ttl_ms.saturating_add(step_ms), "a pod for the claim exists")
+        } else if left_ms < step_ms && look.facts.is_awaited(cluster) {
+            (
+                2 * step_ms,
+                "berth-operator does not report whether the claim's pod exists",
+            )
+        } else {
+            return None;
+        };
+        let extend = ExtendClaim {
+            claim: claim.id,
+            policy: None,
+            for_ms: Some(for_ms),
+        };
+        Some(Due {
+            command: Command::ExtendClaim(extend),
+            facts: look.facts.last_version(cluster),
+            reason,
+        })
+    }
+}
+
+fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
+    let delete = DeleteClaim {
+        claim: claim.id,
+        override_holder: false,
+        policy_fired: true,
+    };
+    Due {
+        command: Command::DeleteClaim(delete),
+        facts: Some(version),
+        reason,
+    }
+}
+
+/// The facts by which the pod, virtual machine or IPAMClaim in the claim's name is deleted.
+fn owner_deleted(claim: &Claim, look: &Look<'_>) -> Option<FactsVersion> {
+    let bound_at_ms = claim.life_cycle.as_ref().map_or(0, |row| row.bound_at_ms);
+    match look.facts.of_claim(&claim.name) {
+        Some(Lookup::Gone(version)) => look
+            .has_facts_since(&claim.name.cluster, bound_at_ms)
+            .then_some(version),
+        Some(_) => None,
+        // A machine gets its claim only once the facts name it, so they cannot be too old.
+        None => look.facts.without_owner(&claim.name),
+    }
+}
+
+/// The facts by which a claim's place is none of its workload's. A workload that they do not name says nothing: it may have been deleted
+/// for a moment, and a StatefulSet's volumes stay then, too.
+fn surplus(claim: &Claim, look: &Look<'_>) -> Option<FactsVersion> {
+    let Look { view, facts, .. } = look;
+    let name = &claim.name;
+    let (has_place, version) = match &name.identity {
+        ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
+            owner_deleted(claim, look)?;
+            let (set, ordinal) = name.pod()?.as_str().rsplit_once('-')?;
+            let ordinal: u32 = ordinal.parse().ok()?;
+            let set = format!("StatefulSet/{set}");
+            let (ordinals, version) = facts.ordinals(&name.cluster, &name.namespace, &set)?;
+            (ordinals.contains(&ordinal), version)
+        }
+        ClaimIdentity::Slot { number, .. } => {
+            let template = view.claim_template(&name.template()?)?;
+            let workload = template.workload.as_str();
+            let (replicas, version) = facts.replicas(&name.cluster, &name.namespace, workload)?;
+            (*number < replicas, version)
+        }
+        ClaimIdentity::Key(_) | ClaimIdentity::Vm(_) | ClaimIdentity::IpamClaim(_) => return None,
+    };
+    (!has_place).then_some(version)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! Finds what a claim's row must remember, and the ledger cannot see.
+
+use super::{Due, Look};
+use crate::eni_manager::applying_rule;
+use crate::release_policy;
+use berth_domain::command::{ClaimNote, Command, NoteClaim};
+use berth_domain::event::EventGroup;
+use berth_domain::id::{ClaimIdentity, WorkloadName};
+use berth_domain::row::{Allocation, AllocationType, Change, Claim, ClaimState, Policy};
+use berthd_facts::annotations::{self, STATIC_ANNOTATION, peers};
+use berthd_facts::{Lookup, PodFact};
+
+/// Kubernetes' controllers that give every pod a new name. Others, such as a database's operator, may keep names.
+const RENAMING_KINDS: [&str; 6] = [
+    "CronJob",
+    "DaemonSet",
+    "Deployment",
+    "Job",
+    "ReplicaSet",
+    "ReplicationController",
+];
+
+/// The pod's owner, if that gives every pod a new name.
+pub(super) fn renaming_workload(fact: &PodFact) -> Option<WorkloadName> {
+    let (kind, _) = fact.owner.split_once('/')?;
+    RENAMING_KINDS
+        .contains(&kind)
+        .then(|| WorkloadName::new(&fact.owner).ok())?
+}
+
+/// Whether the claim is for one pod's name, and is meant for a later pod of that name.
+pub(super) fn outlives_its_pod(claim: &Claim) -> bool {
+    claim.name.pod().is_some() && claim.policy != Policy::Delete
+}
+
+/// What the facts about its holder add to a claim.
+pub(super) fn from_facts(claim: &Claim, look: &Look<'_>) -> Option<Due> {
+    let ClaimState::Bound { key, .. } = &claim.state else {
+        return None;
+    };
+    let holder = look.view.static_sandbox(key)?;
+    let Lookup::Known(fact, version) =
+        look.facts
+            .pod(&key.cluster, &holder.pod.namespace, &holder.pod.name)
+    else {
+        return None;
+    };
+    let (found, reason) = if claim.is_policy_assumed() {
+        let policy = asked_policy(claim, holder, &fact, look).unwrap_or(claim.policy);
+        (
+            ClaimNote::Policy(policy),
+            "a recovered claim gets the release policy that its pod asks for",
+        )
+    } else if outlives_its_pod(claim) && claim.renaming_workload().is_none() {
+        (
+            ClaimNote::RenamingWorkload(renaming_workload(&fact)?),
+            "no later pod of the workload will have this name",
+        )
+    } else {
+        return None;
+    };
+    Some(Due {
+        command: note(claim, found),
+        facts: Some(version),
+        reason,
+    })
+}
+
+/// The policy that the holder's ADD would give a new claim.
+fn asked_policy(
+    claim: &Claim,
+    holder: &Allocation,
+    fact: &PodFact,
+    look: &Look<'_>,
+) -> Option<Policy> {
+    let key = &*holder.key;
+    let annotated = annotations::of_interface(&fact.annotations, STATIC_ANNOTATION, key)
+        .or_else(|| peers::of_interface(&fact.annotations, STATIC_ANNOTATION, (key, &fact.owner)));
+    if let Some(said) = annotated {
+        return release_policy::parse(&said.value).ok();
+    }
+    let rule = applying_rule(
+        &key.cluster,
+        &holder.pod.namespace,
+        fact,
+        look.view,
+        look.facts,
+    );
+    match (rule.map(|rule| rule.spec.allocation), &claim.name.identity) {
+        (Some(AllocationType::Fixed(policy)), _) => Some(policy),
+        (_, ClaimIdentity::Key(key)) => key.address().and(Some(release_policy::OF_NAMED_ADDRESS)),
+        _ => None,
+    }
+}
+
+/// Settles whether a claim [in doubt](Claim::is_in_doubt) had a holder under its present name. None = its history no longer says.
+pub fn note_from_history(claim: &Claim, newest_first: &[EventGroup]) -> Option<Command> {
+    let mut changes = newest_first
+        .iter()
+        .flat_map(|group| group.changes.iter().rev());
+    let had_holder = changes.find_map(|change| match change {
+        Change::Claim { id, before, .. } if *id == claim.id => match before {
+            Some(row) if row.name == claim.name => {
+                matches!(row.state, ClaimState::Bound { .. }).then_some(true)
+            }
+            // It was made or transferred here, and has lost no holder since.
+            _ => Some(false),
+        },
+        _ => None,
+    })?;
+    Some(note(claim, ClaimNote::HadHolder(had_holder)))
+}
+
+fn note(claim: &Claim, note: ClaimNote) -> Command {
+    Command::NoteClaim(NoteClaim {
+        claim: claim.id,
+        name: claim.name.clone(),
+        note,
+    })
+}

@@ -1,0 +1,353 @@
+//! One pod and its claim, with a kubelet, an API server and an operator that the test plays.
+
+use super::{Case, Event, Owner, Way};
+use crate::claims::{Kind, Look, Sweep, warnings};
+use crate::eni_manager::tests::world::{Play, told};
+use crate::release_policy;
+use berth_domain::Ledger;
+use berth_domain::apply::JUMP_MIN;
+use berth_domain::command::*;
+use berth_domain::id::*;
+use berth_domain::row::*;
+use berth_domain::version::ClusterVersion;
+use berth_proto::v1;
+use berth_proto::v1::facts_report::Report;
+use berthd_facts::Session;
+use berthd_replica::request::Allocate;
+use berthd_replica::samples::*;
+use std::sync::Arc;
+
+const ADDRESS: &str = "10.0.0.9";
+const VSWITCH: VSwitchId = VSwitchId(1);
+const LOOK_EVERY_MS: u64 = 55_000;
+
+pub struct Story {
+    pub play: Play,
+    pub case: Case,
+    pub pod: &'static str,
+    pub past: Vec<Event>,
+    /// None = the operator is down.
+    operator: Option<Session>,
+    sweep: Sweep,
+}
+
+impl Story {
+    /// Everything up to the pod's ADD.
+    pub fn new(case: Case, version: ClusterVersion) -> Self {
+        let mut story = Self {
+            play: Play::new(),
+            case,
+            pod: "db-0",
+            past: Vec::new(),
+            operator: None,
+            sweep: Sweep::default(),
+        };
+        story.apply(Command::SetClusterVersion(SetClusterVersion {
+            to: version,
+        }));
+        story.open_session();
+        let ClaimName {
+            cluster, namespace, ..
+        } = claim_name("db-0");
+        match case.way {
+            Way::Command | Way::IpClaim => story.apply(Command::CreateClaim(story.create())),
+            Way::Rule => story.apply(Command::SetPodNetworking(SetPodNetworking {
+                name: PodNetworkingName::new("db").expect("a name"),
+                spec: PodNetworkingSpec {
+                    selector: PodSelector {
+                        pods: LabelSelector::parse("app=db").ok(),
+                        ..PodSelector::default()
+                    },
+                    allocation: AllocationType::Fixed(case.policy),
+                    ..PodNetworkingSpec::default()
+                },
+            })),
+            Way::Template => story.apply(Command::SetClaimTemplate(SetClaimTemplate {
+                template: ClaimTemplate {
+                    name: ClaimTemplateName {
+                        cluster,
+                        namespace,
+                        name: TemplateName::new("db").expect("a name"),
+                    },
+                    workload: WorkloadName::new(&story.owner()).expect("a name"),
+                    vswitch: VSWITCH,
+                    slots: 1,
+                    overflow: Overflow::Wait,
+                    policy: case.policy,
+                    security_groups: Vec::new(),
+                },
+                addresses: vec![ip(ADDRESS)],
+            })),
+            _ => {}
+        }
+        story.elect();
+        story
+    }
+
+    /// The pod starts, and holds its claim.
+    pub fn start(&mut self) {
+        let mut add = self.request();
+        if self.case.way == Way::Import {
+            let adopt = Adopt {
+                key: add.key.into(),
+                node: add.node,
+                pod: add.pod,
+                addresses: vec![ip(ADDRESS)],
+                boot: None,
+            };
+            let steps = vec![
+                ImportStep::Adopt(adopt),
+                ImportStep::CreateClaim(self.create()),
+            ];
+            return self.apply(Command::Import(Import { steps }));
+        }
+        add.annotations = Some(self.annotations().into_iter().collect());
+        let mut answer = self.play.add(add);
+        for (number, ..) in self.play.asks() {
+            self.play.grant(number, &[ADDRESS]);
+        }
+        self.play.settle();
+        let answer = told(&mut answer);
+        assert!(matches!(answer, Some(Ok(_))), "{:?}: {answer:?}", self.case);
+        if self.case.way == Way::CommandForRunningPod {
+            self.apply(Command::CreateClaim(self.create()));
+        }
+    }
+
+    /// The ledger goes back to the backup, and the nodes report before the operator does.
+    pub fn restore(&mut self, backup: Ledger) {
+        let row = self.play.ledger.holder(ip(ADDRESS)).expect("bound");
+        let name = self.claim().name.clone();
+        let mut live = Live::from(&**row);
+        live.bind = Some(ReportedBind {
+            generation: row.generation,
+            policy: if name.has_owner() {
+                Policy::Delete
+            } else {
+                Policy::Never
+            },
+            claim: Some(name),
+            is_standby: false,
+            subnets: Vec::new(),
+        });
+        self.play.ledger = backup;
+        self.play.elect();
+        self.begin_recovery();
+        let nodes: Vec<NodeId> = self.play.ledger.nodes().map(|node| node.id).collect();
+        for node in nodes {
+            let live = Vec::from_iter((node == self.play.node).then(|| live.clone()));
+            self.apply(Command::ConfirmNode(ConfirmNode {
+                node,
+                word: Word::Report,
+                live,
+            }));
+        }
+        self.open_session();
+        self.elect();
+    }
+
+    pub fn begin_recovery(&mut self) {
+        self.apply(Command::Recover(Recover {
+            cluster: ClusterId::new("restored").expect("a name"),
+            kind: RecoveryKind::Restored,
+            revision_jump: JUMP_MIN,
+            unknown_nodes: false,
+        }));
+    }
+
+    /// A new leader, to which the operator sends its list.
+    pub fn elect(&mut self) {
+        self.play.elect();
+        self.sweep = Sweep::default();
+        self.operator = Some(self.play.begin_facts());
+        self.report();
+        self.say(Report::Synced(v1::FactsSynced {}));
+    }
+
+    pub fn happen(&mut self, event: Event) {
+        self.play.clock.advance(1);
+        self.past.push(event);
+        match event {
+            Event::Del => {
+                let mut request = del("c1", "n1");
+                request.link_gone = self
+                    .play
+                    .ledger
+                    .open_session(self.play.node)
+                    .map(|row| row.epoch);
+                drop(self.play.del(request));
+                assert_eq!(self.play.settle(), ["release"]);
+            }
+            Event::Terminated | Event::Deleted => self.report(),
+            Event::OutageBegins => self.operator = None,
+            Event::OutageEnds => self.elect(),
+        }
+    }
+
+    /// The leader keeps house for at least so long. Whether the claim is still there.
+    pub fn pass(&mut self, ms: u64) -> bool {
+        for _ in 0..ms.div_ceil(LOOK_EVERY_MS) {
+            self.play.clock.advance(LOOK_EVERY_MS);
+            self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
+            let ledger_ms = self.play.now_ms();
+            if self
+                .play
+                .ledger
+                .next_due_ms()
+                .is_some_and(|due_ms| due_ms <= ledger_ms)
+            {
+                self.apply(Command::Expire(Expire { limit: 100 }));
+            }
+            let look = Look {
+                view: &self.play.view,
+                facts: &self.play.facts,
+                ledger_ms,
+            };
+            for due in self.sweep.advance(&look) {
+                self.apply(due.command);
+            }
+        }
+        self.play.ledger.claim_with(ip(ADDRESS)).is_some()
+    }
+
+    pub fn claim(&self) -> Arc<Claim> {
+        let claim = self.play.ledger.claim_with(ip(ADDRESS));
+        claim
+            .unwrap_or_else(|| panic!("{:?} has no claim", self.case))
+            .clone()
+    }
+
+    pub fn warning(&self) -> Option<Kind> {
+        warnings(&self.play.ledger, &self.play.facts)
+            .pop()
+            .map(|one| one.kind)
+    }
+
+    pub fn apply(&mut self, command: Command) {
+        let answer = self.play.apply(command);
+        assert!(answer.result.is_ok(), "{:?}: {answer:?}", self.case);
+    }
+
+    fn open_session(&mut self) {
+        if self.case.has_agent {
+            let node = self.play.node;
+            let after = self.play.ledger.session(node).map(|row| row.epoch);
+            self.apply(Command::OpenSession(OpenSession {
+                node,
+                boot: boot(),
+                after,
+                fences: false,
+                fenced: Revision(0),
+            }));
+        }
+    }
+
+    fn request(&self) -> Allocate {
+        add_pod("c1", "n1", self.pod)
+    }
+
+    fn create(&self) -> CreateClaim {
+        CreateClaim {
+            name: claim_name(self.pod),
+            vswitch: VSWITCH,
+            addresses: vec![ip(ADDRESS)],
+            policy: self.case.policy,
+            security_groups: Vec::new(),
+        }
+    }
+
+    fn owner(&self) -> String {
+        match self.case.owner {
+            Owner::Nobody => String::new(),
+            kind => format!("{kind:?}/db"),
+        }
+    }
+
+    fn annotations(&self) -> Vec<(String, String)> {
+        let policy = release_policy::text(self.case.policy).replace("never", "keep");
+        let policy = ("berth.io/static-address".into(), policy);
+        match self.case.way {
+            Way::Annotation => vec![policy],
+            Way::NamedAddress => vec![policy, ("berth.io/address".into(), ADDRESS.into())],
+            Way::Key => vec![policy, ("berth.io/claim".into(), "vip".into())],
+            _ => Vec::new(),
+        }
+    }
+
+    /// The pod and its owners, as they are now.
+    fn report(&mut self) {
+        let gone = self.past.contains(&Event::Deleted);
+        let uid = self.request().pod.uid.to_string();
+        let ipam_claim = (self.case.way == Way::IpamClaim).then(|| ("eth0".into(), "db".into()));
+        self.say(Report::Pod(v1::PodFact {
+            namespace: "web".into(),
+            name: self.pod.into(),
+            uid: uid.clone(),
+            owner: self.owner(),
+            labels: [("app".into(), "db".into())].into(),
+            annotations: self.annotations().into_iter().collect(),
+            ipam_claims: ipam_claim.into_iter().collect(),
+            no_address: self.past.contains(&Event::Terminated),
+            gone,
+            ..v1::PodFact::default()
+        }));
+        let object = |name| v1::WorkloadFact {
+            namespace: "web".into(),
+            name,
+            ..Default::default()
+        };
+        match self.case.owner {
+            Owner::StatefulSet | Owner::Deployment => {
+                self.say(Report::Workload(v1::WorkloadFact {
+                    replicas: u32::from(!gone),
+                    ..object(self.owner())
+                }));
+            }
+            Owner::VirtualMachineInstance => {
+                self.report_kind("VirtualMachine/");
+                self.report_kind("VirtualMachineInstance/");
+                let instance = Some(v1::VmInstanceFact {
+                    pod_uids: vec![uid],
+                    ..Default::default()
+                });
+                self.say(Report::Workload(v1::WorkloadFact {
+                    instance,
+                    gone,
+                    ..object(self.owner())
+                }));
+            }
+            Owner::Nobody | Owner::Job => {}
+        }
+        if self.case.way == Way::IpamClaim {
+            self.report_kind("IPAMClaim/");
+            let ipam_claim = Some(v1::IpamClaimFact {
+                network: "net".into(),
+                ..Default::default()
+            });
+            self.say(Report::Workload(v1::WorkloadFact {
+                ipam_claim,
+                gone,
+                ..object("IPAMClaim/db".into())
+            }));
+        }
+    }
+
+    /// The facts have all objects of this kind.
+    fn report_kind(&mut self, kind: &str) {
+        self.say(Report::Workload(v1::WorkloadFact {
+            name: kind.into(),
+            ..Default::default()
+        }));
+    }
+
+    fn say(&mut self, report: Report) {
+        if let Some(session) = &mut self.operator {
+            self.play.say(session, report);
+        }
+    }
+}
+
+pub fn claim_name(pod: &str) -> ClaimName {
+    let add = add(pod, "n1");
+    ClaimName::of_pod(add.key.cluster, add.pod.namespace, add.pod.name)
+}

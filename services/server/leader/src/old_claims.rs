@@ -1,0 +1,56 @@
+//! The leader looks up in the history whether `delete` claims from before cluster version 8 had a holder, and stores the answer.
+
+use crate::backend::Backend;
+use berth_domain::id::{ClaimId, Revision};
+use berth_domain::version::LIFE_CYCLE;
+use berthd_allocator::claims::note_from_history;
+use berthd_replica::failure::Failure;
+use berthd_replica::history::{Query, Subject};
+use berthd_replica::versions::server_proposal;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Until the process ends: an old claim may get the policy `delete` at any time.
+pub async fn supervise(backend: Backend) {
+    let mut pruned = BTreeSet::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        if backend.reads.role().leads()
+            && let Err(reason) = once(&backend, &mut pruned).await
+        {
+            tracing::debug!(%reason, "cannot read the history of old claims; trying again");
+        }
+    }
+}
+
+/// `pruned` are the claims about which this server's history says nothing any more.
+async fn once(backend: &Backend, pruned: &mut BTreeSet<ClaimId>) -> Result<(), Failure> {
+    let read = backend.reads.read_stale(|ledger, _| {
+        let doubtful = ledger
+            .claims()
+            .filter(|claim| claim.is_in_doubt() && ledger.version() >= LIFE_CYCLE);
+        (doubtful.cloned().collect::<Vec<_>>(), ledger.revision())
+    });
+    let (mut doubtful, revision) = read.await?;
+    doubtful.retain(|claim| !pruned.contains(&claim.id));
+    for claim in doubtful {
+        let query = Query {
+            subject: Subject::Claim(claim.name.clone()),
+            from_wall_ms: None,
+            until_wall_ms: None,
+            after: Revision(0),
+            limit: Query::LIMIT_MAX,
+            newest_first: true,
+        };
+        let page = backend.reads.history().list(query, revision).await?;
+        let Some(note) = note_from_history(&claim, &page.groups) else {
+            pruned.insert(claim.id);
+            continue;
+        };
+        let proposal = server_proposal("the history shows whether a pod has used the claim", note);
+        backend.admission.propose(proposal).await?.result?;
+    }
+    Ok(())
+}

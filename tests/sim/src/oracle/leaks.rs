@@ -1,0 +1,44 @@
+//! A13: addresses that no sandbox holds, and that stay taken without a reason.
+
+use super::{Kept, Oracle};
+use crate::fleet::Fleet;
+use berth_domain::row::{AddressState, Policy};
+use std::net::IpAddr;
+
+impl Oracle {
+    /// Without facts, no claim has to end.
+    pub fn taken_without_reason(&self, fleet: &Fleet, has_facts: bool) -> Vec<String> {
+        let ledger = &self.shadow;
+        let addresses = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
+        let has_stray =
+            |address: IpAddr| ledger.strays().any(|row| row.addresses.contains(&address));
+        let leaked = addresses.filter(|(address, state)| match state {
+            AddressState::Held { claim, .. } => self
+                .claims
+                .get(claim)
+                .is_none_or(|kept| has_facts && must_end(kept, fleet)),
+            AddressState::Quarantined { .. } | AddressState::Disputed { .. } => {
+                !has_stray(*address)
+            }
+            AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
+                ledger.node(*node).is_none()
+            }
+            AddressState::Cooling { until_ms, .. } => *until_ms < ledger.ledger_time_ms(),
+            _ => false,
+        });
+        leaked
+            .map(|(address, state)| format!("{address} is {state:?}"))
+            .collect()
+    }
+}
+
+/// Whether nothing but time keeps a claim that has no holder.
+fn must_end(kept: &Kept, fleet: &Fleet) -> bool {
+    let is_deleted = match kept.name.pod() {
+        Some(name) => fleet
+            .pod_named(name.as_str())
+            .is_some_and(|pod| fleet.pods[pod].uid.is_none()),
+        None => kept.name.has_owner() && fleet.vm.as_ref().is_some_and(|vm| vm.is_deleted),
+    };
+    kept.had_holder && is_deleted && matches!(kept.policy, Policy::Delete | Policy::Ttl { .. })
+}
