@@ -6,6 +6,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod audit;
+mod claims;
 pub mod finding;
 pub mod gateways;
 pub mod lists;

@@ -4,7 +4,7 @@ use crate::finding::{Finding, Subject, with_acknowledgements};
 use crate::mismatches::{self, Mismatch};
 use crate::outside::OutsideView;
 use crate::reason::Reason;
-use crate::{agents, audit, gateways};
+use crate::{agents, audit, claims, gateways};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
 use berth_domain::row::Node;
@@ -40,6 +40,7 @@ pub async fn list(
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }
         found.extend(ipam_claims(&ledger, &facts));
+        found.extend(claims::with_pod(&ledger, &facts));
         found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));
         found.extend(of_policies.into_iter().map(Finding::from));
         if let Some(cluster) = cluster {

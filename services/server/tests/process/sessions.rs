@@ -1,9 +1,12 @@
 //! What a node's agent and an administrator say of a static pod, over the wire.
 
 use crate::claims::claim;
+use crate::facts::Source;
 use crate::harness::*;
+use crate::network::client;
 use crate::network_policy;
 use berth_proto::v1;
+use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::sessions_client::SessionsClient;
 
 fn opening(identity: &str) -> v1::OpenSessionRequest {
@@ -340,4 +343,56 @@ async fn an_administrator_can_call_a_sandbox_gone() {
             .allocations
             .is_empty()
     );
+}
+
+/// Promise: after the upgrade, the history ends a `delete` claim that an agent's DEL has left behind. An unused one stays (control).
+#[tokio::test]
+async fn the_history_ends_a_leaked_claim() {
+    let directory = directory();
+    let berthd = Berthd::dev(directory.path(), &["--hold-cluster-version", "7"]);
+    let mut admin = berthd.admin().await;
+    world(&mut admin, "10.0.3.0/24").await;
+    admin
+        .create_claim(claim("unused", &[], "delete"))
+        .await
+        .expect("a claim");
+    let mut sessions = SessionsClient::new(berthd.channel().await);
+    let opened = sessions.open(opening(&node("worker-1").identity)).await;
+    let session_epoch = opened.expect("a session").into_inner().epoch;
+    let own = [("berth.io/static-address".into(), "delete".into())].into();
+    let request = v1::AllocateRequest {
+        annotations: Some(v1::PodAnnotations { own }),
+        ..add("leaked")
+    };
+    let mut allocator = berthd.allocator().await;
+    allocator.allocate(request).await.expect("an address");
+    let request = v1::ReleaseRequest {
+        session_epoch,
+        link_gone: true,
+        ..del("leaked")
+    };
+    allocator.release(request).await.expect("released");
+    let mut source = Source::begin(&berthd, 1).await.expect("a source");
+    source
+        .say(Report::Synced(v1::FactsSynced {}))
+        .await
+        .expect("told");
+    let mut claimed = async || -> Vec<String> {
+        let listed = admin.list_claims(v1::ListClaimsRequest::default()).await;
+        let claims = listed.expect("listed").into_inner().claims;
+        claims.into_iter().map(|claim| claim.pod).collect()
+    };
+    assert_eq!(claimed().await, ["unused", "leaked"]);
+    let raise = v1::SetClusterVersionRequest {
+        to: 8,
+        ..Default::default()
+    };
+    client(&[&berthd])
+        .set_cluster_version(raise)
+        .await
+        .expect("raised");
+    eventually("the leaked claim ends", async || {
+        claimed().await == ["unused"]
+    })
+    .await;
 }

@@ -3,6 +3,7 @@
 use super::Fill;
 use super::forecast::present;
 use super::quotas::Limit;
+use crate::claims;
 use crate::finding::{Finding, Subject, with_acknowledgements};
 use crate::reason::Reason;
 use berth_client::Certificates;
@@ -52,6 +53,7 @@ pub async fn list(
         all.extend(reservations(&ledger));
         if status.role.leads() {
             all.extend(leaked(&ledger, backend.reads.facts()).map(leak));
+            all.extend(claims::without_pod(&ledger, backend.reads.facts()));
         }
         Ok(with_acknowledgements(all, &ledger))
     })

@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 const ADDRESS: &str = "10.0.0.9";
 const VSWITCH: VSwitchId = VSwitchId(1);
-const LOOK_EVERY_MS: u64 = 55_000;
 
 pub struct Story {
     pub play: Play,
@@ -186,8 +185,13 @@ impl Story {
 
     /// The leader keeps house for at least so long. Whether the claim is still there.
     pub fn pass(&mut self, ms: u64) -> bool {
-        for _ in 0..ms.div_ceil(LOOK_EVERY_MS) {
-            self.play.clock.advance(LOOK_EVERY_MS);
+        // Only a TTL needs a look in every minute.
+        let step_ms = match self.case.policy {
+            Policy::Ttl { .. } => 55_000,
+            _ => 180_000,
+        };
+        for _ in 0..ms.div_ceil(step_ms) {
+            self.play.clock.advance(step_ms);
             self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
             let ledger_ms = self.play.now_ms();
             if self
