@@ -16,5 +16,4 @@ mod work;
 mod tests;
 
 pub(crate) use actor::{Changed, End, EniManager, Shelter, Wake};
-pub(crate) use pod_networking::applying_rule;
 pub use pod_networking::no_statics;

@@ -17,5 +17,6 @@ pub mod out_of_range;
 pub mod periods;
 pub mod release_policy;
 pub mod router;
+mod rules;
 pub mod sessions;
 pub mod term;

@@ -1,8 +1,8 @@
 //! Finds what a claim's row must remember, and the ledger cannot see.
 
 use super::{Due, Look};
-use crate::eni_manager::applying_rule;
 use crate::release_policy;
+use crate::rules::applying_rule;
 use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, WorkloadName};

@@ -4,18 +4,18 @@
 
 use super::state::World;
 use crate::eni_manager::work::Add;
-use crate::term::LedgerView;
+use crate::rules::applying_rule;
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::{
     ClaimIdentity, ClaimName, ClusterName, Namespace, PodName, SecurityGroup, Zone,
 };
 use berth_domain::outcome::Refusal;
-use berth_domain::pod_networking::{NAMESPACE_NAME, Subject, resolve};
+use berth_domain::pod_networking::NAMESPACE_NAME;
 use berth_domain::row::{
     AllocationType, EniType, Node, NodePool, PodNetworking, Policy, VSwitch, VSwitchChoice,
 };
 use berthd_facts::annotations::STATIC_ANNOTATION;
-use berthd_facts::{Facts, Lookup, PodFact};
+use berthd_facts::{Lookup, PodFact};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,29 +39,6 @@ pub(super) fn applying(add: &Add, fact: &PodFact, world: &World<'_>) -> Option<A
         world.view,
         world.facts,
     )
-}
-
-pub(crate) fn applying_rule(
-    cluster: &ClusterName,
-    namespace: &Namespace,
-    fact: &PodFact,
-    view: &LedgerView,
-    facts: &Facts,
-) -> Option<Arc<PodNetworking>> {
-    let mut rules = view.pod_networkings();
-    // A rule for all pods would send a load test's to real vSwitches.
-    if rules.len() == 0 || cluster.is_load_test() {
-        return None;
-    }
-    let (labels, _) = facts.namespace(cluster, namespace);
-    let subject = Subject {
-        labels: &fact.labels,
-        namespace: &labels,
-        owner: &fact.owner,
-    };
-    let all = view.pod_networkings();
-    let id = resolve(all.map(|rule| &**rule), subject).applies?.id;
-    rules.find(|rule| rule.id == id).cloned()
 }
 
 /// Whether the pod gets a static address. `said` is its own word.
