@@ -85,6 +85,7 @@ impl Target for BerthAdd {
             .await;
         let addresses = answer.as_ref().ok().map(|answer| {
             answer
+                .get_ref()
                 .addresses
                 .iter()
                 .map(|given| given.address.clone())

@@ -106,7 +106,7 @@ impl Target for EtcdCreate {
             .unary::<TxnResponse>("/etcdserverpb.KV/Txn", request)
             .await;
         match answer {
-            Ok(answer) if answer.succeeded => Ok(()),
+            Ok(answer) if answer.get_ref().succeeded => Ok(()),
             Ok(_) => Err("the key was there".to_owned()),
             Err(status) => Err(format!("{:?}", status.code())),
         }

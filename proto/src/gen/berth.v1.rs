@@ -1094,6 +1094,10 @@ pub struct NetworkUpdate {
     pub locations: ::prost::alloc::vec::Vec<AddressLocations>,
     #[prost(uint64, repeated, tag = "9")]
     pub removed_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// With `begins_snapshot`: nodes that have not reported since a recovery. The caller keeps the addresses that it has for them,
+    /// unless the snapshot has these elsewhere.
+    #[prost(uint64, repeated, tag = "560")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<u64>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1439,6 +1443,64 @@ pub struct OpenSessionRequest {
     /// even if an administrator has confirmed the node.
     #[prost(bool, tag = "310")]
     pub can_report: bool,
+    /// From the last OpenSessionResponse. Servers that have lost the node register it again with this.
+    #[prost(message, optional, tag = "560")]
+    pub registration: ::core::option::Option<NodeRegistration>,
+}
+/// How a node outside a pool is registered.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeRegistration {
+    #[prost(string, tag = "1")]
+    pub identity: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub warm_target: u32,
+    /// It joined by itself.
+    #[prost(bool, tag = "4")]
+    pub joined: bool,
+}
+/// A point in a ledger's history. An agent sends the newest one that it has in the header `berth-ledger-bin` of each call, and gets
+/// the servers' own in the same header of the answer. Servers whose history lacks it refuse the call until the node has reported its pods.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedgerPosition {
+    /// The caller's name.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// How often the node has changed to another history. The answer repeats it, or raises it after the node's report.
+    #[prost(uint64, tag = "2")]
+    pub switches: u64,
+    #[prost(string, tag = "3")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The id that the cluster had before all restores.
+    #[prost(string, tag = "4")]
+    pub first_cluster_id: ::prost::alloc::string::String,
+    /// Tells installations with one id apart, ms since 1970. 0 = it began before cluster version 8.
+    #[prost(uint64, tag = "5")]
+    pub founded_wall_ms: u64,
+    /// When a person last put this cluster in the place of the others with the same first id, ms since 1970. 0 = never.
+    #[prost(uint64, tag = "6")]
+    pub restored_wall_ms: u64,
+    /// The revision of its last recovery. 0 = it had none.
+    #[prost(uint64, tag = "7")]
+    pub recovered_revision: u64,
+    /// 0 = the node has served no ledger yet.
+    #[prost(uint64, tag = "8")]
+    pub revision: u64,
+    /// The first bytes of the history's hash at `revision`.
+    #[prost(fixed64, tag = "9")]
+    pub chain: u64,
+    /// The newest revision that the node has had from a stream. Only in calls.
+    #[prost(uint64, tag = "10")]
+    pub streamed_revision: u64,
+    /// How many nodes were registered.
+    #[prost(uint32, tag = "11")]
+    pub nodes: u32,
+    /// The server process that gave this position out, and so need not look it up.
+    #[prost(fixed64, tag = "12")]
+    pub server: u64,
 }
 /// What a machine wrote down of a boot that had a session. Another machine with a copy of it has an older one: the first has renewed its session since.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1471,6 +1533,9 @@ pub struct OpenSessionResponse {
     pub revision: u64,
     #[prost(message, optional, tag = "30")]
     pub lending: ::core::option::Option<Lending>,
+    /// Absent for a node in a pool.
+    #[prost(message, optional, tag = "560")]
+    pub registration: ::core::option::Option<NodeRegistration>,
 }
 /// What the agent may do while no leader answers. Complete each time; absent = nothing.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1584,7 +1649,7 @@ pub struct RenewSessionRequest {
     #[prost(bool, tag = "41")]
     pub says_open: bool,
     /// Where something else stands in a pod's network namespace than the agent gave it, by its last scan. Complete each time, and at
-    /// most 20. It changes nothing.
+    /// most 250. It changes nothing.
     #[prost(message, repeated, tag = "50")]
     pub differences: ::prost::alloc::vec::Vec<AddressDifference>,
     /// By the boot-time clock, and written down on the node before this was sent. 0 = it was not.
@@ -6547,6 +6612,14 @@ pub mod admin_server {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReinstateRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// This cluster's id, so that the call cannot reach the other one by mistake.
+    #[prost(string, tag = "2")]
+    pub cluster_id: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SaveSnapshotRequest {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6592,7 +6665,7 @@ pub struct RecoveryState {
     /// Counts the recoveries of this ledger, from 1.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// "restored" from a backup, or "forced", the quorum being lost.
+    /// "restored" from a backup; "forced", the quorum being lost; "rolled-back", as a node has found; or "reinstated".
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -6618,7 +6691,7 @@ pub struct RecoveryState {
     #[prost(uint64, tag = "10")]
     #[cfg_attr(feature = "json", serde(flatten, serialize_with = "crate::json::closed"))]
     pub closed_revision: u64,
-    /// Nodes that owe a report; at most 1,000 of them.
+    /// Nodes that owe a report, also after the recovery has closed without them; at most 1,000 of them.
     #[prost(message, repeated, tag = "11")]
     pub waiting: ::prost::alloc::vec::Vec<WaitingNode>,
     /// Somebody has to say that there are no nodes that the ledger does not know.
@@ -6818,6 +6891,20 @@ pub mod recovery_client {
                     .await?,
             )
         }
+        /// Makes agents accept this cluster again after a mistaken restore. It begins a recovery. Needs cluster version 8.
+        pub async fn reinstate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReinstateRequest>,
+        ) -> rpc::Reply<super::GetRecoveryResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Recovery/Reinstate",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod recovery_server {
@@ -6846,6 +6933,10 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::ConfirmNodeRequest>,
         ) -> rpc::Reply<super::ConfirmNodeResponse>;
+        async fn reinstate(
+            &self,
+            request: tonic::Request<super::ReinstateRequest>,
+        ) -> rpc::Reply<super::GetRecoveryResponse>;
     }
     #[derive(Debug)]
     pub struct RecoveryServer<T>(Arc<T>, rpc::Limits);
@@ -6947,6 +7038,25 @@ pub mod recovery_server {
                                     Ok(
                                         service
                                             .confirm_node(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Recovery/Reinstate" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .reinstate(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )
@@ -7180,8 +7290,6 @@ pub struct Acknowledgement {
     pub reason: ::prost::alloc::string::String,
     /// Wall clock, ms since 1970.
     #[prost(uint64, tag = "4")]
-    #[cfg_attr(feature = "json", serde(rename = "until"))]
-    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
 }
 /// The CNI network that gives a Kubernetes cluster's pods their eth0.

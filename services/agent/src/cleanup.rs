@@ -151,6 +151,8 @@ impl Cleaner<'_> {
         cleanup::remove_all()?;
         files::remove_conflist(self.options)?;
         files::remove_plugin(self.options)?;
+        // A later installation has nothing to recover.
+        files::remove(&self.state_dir.join(crate::session::ledger::FILE))?;
         Ok("Removed Berth's network from this node.".into())
     }
 

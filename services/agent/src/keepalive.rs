@@ -158,6 +158,7 @@ impl Keepalive {
                 former: Some(self.session.boot.former()),
                 secondary_only: self.session.identity.secondary_only,
                 can_report: self.recovery.last.can_report(),
+                registration: self.session.ledger.registration(),
             };
             match client.open_session(request).await {
                 Err(Error::Refused(refusal))
@@ -170,6 +171,7 @@ impl Keepalive {
     /// The servers' list, with what an earlier run of the agent wrote down, and the fences that it left. Whether there is something to fence.
     async fn take_over(self, response: OpenSessionResponse) -> bool {
         let taken = spawn_blocking(move || {
+            self.session.ledger.set_registration(response.registration);
             for ended in self.recovery.last.ended_since_backup(&response.allocations) {
                 end_again(self.session, ended);
             }

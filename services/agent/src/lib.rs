@@ -18,6 +18,7 @@ pub use cluster::mirror::Mirror;
 pub use keepalive::report::Survey;
 pub use pods::attachments::Attachments;
 pub use pods::record::{Allocation, Key};
+pub use session::ledger::advance;
 
 mod cleanup;
 mod cni;

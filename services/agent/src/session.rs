@@ -1,11 +1,14 @@
 //! The node's session with the servers, and what the agent keeps for the time when they do not answer.
 
 mod boot;
+pub mod ledger;
 pub mod outbox;
 pub mod state;
 pub mod warm_pool;
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use berth_client::Client;
@@ -17,6 +20,7 @@ use crate::clock::boot_time_ms;
 use crate::journal::{FileError, at};
 use crate::pods::Pods;
 use boot::BootFile;
+use ledger::LedgerFile;
 use outbox::Outbox;
 use state::{Right, State};
 use warm_pool::{List, Offer, WarmPool};
@@ -52,6 +56,9 @@ pub struct Session {
     pub outbox: Outbox,
     pub warm_pool: WarmPool,
     pub boot: BootFile,
+    pub ledger: Arc<LedgerFile>,
+    /// Counts the reports of the node's pods. Each ends the binds that the agent had not recorded when it began.
+    pub reports: AtomicU64,
     renewals: mpsc::Sender<oneshot::Sender<()>>,
 }
 
@@ -71,10 +78,15 @@ impl Session {
             // These addresses were lent to another machine.
             warm_pool.listed(List::default(), |_| false);
         }
+        let path = state_dir.join(ledger::FILE);
+        let ledger =
+            Arc::new(LedgerFile::open(&path, &identity.node, boot.is_copy()).map_err(at(&path))?);
         let (renewals, requests) = mpsc::channel(RENEWALS_ASKED_MAX);
         let session = Self {
             identity,
-            client,
+            client: client.tracking(ledger.clone()),
+            ledger,
+            reports: AtomicU64::default(),
             state: watch::Sender::default(),
             outbox,
             warm_pool,

@@ -11,9 +11,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use berth_proto::v1::RefusalCode;
 use prost::Message;
 use tokio::task::JoinError;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::Streaming;
 use tracing::info;
 
@@ -47,6 +48,14 @@ pub trait Handler {
         None
     }
 
+    /// The ledger's revision in this synced update; 0 = the resource does not come from the ledger.
+    fn revision(_: &Self::Update) -> u64 {
+        0
+    }
+
+    /// The node has switched to another history, so the next stream cannot resume the last.
+    fn switched(&self) {}
+
     /// Brings a batch into the kernel.
     async fn apply(&self, updates: Batch<Self::Update>) -> Result<(), JoinError>;
 
@@ -55,13 +64,26 @@ pub trait Handler {
 }
 
 /// Never returns. `client` has a connection of its own, so that a snapshot never delays an ADD.
-pub async fn run<H: Handler>(handler: H, client: Client, session: &Session, streams: &Streams) {
+pub async fn run<H: Handler>(
+    handler: H,
+    client: Client,
+    session: &'static Session,
+    streams: &Streams,
+) {
     let status = streams.of(H::RESOURCE);
     status.start();
     wait_for_session(session).await;
-    let (client, mut pause) = (client.within(OPENED_WITHIN), FIRST_PAUSE);
+    let client = client
+        .tracking(session.ledger.clone())
+        .within(OPENED_WITHIN);
+    let mut pause = FIRST_PAUSE;
+    let mut switches = *session.ledger.switches.borrow();
     loop {
-        let Err(reason) = follow(&handler, &client, &session.identity.node, status).await;
+        let before = std::mem::replace(&mut switches, *session.ledger.switches.borrow());
+        if before != switches {
+            handler.switched();
+        }
+        let Err(reason) = follow(&handler, &client, session, status).await;
         handler.interrupted();
         let previous = status.interrupt(reason.clone());
         if previous.is_none() {
@@ -74,7 +96,8 @@ pub async fn run<H: Handler>(handler: H, client: Client, session: &Session, stre
                 "{noun} updates from the servers were interrupted; reconnecting"
             );
         }
-        sleep(pause).await;
+        let mut later = session.ledger.switches.subscribe();
+        drop(timeout(pause, later.wait_for(|now| *now != switches)).await);
         pause = LONGEST_PAUSE.min(pause * 2);
     }
 }
@@ -90,17 +113,27 @@ async fn wait_for_session(session: &Session) {
 async fn follow<H: Handler>(
     handler: &H,
     client: &Client,
-    node: &str,
+    session: &'static Session,
     status: &Status,
 ) -> Result<Infallible, String> {
-    let stream = handler
-        .open(client, node.to_owned())
-        .await
-        .map_err(|error| error.to_string())?;
+    let mut switches = session.ledger.switches.subscribe();
+    let opened = handler.open(client, session.identity.node.clone()).await;
+    let stream = opened.map_err(|error| {
+        if error.code() == RefusalCode::Recovering {
+            // The renewal leads to the report that the servers wait for.
+            session.renew_soon();
+        }
+        error.to_string()
+    })?;
     status.open();
     let mut updates = Updates::<H>::new(stream);
     loop {
-        let batch = updates.next().await?;
+        let batch = tokio::select! {
+            biased;
+            _ = switches.changed() => return Err("this node now follows another ledger".to_owned()),
+            batch = updates.next() => batch?,
+        };
+        session.ledger.streamed(batch.revision());
         let confirmed_at_ms = updates.arrivals.confirmed_at_ms(batch.age_ms());
         handler
             .apply(batch)

@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 use crate::Channel;
 use crate::client::{Client, SANDBOX_HEADER};
 use crate::error::{Attempt, Error};
+use crate::ledger::{self, REPLACED_FIELD};
 use crate::methods::Carried;
 use crate::route::{Connection, Failure, Route};
 use plan::Plan;
@@ -179,6 +180,9 @@ where
                 .metadata_mut()
                 .insert(SANDBOX_HEADER, sandbox.clone());
         }
+        if let Some(tracker) = &self.client.tracker {
+            ledger::insert(&tracker.position(), request.metadata_mut());
+        }
         request
     }
 
@@ -209,6 +213,9 @@ where
             Event::Answered(at, _, Ok(response)) => {
                 self.routes[at].answered();
                 self.client.prefer(&self.routes[at]);
+                if let Some(tracker) = &self.client.tracker {
+                    tracker.answered(ledger::get(response.metadata()));
+                }
                 Some(Ok(response.into_inner()))
             }
             Event::Answered(at, connection, Err(status)) => {
@@ -236,6 +243,14 @@ where
             }
             Verdict::NotLeader { refusal, .. } if self.client.is_pinned() => {
                 return Some(Error::Refused(refusal));
+            }
+            Verdict::NotLeader { refusal, .. } if refusal.field == REPLACED_FIELD => {
+                if let Some(tracker) = &self.client.tracker {
+                    tracker.met_replaced(endpoint, &refusal.message);
+                }
+                self.failures
+                    .insert(at, format!("says that {}", refusal.message));
+                self.plan.failed(at, now);
             }
             Verdict::NotLeader { leader, .. } => {
                 let named = leader.as_deref();

@@ -15,7 +15,8 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tonic::body::Body;
-use tonic::{Code, Request, Status};
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Request, Response, Status};
 
 use crate::http2::{CONTENT_TYPE, Incoming, Socket, broken, encode, read_message, send_body};
 use crate::{Certificates, HostsFile, PeerCertificate, Pem};
@@ -185,7 +186,7 @@ impl Channel {
         self,
         method: &'static str,
         request: Request<impl Message>,
-    ) -> Result<S, Status> {
+    ) -> Result<Response<S>, Status> {
         let (metadata, _, message) = request.into_parts();
         let (response, mut stream) = self.open(
             Some(PathAndQuery::from_static(method)),
@@ -199,11 +200,16 @@ impl Channel {
         let message = read_message(&mut body, RESPONSE_BYTES_MAX).await?;
         let trailers = body.trailers().await.map_err(broken)?;
         let status = trailers.as_ref().and_then(check).transpose()?;
-        status.and(message).ok_or_else(|| {
+        let message = status.and(message).ok_or_else(|| {
             Status::internal(
                 "incomplete gRPC response; check that the endpoint is a Berth server's client port",
             )
-        })
+        })?;
+        Ok(Response::from_parts(
+            MetadataMap::from_headers(head.headers),
+            message,
+            Default::default(),
+        ))
     }
 
     /// Takes a clone, because `h2` lets each handle queue one request beyond the server's limit.

@@ -9,6 +9,7 @@ use tonic::metadata::AsciiMetadataValue;
 
 use crate::authorities::role_and_name;
 use crate::certificates::OPTIONS;
+use crate::ledger::LedgerTracker;
 use crate::route::Route;
 use crate::{Certificates, Error, HostsFile, Options};
 
@@ -31,6 +32,7 @@ pub struct Client {
     pub(crate) traceparent: Option<AsciiMetadataValue>,
     /// See [`Client::in_sandbox`].
     pub(crate) sandbox: Option<AsciiMetadataValue>,
+    pub(crate) tracker: Option<Arc<dyn LedgerTracker>>,
     /// Asks this endpoint alone, leader or not.
     pinned: Option<Arc<Route>>,
 }
@@ -97,6 +99,7 @@ impl Client {
             patience: Patience::Each(options.deadline),
             traceparent,
             sandbox: None,
+            tracker: None,
             pinned: None,
         })
     }
@@ -135,6 +138,14 @@ impl Client {
         Self {
             sandbox,
             ..self.clone()
+        }
+    }
+
+    /// The same client, whose calls say which ledger its node has served. Only servers that continue this ledger answer them.
+    pub fn tracking(self, tracker: Arc<dyn LedgerTracker>) -> Self {
+        Self {
+            tracker: Some(tracker),
+            ..self
         }
     }
 

@@ -32,6 +32,7 @@ pub mod http2;
 
 pub mod annotations;
 pub mod details;
+pub mod ledger;
 pub mod resources;
 pub mod terway;
 

@@ -11,11 +11,11 @@ use berth_proto::v1::network_policies_client::NetworkPoliciesClient;
 use berth_proto::v1::recovery_client::RecoveryClient;
 use berth_proto::v1::services_client::ServicesClient;
 use berth_proto::v1::*;
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use futures::{FutureExt, TryFutureExt};
 use http::uri::PathAndQuery;
 use prost::Message;
-use tonic::{Response, Streaming};
+use tonic::Streaming;
 
 use crate::call::{Method, run};
 use crate::{Client, Error, request_id};
@@ -118,9 +118,7 @@ impl Client {
     /// ADD. `deadline_ms` is set from the call's deadline.
     pub async fn allocate(&self, request: AllocateRequest) -> Result<AllocateResponse, Error> {
         run(self, ALLOCATE, request, |channel, request| {
-            channel
-                .unary("/berth.v1.Allocator/Allocate", request)
-                .map_ok(Response::new)
+            channel.unary("/berth.v1.Allocator/Allocate", request)
         })
         .await
     }
@@ -128,9 +126,7 @@ impl Client {
     /// DEL. `deadline_ms` is set from the call's deadline.
     pub async fn release(&self, request: ReleaseRequest) -> Result<ReleaseResponse, Error> {
         run(self, REPEATABLE, request, |channel, request| {
-            channel
-                .unary("/berth.v1.Allocator/Release", request)
-                .map_ok(Response::new)
+            channel.unary("/berth.v1.Allocator/Release", request)
         })
         .await
     }
@@ -302,6 +298,8 @@ calls! { Recovery:
     node_report = NodeReport(NodeReportRequest) -> ConfirmNodeResponse, REPEATABLE;
     /// Nothing lives on a node but what is known, by an administrator's word.
     confirm_node = ConfirmNode(ConfirmNodeRequest, change) -> ConfirmNodeResponse, REPEATABLE;
+    /// Makes agents accept a replaced cluster again.
+    reinstate = Reinstate(ReinstateRequest, change) -> GetRecoveryResponse, ONCE;
 }
 
 calls! { Usage:

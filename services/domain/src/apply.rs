@@ -78,7 +78,7 @@ pub(crate) use confirm_node::resolve_stray;
 pub use create_claim::taken_over;
 pub(crate) use given::{in_range, in_use};
 pub use reclaim::settled_at_ms;
-pub use recover::JUMP_MIN;
+pub use recover::{JUMP_MIN, revision_jump};
 pub use set_claim_template::SLOTS_MAX;
 
 /// A tombstone outlives the longest ADD (120 s) and the delivery of its message by far.

@@ -411,7 +411,7 @@ stored! {
     /// See [`Command::Recover`]. From then on nothing is given out until every node has said what lives on it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Recover {
-        /// The cluster's new id: what still speaks for the old one is refused by it.
+        /// The cluster's new id: what still speaks for the old one is refused by it. A recovery in place names the present one.
         pub cluster: ClusterId = 1,
         /// How the cluster was recovered.
         pub kind: RecoveryKind = 2,
@@ -442,6 +442,10 @@ pub enum Word {
     Report,
     /// An administrator's: the node is empty, or gone.
     Admin,
+    /// The leader's: a recovery in place has waited long enough. The silent nodes keep all that they have.
+    Timeout,
+    /// One sandbox of a node that alone is ahead of the ledger. It takes nothing from another node.
+    Outvoted,
 }
 
 stored! {
@@ -620,7 +624,7 @@ impl Vote {
 
 impl Word {
     /// Every one. The log numbers them as they stand here: new ones come last.
-    pub const ALL: [Self; 2] = [Self::Report, Self::Admin];
+    pub const ALL: [Self; 4] = [Self::Report, Self::Admin, Self::Timeout, Self::Outvoted];
 }
 
 // === impl Rehearse ===

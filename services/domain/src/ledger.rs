@@ -19,6 +19,7 @@ pub(crate) mod nodes;
 mod page;
 pub(crate) mod pod_networkings;
 pub(crate) mod pools;
+mod position;
 mod quotas;
 mod read;
 mod record;
@@ -35,6 +36,7 @@ pub use counts::{Counts, FamilyCounts};
 pub use identities::Identities;
 pub use nodes::{NodeUsage, Standing};
 pub use page::{Cursor, Page, Selection};
+pub use position::Position;
 pub use quotas::QuotaUsage;
 pub use read::{Located, Phases, Sizes};
 pub use record::{

@@ -222,7 +222,7 @@ pub enum Refusal {
     },
     /// A recovery is open: nothing is given out before every node has said what lives on it. Try again later.
     #[error(
-        "the cluster was restored, and assigns no addresses until every node has reported its pods; {waiting} {} not reported yet (first: \
+        "the cluster was restored or has lost data, and assigns no addresses until every node has reported its pods; {waiting} {} not reported yet (first: \
          {first}); see `berthctl recover status`",
         if *waiting == 1 { "node has" } else { "nodes have" }
     )]

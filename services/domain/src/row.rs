@@ -52,7 +52,8 @@ pub use pool::{IdleSettings, NodePool, VSwitchChoice};
 pub use provenance::Provenance;
 pub use quota::Quota;
 pub use recovery::{
-    Recovery, RecoveryKind, ReportedBind, Stray, StrayCause, StrayDetails, UNKNOWN_NODES,
+    REPORTS_WITHIN_MS, Recovery, RecoveryKind, ReportedBind, Stray, StrayCause, StrayDetails,
+    UNKNOWN_NODES,
 };
 pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
 pub use transition::{CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, allowed, claim_allowed};
@@ -270,6 +271,8 @@ stored! {
         pub uid: u64 = 2 => late,
         /// All ENIs go back to the cloud, and no new ones are created.
         pub is_released: bool = 3 => (hash_released),
+        /// Tells installations with the same id apart, ms since 1970. 0 = it began before cluster version 8.
+        pub founded_wall_ms: u64 = 4 => (hash_founded),
     }
 }
 
@@ -294,6 +297,13 @@ fn hash_network(row: &VSwitch, to: &mut Writer<'_>) {
         to.put(&row.lease);
     }
     to.network(row.kind, &row.cloud);
+}
+
+fn hash_founded(row: &Cluster, to: &mut Writer<'_>) {
+    if row.founded_wall_ms != 0 {
+        to.no_text(4);
+        to.put(&row.founded_wall_ms);
+    }
 }
 
 fn hash_outside(row: &VSwitch, to: &mut Writer<'_>) {

@@ -25,6 +25,7 @@ use crate::wire::Wire;
 use crate::world::{Begin, Moment, Violation};
 use berth_domain::id::{AttachmentKey, ClusterId};
 use berth_domain::row::Change;
+use berth_proto::v1::LedgerPosition;
 use berth_raft::driver::seat::Seat;
 use berth_store::history::HistoryReader;
 use berth_testkit_core::random::Random;
@@ -32,7 +33,7 @@ use berthd_replica::codec::{Entry, decode_entry};
 use berthd_replica::machine::{Effect, LedgerMachine};
 use berthd_replica::planted::{self, Planted};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::runtime::Runtime;
@@ -66,6 +67,11 @@ pub struct Cluster {
     source: Source,
     auditor: Auditor,
     dataplane: Dataplane,
+    /// By machine: the ledger that it has served.
+    positions: Vec<LedgerPosition>,
+    /// The machines that have not reported since the last disaster.
+    ahead: BTreeSet<usize>,
+    loss: Option<disaster::Loss>,
     cloud: Option<Cloud>,
     /// What must be true.
     pub oracle: Oracle,
@@ -133,6 +139,9 @@ impl Cluster {
             source: Source::new(),
             auditor: Auditor::default(),
             dataplane: Dataplane::new(fleet.nodes),
+            positions: vec![LedgerPosition::default(); fleet.nodes],
+            ahead: BTreeSet::new(),
+            loss: None,
             oracle: Oracle::new(server::cluster(), fleet.cooling_ms)
                 .with_shared_from(fleet.pods - fleet.shared_pods),
             fleet: Fleet::new(&plan),

@@ -133,14 +133,14 @@ impl History {
                 _ => Ok(()),
             };
         }
-        if revision != self.next_revision {
+        if !group.follows(Revision(self.next_revision - 1)) {
             let next = self.next_revision;
             return Err(Violation::new(
                 "H1",
                 format!("group {revision} comes where {next} is due"),
             ));
         }
-        self.next_revision += 1;
+        self.next_revision = revision + 1;
         Ok(())
     }
 

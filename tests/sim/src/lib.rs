@@ -32,6 +32,7 @@ mod facts;
 mod objects;
 
 mod fleet;
+mod guarded;
 
 mod admin;
 

@@ -19,6 +19,7 @@ use berth_domain::id::*;
 use berth_domain::invariant;
 use berth_domain::row::{Allocation, Change, Policy};
 use berth_raft::start::BOOTSTRAP_INDEX;
+use berthd_leader::guard::short_hash;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -192,6 +193,13 @@ impl Oracle {
             self.group(group, fleet)?;
         }
         Ok(())
+    }
+
+    /// Whether the history lacks this point. It stands in for a server's own lookup.
+    pub fn has_forked(&self, revision: u64, chain: u64) -> bool {
+        self.chains
+            .get(&revision)
+            .is_none_or(|own| short_hash(*own) != chain)
     }
 
     /// The state, by the history alone.

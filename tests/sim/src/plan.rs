@@ -67,6 +67,20 @@ pub struct Disaster {
     pub saved_at: u64,
     /// And so much later everything is lost.
     pub lost_after: u64,
+    pub comeback: Comeback,
+}
+
+/// What the servers start with after a disaster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Comeback {
+    /// An administrator restores the backup.
+    Restored,
+    /// Their disks are as old as the backup, and nobody says so.
+    RolledBack,
+    /// They are installed anew, under the same id.
+    Empty,
+    /// The cluster that the last restore replaced is back. An administrator reinstates it after a while.
+    OldMajority,
 }
 
 /// The links between nodes and servers.
@@ -206,11 +220,14 @@ impl Plan {
         plan.disaster = random.chance(160).then(|| Disaster {
             saved_at: random.between(60, 500),
             lost_after: random.between(5, 300),
+            comeback: Comeback::Restored,
         });
         plan.second_disaster = (plan.disaster.is_some() && random.chance(300)).then(|| Disaster {
             saved_at: random.between(100, 200),
             lost_after: random.between(5, 100),
+            comeback: Comeback::Restored,
         });
+        plan.draw_comebacks(&mut random);
         let mut random = Random::new(seed ^ 0x0065_6e69_2121);
         if plan.disaster.is_none() && random.chance(250) {
             plan.draw_cloud(&mut random);
@@ -228,6 +245,23 @@ impl Plan {
             plan.fleet.shared_pods = random.between(2, 4) as usize;
         }
         plan
+    }
+
+    fn draw_comebacks(&mut self, random: &mut Random) {
+        use Comeback::{Empty, OldMajority, Restored, RolledBack};
+        let Some(first) = &mut self.disaster else { return };
+        if let Some(second) = &mut self.second_disaster {
+            second.comeback = *random.pick(&[Restored, RolledBack]);
+            return;
+        }
+        first.comeback = *random.pick(&[Restored, RolledBack, Empty]);
+        if first.comeback == Restored && random.chance(600) {
+            self.second_disaster = Some(Disaster {
+                saved_at: random.between(100, 200),
+                lost_after: random.between(5, 100),
+                comeback: OldMajority,
+            });
+        }
     }
 
     /// Warm targets are not for nodes in pools. An attach takes seconds: moments are not too short for it.

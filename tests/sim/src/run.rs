@@ -2,7 +2,7 @@
 
 use crate::cloud;
 use crate::cluster::{Backup, Cluster};
-use crate::plan::{Disaster, Plan};
+use crate::plan::{Comeback, Disaster, Plan};
 use crate::world::Violation;
 use crate::world::World;
 use berth_store::directory::{Directory, Options};
@@ -79,17 +79,23 @@ impl Ground {
             violation,
             moment: past.moments + now,
         };
+        let mut replaced = None;
         for disaster in plan.disaster.iter().chain(&plan.second_disaster) {
             let lost = lose(&mut world, disaster, plan.moments);
             let backup = lost.map_err(|violation| broken(violation, &past, world.now()))?;
+            let backup = match disaster.comeback {
+                Comeback::OldMajority => backup.and(replaced.take()),
+                _ => backup,
+            };
             if let Some(backup) = backup {
+                replaced = Some(backup.clone());
                 past.add(&world);
                 left = plan
                     .moments
                     .saturating_sub(past.moments)
                     .max(plan.moments / 3);
                 world
-                    .restore(seed ^ past.moments ^ ANEW, backup)
+                    .restore(seed ^ past.moments ^ ANEW, backup, disaster.comeback)
                     .map_err(|violation| broken(violation, &past, 0))?;
             }
         }

@@ -1,7 +1,7 @@
 //! What of one member stands above raft, as the shipped engine assembles it, on a `LocalSet` that dies with the process.
 
-use crate::answer::Answer;
 use crate::call::{Body, CallId, Delivery};
+use crate::guarded::{self, Header, Reply};
 use crate::history::{History, Shelf};
 use crate::plan::Plan;
 use crate::wire::Place;
@@ -36,7 +36,7 @@ pub struct Server {
     handle: Handle,
     /// Keeps the actors alive.
     _above: Components,
-    outbox: Rc<RefCell<Vec<(Delivery, Answer)>>>,
+    outbox: Rc<RefCell<Vec<(Delivery, Reply)>>>,
     under_way: BTreeMap<Delivery, (JoinHandle<()>, Visit)>,
     /// The history's thread.
     pub history: History,
@@ -176,11 +176,11 @@ impl Server {
     }
 
     /// A request has arrived.
-    pub fn serve(&mut self, delivery: Delivery, visit: Visit) {
+    pub fn serve(&mut self, delivery: Delivery, visit: Visit, header: Option<Header>) {
         let (backend, outbox) = (self.backend.clone(), Rc::clone(&self.outbox));
         let body = visit.body.clone();
         let task = self.local.spawn_local(async move {
-            let answer = Answer::of(&backend, body).await;
+            let answer = guarded::serve(&backend, body, header).await;
             outbox.borrow_mut().push((delivery, answer));
         });
         self.under_way.insert(delivery, (task, visit));
@@ -194,7 +194,7 @@ impl Server {
     }
 
     /// What was answered since the last look.
-    pub fn answers(&mut self) -> Vec<(Delivery, Visit, Answer)> {
+    pub fn answers(&mut self) -> Vec<(Delivery, Visit, Reply)> {
         let answers = self.outbox.take().into_iter();
         answers
             .filter_map(|(delivery, answer)| {

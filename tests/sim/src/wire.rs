@@ -3,6 +3,7 @@
 use crate::answer::Answer;
 use crate::call::{Body, CallId, Delivery};
 use crate::plan;
+use berth_proto::v1::LedgerPosition;
 use berth_testkit_core::random::Random;
 use std::collections::BTreeMap;
 
@@ -31,6 +32,7 @@ pub enum Packet {
         call: CallId,
         member: u64,
         answer: Answer,
+        position: Option<Box<LedgerPosition>>,
     },
 }
 

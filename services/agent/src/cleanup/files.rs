@@ -61,7 +61,7 @@ fn other_configurations(options: &CleanUp) -> Vec<String> {
     paths.flat_map(fs::read_to_string).collect()
 }
 
-fn remove(path: &Path) -> Result<(), FileError> {
+pub fn remove(path: &Path) -> Result<(), FileError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(at(path)(error)),
         _ => Ok(()),

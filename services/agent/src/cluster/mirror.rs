@@ -63,6 +63,11 @@ impl Mirror {
         }
     }
 
+    /// The next stream begins with a snapshot.
+    pub fn forget_position(&mut self) {
+        self.origin.clear();
+    }
+
     /// The address' subnet and its settings, if it has any.
     pub fn outside_of(&self, address: IpAddr) -> Option<(IpNet, &Outside)> {
         let mut all = self.state.outside.iter();
@@ -89,7 +94,8 @@ impl Mirror {
             self.is_merged = is_partial || is_empty && self.state.locations().len() > 0;
             if !self.is_merged {
                 let old = std::mem::take(&mut self.state);
-                self.state = ClusterState::new(old.own_name);
+                self.state = ClusterState::new(old.own_name.clone());
+                self.keep_silent_nodes(&old, updates);
                 self.state.subnets = old.subnets;
                 self.state.outside = old.outside;
             } else if self.origin != last.origin {
@@ -108,6 +114,18 @@ impl Mirror {
             }
         }
         (self.origin, self.revision) = (last.origin.clone(), last.revision);
+    }
+
+    /// The ledger may lack their younger pods. They are found by name, because a recovery changes the ids.
+    fn keep_silent_nodes(&mut self, old: &ClusterState, snapshot: &[NetworkUpdate]) {
+        let nodes = snapshot.iter().flat_map(|update| &update.nodes);
+        let silent = nodes.filter(|node| snapshot[0].silent_nodes.contains(&node.id));
+        let ids: BTreeMap<&String, u64> = silent.map(|node| (&node.name, node.id)).collect();
+        for (address, at) in old.locations().take_while(|_| !ids.is_empty()) {
+            if let Some(&node) = old.nodes.get(&at.node).and_then(|peer| ids.get(&peer.name)) {
+                self.state.locate(address, Some(Location { node, ..at }));
+            }
+        }
     }
 
     fn apply_topology(&mut self, update: &NetworkUpdate, changes: &mut Changes, only_adds: bool) {
@@ -232,6 +250,7 @@ impl Mirror {
             nodes: self.state.nodes.iter().map(node).collect(),
             locations: self.location_lists(),
             removed_nodes: Vec::new(),
+            silent_nodes: Vec::new(),
         }
     }
 

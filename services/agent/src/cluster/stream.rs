@@ -32,6 +32,14 @@ impl Handler for RouteHandler {
         update.synced
     }
 
+    fn revision(update: &NetworkUpdate) -> u64 {
+        update.revision
+    }
+
+    fn switched(&self) {
+        self.cluster.mirror_mut().forget_position();
+    }
+
     async fn apply(&self, updates: Batch<NetworkUpdate>) -> Result<(), JoinError> {
         let Self { cluster, links } = *self;
         spawn_blocking(move || super::routes::update(cluster, links, updates.decode().collect()))

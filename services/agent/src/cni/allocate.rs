@@ -2,6 +2,7 @@
 //! ordinary pod is served here.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_proto::v1::{AllocateRequest, AllocateResponse, PodIdentity, Refusal, RefusalCode};
@@ -35,6 +36,16 @@ const CHOICE_WITHIN: Duration = Duration::from_millis(500);
 
 const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
      needed";
+
+const REPORTED_WITHOUT: &str = "the servers began a recovery while this pod got its address; the container runtime will try again";
+
+/// The servers' answer to an ADD.
+struct Granted {
+    response: AllocateResponse,
+    invoked_at_ms: u64,
+    /// [`Session::reports`] when the request was sent.
+    reports: u64,
+}
 
 pub(super) async fn run(
     call: Call,
@@ -81,12 +92,12 @@ pub(super) async fn run(
             },
         }
     };
-    let (response, invoked_at_ms) = served?;
+    let granted = served?;
     if let Some(offer) = offer {
         offer.settle();
         call.session.refill();
     }
-    finish_add(call, key, request.pod, response, invoked_at_ms).await
+    finish_add(call, key, request.pod, granted).await
 }
 
 /// Until it is known that no leader answers this node. A renewal is answered by none but one that a quorum follows, so where an ADD takes long
@@ -102,23 +113,21 @@ async fn left_alone(session: &'static Session) {
     }
 }
 
-/// What the servers give, and nobody on the link has; and when it was asked for.
-async fn forward(
-    call: &Call,
-    mut request: AllocateRequest,
-) -> Result<(AllocateResponse, u64), Box<Refusal>> {
+/// What the servers give, and nobody on the link has.
+async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, Box<Refusal>> {
     let mut strangers: Vec<Conflict> = Vec::new();
     loop {
-        let response = ask(call, &mut request).await?;
+        let granted = ask(call, &mut request).await?;
+        let response = &granted.response;
         // Before the link is asked: an earlier sandbox of the pod may still be there, and its DEL come late or never.
         let earlier = {
             let attachments = call.pods.attachments();
-            attachments.superseded_by(&assigned(&response), response.generation)
+            attachments.superseded_by(&assigned(response), response.generation)
         };
         call.kernel.end(call.pods, earlier).await;
-        outside::wait_for_settings(call, &response).await;
-        let Some(stranger) = somebody_has(call, &response).await else {
-            return Ok((response, request.invoked_at_ms));
+        outside::wait_for_settings(call, response).await;
+        let Some(stranger) = somebody_has(call, response).await else {
+            return Ok(granted);
         };
         warn!(
             address = stranger.address.to_string(),
@@ -126,7 +135,7 @@ async fn forward(
             "another host on the network already uses this address; returning it to the servers. Stop that host, or exclude the address \
              from its vSwitch"
         );
-        let is_back = give_back(call, &request, &response, &stranger).await;
+        let is_back = give_back(call, &request, response, &stranger).await;
         // A pod's first static address may be another one; what its claim had before is given again.
         if strangers
             .iter()
@@ -147,14 +156,21 @@ async fn forward(
     }
 }
 
-async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<AllocateResponse, Box<Refusal>> {
+async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<Refusal>> {
     loop {
         let Some(epoch) = call.session.epoch_by(call.deadline).await else {
             return Err(no_session(call.session));
         };
         request.session_epoch = epoch;
+        let reports = call.session.reports.load(Ordering::SeqCst);
         let refusal = match call.client.allocate(request.clone()).await {
-            Ok(response) => return Ok(response),
+            Ok(response) => {
+                return Ok(Granted {
+                    response,
+                    invoked_at_ms: request.invoked_at_ms,
+                    reports,
+                });
+            }
             Err(error) => of_error(error),
         };
         if refusal.code() == RefusalCode::Recovering {
@@ -189,14 +205,21 @@ async fn finish_add(
     call: Call,
     key: Key,
     pod: Option<PodIdentity>,
-    response: AllocateResponse,
-    invoked_at_ms: u64,
+    granted: Granted,
 ) -> Result<AllocateResponse, Box<Refusal>> {
+    let Granted {
+        response,
+        invoked_at_ms,
+        reports,
+    } = granted;
     let allocation = Allocation {
         sandbox: Sandbox::at(&call.sandbox).ok(),
         ..Allocation::new(&response, pod, invoked_at_ms)
     };
     call.pods.update(|attachments| {
+        if call.session.reports.load(Ordering::SeqCst) != reports {
+            return Err(refusal(RefusalCode::Recovering, REPORTED_WITHOUT));
+        }
         if attachments.is_superseded(&allocation.addresses, allocation.generation) {
             return Err(refusal(RefusalCode::Tombstone, SUPERSEDED));
         }

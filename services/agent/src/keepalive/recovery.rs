@@ -1,5 +1,6 @@
 //! After a restore: the servers give nothing out before this node has said what lives on it.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_client::Error;
@@ -84,6 +85,7 @@ impl Recovery {
             .await,
         );
         let at_ms = boot_time_ms();
+        self.session.reports.fetch_add(1, Ordering::SeqCst);
         let looked = spawn_blocking(move || {
             let attachments = self.pods.attachments().clone();
             self.survey(&attachments).report(&attachments)
@@ -98,14 +100,17 @@ impl Recovery {
         if is_final {
             *self.last.0.lock() = Some(Sent { live, at_ms });
         }
+        if is_final && outcome.is_err() {
+            self.session.ledger.forget();
+        }
         match &outcome {
             Ok(said) => info!(
                 sandboxes,
                 waiting = said.waiting,
-                "reported this node's pods to the servers, which were restored from a backup"
+                "reported this node's pods to the servers, which were restored or have lost data"
             ),
             Err(error) => {
-                warn!(%error, "cannot report this node's pods to the servers, which were restored from a backup; retrying")
+                warn!(%error, "cannot report this node's pods to the servers, which were restored or have lost data; retrying")
             }
         }
         outcome.is_ok_and(|said| said.waiting == 0)

@@ -27,6 +27,10 @@ impl Handler for &'static Policy {
         update.age_ms
     }
 
+    fn revision(update: &PolicyUpdate) -> u64 {
+        update.revision
+    }
+
     async fn apply(&self, updates: Batch<PolicyUpdate>) -> Result<(), JoinError> {
         super::apply(self, updates.decode().collect()).await;
         Ok(())

@@ -33,6 +33,7 @@ struct Received<T> {
     update: Encoded<T>,
     is_synced: bool,
     age_ms: Option<u64>,
+    revision: u64,
 }
 
 /// Updates up to a `synced` one.
@@ -51,6 +52,10 @@ impl<T: Message + Default> Batch<T> {
         self.0.last()?.age_ms
     }
 
+    pub fn revision(&self) -> u64 {
+        self.0.last().map_or(0, |last| last.revision)
+    }
+
     /// One at a time, so that a large snapshot is never decoded as a whole.
     pub fn decode(self) -> impl Iterator<Item = T> {
         self.0.into_iter().map(|one| one.update.decode())
@@ -63,6 +68,7 @@ fn receive<H: Handler>(next: Result<H::Update, Status>) -> Result<Received<H::Up
         update: Encoded::new(&update),
         is_synced: H::is_synced(&update),
         age_ms: H::age_ms(&update),
+        revision: H::revision(&update),
     })
 }
 

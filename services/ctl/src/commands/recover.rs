@@ -3,6 +3,7 @@
 mod confirm;
 mod force;
 mod inspect;
+mod reinstate;
 mod status;
 
 use clap::{Args, Subcommand};
@@ -41,6 +42,7 @@ pub enum Command {
     Confirm(confirm::Confirm),
     Inspect(inspect::Inspect),
     Force(force::Force),
+    Reinstate(reinstate::Reinstate),
 }
 
 // === impl Recover ===
@@ -73,6 +75,7 @@ impl Command {
             Self::Confirm(command) => command.run(session).await,
             Self::Inspect(command) => command.run(session).await,
             Self::Force(command) => command.run(session).await,
+            Self::Reinstate(command) => command.run(session).await,
         }
     }
 }

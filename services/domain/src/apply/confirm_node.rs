@@ -41,24 +41,29 @@ struct Work<'a, 'b> {
 pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
     check(context, command)?;
     let ledger = context.ledger;
-    let is_owed = ledger
-        .recovery()
-        .is_some_and(|row| row.is_open() && row.waiting.contains(&command.node));
-    let waiting = ledger.recovery().map_or(0, |row| row.waiting.len() as u32);
+    let open = ledger.recoveries.open();
+    let mut waiting = open.map_or(0, |row| row.waiting.len() as u32);
     let mut work = Work::new(context, command);
-    if is_owed {
-        work.take_over();
-        work.free_idle();
-        recovering::settle(context, &mut work.changes, command.node);
-    } else if ledger.accepts_late_report(command.node) {
-        work.add_late();
+    match command.word {
+        Word::Timeout => work.changes.extend(recovering::time_out(context)),
+        Word::Outvoted => work.add_outvoted(),
+        Word::Report | Word::Admin => {
+            if open.is_some_and(|row| row.waiting.contains(&command.node)) {
+                work.take_over();
+                work.free_idle();
+                waiting -= 1;
+            } else if ledger.accepts_late_report(command.node) {
+                work.add_late();
+            }
+            recovering::settle(context, &mut work.changes, command.node);
+        }
     }
     Ok(Decision {
         changes: work.changes,
         outcome: Outcome::Confirmed {
             adopted: work.adopted,
             strays: work.strays,
-            waiting: waiting - u32::from(is_owed),
+            waiting,
         },
     })
 }
@@ -66,7 +71,7 @@ pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
 fn check(context: &Context, command: &ConfirmNode) -> Result<(), Refusal> {
     if command.node != UNKNOWN_NODES {
         context.node(command.node)?;
-    } else if command.word == Word::Report {
+    } else if matches!(command.word, Word::Report | Word::Outvoted) {
         return Err(invalid(
             "node",
             "the report of a node's running pods after the restore was rejected, because it does not name a registered node; this is a \

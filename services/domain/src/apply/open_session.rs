@@ -106,6 +106,8 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
     let strays = strays.filter(|row| row.node == command.node && is_older(&row.boot, command));
     let strays: Vec<_> = strays.cloned().collect();
     recovering::end_strays(context, &mut changes, &strays, 0);
+    // An agent that is too old to report late takes the ledger's list as it is.
+    recovering::settle(context, &mut changes, command.node);
     Decision {
         changes,
         outcome: Outcome::Session(epoch),

@@ -2,21 +2,28 @@
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Recover;
-use crate::id::{ClusterId, NodeId};
+use crate::id::{ClusterId, NodeId, Revision};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
-    AddressState, Change, ClaimState, Eni, EniState, Job, NO_NODE, OnEni, Recovery, UNKNOWN_NODES,
-    Work,
+    AddressState, Change, ClaimState, Eni, EniState, Job, NO_NODE, OnEni, Recovery, RecoveryKind,
+    UNKNOWN_NODES, Work,
 };
-use crate::version::CLOUD;
+use crate::version::{CLOUD, LIFE_CYCLE};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Ids are revisions, and clients remember both. The old cluster may have gone on after what is known here: by no more
-/// than this, which at ten thousand changes a second, day and night, takes three years. Whoever orders a recovery skips
-/// more: `berthd restore` goes by the wall clock, so that two restores of one backup give different ids as well.
+/// than this, which at ten thousand changes a second, day and night, takes three years.
 pub const JUMP_MIN: u64 = 1 << 40;
+/// No cluster makes so many.
+const REVISIONS_PER_MS: u64 = 1_000;
+
+/// How many revisions a recovery skips. It goes by the wall clock, so that two recoveries of the same data never use one number twice.
+pub fn revision_jump(from: Revision, wall_ms: u64) -> u64 {
+    let by_clock = wall_ms.saturating_mul(REVISIONS_PER_MS);
+    by_clock.saturating_sub(from.0).max(JUMP_MIN)
+}
 
 pub(super) fn decide(
     context: &Context,
@@ -25,13 +32,19 @@ pub(super) fn decide(
 ) -> Decided {
     let ledger = context.ledger;
     check(context, command)?;
+    // Several nodes notice one rollback.
+    if command.kind == RecoveryKind::RolledBack && ledger.is_recovering() {
+        return Ok(Decision::nothing(Outcome::Done));
+    }
     let mut changes: Vec<Change> = Vec::new();
     let members = ledger.members().map(|member| Change::Member {
         id: member.id,
         before: Some(member.clone()),
         after: None,
     });
-    changes.extend(members);
+    if !command.kind.is_in_place() {
+        changes.extend(members);
+    }
     forget_strays(context, &mut changes);
     forget_jobs(context, &mut changes);
     let mut waiting: BTreeSet<NodeId> = ledger.nodes().map(|node| node.id).collect();
@@ -56,6 +69,8 @@ pub(super) fn decide(
         reason: proposal.reason.clone(),
         closed: waiting.is_empty().then_some(context.revision),
         waiting,
+        restored_wall_ms: (ledger.version() >= LIFE_CYCLE)
+            .then(|| restored_wall_ms(context, command.kind)),
     };
     changes.push(Change::Recovery {
         before,
@@ -67,9 +82,28 @@ pub(super) fn decide(
     })
 }
 
+/// It only grows, so a slow clock cannot make a restored cluster look older than its source.
+fn restored_wall_ms(context: &Context, kind: RecoveryKind) -> u64 {
+    let before = context.ledger.position();
+    if kind == RecoveryKind::RolledBack {
+        return before.restored_wall_ms;
+    }
+    context
+        .wall_ms
+        .max(before.incarnation_ms().saturating_add(1))
+}
+
 fn check(context: &Context, command: &Recover) -> Result<(), Refusal> {
     let jump = command.revision_jump;
-    if command.cluster == *context.ledger.cluster() {
+    let own = context.ledger.cluster();
+    if command.kind.is_in_place() && command.cluster != *own {
+        let reason = format!(
+            "these servers are cluster {own}, not {}; check the id, and name only that cluster's servers with --endpoint",
+            command.cluster
+        );
+        return Err(invalid("cluster_id", reason));
+    }
+    if !command.kind.is_in_place() && command.cluster == *own {
         let reason = "the recovered cluster needs a new cluster id, so that members of the old cluster cannot be mistaken for its own";
         return Err(invalid("cluster", reason));
     }

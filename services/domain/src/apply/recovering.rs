@@ -4,7 +4,7 @@ use super::Context;
 use super::ending;
 use crate::id::{AttachmentKey, NodeId, PodIdentity};
 use crate::outcome::Refusal;
-use crate::row::{AddressState, Change, Claim, ClaimState, Recovery, Stray};
+use crate::row::{AddressState, Change, Claim, ClaimState, Recovery, Stray, UNKNOWN_NODES};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
 /// The node has said its word. With the last one the recovery closes: what nobody named is what it was before, free or
 /// never used, without a change of its own.
 pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId) {
-    let Some(recovery) = context.ledger.recoveries.open() else {
+    let Some(recovery) = context.ledger.recovery() else {
         return;
     };
     if !recovery.waiting.contains(&node) {
@@ -32,19 +32,29 @@ pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId)
         before: true,
         after: false,
     });
-    if recovery.waiting.len() > 1 {
-        return;
+    if recovery.is_open() && recovery.waiting.len() == 1 {
+        let mut before = (**recovery).clone();
+        before.waiting.clear();
+        changes.push(closed(context, before));
     }
-    let mut before = (**recovery).clone();
-    before.waiting.clear();
-    let after = Recovery {
-        closed: Some(context.revision),
-        ..before.clone()
-    };
-    changes.push(Change::Recovery {
+}
+
+/// Closes a recovery in place whose time is over.
+pub(super) fn time_out(context: &Context) -> Option<Change> {
+    let recovery = context.ledger.recoveries.open()?;
+    recovery
+        .is_overdue(context.now_ms)
+        .then(|| closed(context, (**recovery).clone()))
+}
+
+fn closed(context: &Context, before: Recovery) -> Change {
+    let mut after = before.clone();
+    after.closed = Some(context.revision);
+    after.waiting.remove(&UNKNOWN_NODES);
+    Change::Recovery {
         before: Some(Arc::new(before)),
         after: Some(Arc::new(after)),
-    });
+    }
 }
 
 /// A node that comes while a recovery is open may have pods of the old cluster.

@@ -24,7 +24,7 @@ pub(super) fn decide(context: &Context, command: &RemoveNode) -> Decided {
             ),
         });
     }
-    let recovery = context.ledger.recoveries.open();
+    let recovery = context.ledger.recovery();
     let owes = recovery.is_some_and(|row| row.waiting.contains(&command.node));
     let strays = context
         .ledger

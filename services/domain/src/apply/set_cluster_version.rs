@@ -7,7 +7,7 @@ use super::{Context, Decided, Decision};
 use crate::command::SetClusterVersion;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Cluster, VSwitch};
-use crate::version::MACHINES;
+use crate::version::{LIFE_CYCLE, MACHINES};
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided {
@@ -19,13 +19,14 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
     if to == current {
         return Ok(Decision::nothing(Outcome::Done));
     }
-    let mut changes = vec![Change::Cluster {
-        before,
-        after: Cluster {
-            version: to,
-            ..before
-        },
-    }];
+    let mut after = Cluster {
+        version: to,
+        ..before
+    };
+    if to >= LIFE_CYCLE && context.ledger.revision().0 == 0 {
+        after.founded_wall_ms = context.wall_ms;
+    }
+    let mut changes = vec![Change::Cluster { before, after }];
     if current < MACHINES && to >= MACHINES {
         mapped::mend(context, &mut changes);
         kept_by_the_cloud(context, &mut changes);

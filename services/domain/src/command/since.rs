@@ -3,7 +3,7 @@
 //! A field that is added to a command is a new form of it: it has a version of its own, and the form without it keeps
 //! its bytes. So a member never meets what it does not know, and cannot apply half of it.
 
-use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Report, Vote};
+use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Policy};
 use crate::version::{
@@ -94,6 +94,10 @@ impl Command {
             Self::BindAll(all) => {
                 let binds = all.binds.iter().map(|bind| of_bind(&bind.claim));
                 binds.fold(STATIC, Ord::max)
+            }
+            Self::Recover(recover) if recover.kind.is_in_place() => LIFE_CYCLE,
+            Self::ConfirmNode(report) if matches!(report.word, Word::Timeout | Word::Outvoted) => {
+                LIFE_CYCLE
             }
             Self::ConfirmNode(report) if report.live.iter().any(|live| live.bind.is_some()) => {
                 AUDIT

@@ -6,7 +6,7 @@ use crate::command::{Command, ConfirmNode, Proposal, Word};
 use crate::event::EventGroup;
 use crate::id::{Generation, NodeId, RequestId, Revision};
 use crate::planted::{self, Planted};
-use crate::row::{Allocation, Change, ReportedBind, Stray, UNKNOWN_NODES};
+use crate::row::{Allocation, Change, Node, RecoveryKind, ReportedBind, Stray, UNKNOWN_NODES};
 use crate::version::AUDIT;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,7 +25,14 @@ impl Ledger {
             let is_unreported = self
                 .recovery()
                 .is_some_and(|row| row.waiting.contains(&bound.node));
-            is_unreported || !is_standby(best) && self.is_outdated_by(bound.generation, best)
+            // Any node can begin such a recovery, so its word must not take a dynamic address that another node has confirmed.
+            let is_confirmed = bound.claim.is_none()
+                && bound.node != best.node
+                && self
+                    .recovery()
+                    .is_some_and(|row| row.kind == RecoveryKind::RolledBack);
+            is_unreported
+                || !is_confirmed && !is_standby(best) && self.is_outdated_by(bound.generation, best)
         };
         (equals.count() == 1 && self.holder(address).is_none_or(gives_way)).then_some(best)
     }
@@ -49,6 +56,15 @@ impl Ledger {
                 && !is_standby(stray)
                 && !self.is_superseded(stray)
         })
+    }
+
+    /// The nodes that the last recovery has closed without. They may run pods that the ledger lacks.
+    pub fn silent_nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
+        let closed = self.recovery().filter(|row| row.closed.is_some());
+        closed
+            .into_iter()
+            .flat_map(|row| &row.waiting)
+            .filter_map(|id| self.node(*id))
     }
 
     /// Whether a node can still add sandboxes that the restored ledger lacks. With its first session its agent takes the ledger's list.

@@ -15,6 +15,9 @@ use std::sync::Arc;
 /// are none, or that they are gone.
 pub const UNKNOWN_NODES: NodeId = NodeId(0);
 
+/// How long a recovery in place waits for silent nodes: three renewals of a session.
+pub const REPORTS_WITHIN_MS: u64 = 45_000;
+
 /// Why the cluster was begun anew.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RecoveryKind {
@@ -22,6 +25,10 @@ pub enum RecoveryKind {
     Restored,
     /// From one member's directory, its quorum being lost: what the others alone had committed is not known.
     Forced,
+    /// A node has seen more than the ledger has: the servers' disks were rolled back or emptied.
+    RolledBack,
+    /// After a mistaken restore: what the restored cluster did meanwhile is not known.
+    Reinstated,
 }
 
 stored! {
@@ -49,10 +56,12 @@ stored! {
         pub ordered_by: Principal = 9,
         /// Why, in his words.
         pub reason: Reason = 10,
-        /// Who owes a report. [`UNKNOWN_NODES`] stands for all that the ledger does not know.
+        /// Who owes a report. [`UNKNOWN_NODES`] stands for all that the ledger does not know. Nodes stay here after a timeout.
         pub waiting: BTreeSet<NodeId> = 11,
         /// The last word came with this revision; none = it is open.
         pub closed: Option<Revision> = 12,
+        /// See [`crate::ledger::Position::restored_wall_ms`]. None before cluster version 8.
+        pub restored_wall_ms: Option<u64> = 560 => late,
     }
 }
 
@@ -189,9 +198,15 @@ impl Recovery {
         self.closed.is_none() && !planted::has(Planted::GrantsAfterRestore)
     }
 
+    /// Whether it no longer waits for silent nodes at this ledger time.
+    pub fn is_overdue(&self, now_ms: u64) -> bool {
+        self.kind.is_in_place() && now_ms >= self.began_ms.saturating_add(REPORTS_WITHIN_MS)
+    }
+
     /// Every id that the cluster had before this one, the oldest first.
     pub fn formers(&self) -> impl Iterator<Item = &ClusterId> {
-        self.earlier.iter().chain([&self.former])
+        let former = Some(&self.former).filter(|_| !self.kind.is_in_place());
+        self.earlier.iter().chain(former)
     }
 
     /// Why nothing is given out while it is open. `name` knows the nodes' names.
@@ -203,6 +218,7 @@ impl Recovery {
                 Some(node) => {
                     name(*node).map_or_else(|| format!("node with ID {node}"), |name| name.to_string())
                 }
+                None if self.kind.is_in_place() => "any nodes that the ledger has lost".into(),
                 None => "any nodes that joined after the backup; if there are none, run `berthctl recover confirm --unknown-nodes`".into(),
             },
         }
@@ -229,7 +245,27 @@ fn hash_number(row: &Recovery, to: &mut Writer<'_>) {
 
 impl RecoveryKind {
     /// Every one. The log numbers them as they stand here: new ones come last.
-    pub const ALL: [Self; 2] = [Self::Restored, Self::Forced];
+    pub const ALL: [Self; 4] = [
+        Self::Restored,
+        Self::Forced,
+        Self::RolledBack,
+        Self::Reinstated,
+    ];
+
+    /// As the API has it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Restored => "restored",
+            Self::Forced => "forced",
+            Self::RolledBack => "rolled-back",
+            Self::Reinstated => "reinstated",
+        }
+    }
+
+    /// Whether the running cluster recovers under its own id. It then waits for its nodes only [`REPORTS_WITHIN_MS`].
+    pub fn is_in_place(self) -> bool {
+        matches!(self, Self::RolledBack | Self::Reinstated)
+    }
 }
 
 // === impl StrayCause ===

@@ -10,6 +10,7 @@ mod handlers;
 mod housekeeping;
 mod message;
 mod orphans;
+mod recovery;
 mod sessions;
 mod start;
 mod vms;
@@ -82,6 +83,8 @@ enum Stage {
     Starting {
         number: u64,
         kept: Vec<Effect>,
+        /// Some if the term goes on, and only its actors start again.
+        clock: Option<LedgerClock>,
     },
     TermActors(TermActors),
 }
@@ -177,6 +180,7 @@ impl Router {
             self.stage = Stage::Starting {
                 number: role.term,
                 kept: Vec::new(),
+                clock: None,
             };
             self.ask_for_start(role.term, context);
         }
@@ -196,26 +200,33 @@ impl Router {
         self.ledger.read_frozen(reply, TermSnapshot::of);
     }
 
-    fn begin_term(&mut self, start: TermSnapshot, context: &Context<Self>) {
-        let Stage::Starting { number, kept } = std::mem::replace(&mut self.stage, Stage::Idle)
+    fn begin_term(&mut self, start: TermSnapshot, context: &mut Context<Self>) {
+        let Stage::Starting {
+            number,
+            kept,
+            clock,
+        } = std::mem::replace(&mut self.stage, Stage::Idle)
         else {
             return;
         };
-        // From now, not from when the ledger was frozen: late is allowed.
-        let clock = LedgerClock::start(start.ledger_ms, context.now_ms());
-        let seen = start.view.revision();
-        self.journal.deliver(Begin {
-            clock,
-            version: start.view.version(),
+        let clock = clock.unwrap_or_else(|| {
+            // From now, not from when the ledger was frozen: late is allowed.
+            let clock = LedgerClock::start(start.ledger_ms, context.now_ms());
+            self.journal.deliver(Begin {
+                clock,
+                version: start.view.version(),
+            });
+            self.facts.lead(start.with_facts);
+            self.sessions.lead();
+            clock
         });
+        let seen = start.view.revision();
         let is_new = seen == Revision::default() && start.view.version() < self.first_version;
         if is_new {
             let address = context.address();
             let then = move || address.deliver(FirstVersionSettled { number });
             versions::begin(self.first_version, &self.journal, then);
         }
-        self.facts.lead(start.with_facts);
-        self.sessions.lead();
         let rows: Vec<Arc<VSwitch>> = start.view.vswitches().cloned().collect();
         let term = Rc::new(Term {
             number,
@@ -253,7 +264,7 @@ impl Router {
         }
         tracing::info!(term = number, revision = %seen, "this server is now the leader and accepts requests");
         self.stage = Stage::TermActors(leading);
-        self.apply(kept);
+        self.apply(kept, context);
         self.announce();
     }
 
@@ -269,23 +280,7 @@ impl Router {
             term = leading.term.number,
             "this server is no longer the leader"
         );
-        let failure = Failure::NotLeader {
-            leader_endpoint: None,
-        };
-        for address in leading.nodes.values() {
-            address.deliver(eni_manager::End(failure.clone()));
-        }
-        leading.term.leads.store(false, Ordering::Release);
-        // Taken out, so that the term and its actors do not keep each other.
-        leading.term.pooled.take();
-        leading.term.cloud.take();
-        leading.term.vswitches.take();
-        if let Some(cloud) = &leading.cloud {
-            cloud.deliver(cloud::End);
-        }
-        for address in leading.vswitches.values() {
-            address.deliver(ip_allocator::End(failure.clone()));
-        }
+        leading.stop();
     }
 
     fn announce(&self) {
@@ -301,11 +296,23 @@ impl Router {
 
     // === what was applied ===
 
-    fn apply(&mut self, effects: Vec<Effect>) {
+    fn apply(&mut self, effects: Vec<Effect>, context: &mut Context<Self>) {
         let spawner = self.spawner.clone();
         match &mut self.stage {
             Stage::Idle => {}
             Stage::Starting { kept, .. } => kept.extend(effects),
+            // The actors' views and plans rest on sessions and cloud jobs that the recovery has dropped.
+            Stage::TermActors(leading) if leading.is_recovered_by(&effects) => {
+                leading.stop();
+                let number = leading.term.number;
+                self.stage = Stage::Starting {
+                    number,
+                    kept: Vec::new(),
+                    clock: Some(leading.term.clock),
+                };
+                self.ask_for_start(number, context);
+                self.announce();
+            }
             Stage::TermActors(leading) => leading.apply(effects, &spawner),
         }
     }
@@ -425,6 +432,28 @@ impl Router {
     }
 }
 
+impl TermActors {
+    fn stop(&self) {
+        let failure = Failure::NotLeader {
+            leader_endpoint: None,
+        };
+        for address in self.nodes.values() {
+            address.deliver(eni_manager::End(failure.clone()));
+        }
+        self.term.leads.store(false, Ordering::Release);
+        // Taken out, so that the term and its actors do not keep each other.
+        self.term.pooled.take();
+        self.term.cloud.take();
+        self.term.vswitches.take();
+        if let Some(cloud) = &self.cloud {
+            cloud.deliver(cloud::End);
+        }
+        for address in self.vswitches.values() {
+            address.deliver(ip_allocator::End(failure.clone()));
+        }
+    }
+}
+
 // === handlers ===
 
 impl Actor for Router {
@@ -458,7 +487,7 @@ impl Handler<Turn> for Router {
                 Event::Dropped { data, reason } => settled.push(Settled::Dropped { data, reason }),
                 Event::Role(role) => {
                     // What came before belongs to the term before.
-                    self.apply(std::mem::take(&mut effects));
+                    self.apply(std::mem::take(&mut effects), context);
                     self.journal.deliver(Settle(std::mem::take(&mut settled)));
                     self.on_role(role, context);
                 }
@@ -467,7 +496,7 @@ impl Handler<Turn> for Router {
                 | Event::Stopped(_) => {}
             }
         }
-        self.apply(effects);
+        self.apply(effects, context);
         if !settled.is_empty() {
             self.journal.deliver(Settle(settled));
         }

@@ -24,6 +24,7 @@ mod event;
 mod facts;
 mod network_policy;
 mod peer;
+mod position;
 mod protocol;
 mod queries;
 mod recovery;

@@ -65,8 +65,10 @@ pub struct PodFact {
     pub requests: Vec<(String, u32)>,
     /// Its status shows an address.
     pub has_address: bool,
-    /// Those of its status, if Terway has served it.
-    pub terway_addresses: Box<[std::net::IpAddr]>,
+    /// Those of its status.
+    pub addresses: Box<[std::net::IpAddr]>,
+    /// Terway has served it.
+    pub is_terways: bool,
     /// Its status may show addresses that it has given back.
     pub is_terminating: bool,
 }

@@ -4,6 +4,7 @@ use crate::admission::AdmissionGate;
 use crate::auditor::Auditor;
 use crate::cloud::CloudQueries;
 use crate::disk::Disk;
+use crate::guard::LedgerGuard;
 use crate::reads::Reads;
 use crate::refusals::Refusals;
 use crate::registration::Registration;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 pub struct Backend {
     pub reads: Reads,
     pub admission: Arc<AdmissionGate>,
+    pub guard: Arc<LedgerGuard>,
     pub registration: Arc<Registration>,
     pub sessions: Arc<NodeSessions>,
     pub auditor: Arc<Auditor>,

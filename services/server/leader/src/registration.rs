@@ -48,6 +48,10 @@ pub struct Opening {
     pub secondary_only: bool,
     /// The agent has not reported its pods since its last session, and would if a restored cluster asked.
     pub can_report: bool,
+    /// See [`crate::guard::Standing::Ahead`].
+    pub is_ahead: bool,
+    /// How the node was registered, by its agent's word.
+    pub remembered: Option<RegisterNode>,
 }
 
 /// The node that an opening names.
@@ -106,10 +110,7 @@ impl Registration {
     pub(crate) async fn identify(&self, opening: &Opening) -> Result<Known, Failure> {
         let known = match self.find_node(opening).await? {
             Some(known) => known,
-            None => {
-                let register = self.registration_from_facts(opening, None).await?;
-                self.join(opening, register).await?
-            }
+            None => self.join_unknown(opening).await?,
         };
         let last = known.last.as_ref().filter(|row| row.boot != opening.boot);
         if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {

@@ -11,13 +11,14 @@ pub use report::{Report, Unrecorded};
 
 use crate::admission::AdmissionGate;
 use crate::auditor::Auditor;
+use crate::guard::LedgerGuard;
 use crate::reads::Reads;
 use crate::registration::{Joined, Opening, Registration, uid_change};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, OpenSession};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
-use berth_domain::row::{Allocation, NodeEndpoint, Stray, VSwitch};
+use berth_domain::row::{Allocation, Node, NodeEndpoint, Stray, VSwitch};
 use berthd_allocator::sessions::{Expected, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 /// The answer to an [`Opening`].
 #[derive(Clone, Debug)]
 pub struct Opened {
+    pub node: Arc<Node>,
     pub epoch: SessionEpoch,
     /// What is bound on the node, each with its vSwitch and the name of its claim.
     pub allocations: Vec<(Arc<Allocation>, Arc<VSwitch>, Option<ClaimName>)>,
@@ -93,6 +95,7 @@ pub struct NodeSessions {
     pub(crate) admission: Arc<AdmissionGate>,
     pub(crate) registration: Arc<Registration>,
     pub(crate) auditor: Arc<Auditor>,
+    pub(crate) guard: Arc<LedgerGuard>,
     pub sessions: Sessions,
 }
 
@@ -109,8 +112,8 @@ impl NodeSessions {
         self.reads.require_leader()?;
         let known = self.registration.identify(&opening).await?;
         let node = known.node.id;
-        if opening.can_report && !known.is_open {
-            self.ask_for_report(&known.node).await?;
+        if opening.is_ahead || opening.can_report && !known.is_open {
+            self.ask_for_report(&known.node, opening.is_ahead).await?;
         }
         let last = known.last.as_deref();
         if let Some(own) = last.filter(|row| known.is_open && row.boot == opening.boot) {
@@ -309,13 +312,14 @@ impl NodeSessions {
 
 fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, Failure> {
     let open = ledger.open_session(node);
-    if open.is_none_or(|row| row.epoch != epoch) {
+    let is_open = open.is_some_and(|row| row.epoch == epoch);
+    let Some(registered) = ledger.node(node).filter(|_| is_open) else {
         return Err(Failure::Unavailable {
             reason:
                 "the agent's session ended right after it was opened; the agent must open a new one"
                     .into(),
         });
-    }
+    };
     let row = |row: &Arc<Allocation>| {
         let claim = row.claim.and_then(|claim| ledger.claim(claim));
         let claim = claim.map(|claim| claim.name.clone());
@@ -326,6 +330,7 @@ fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, 
         ))
     };
     Ok(Opened {
+        node: Arc::clone(registered),
         epoch,
         allocations: ledger.node_allocations(node).filter_map(row).collect(),
         strays: ledger.node_strays(node).cloned().collect(),

@@ -64,7 +64,7 @@ impl TerwayReports {
             for pod in facts.asking(|fact| fact.annotations.contains_key(TERWAY_ADDRESSES)) {
                 let fact = &pod.fact;
                 let is_running =
-                    !fact.terway_addresses.is_empty() && !fact.no_address && !fact.is_terminating;
+                    !fact.addresses.is_empty() && !fact.no_address && !fact.is_terminating;
                 if is_running
                     && ledger
                         .pod_allocations(&pod.cluster, &pod.namespace, &pod.name)

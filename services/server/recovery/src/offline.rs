@@ -20,7 +20,7 @@ mod plan;
 mod error;
 
 pub(crate) use begin::NewCluster;
-pub use begin::{RecoveryRequest, recover_ledger};
+pub use begin::{Recovered, RecoveryRequest, recover_ledger};
 pub use command::Offline;
 pub use error::Error;
 pub(crate) use force::force;

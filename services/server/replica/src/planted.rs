@@ -57,6 +57,8 @@ pub enum Planted {
     GuestNotFollowed,
     /// A new leader frees withheld addresses before it has heard from their nodes.
     WithheldForgotten,
+    /// Servers serve a node whatever ledger it has served before.
+    PositionIgnored,
     /// No defect: the server of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

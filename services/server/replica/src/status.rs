@@ -26,7 +26,8 @@ pub fn read(status: &Status) -> Option<v1::Refusal> {
     berth_client::details::refusal(status)
 }
 
-fn from_refusal(refusal: &v1::Refusal) -> Status {
+/// A status whose details carry this refusal.
+pub fn from_refusal(refusal: &v1::Refusal) -> Status {
     let details = refusal.encode_to_vec().into();
     Status::with_details(code(refusal.code()), refusal.message.clone(), details)
 }

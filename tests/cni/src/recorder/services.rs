@@ -201,6 +201,7 @@ impl Sessions for Services {
             allocations: state.held.values().cloned().collect(),
             revision,
             lending: None,
+            registration: None,
         }))
     }
 

@@ -16,6 +16,7 @@ mod overlay;
 mod policy;
 mod reach;
 mod restore;
+mod rollback;
 mod services;
 mod stacked;
 mod terway;

@@ -54,7 +54,7 @@ pub fn start_until(world: &mut World, at: usize, words: &str) {
     until(words, || node.agent.log().matches(words).count() > before);
 }
 
-fn reaches(from: &Running, all: &[&Running]) {
+pub fn reaches(from: &Running, all: &[&Running]) {
     for to in all {
         for &address in &to.addresses {
             talk(from, to, (address, PORT));

@@ -1,5 +1,5 @@
-//! Every member is lost for good, and the cluster is begun anew out of an old backup, by what `berthd snapshot restore` does:
-//! the ledger goes on with a recovery, and new disks are founded with it. The nodes and their pods live on meanwhile.
+//! Every member is lost for good, and new disks are founded with an older ledger: restored by the code of `berthd snapshot restore`,
+//! or as it was. The nodes and their pods live on meanwhile.
 
 use super::Cluster;
 use crate::admin::CloudRequest;
@@ -8,13 +8,17 @@ use crate::fleet::Wish;
 use crate::history::Shelf;
 use crate::make;
 use crate::oracle::Oracle;
+use crate::plan::Comeback;
 use crate::world::Violation;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
-use berth_domain::id::{ClaimId, ClusterId, ClusterName, NodeName, Principal, Reason};
+use berth_domain::id::{ClaimId, ClusterId, ClusterName, NodeName, Principal, Reason, Revision};
+use berth_domain::ledger::Position;
 use berth_domain::row::{Recovery, RecoveryKind, UNKNOWN_NODES};
+use berth_proto::v1::LedgerPosition;
 use berth_raft::start::BOOTSTRAP_INDEX;
-use berthd_recovery::offline::{RecoveryRequest, recover_ledger};
+use berthd_leader::guard;
+use berthd_recovery::offline::{Recovered, RecoveryRequest, recover_ledger};
 use berthd_replica::codec::{SnapshotChunks, encode_clusters};
 use berthd_replica::machine::LedgerMachine;
 use std::collections::BTreeSet;
@@ -25,13 +29,20 @@ use std::sync::atomic::Ordering;
 const STEADY_AFTER_RECOVERY: u64 = 150;
 
 /// A cluster as it was at a moment, and what was true of it then.
+#[derive(Clone)]
 pub struct Backup {
     ledger: Ledger,
     with_facts: BTreeSet<ClusterName>,
     oracle: Oracle,
 }
 
-// === impl Cluster ===
+/// The last disaster, if it lost anything.
+pub(super) struct Loss {
+    /// Of the ledger that the servers came back with.
+    recovered: Revision,
+    comeback: Comeback,
+    reinstatement: Option<Command>,
+}
 
 impl Cluster {
     /// Of a member that has applied everything that anybody has.
@@ -45,8 +56,13 @@ impl Cluster {
     }
 
     /// Members, disks and connections are gone; what the new members' disks are founded with.
-    pub fn begin_anew(&mut self, backup: Backup, members: u64) -> Result<Vec<Vec<u8>>, Violation> {
-        self.say(|| "all members are lost, and a backup is restored".to_owned());
+    pub fn begin_anew(
+        &mut self,
+        mut backup: Backup,
+        comeback: Comeback,
+        members: u64,
+    ) -> Result<Vec<Vec<u8>>, Violation> {
+        self.say(|| format!("all members are lost; the new ones are {comeback:?}"));
         self.before = self.now;
         self.entries.clear();
         self.shelves.clear();
@@ -54,17 +70,28 @@ impl Cluster {
         self.auditor.lose_servers();
         self.wire.lost();
         self.desk.lost(self.now);
-        let wall = self.wall(1).load(Ordering::Relaxed);
-        let order = RecoveryRequest {
-            cluster: Some(ClusterId::new(&format!("restored-{}", self.now)).expect("plain")), // a word and a number
-            principal: Principal::new("offline/anna").expect("plain"), // fixed text within the limit
-            reason: Reason::new("all members are lost").expect("plain"), // fixed text within the limit
-            unknown_nodes: true,
-            wall_ms: wall,
+        let lost = self.oracle.ledger().position();
+        self.hear_last_position(&lost);
+        if comeback == Comeback::Empty {
+            backup = Backup {
+                ledger: Ledger::new(self.cluster.clone()),
+                with_facts: BTreeSet::new(),
+                oracle: Oracle::new(self.cluster.clone(), self.plan.fleet.cooling_ms),
+            };
+        }
+        let kept = backup.ledger.position();
+        self.loss = (kept != lost).then_some(Loss {
+            recovered: kept.recovered,
+            comeback,
+            reinstatement: None,
+        });
+        let recover_ledger = match comeback {
+            Comeback::Restored => self.restored(backup.ledger)?,
+            _ => Recovered {
+                ledger: backup.ledger,
+                groups: Vec::new(),
+            },
         };
-        let recover_ledger = recover_ledger(backup.ledger, RecoveryKind::Restored, &order);
-        let recover_ledger =
-            recover_ledger.map_err(|error| Violation::new("restore", error.to_string()))?;
         self.cluster = recover_ledger.ledger.cluster().clone();
         let asked = self.desk.calls().filter_map(claim_to_end).collect();
         self.oracle
@@ -83,21 +110,84 @@ impl Cluster {
         Ok(chunks.chain(encode_clusters(&backup.with_facts)).collect())
     }
 
+    fn restored(&mut self, ledger: Ledger) -> Result<Recovered, Violation> {
+        let wall = self.wall(1).load(Ordering::Relaxed);
+        let order = RecoveryRequest {
+            cluster: Some(ClusterId::new(&format!("restored-{}", self.now)).expect("plain")), // a word and a number
+            principal: Principal::new("offline/anna").expect("plain"), // fixed text within the limit
+            reason: Reason::new("all members are lost").expect("plain"), // fixed text within the limit
+            unknown_nodes: true,
+            wall_ms: wall,
+        };
+        recover_ledger(ledger, RecoveryKind::Restored, &order)
+            .map_err(|error| Violation::new("restore", error.to_string()))
+    }
+
+    /// As by a last renewal. A machine that has seen nothing of the lost time cannot notice its loss.
+    fn hear_last_position(&mut self, lost: &Position) {
+        for (machine, position) in self.positions.iter_mut().enumerate() {
+            *position = LedgerPosition {
+                switches: position.switches,
+                ..guard::encode(lost)
+            };
+            self.ahead.insert(machine);
+        }
+    }
+
+    /// The loss that no recovery has followed yet.
+    fn unnoticed(&self) -> Option<&Loss> {
+        let recovered = self.oracle.ledger().position().recovered;
+        self.loss
+            .as_ref()
+            .filter(|loss| loss.recovered == recovered)
+    }
+
+    /// An administrator's command names no ledger, so it waits for the recovery that makes the lost ids void.
+    pub(super) fn holds_back(&self, body: &Body) -> bool {
+        matches!(body, Body::Propose(proposal) if !matches!(proposal.command, Command::Recover(_)))
+            && self.unnoticed().is_some()
+            && !self.is_scripted
+    }
+
+    /// Repeats are the same request.
+    pub(crate) fn reinstate(&mut self) {
+        if let Some(loss) = &mut self.loss
+            && let Some(server) = self.servers.values().next()
+        {
+            let first = || server.backend().guard.reinstatement(self.cluster.clone());
+            let command = loss.reinstatement.get_or_insert_with(first).clone();
+            self.propose("reinstate", command);
+        }
+    }
+
     /// Machines that owe a word say it at some time; in the end somebody sees to what stands in others' way.
     pub(super) fn words(&mut self) -> Vec<Wish> {
         let mut wishes = Vec::new();
-        if let Some(recovery) = self.open_recovery() {
+        if self
+            .unnoticed()
+            .is_some_and(|loss| loss.comeback == Comeback::OldMajority)
+        {
+            if !self.is_scripted && self.random.chance(20) {
+                self.reinstate();
+            }
+            return wishes;
+        }
+        let recovery = self.open_recovery();
+        if recovery.is_some() || !self.ahead.is_empty() {
             self.fleet.steady_until = self.now + STEADY_AFTER_RECOVERY;
+            // Only a restore waits for machines that dawdle.
+            let may_dawdle = recovery.as_ref().is_some_and(|row| !row.kind.is_in_place());
+            let chance = if may_dawdle && !self.is_healed && !self.is_scripted {
+                10
+            } else {
+                200
+            };
             for machine in 0..self.fleet.machines.len() {
                 let owes = self
                     .known(machine)
-                    .is_some_and(|id| recovery.waiting.contains(&id));
-                let chance = if self.is_healed || self.is_scripted {
-                    200
-                } else {
-                    10
-                };
-                if owes && self.random.chance(chance) {
+                    .zip(recovery.as_ref())
+                    .is_some_and(|(id, row)| row.waiting.contains(&id));
+                if (owes || self.ahead.contains(&machine)) && self.random.chance(chance) {
                     wishes.extend(self.fleet.report(machine, &mut self.random));
                 }
             }
@@ -112,7 +202,7 @@ impl Cluster {
 
     /// When every machine is known and has spoken, an administrator says that there are no others.
     pub(super) fn last_word(&mut self) -> Option<CloudRequest> {
-        let recovery = self.open_recovery()?;
+        let recovery = self.open_recovery().filter(|row| !row.kind.is_in_place())?;
         let machines = 0..self.fleet.machines.len();
         let all_known = machines
             .map(|machine| self.known(machine))

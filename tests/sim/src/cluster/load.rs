@@ -5,9 +5,11 @@ use crate::answer::Answer;
 use crate::call::{Body, Call, CallId};
 use crate::desk::Ended;
 use crate::fleet::{Purpose, Wish};
+use crate::guarded::{Header, Reply};
 use crate::server::Visit;
 use crate::wire::Packet;
 use crate::world::{Moment, Violation};
+use berth_proto::v1::LedgerPosition;
 
 /// How long an administrator's call goes on, in moments.
 const ERRAND_MOMENTS: u64 = 400;
@@ -158,6 +160,7 @@ impl Cluster {
                 {
                     self.wire.put(now + 1, packet);
                 }
+                Packet::Request { body, .. } if self.holds_back(&body) => {}
                 Packet::Request {
                     from: place,
                     delivery,
@@ -168,8 +171,9 @@ impl Cluster {
                     self.note(delivery << 8 | member);
                     self.say(|| format!("{} reaches member {member} as {delivery}", short(&body)));
                     self.counts.requests += 1;
+                    let header = place.map(|machine| self.header(machine));
                     if let Some(server) = self.servers.get_mut(&member) {
-                        server.serve(delivery, Visit { call, place, body });
+                        server.serve(delivery, Visit { call, place, body }, header);
                     }
                 }
                 Packet::Cancel { delivery, member } => {
@@ -182,7 +186,11 @@ impl Cluster {
                     call,
                     member,
                     answer,
+                    position,
                 } => {
+                    if let Some(position) = position {
+                        self.take_position(call, *position);
+                    }
                     self.note(delivery << 8 | 0xff);
                     self.counts.answers += 1;
                     self.answer(call, member, answer, &members)?;
@@ -190,6 +198,22 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    fn header(&self, machine: usize) -> Header {
+        let position = self.positions[machine].clone();
+        Header {
+            machine,
+            has_forked: self.oracle.has_forked(position.revision, position.chain),
+            position,
+        }
+    }
+
+    fn take_position(&mut self, id: CallId, position: LedgerPosition) {
+        if let Some(machine) = self.desk.get(id).and_then(|call| call.node) {
+            berth_agent::advance(&mut self.positions[machine], position);
+            self.ahead.remove(&machine);
+        }
     }
 
     fn answer(
@@ -277,7 +301,7 @@ impl Cluster {
     pub(super) fn leave(&mut self) -> Result<(), Violation> {
         let now = self.now;
         for (member, server) in &mut self.servers {
-            for (delivery, visit, answer) in server.answers() {
+            for (delivery, visit, Reply { answer, position }) in server.answers() {
                 self.counts.answered += 1;
                 if self.log && !matches!(answer, Answer::Read(_)) {
                     println!(
@@ -291,6 +315,7 @@ impl Cluster {
                     call: visit.call,
                     member: *member,
                     answer,
+                    position,
                 };
                 self.wire.answer(now, visit.place, packet, &mut self.random);
             }

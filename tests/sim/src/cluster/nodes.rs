@@ -29,7 +29,7 @@ impl Cluster {
         self.dataplane.turn(
             server.backend(),
             self.oracle.ledger(),
-            |machine| !self.wire.is_cut(machine, member),
+            |machine| !self.wire.is_cut(machine, member) && !self.ahead.contains(&machine),
             &self.fleet,
         )
     }

@@ -241,6 +241,8 @@ impl Fleet {
             former: self.machines[machine].former.clone(),
             secondary_only: false,
             can_report: false,
+            is_ahead: false,
+            remembered: None,
         }))
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Script, Went};
 use crate::cluster::Backup;
+use crate::plan::Comeback;
 use crate::world::Violation;
 use berth_raft::replica::input::Change;
 use berth_raft::status::Status;
@@ -114,9 +115,20 @@ impl Script {
 
     /// All members are lost, and new ones start from the backup.
     pub fn restore(&mut self, backup: Backup) -> Went {
+        self.lose_servers(backup, Comeback::Restored)
+    }
+
+    /// An administrator makes the machines accept the old cluster again.
+    pub fn reinstate(&mut self) {
+        self.world.cluster.reinstate();
+    }
+
+    /// All members are lost, and others start in their place.
+    pub fn lose_servers(&mut self, backup: Backup, comeback: Comeback) -> Went {
         let leader = self.leader()?;
         self.world.cluster.update_nodes(leader)?;
-        self.world.restore(self.world.trace_hash(), backup)?;
+        self.world
+            .restore(self.world.trace_hash(), backup, comeback)?;
         self.leader().map(drop)
     }
 }

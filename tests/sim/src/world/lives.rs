@@ -7,6 +7,7 @@ use super::observed::Observed;
 use super::plan::{Plan, TICK_MOMENTS};
 use super::{Begin, Counts, Violation, World, store_id, write};
 use crate::cluster::{Backup, Cluster};
+use crate::plan::Comeback;
 use berth_raft::log_store::Membership;
 use berth_raft::replica::input::Input;
 use berth_raft::start::{self, Start};
@@ -47,11 +48,18 @@ impl World {
     }
 
     /// All members are lost, and new ones start from the backup. Time and counts begin again; machines and pods go on.
-    pub fn restore(&mut self, seed: u64, backup: Backup) -> Result<(), Violation> {
+    pub fn restore(
+        &mut self,
+        seed: u64,
+        backup: Backup,
+        comeback: Comeback,
+    ) -> Result<(), Violation> {
         for member in self.running() {
             self.cluster.end_life(member);
         }
-        let chunks = self.cluster.begin_anew(backup, self.plan.members)?;
+        let chunks = self
+            .cluster
+            .begin_anew(backup, comeback, self.plan.members)?;
         self.seed = seed;
         self.now = 0;
         self.random = Random::new(seed);

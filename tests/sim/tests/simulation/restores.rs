@@ -1,10 +1,12 @@
 //! All members are lost, and the backup lacks pods that still run.
 
 use crate::judge::finds;
-use crate::plans::{ADDRESSES, small, start_all};
+use crate::plans::{ADDRESSES, small, start_all, with_sessions};
 use berth_domain::planted::Planted as Ledger;
+use berth_sim::plan::Comeback;
 use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
+use berthd_replica::planted::Planted as Server;
 
 /// Until the recovery has closed, and the nodes' routes have been judged.
 fn recover(script: &mut Script) -> Went {
@@ -56,5 +58,47 @@ fn pods_beside_a_foreign_container_are_reported() {
         script.restore(backup)?;
         recover(script)?;
         start_all(script, 1..ADDRESSES, 1)
+    });
+}
+
+/// Promise (A1, N1): servers whose disks were rolled back recover without a person, and keep the younger pod's address and routes.
+#[test]
+fn a_rolled_back_ledger_is_outvoted() {
+    let bug = Bug::Server(Server::PositionIgnored);
+    finds(with_sessions(small()), bug, "A1 or N1", |script| {
+        let disks = script.backup()?;
+        script.start(0, 0)?;
+        script.lose_servers(disks, Comeback::RolledBack)?;
+        start_all(script, 1..ADDRESSES, 1)
+    });
+}
+
+/// Promise (A1, N1): so do servers that are installed anew under the same id.
+#[test]
+fn an_empty_ledger_is_outvoted() {
+    let bug = Bug::Server(Server::PositionIgnored);
+    finds(small(), bug, "A1 or N1", |script| {
+        script.start(0, 0)?;
+        let disks = script.backup()?;
+        script.lose_servers(disks, Comeback::Empty)?;
+        start_all(script, 1..ADDRESSES, 1)
+    });
+}
+
+/// Promise (A1): a cluster that a recovery has replaced gives no machine an address, until it is reinstated and knows their pods.
+#[test]
+fn an_old_majority_is_refused() {
+    let bug = Bug::Server(Server::PositionIgnored);
+    finds(small(), bug, "A1", |script| {
+        let old = script.backup()?;
+        script.restore(old.clone())?;
+        recover(script)?;
+        script.start(0, 0)?;
+        script.lose_servers(old, Comeback::OldMajority)?;
+        script.schedule(1, 1);
+        script.wait(80)?;
+        assert!(!script.is_live(1), "the old cluster has served a machine");
+        script.reinstate();
+        script.live(1).map(drop)
     });
 }

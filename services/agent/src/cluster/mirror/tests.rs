@@ -81,6 +81,19 @@ fn only_a_complete_snapshot_removes() {
     }
 }
 
+/// Promise: a silent node's pods keep their routes, unless the ledger has their addresses elsewhere, until it has reported.
+#[test]
+fn a_silent_node_keeps_its_routes() {
+    let mut mirror = mirror();
+    apply(&mut mirror, update(6, &[(9, 2)]));
+    let mut recovered = snapshot(7, &[(9, 1)]);
+    recovered.silent_nodes = vec![2];
+    apply(&mut mirror, recovered);
+    assert_eq!(holders(&mirror), [2, 1]);
+    apply(&mut mirror, snapshot(8, &[(9, 1)]));
+    assert_eq!(holders(&mirror), [1]);
+}
+
 /// Promise: servers that have lost their data may give a known id to another machine. The kept addresses stay with their old one.
 #[test]
 fn kept_addresses_stay_with_their_machine() {

@@ -16,6 +16,16 @@ pub struct Confirmed {
     pub answer: v1::ConfirmNodeResponse,
 }
 
+/// The recovery that a reinstatement has begun. That it is still open is no failure.
+#[derive(Debug, Serialize)]
+pub struct Reinstated(pub v1::GetRecoveryResponse);
+
+impl Document for Reinstated {
+    fn text(&self) -> String {
+        "agents accept this cluster again, and are reporting their pods; see `berthctl recover status`".to_owned()
+    }
+}
+
 impl Document for v1::GetRecoveryResponse {
     fn text(&self) -> String {
         let mut text = match &self.recovery {
@@ -59,7 +69,11 @@ impl Document for v1::GetRecoveryResponse {
 }
 
 fn in_full(recovery: &v1::RecoveryState) -> String {
+    let is_in_place = recovery.cluster_id == recovery.former_cluster_id;
     let state = match recovery.closed_revision {
+        0 if is_in_place => {
+            "open: new pods wait until all nodes have reported, for at most 45 s".to_owned()
+        }
         0 => format!(
             "open: no new addresses are assigned until the missing node reports or confirmations arrive ({} left)",
             recovery.waiting_count
@@ -102,7 +116,7 @@ fn in_full(recovery: &v1::RecoveryState) -> String {
              machine is switched off for good, run `berthctl node remove NAME --confirmed-dead`.",
         );
     }
-    if recovery.unknown_nodes {
+    if recovery.unknown_nodes && !is_in_place {
         text.push_str(
             "\n\nNodes that are missing from the restored data may still run pods. Once all of them have reported or are gone, run:\n  \
              berthctl recover confirm --unknown-nodes",

@@ -3,7 +3,7 @@
 use super::place::Fit;
 use super::{LIVE_MAX, Work};
 use crate::apply::ending::{self, Ending};
-use crate::command::Live;
+use crate::command::{Live, Word};
 use crate::id::{AttachmentKey, Generation};
 use crate::row::{AddressState, Allocation, Change, ClaimState, Eni, EniState, UNKNOWN_PARAMETERS};
 use std::sync::Arc;
@@ -111,6 +111,9 @@ impl Work<'_, '_> {
     /// A generation is of one bind, and one word adopts many: they get numbers that the jump skipped, so no revision has
     /// or will have them. From above, far from what the old cluster gave.
     pub(super) fn next_generation(&self) -> Generation {
+        if self.command.word == Word::Outvoted {
+            return Generation(self.context.revision.0);
+        }
         let since = self.context.revision.0.saturating_sub(self.began.0);
         let used = since.saturating_mul(LIVE_MAX as u64);
         let below = used

@@ -11,7 +11,7 @@ use std::sync::Arc;
 // === impl Work ===
 
 impl Work<'_, '_> {
-    /// The report of a node that an administrator has confirmed too early. It ends nothing, because the ledger has gone on since.
+    /// The report of a node that was silent, or confirmed too early. It ends nothing, because the ledger has gone on since.
     pub(super) fn add_late(&mut self) {
         let (ledger, command) = (self.context.ledger, self.command);
         let is_the_clouds =
@@ -26,6 +26,36 @@ impl Work<'_, '_> {
                 let cause = self.place(live).err();
                 self.keep_from_everybody(live, cause.unwrap_or(StrayCause::Undecided));
             }
+        }
+    }
+
+    /// Nobody confirms this node's word, so it gets only addresses that it could have asked for. The audit reports the others.
+    pub(super) fn add_outvoted(&mut self) {
+        let command = self.command;
+        let [live] = &command.live[..] else { return };
+        let is_lent_elsewhere = |address: &IpAddr| matches!(self.state(*address), Some(AddressState::Lent { node, .. }) if node != command.node);
+        let is_stray = self
+            .context
+            .ledger
+            .recoveries
+            .of_key(&live.key)
+            .next()
+            .is_some();
+        if is_stray
+            || self.is_known(live)
+            || self.is_buried(live)
+            || live.eni.is_some()
+            || live.addresses.iter().any(is_lent_elsewhere)
+        {
+            return;
+        }
+        match self.place(live) {
+            // Its claim is made again by the steps that follow.
+            Ok(fit) if fit.ended.is_empty() && fit.must_wait(live) => {
+                self.keep_from_everybody(live, StrayCause::Undecided);
+            }
+            Ok(fit) => self.adopt(live, fit, self.next_generation()),
+            Err(_) => {}
         }
     }
 

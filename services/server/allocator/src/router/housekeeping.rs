@@ -78,6 +78,7 @@ impl Router {
             leading.claim_imported();
             leading.shelter_claims(now_ms);
             leading.end_abandoned_enis(now_ms);
+            leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
         }
         self.watch_nodes();

@@ -337,6 +337,12 @@ impl LedgerView {
         self.recovery.as_ref().map(|row| row.refusal(name))
     }
 
+    pub(crate) fn is_recovery_overdue(&self, ledger_ms: u64) -> bool {
+        self.recovery
+            .as_ref()
+            .is_some_and(|row| row.is_overdue(ledger_ms))
+    }
+
     /// What was applied up to here is in here.
     pub fn revision(&self) -> Revision {
         self.revision

@@ -11,6 +11,7 @@ use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::*;
 use berthd_facts::annotations;
 use berthd_facts::{Facts, Lookup};
+use berthd_leader::guard::LedgerGuard;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_leader::{Backend, in_use};
 use berthd_replica::failure::Failure;
@@ -40,6 +41,10 @@ impl AllocatorService {
         Self {
             backend: Arc::new(backend),
         }
+    }
+
+    pub(super) fn guard(&self) -> &Arc<LedgerGuard> {
+        &self.backend.guard
     }
 
     /// Records in the background the certificate of a node that has no agent.

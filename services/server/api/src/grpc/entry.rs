@@ -8,6 +8,7 @@ use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
 use super::network::{self, Closing, WATCH, WATCH_SERVICES};
 use super::network_policy::{REPORT_POLICIES, WATCH_POLICIES};
+use super::position::PositionCheck;
 use super::principal::Caller;
 use super::protocol::{self, CallProtocol};
 use super::{AllocatorService, Calls, Queries, trace};
@@ -65,6 +66,7 @@ struct Call {
     protocol: CallProtocol,
     span: Span,
     respond: SendResponse<Bytes>,
+    position: Option<Box<PositionCheck>>,
 }
 
 impl Entry {
@@ -100,8 +102,19 @@ impl Entry {
             protocol,
             span: trace::span(row.method, &caller, parent.as_ref()),
             respond,
+            position: self.allocator.as_ref().and_then(|allocator| {
+                PositionCheck::of(allocator.guard(), &caller, request.headers())
+            }),
         };
-        call.start(caller, request);
+        if call
+            .position
+            .as_ref()
+            .is_some_and(|check| check.needs_lookup())
+        {
+            tokio::spawn(call.start_after_lookup(caller, request));
+        } else {
+            call.start(caller, request);
+        }
     }
 
     /// A node without an agent has no session that could show its certificate. Its plugin connects anew for each ADD.
@@ -115,6 +128,20 @@ impl Entry {
 }
 
 impl Call {
+    /// The lookup ends even if its caller goes away, because it may begin a recovery.
+    async fn start_after_lookup(mut self, mut caller: Caller, request: Request<RecvStream>) {
+        let method = self.row.method;
+        if let Some(check) = &mut self.position
+            && let Err(refused) = check.look_up(&mut caller, method).await
+        {
+            self.entry
+                .calls
+                .ended(Some(method), Some(&refused), self.begun.elapsed());
+            return self.protocol.refuse(&mut self.respond, refused);
+        }
+        self.start(caller, request);
+    }
+
     fn start(self, caller: Caller, mut request: Request<RecvStream>) {
         if [WATCH, WATCH_SERVICES].contains(&self.row.method)
             && let Some(network) = self.entry.network.clone()
@@ -202,6 +229,13 @@ impl Call {
         response
             .headers_mut()
             .insert(header::CONTENT_TYPE, CONTENT_TYPE);
+        self.send_head(response)
+    }
+
+    fn send_head(&mut self, mut response: Response<()>) -> Option<SendStream<Bytes>> {
+        if let Some(check) = &self.position {
+            check.answer(self.row.method, response.headers_mut());
+        }
         self.respond.send_response(response, false).ok()
     }
 
@@ -217,10 +251,7 @@ impl Call {
                 .map_or(Ok(response), Err)
         });
         let (head, body) = self.run(work).await?.into_parts();
-        let stream = self
-            .respond
-            .send_response(Response::from_parts(head, ()), false)
-            .ok()?;
+        let stream = self.send_head(Response::from_parts(head, ()))?;
         let protocol = self.protocol;
         // The span ends where the answer begins.
         drop(self);

@@ -21,6 +21,8 @@ pub struct Caller {
     pub trace_id: Option<[u8; 16]>,
     /// None in clear text.
     pub certificate: Option<Arc<Certificate>>,
+    /// It is an agent that has seen changes which the ledger lacks.
+    pub is_ahead: bool,
 }
 
 /// A certificate that names nobody whom we know how to obey.
@@ -148,6 +150,7 @@ impl Caller {
             principal: Principal::new(&text).expect("checked"), // role words are graphic; a name was checked before
             trace_id: None,
             certificate: None,
+            is_ahead: false,
         }
     }
 }

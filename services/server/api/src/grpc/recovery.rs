@@ -7,7 +7,8 @@ mod state;
 
 pub use report::decode_report;
 
-use super::taken;
+use super::{decode, taken};
+use berth_domain::id::ClusterId;
 use berth_domain::outcome::{Answer, Outcome};
 use berth_proto::v1::recovery_server::Recovery;
 use berth_proto::v1::*;
@@ -84,6 +85,25 @@ impl Recovery for RecoveryService {
     ) -> Result<Response<ConfirmNodeResponse>, Status> {
         let (caller, request) = taken(request)?;
         Ok(Response::new(report::report(self, &caller, request).await?))
+    }
+
+    async fn reinstate(
+        &self,
+        request: Request<ReinstateRequest>,
+    ) -> Result<Response<GetRecoveryResponse>, Status> {
+        let (caller, request) = taken(request)?;
+        let change = decode::change(request.change).map_err(Failure::from)?;
+        let cluster = decode::name("cluster_id", request.cluster_id.trim(), ClusterId::new);
+        let command = self
+            .backend
+            .guard
+            .reinstatement(cluster.map_err(Failure::from)?);
+        let answer = self
+            .backend
+            .admission
+            .propose(change.proposal(&caller, command));
+        answer.await?.result.map_err(Failure::from)?;
+        Ok(Response::new(self.backend.reads.read(state::of).await?))
     }
 
     async fn confirm_node(

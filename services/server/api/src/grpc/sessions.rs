@@ -1,6 +1,7 @@
 //! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to `NodeSessions`.
 
 pub(super) mod network;
+mod registration;
 mod scan;
 
 use super::allocator::{self, assigned, fencing, own_node};
@@ -80,6 +81,7 @@ impl Sessions for SessionsService {
             allocations: allocations(&opened),
             revision: opened.revision.0,
             lending: Some(lending(&opened.lent)),
+            registration: registration::encode(&opened.node),
         }))
     }
 
@@ -177,6 +179,8 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
         machine: optional_name("machine", &request.machine, NodeIdentity::new)?,
         secondary_only: request.secondary_only,
         can_report: request.can_report,
+        is_ahead: caller.is_ahead,
+        remembered: registration::decode(request),
         former: match &request.former {
             None => Former::Unsaid,
             Some(former) => {

@@ -213,12 +213,13 @@ impl List {
         let mut requests = Vec::from_iter(pod.requests);
         requests.sort();
         let shown = pod.addresses.unwrap_or_default();
-        let of_terway = shown
-            .status
-            .iter()
-            .filter(|_| pod.annotations.contains_key(TERWAY_ADDRESSES));
         let fact = PodFact {
-            terway_addresses: of_terway.filter_map(|text| text.parse().ok()).collect(),
+            is_terways: pod.annotations.contains_key(TERWAY_ADDRESSES),
+            addresses: shown
+                .status
+                .iter()
+                .filter_map(|text| text.parse().ok())
+                .collect(),
             is_terminating: shown.is_terminating,
             uid: pod.uid,
             node: said(&pod.node),

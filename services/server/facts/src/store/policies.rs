@@ -123,6 +123,16 @@ impl Facts {
         });
     }
 
+    /// Puts every cluster's whole list into the journal again.
+    pub fn repeat_policy_lists(&self) {
+        let mut state = self.state();
+        for name in Vec::from_iter(state.clusters.keys().cloned()) {
+            if let Some(journal) = &mut state.policy_journal {
+                journal.clusters.entry(name).or_default().is_new_list = true;
+            }
+        }
+    }
+
     /// From now on changes cost nothing.
     pub fn stop_policy_journal(&self) {
         self.state().policy_journal = None;

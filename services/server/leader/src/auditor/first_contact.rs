@@ -86,6 +86,7 @@ impl Auditor {
                 | Command::SetVSwitch(_)
                 | Command::NoteVSwitch(_)
                 | Command::Import(_)
+                | Command::Recover(_)
         );
         if !adds_addresses || !self.state().is_running {
             return None;

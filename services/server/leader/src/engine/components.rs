@@ -9,6 +9,7 @@ use crate::backend::Backend;
 use crate::cloud::CloudQueries;
 use crate::disk::Disk;
 use crate::dispatch::Dispatcher;
+use crate::guard::{LedgerGuard, Process};
 use crate::reads::{ClientEndpoints, Reads, Sources};
 use crate::registration::Registration;
 use crate::sessions::NodeSessions;
@@ -88,6 +89,7 @@ pub struct Components {
     endpoints: ClientEndpoints,
     progress: Arc<Progress>,
     versions: Versions,
+    process: Process,
     requests: usize,
 }
 
@@ -120,7 +122,11 @@ impl Components {
         let facts = Facts::new(Arc::clone(spawner.clock()));
         let sessions = Sessions::new(Arc::clone(spawner.clock()), environment.session_times);
         let instance_types = InstanceTypes::default();
-        let journal = Journal::new(environment.boot, offer(&raft), environment.wall);
+        let journal = Journal::new(
+            environment.boot,
+            offer(&raft),
+            Arc::clone(&environment.wall),
+        );
         let journal = spawner.spawn(journal.with_limits(limits.journal), limits.propositions);
         let (announce, role) = watch::channel(Role::default());
         let router = Router::new(
@@ -173,6 +179,11 @@ impl Components {
             endpoints,
             progress,
             versions,
+            process: Process {
+                boot: environment.boot,
+                position: machine.position(),
+                wall: environment.wall,
+            },
             requests: limits.requests,
         };
         (components, machine, observer.sink())
@@ -220,7 +231,12 @@ impl Components {
             cloud: Arc::clone(&cloud),
             sessions: self.sessions.clone(),
         });
+        let guard = Arc::new(LedgerGuard::new(
+            Arc::clone(&admission),
+            self.process.clone(),
+        ));
         let sessions = Arc::new(NodeSessions {
+            guard: Arc::clone(&guard),
             reads: reads.clone(),
             admission: Arc::clone(&admission),
             registration: Arc::clone(&registration),
@@ -230,6 +246,7 @@ impl Components {
         Backend {
             reads,
             admission,
+            guard,
             registration,
             sessions,
             auditor,

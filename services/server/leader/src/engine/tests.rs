@@ -1,6 +1,7 @@
 //! Whole replicas: one on a disk, three that talk through memory.
 
 mod cluster;
+mod guard;
 mod joining;
 mod lending;
 mod one;

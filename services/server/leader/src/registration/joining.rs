@@ -108,6 +108,29 @@ impl Registration {
         })
     }
 
+    /// A node that the ledger has lost must be able to report its pods, also without the operator or a vSwitch.
+    pub(super) async fn join_unknown(&self, opening: &Opening) -> Result<Known, Failure> {
+        let failure = match self.registration_from_facts(opening, None).await {
+            Ok(register) => return self.join(opening, register).await,
+            Err(failure) => failure,
+        };
+        let Some(register) = opening.remembered.clone().filter(|_| opening.is_ahead) else {
+            return Err(failure);
+        };
+        let identity = register.identity.clone();
+        let is_lost = self.reads.read(move |ledger| {
+            // With another node's identity it would rename that one.
+            ledger.recovery().is_some_and(|row| row.kind.is_in_place())
+                && ledger.node_identified(&identity).is_none()
+        });
+        if is_lost.await? {
+            let why =
+                "registered again as its agent remembers it, because the ledger had lost the node";
+            self.register(opening, register, why).await?;
+        }
+        self.find_node(opening).await?.ok_or(failure)
+    }
+
     /// See [`Joined::fallback`].
     pub(super) async fn with_fallback(
         &self,

@@ -3,20 +3,23 @@
 use super::NodeSessions;
 use super::node_network::endpoint_change;
 use berth_domain::Ledger;
+use berth_domain::apply::LIVE_MAX;
 use berth_domain::command::{Command, ConfirmNode, Live, Word};
 use berth_domain::id::{
     AttachmentKey, BootId, ClusterName, NodeId, NodeIdentity, NodeName, Principal,
 };
-use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy};
-use berth_domain::version::AUDIT;
+use berth_domain::outcome::{Answer, Outcome, Refusal};
+use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy, UNKNOWN_NODES};
+use berth_domain::version::{AUDIT, LIFE_CYCLE};
 use berthd_allocator::release_policy;
 use berthd_facts::Lookup;
 use berthd_facts::annotations::{STATIC_ANNOTATION, of_interface};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
+use berthd_replica::versions::server_proposal;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -39,6 +42,8 @@ pub struct Report {
     pub unrecorded: Unrecorded,
     /// Where other nodes reach this one; none = unchanged.
     pub endpoint: Option<NodeEndpoint>,
+    /// See [`crate::guard::Standing::Ahead`].
+    pub is_ahead: bool,
 }
 
 /// What an agent has no record of: foreign containers, pods that got their addresses without it, or all pods if its state is lost.
@@ -128,41 +133,83 @@ impl NodeSessions {
         let read = self.reads.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
             let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref());
+            let is_outvoted = report.is_ahead
+                && ledger.version() >= LIFE_CYCLE
+                && !ledger.accepts_late_report(node);
             let (word, live) = (Word::Report, report.sandboxes(ledger, node, cluster));
-            Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }))
+            Ok::<_, Failure>((endpoint, ConfirmNode { node, word, live }, is_outvoted))
         });
-        let (endpoint, confirm) = read.await??;
-        self.auditor.withhold_unrecorded(name, unrecorded).await;
+        let (endpoint, confirm, is_outvoted) = read.await??;
+        self.auditor
+            .withhold_unrecorded(name.clone(), unrecorded)
+            .await;
         // First, so that the other nodes never learn of pods on a node that they cannot reach.
         if let Some(command) = endpoint {
             self.admission
                 .propose(proposal(&principal, None, None, command))
                 .await?;
         }
-        self.admission
-            .propose(proposal(
-                &principal,
-                trace_id,
-                None,
-                Command::ConfirmNode(confirm),
-            ))
-            .await
+        let propose = |confirm| {
+            let command = Command::ConfirmNode(confirm);
+            self.admission
+                .propose(proposal(&principal, trace_id, None, command))
+        };
+        if is_outvoted {
+            tracing::warn!(node = %name, "this node alone has seen changes that the ledger lacks; its pods keep the addresses that \
+                are free, and `berthctl check` reports the others");
+            let each = confirm.live.iter().take(LIVE_MAX).map(|live| ConfirmNode {
+                node: confirm.node,
+                word: Word::Outvoted,
+                live: vec![live.clone()],
+            });
+            for one in Vec::from_iter(each) {
+                propose(one).await?;
+            }
+        }
+        let mut answer = propose(confirm).await?;
+        let guard = Arc::clone(&self.guard);
+        if let Ok(Outcome::Confirmed { waiting, .. }) = &mut answer.result
+            && *waiting == 1
+            && self
+                .reads
+                .read_stale(move |ledger, _| guard.has_all_reports(ledger))
+                .await
+                .unwrap_or(false)
+        {
+            let no_others = Command::ConfirmNode(ConfirmNode {
+                node: UNKNOWN_NODES,
+                word: Word::Admin,
+                live: Vec::new(),
+            });
+            let reason = "as many nodes have reported as the agents remember";
+            // After a failure the agent reports again, or the time runs out.
+            if self
+                .admission
+                .propose(server_proposal(reason, no_others))
+                .await
+                .is_ok()
+            {
+                *waiting = 0;
+            }
+        }
+        Ok(answer)
     }
 
-    /// Refuses the first session after a restore, whose list would make the agent forget the pods that the ledger lacks.
-    pub(super) async fn ask_for_report(&self, node: &Node) -> Result<(), Failure> {
+    /// Refuses a session whose list would make the agent forget the pods that the ledger lacks.
+    pub(super) async fn ask_for_report(&self, node: &Node, is_ahead: bool) -> Result<(), Failure> {
         let id = node.id;
+        let own = Refusal::Recovering {
+            waiting: 1,
+            first: node.name.to_string(),
+        };
         // The caller has just read the node, so this replica is current.
-        let is_due = self
-            .reads
-            .read_stale(move |ledger, _| !ledger.is_recovering() && ledger.accepts_late_report(id));
-        match is_due.await? {
-            false => Ok(()),
-            true => Err(Failure::Refused(Refusal::Recovering {
-                waiting: 1,
-                first: node.name.to_string(),
-            })),
-        }
+        let refusal = self.reads.read_stale(move |ledger, _| {
+            match ledger.recovery().filter(|row| row.is_open()) {
+                Some(open) => Some(open.refusal(|id| Some(ledger.node(id)?.name.clone()))),
+                None => (is_ahead || ledger.accepts_late_report(id)).then_some(own),
+            }
+        });
+        refusal.await?.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
     /// An agent does not know its claims' release policies, but the pods' annotations may say them.

@@ -2,7 +2,7 @@
 
 use super::Error;
 use berth_domain::Ledger;
-use berth_domain::apply::JUMP_MIN;
+use berth_domain::apply::revision_jump;
 use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersion};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
@@ -17,10 +17,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use uuid::Uuid;
-
-/// Revisions begin at this many per ms since 1970, if that is more than the least jump: no cluster makes so many, so two
-/// restores of one backup, one after the other, never give the same number to two things.
-const REVISIONS_PER_MS: u64 = 1_000;
 
 /// Event groups in one commit of the new history: some MiB.
 pub(super) const GROUPS_PER_COMMIT: usize = 4_096;
@@ -73,7 +69,7 @@ pub fn recover_ledger(
     let recover = Recover {
         cluster: order.cluster.clone().unwrap_or_else(random),
         kind,
-        revision_jump: jump(&ledger, order.wall_ms),
+        revision_jump: revision_jump(ledger.revision(), order.wall_ms),
         unknown_nodes: order.unknown_nodes,
     };
     let header = Header {
@@ -107,11 +103,6 @@ pub fn recover_ledger(
         ledger,
         groups: applied.groups,
     })
-}
-
-fn jump(ledger: &Ledger, wall_ms: u64) -> u64 {
-    let by_clock = wall_ms.saturating_mul(REVISIONS_PER_MS);
-    by_clock.saturating_sub(ledger.revision().0).max(JUMP_MIN)
 }
 
 /// A history that begins with this revision: what was before it is not known here.

@@ -64,10 +64,7 @@ impl Plan {
         let waiting = waiting.unwrap_or_default();
         let nodes = waiting.iter().filter_map(|id| after.node(*id));
         Ok(Self {
-            kind: match kind {
-                RecoveryKind::Restored => "restored",
-                RecoveryKind::Forced => "forced",
-            },
+            kind: kind.name(),
             former_cluster_id: former,
             follows_revision: follows,
             known_until_wall_ms,

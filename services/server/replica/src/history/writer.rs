@@ -193,15 +193,27 @@ impl Work {
                     true => bare(index, group),
                     false => record(index, group),
                 };
-                let records = groups.iter().map(needed).collect();
                 self.uncommitted += groups.len();
-                self.store.append(records)?;
+                for run in groups.chunk_by(|one, next| next.revision.0 == one.revision.0 + 1) {
+                    self.skip_before(&run[0])?;
+                    self.store.append(run.iter().map(needed).collect())?;
+                }
                 self.store.reach(index);
                 self.since.get_or_insert_with(Instant::now);
             }
             Message::Restored(place) => self.restored(place)?,
             Message::Fetched { first, fetched } => self.fetched(first, fetched)?,
             Message::End => {}
+        }
+        Ok(())
+    }
+
+    /// A recovery in place skips revisions. After a restart the store may have skipped them already.
+    fn skip_before(&mut self, group: &EventGroup) -> Result<(), Error> {
+        if let Some(last) = group.skipped_after()
+            && self.store.commit()?.revision == last.0
+        {
+            self.store.skip_to(group.revision.0)?;
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Bind, BindClaim, Command, Proposal};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName};
-use berth_domain::ledger;
+use berth_domain::ledger::{self, Position};
 use berth_domain::outcome::{Answer, Outcome};
 use berth_domain::row::Member;
 use berth_domain::version::{ClusterVersion, MACHINES, applies};
@@ -30,6 +30,7 @@ pub struct LedgerMachine {
     with_facts: BTreeSet<ClusterName>,
     /// Told of the cluster version.
     versions: Versions,
+    position: Arc<Mutex<Position>>,
 }
 
 /// Where a snapshot put a replica.
@@ -109,8 +110,10 @@ pub enum RestoreError {
 impl LedgerMachine {
     /// A cluster's machine before the first entry.
     pub fn new(cluster: ClusterId, history: Arc<Progress>) -> Self {
+        let ledger = Ledger::new(cluster);
         Self {
-            ledger: Ledger::new(cluster),
+            position: Arc::new(Mutex::new(ledger.position())),
+            ledger,
             history,
             restored: Arc::default(),
             with_facts: BTreeSet::new(),
@@ -126,6 +129,17 @@ impl LedgerMachine {
     /// Where the newest snapshot put this replica; whoever tells the history takes it out.
     pub fn restored(&self) -> Arc<Mutex<Option<Restored>>> {
         Arc::clone(&self.restored)
+    }
+
+    /// Follows the ledger, and moves before any answer or read shows an entry.
+    pub fn position(&self) -> Arc<Mutex<Position>> {
+        Arc::clone(&self.position)
+    }
+
+    fn publish(&self) {
+        self.versions.reach(self.ledger.version());
+        self.history.note_version(self.ledger.version());
+        *self.position.lock().unwrap_or_else(PoisonError::into_inner) = self.ledger.position();
     }
 
     /// The state, to be read.
@@ -193,8 +207,7 @@ impl StateMachine for LedgerMachine {
                 self.with_facts.remove(&allocation.key.cluster);
             }
         }
-        self.versions.reach(self.ledger.version());
-        self.history.note_version(self.ledger.version());
+        self.publish();
         Ok(Effect {
             leader_boot: entry.leader_boot,
             batch: entry.batch,
@@ -243,8 +256,7 @@ impl StateMachine for LedgerMachine {
             index,
             source: Box::new(error),
         })?;
-        self.versions.reach(self.ledger.version());
-        self.history.note_version(self.ledger.version());
+        self.publish();
         let place = Place {
             index,
             revision: self.ledger.revision(),

@@ -42,6 +42,8 @@ pub struct Changes {
     /// None = removed.
     pub nodes: BTreeMap<NodeId, Option<Arc<Node>>>,
     pub locations: BTreeMap<IpAddr, Location>,
+    /// Only in a snapshot. See [`Ledger::silent_nodes`].
+    pub silent_nodes: Vec<u64>,
 }
 
 /// Changes cannot say what happened: nodes need a snapshot.
@@ -165,6 +167,7 @@ impl Tracker {
             subnets: Some(self.subnets()),
             nodes: nodes.collect(),
             locations,
+            silent_nodes: ledger.silent_nodes().map(|row| row.id.0).collect(),
         }
     }
 
@@ -393,9 +396,12 @@ fn uses_bgp(row: &VSwitch) -> bool {
     row.outside.announce == Announce::Bgp
 }
 
-/// A restore changes the cluster's id. A cluster that is wiped and set up again keeps it, but its members have new stores.
+/// A restore changes the cluster's id. A cluster that is wiped and set up again keeps it, but its members have new stores. A recovery
+/// in place keeps both.
 fn origin(ledger: &Ledger) -> String {
     let store = ledger.members().next().map(|member| member.store);
     let store = u128::from_be_bytes(store.unwrap_or_default());
-    format!("{}/{:x}", ledger.cluster(), store as u64)
+    let in_place = ledger.recovery().filter(|row| row.kind.is_in_place());
+    let recovered = in_place.map_or(0, |row| row.began.0);
+    format!("{}/{:x}", ledger.cluster(), store as u64 ^ recovered)
 }

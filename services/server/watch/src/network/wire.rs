@@ -40,6 +40,7 @@ impl Batch {
 pub(crate) fn snapshot(head: &Head, everything: &Changes) -> Vec<Bytes> {
     let mut updates = updates(head, everything);
     updates[0].begins_snapshot = true;
+    updates[0].silent_nodes.clone_from(&everything.silent_nodes);
     updates.iter().map(encode).collect()
 }
 

@@ -38,6 +38,8 @@ pub(super) struct Addresses {
     /// The nodes that owe a report after a restore. Other pods may have their addresses by now.
     unreported: BTreeSet<NodeId>,
     held_until: Option<Instant>,
+    /// See [`Ledger::silent_nodes`].
+    silent: HashSet<String>,
 }
 
 impl Models {
@@ -59,6 +61,10 @@ impl Addresses {
     pub fn load(ledger: &Ledger, models: &mut Models, now: Instant) -> Self {
         let mut addresses = Self {
             revision: ledger.revision(),
+            silent: ledger
+                .silent_nodes()
+                .map(|row| row.name.small().to_string())
+                .collect(),
             ..Self::default()
         };
         if let Some(recovery) = ledger.recovery().filter(|_| ledger.is_recovering()) {
@@ -112,6 +118,11 @@ impl Addresses {
 
     pub fn is_recovering(&self) -> bool {
         self.held_until.is_some()
+    }
+
+    /// Whether only the kubelet can say which addresses the node's pods have.
+    pub(crate) fn is_silent(&self, node: &str) -> bool {
+        self.silent.contains(node)
     }
 
     pub(crate) fn has_node(&self, node: &str) -> bool {

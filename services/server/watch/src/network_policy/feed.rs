@@ -95,6 +95,9 @@ impl Feed<'_> {
         {
             let mut hub = lock(&self.shared.hub);
             hub.load(&ledger, Instant::now());
+            if ledger.silent_nodes().next().is_some() {
+                self.shared.reads.facts().repeat_policy_lists();
+            }
             if !hub.stale_peers.has_taken_over() {
                 let first_serial = berthd_leader::wall_clock::now_wall_ms() << 20;
                 hub.stale_peers

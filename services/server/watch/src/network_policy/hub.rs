@@ -167,9 +167,13 @@ impl Hub {
         let model = self.models.of(&changes.cluster);
         for (key, fact) in &changes.pods {
             if let Some(fact) = fact.as_ref().filter(|fact| {
-                !fact.terway_addresses.is_empty() && !fact.no_address && !fact.is_terminating
+                let is_unrecorded = fact.is_terways || self.addresses.is_silent(&fact.node);
+                is_unrecorded
+                    && !fact.addresses.is_empty()
+                    && !fact.no_address
+                    && !fact.is_terminating
             }) {
-                model.bind_foreign(&fact.to_pod(key), &fact.terway_addresses);
+                model.bind_foreign(&fact.to_pod(key), &fact.addresses);
             }
         }
         let pods = changes.pods.iter().map(|(key, fact)| {

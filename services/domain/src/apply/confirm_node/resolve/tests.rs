@@ -7,6 +7,8 @@ use crate::invariant;
 use crate::row::RecoveryKind;
 use crate::version::{AUDIT, ClusterVersion, OVERLAY};
 
+mod in_place;
+
 const ADDRESS: &str = "10.0.0.9";
 const ORDERS: [[usize; 2]; 2] = [[0, 1], [1, 0]];
 

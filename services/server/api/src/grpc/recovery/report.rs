@@ -24,6 +24,7 @@ pub(super) async fn report(
     let mut report = decode_report(caller.principal.clone(), request)?;
     own_node(caller, &report.node)?;
     report.trace_id = caller.trace_id;
+    report.is_ahead = caller.is_ahead;
     confirmed(&service.backend.sessions.report_node(report).await?)
 }
 
@@ -35,6 +36,7 @@ pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> De
         node: name("node", &request.node, NodeName::said)?,
         identity: optional_name("identity", &request.identity, NodeIdentity::new)?,
         live: Vec::new(),
+        is_ahead: false,
         unrecorded: Unrecorded::default(),
         // The first renewal tells the agent what is wrong with it.
         endpoint: request.endpoint.and_then(|said| endpoint(&said).ok()),

@@ -3,7 +3,7 @@
 use crate::grpc::encode;
 use berth_domain::Ledger;
 use berth_domain::id::NodeId;
-use berth_domain::row::{Node, Recovery, RecoveryKind, Stray, UNKNOWN_NODES};
+use berth_domain::row::{Node, Recovery, Stray, UNKNOWN_NODES};
 use berth_proto::v1;
 
 /// Rows of each list in one answer: whoever waits for more nodes than this begins with these.
@@ -24,10 +24,7 @@ fn recovery(ledger: &Ledger, row: &Recovery) -> v1::RecoveryState {
     let waiting = known.take(SHOWN_MAX).map(|node| waiting(ledger, node));
     v1::RecoveryState {
         number: row.number,
-        kind: match row.kind {
-            RecoveryKind::Restored => "restored".into(),
-            RecoveryKind::Forced => "forced".into(),
-        },
+        kind: row.kind.name().into(),
         former_cluster_id: row.former.to_string(),
         cluster_id: row.cluster.to_string(),
         follows_revision: row.follows.0,

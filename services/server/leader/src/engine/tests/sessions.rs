@@ -30,6 +30,8 @@ pub(super) fn opening(node: &str, boot: &str) -> Opening {
         former: Former::None,
         secondary_only: false,
         can_report: false,
+        is_ahead: false,
+        remembered: None,
     }
 }
 

@@ -660,6 +660,7 @@ pub fn change() -> impl Strategy<Value = Change> {
                 version: ClusterVersion(after),
                 uid: before.into(),
                 is_released: before > after,
+                founded_wall_ms: after.into(),
             },
         }),
         (any::<u64>(), side(jobs::eni_row()), side(jobs::eni_row())).prop_map(

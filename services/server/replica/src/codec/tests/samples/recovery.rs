@@ -17,7 +17,7 @@ pub(super) fn repair() -> impl Strategy<Value = Repair> {
 }
 
 pub(super) fn recovery_kind() -> impl Strategy<Value = RecoveryKind> {
-    prop_oneof![Just(RecoveryKind::Restored), Just(RecoveryKind::Forced)]
+    prop::sample::select(RecoveryKind::ALL.to_vec())
 }
 
 fn reported_bind() -> impl Strategy<Value = ReportedBind> {
@@ -78,6 +78,7 @@ pub(super) fn recovery() -> impl Strategy<Value = Recovery> {
             reason: Reason::new("all disks lost").expect("a text"),
             waiting,
             closed,
+            restored_wall_ms: (numbers[4] % 3).checked_sub(1),
         },
     )
 }

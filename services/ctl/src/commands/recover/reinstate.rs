@@ -1,0 +1,37 @@
+//! `berthctl recover reinstate`
+
+use berth_proto::v1;
+use clap::Args;
+
+use crate::commands::options::change::Change;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::recovery::Reinstated;
+use crate::session::Session;
+
+/// After a mistaken restore, make the agents accept the old cluster again
+///
+/// Stop the restored servers first, and send this to the old ones. The nodes then report their pods, also those that the restored
+/// cluster started, and refuse that cluster from then on. New pods wait for at most 45 s.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  berthctl recover reinstate 5f0c1e9a --reason 'the wrong backup was restored'"
+)]
+pub struct Reinstate {
+    /// The old cluster's id, as `berthctl check` and the agents' logs show it
+    cluster_id: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Reinstate {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let request = v1::ReinstateRequest {
+            change: Some(self.change.to_wire()),
+            cluster_id: self.cluster_id,
+        };
+        Ok(Box::new(Reinstated(
+            session.client().reinstate(request).await?,
+        )))
+    }
+}

@@ -1,0 +1,87 @@
+//! The header in which agents say which ledger they have served, and servers which one they are.
+
+use super::allocator::own_node;
+use super::authorisation::Role;
+use super::decode::name;
+use super::principal::Caller;
+use berth_client::ledger::{self, REPLACED_FIELD};
+use berth_domain::id::NodeName;
+use berth_proto::v1::{LedgerPosition, Refusal, RefusalCode};
+use berthd_leader::guard::{Denial, LedgerGuard, Standing};
+use berthd_replica::failure::Failure;
+use berthd_replica::status;
+use http::HeaderMap;
+use std::sync::Arc;
+use tonic::Status;
+
+const REPORT: &str = "/berth.v1.Recovery/NodeReport";
+/// The calls by which a node that is ahead of the ledger gets registered, and reports.
+const WHILE_AHEAD: [&str; 3] = [
+    "/berth.v1.Usage/ReportTerway",
+    "/berth.v1.Sessions/Open",
+    REPORT,
+];
+
+/// The position that came with one call.
+pub(super) struct PositionCheck {
+    guard: Arc<LedgerGuard>,
+    seen: LedgerPosition,
+    standing: Standing,
+}
+
+impl PositionCheck {
+    /// None if the caller is no agent, or one of an earlier release.
+    pub fn of(guard: &Arc<LedgerGuard>, caller: &Caller, headers: &HeaderMap) -> Option<Box<Self>> {
+        let seen =
+            ledger::read(headers).filter(|_| matches!(caller.role, Role::Node | Role::Local))?;
+        Some(Box::new(Self {
+            guard: Arc::clone(guard),
+            seen,
+            standing: Standing::Current,
+        }))
+    }
+
+    pub fn needs_lookup(&self) -> bool {
+        !self.guard.is_current(&self.seen)
+    }
+
+    /// Refuses the call, or notes in `caller` how its node stands.
+    pub async fn look_up(&mut self, caller: &mut Caller, method: &str) -> Result<(), Status> {
+        let node = name("node", &self.seen.node, NodeName::said).map_err(Failure::from)?;
+        own_node(caller, &node)?;
+        let admitted = self
+            .guard
+            .admit(node, self.seen.clone(), self.guard.has_forked(&self.seen));
+        self.standing = admitted.await?.map_err(denied)?;
+        caller.is_ahead = self.standing == Standing::Ahead;
+        if caller.is_ahead && !WHILE_AHEAD.contains(&method) {
+            let message = "the cluster was restored or has lost data, and serves this node once its agent has reported its pods; see \
+                `berthctl recover status`";
+            return Err(status::refused(RefusalCode::Recovering, message));
+        }
+        Ok(())
+    }
+
+    /// Adds the header to a successful answer.
+    pub fn answer(&self, method: &str, headers: &mut HeaderMap) {
+        if self.standing == Standing::Ahead && method != REPORT {
+            ledger::write(&self.seen, headers);
+        } else {
+            ledger::write(&self.guard.answer(&self.seen, self.standing), headers);
+        }
+    }
+}
+
+fn denied(denial: Denial) -> Status {
+    let message = denial.to_string();
+    match denial {
+        // The client then asks its other endpoints.
+        Denial::Replaced { .. } => status::from_refusal(&Refusal {
+            code: RefusalCode::NotLeader.into(),
+            field: REPLACED_FIELD.into(),
+            message,
+            ..Refusal::default()
+        }),
+        Denial::VersionTooLow => status::refused(RefusalCode::Recovering, message),
+    }
+}

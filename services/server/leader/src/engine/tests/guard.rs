@@ -1,0 +1,76 @@
+//! A node that says that the ledger has gone back, although it has not.
+
+use super::cluster::{Cluster, run};
+use super::samples::*;
+use super::sessions::open;
+use crate::backend::Backend;
+use crate::guard::Standing;
+use crate::sessions::Report;
+use berth_domain::id::NodeName;
+use berth_proto::v1::LedgerPosition;
+use berthd_allocator::sessions::Times;
+use std::time::Duration;
+
+fn name(node: &str) -> NodeName {
+    NodeName::new(node).expect("a name")
+}
+
+/// Whether the cluster is recovering after this node's word.
+async fn lie(backend: &Backend, node: &str) -> bool {
+    let seen = LedgerPosition {
+        revision: u64::MAX,
+        ..backend
+            .guard
+            .answer(&LedgerPosition::default(), Standing::Current)
+    };
+    let standing = backend.guard.admit(name(node), seen, async { false }).await;
+    assert_eq!(standing.expect("it leads"), Ok(Standing::Ahead));
+    backend
+        .reads
+        .read(|ledger| ledger.is_recovering())
+        .await
+        .expect("it leads")
+}
+
+/// Promise: one node cannot stop a cluster that has served the others for a whole session. Two begin a recovery, but only once.
+#[test]
+fn a_lying_node_is_outvoted() {
+    run(async {
+        // Sessions are short for the guard, but none ends during the test.
+        let times = Times {
+            ttl_ms: 1,
+            drift_ms: 600_000,
+            ..Times::default()
+        };
+        let cluster = Cluster::begin_with_sessions(1, times).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2"]).await;
+        open(&backend, "n2", boot().as_str()).await;
+        backend
+            .guard
+            .answer(&LedgerPosition::default(), Standing::Current);
+        tokio::time::sleep(Duration::from_millis(times.ttl_ms)).await;
+        assert!(!lie(&backend, "n1").await);
+        assert!(lie(&backend, "n2").await);
+        let (_, backend) = cluster.leader().await;
+        for node in ["n1", "n2"] {
+            let report = Report {
+                principal: local(),
+                trace_id: None,
+                node: name(node),
+                identity: None,
+                live: Vec::new(),
+                unrecorded: Default::default(),
+                endpoint: None,
+                is_ahead: true,
+            };
+            backend
+                .sessions
+                .report_node(report)
+                .await
+                .expect("it is taken");
+        }
+        assert!(!lie(&backend, "n1").await);
+        allocate(&backend, add("c1", "n2")).await;
+    });
+}

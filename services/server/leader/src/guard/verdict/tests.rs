@@ -1,0 +1,89 @@
+use super::*;
+use crate::guard::encode;
+use berth_domain::command::{Command, Header, Recover, SetClusterVersion};
+use berth_domain::id::ClusterId;
+use berth_domain::version::LIFE_CYCLE;
+use berthd_replica::versions::server_proposal;
+
+fn after(ledger: &Ledger, command: Command, wall_time_ms: u64) -> Ledger {
+    let mut ledger = ledger.clone();
+    let header = Header {
+        ledger_time_ms: 0,
+        wall_time_ms,
+    };
+    let applied = ledger.apply(&header, vec![server_proposal("", command)]);
+    assert!(applied.answers[0].result.is_ok(), "{applied:?}");
+    ledger
+}
+
+fn installed(id: &str, minute: u64) -> Ledger {
+    let empty = Ledger::new(ClusterId::new(id).expect("an id"));
+    let begin = Command::SetClusterVersion(SetClusterVersion { to: LIFE_CYCLE });
+    after(&empty, begin, minute * 60_000)
+}
+
+fn recovered(ledger: &Ledger, kind: RecoveryKind, id: &str, minute: u64) -> Ledger {
+    let recover = Recover {
+        cluster: ClusterId::new(id).expect("an id"),
+        kind,
+        revision_jump: JUMP_MIN,
+        unknown_nodes: false,
+    };
+    after(ledger, Command::Recover(recover), minute * 60_000)
+}
+
+/// Promise: a restore replaces its source and earlier restores, also with a slow clock, until one of them is reinstated. It replaces
+/// neither an unknown cluster nor a new installation under the old id.
+#[test]
+fn only_a_recovery_replaces_a_cluster() {
+    let old = installed("old", 10);
+    let first = recovered(&old, RecoveryKind::Forced, "first", 20);
+    let second = recovered(&old, RecoveryKind::Restored, "second", 30);
+    let reinstated = recovered(&old, RecoveryKind::Reinstated, "old", 40);
+    let refuses = |served: &Ledger, met: &Ledger| {
+        let node = NodeName::new("n1").expect("a name");
+        is_replaced(met, &node, &encode(&served.position()))
+    };
+    assert!(refuses(&first, &old));
+    assert!(refuses(&second, &first));
+    assert!(refuses(&reinstated, &second));
+    assert!(refuses(
+        &recovered(&old, RecoveryKind::Restored, "slow", 1),
+        &old
+    ));
+    assert!(refuses(
+        &first,
+        &recovered(&old, RecoveryKind::RolledBack, "old", 50)
+    ));
+    assert!(refuses(
+        &recovered(&first, RecoveryKind::RolledBack, "first", 50),
+        &old
+    ));
+    assert!(!refuses(&old, &first));
+    assert!(!refuses(&second, &reinstated));
+    assert!(!refuses(&first, &installed("unknown", 5)));
+    assert!(!refuses(&first, &installed("old", 25)));
+}
+
+/// Promise: a newer revision, another hash and another installation each show a loss, and one recovery accounts for it.
+#[test]
+fn a_loss_is_found_once() {
+    let ledger = installed("one", 10);
+    let own = encode(&ledger.position());
+    assert_eq!(compare(&ledger, &own, false), Verdict::Current);
+    assert_eq!(compare(&ledger, &own, true), Verdict::NewLoss);
+    let streamed = LedgerPosition {
+        streamed_revision: 2,
+        ..own.clone()
+    };
+    assert_eq!(compare(&ledger, &streamed, false), Verdict::NewLoss);
+    let later = recovered(&ledger, RecoveryKind::RolledBack, "one", 20);
+    for seen in [
+        LedgerPosition { revision: 2, ..own },
+        encode(&installed("one", 5).position()),
+    ] {
+        assert_eq!(compare(&ledger, &seen, false), Verdict::NewLoss);
+        assert_eq!(compare(&later, &seen, false), Verdict::KnownLoss);
+    }
+    assert!(jump(Revision(1), Revision(u64::MAX), 0) < 1 << 50);
+}
