@@ -249,7 +249,9 @@ impl Plan {
 
     fn draw_comebacks(&mut self, random: &mut Random) {
         use Comeback::{Empty, OldMajority, Restored, RolledBack};
-        let Some(first) = &mut self.disaster else { return };
+        let Some(first) = &mut self.disaster else {
+            return;
+        };
         if let Some(second) = &mut self.second_disaster {
             second.comeback = *random.pick(&[Restored, RolledBack]);
             return;

@@ -17,3 +17,4 @@ pub mod reason;
 pub mod usage;
 
 mod agents;
+mod recovery;

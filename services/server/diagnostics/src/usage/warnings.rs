@@ -48,6 +48,7 @@ pub async fn list(
         all.extend(members(&ledger, &status));
         all.extend(forecasts.iter().filter_map(|one| running_out(one, &ledger)));
         all.extend(subnets(&ledger));
+        all.extend(crate::recovery::findings(&ledger, &backend));
         all.extend(Limit::all(&ledger).iter().filter_map(quota));
         all.extend(holders(&ledger));
         all.extend(reservations(&ledger));

@@ -1,0 +1,62 @@
+//! Findings about a ledger that its nodes contradict.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::row::{Node, Recovery, RecoveryKind};
+use berthd_leader::Backend;
+use berthd_leader::guard::Denial;
+use berthd_leader::wall_clock::{date, now_wall_ms};
+
+const ROLLBACK_SHOWN_MS: u64 = 24 * 3_600_000;
+
+pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let mut replaced = None;
+    for (node, denial) in backend.guard.denials() {
+        match denial {
+            Denial::Replaced { .. } => replaced = Some(format!("node {node} says that {denial}")),
+            Denial::VersionTooLow => {
+                found.push(Finding::new(
+                    Reason::NodeNotReported,
+                    Subject::node(node),
+                    denial.to_string(),
+                ));
+            }
+        }
+    }
+    found
+        .extend(replaced.map(|message| {
+            Finding::new(Reason::LedgerReplaced, Subject::cluster(ledger), message)
+        }));
+    if let Some(recovery) = ledger.recovery().filter(|row| row.kind.is_in_place()) {
+        let waiting = recovery.waiting.iter().filter_map(|id| ledger.node(*id));
+        found.extend(waiting.map(|node| not_reported(node)));
+        found.extend(rolled_back(ledger, recovery));
+    }
+    found
+}
+
+fn not_reported(node: &Node) -> Finding {
+    let name = &node.name;
+    let message = format!(
+        "node {name} has not reported its pods since the servers lost data, so their addresses can go to other pods; start its agent. If \
+         it has none, re-create its newer pods and run `berthctl recover confirm --node {name}`; if it is gone, run `berthctl node \
+         remove {name} --confirmed-dead`"
+    );
+    Finding::new(Reason::NodeNotReported, Subject::node(name), message)
+}
+
+fn rolled_back(ledger: &Ledger, recovery: &Recovery) -> Option<Finding> {
+    let is_recent = now_wall_ms().saturating_sub(recovery.began_wall_ms) < ROLLBACK_SHOWN_MS;
+    let message = format!(
+        "on {} the servers had lost data ({}), and asked the nodes for their pods; find out why, and repeat other changes that are \
+         missing. See `berthctl recover status`",
+        date(recovery.began_wall_ms),
+        recovery.reason
+    );
+    (recovery.kind == RecoveryKind::RolledBack && is_recent).then(|| {
+        Finding::new(Reason::LedgerRolledBack, Subject::cluster(ledger), message)
+            .about(recovery.began)
+    })
+}
