@@ -18,6 +18,18 @@ pub(super) fn none_open(context: &Context) -> Result<(), Refusal> {
     }
 }
 
+/// Also refuses while this node is silent after a recovery: what looks idle on its ENIs may be in use.
+pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusal> {
+    none_open(context)?;
+    match context.ledger.silent_nodes().find(|row| row.id == node) {
+        Some(row) => Err(Refusal::Recovering {
+            waiting: 1,
+            first: row.name.to_string(),
+        }),
+        None => Ok(()),
+    }
+}
+
 /// The node has said its word. With the last one the recovery closes: what nobody named is what it was before, free or
 /// never used, without a change of its own.
 pub(super) fn settle(context: &Context, changes: &mut Vec<Change>, node: NodeId) {

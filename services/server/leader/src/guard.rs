@@ -282,10 +282,10 @@ impl Witness {
         }
         let verdict = verdict::compare(ledger, &self.seen, has_forked);
         let mut votes = self.guard.votes();
-        if verdict == Verdict::NewLoss && ledger.version() < LIFE_CYCLE {
-            return Step::Answer(Err(self.deny(&mut votes, Denial::VersionTooLow)));
+        let is_too_old = verdict == Verdict::NewLoss && ledger.version() < LIFE_CYCLE;
+        if !is_too_old {
+            votes.denied.remove(&self.node);
         }
-        votes.denied.remove(&self.node);
         if verdict == Verdict::Current {
             return Step::Answer(Ok(Standing::Current));
         }
@@ -297,6 +297,15 @@ impl Witness {
             .is_some_and(|row| row.is_open() && row.kind.is_in_place());
         if (verdict == Verdict::NewLoss || is_in_place) && votes.ahead.len() < NODES_MAX {
             votes.ahead.insert(self.node.clone());
+        }
+        if is_too_old {
+            // The version waits for this agent, which gets no session before it has risen.
+            self.guard
+                .admission
+                .reads
+                .versions()
+                .hear_agent(&self.node, true);
+            return Step::Answer(Err(self.deny(&mut votes, Denial::VersionTooLow)));
         }
         if verdict == Verdict::KnownLoss || self.is_outvoted(ledger, &votes) {
             return Step::Answer(Ok(Standing::Ahead));
@@ -323,13 +332,16 @@ impl Witness {
             return true;
         }
         let ttl = Duration::from_millis(self.guard.admission.sessions.times().ttl_ms);
+        // It comes from another installation, and this one is not empty.
+        let is_stranger =
+            ledger.allocations_len() > 0 && !verdict::is_same_installation(ledger, &self.seen);
         let mut others = ledger.nodes().filter(|row| row.name != self.node);
         votes.ahead.len() == 1
             && self
                 .guard
                 .serves_since
                 .get()
-                .is_some_and(|since| since.elapsed() >= ttl)
+                .is_some_and(|since| is_stranger || since.elapsed() >= ttl)
             && others.any(|row| ledger.open_session(row.id).is_some())
     }
 }

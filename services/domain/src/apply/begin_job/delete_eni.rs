@@ -14,7 +14,7 @@ pub(super) fn decide(
     number: EniNumber,
     trunk_too: bool,
 ) -> Decided {
-    recovering::none_open(context)?;
+    recovering::has_reported(context, node)?;
     let eni = match node == NO_NODE {
         true => at_rest(context, number)?,
         false => in_use(context, node, number)?,

@@ -14,7 +14,7 @@ pub(super) fn decide(
     addresses: &[IpAddr],
 ) -> Decided {
     // Its node has not said whether it is warm still.
-    recovering::none_open(context)?;
+    recovering::has_reported(context, node.row.id)?;
     let eni = in_use(context, node.row.id, eni)?;
     one_call(addresses)?;
     whole_claim(context, addresses)?;

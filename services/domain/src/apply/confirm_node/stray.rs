@@ -33,7 +33,16 @@ impl Work<'_, '_> {
     pub(super) fn add_outvoted(&mut self) {
         let command = self.command;
         let [live] = &command.live[..] else { return };
-        let is_lent_elsewhere = |address: &IpAddr| matches!(self.state(*address), Some(AddressState::Lent { node, .. }) if node != command.node);
+        let is_within_reach = |address: &IpAddr| match self.state(*address) {
+            Some(
+                AddressState::Lent { node, eni, .. }
+                | AddressState::Idle {
+                    node,
+                    eni: eni @ Some(_),
+                },
+            ) => node == command.node && eni == live.eni,
+            _ => live.eni.is_none(),
+        };
         let is_stray = self
             .context
             .ledger
@@ -44,8 +53,7 @@ impl Work<'_, '_> {
         if is_stray
             || self.is_known(live)
             || self.is_buried(live)
-            || live.eni.is_some()
-            || live.addresses.iter().any(is_lent_elsewhere)
+            || !live.addresses.iter().all(is_within_reach)
         {
             return;
         }

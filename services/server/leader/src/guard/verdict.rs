@@ -39,6 +39,13 @@ pub(super) fn is_replaced(ledger: &Ledger, node: &NodeName, seen: &LedgerPositio
         && !is_ordered
 }
 
+/// Restores do not change that.
+pub(super) fn is_same_installation(ledger: &Ledger, seen: &LedgerPosition) -> bool {
+    let own = ledger.position();
+    seen.first_cluster_id == own.first_cluster.as_str()
+        && seen.founded_wall_ms == own.founded_wall_ms
+}
+
 /// `has_forked`: the history has another hash at the node's revision. A rolled-back ledger may have overtaken the node by now.
 pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) -> Verdict {
     let own = ledger.position();

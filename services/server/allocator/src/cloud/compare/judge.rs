@@ -6,7 +6,7 @@ use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::id::{EniNumber, SecurityGroup};
-use berth_domain::row::{AddressState, Allocation, Eni, EniState};
+use berth_domain::row::{AddressState, Allocation, Eni, EniState, Node};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -145,13 +145,13 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
     unused.filter_map(|eni| removable(ledger, eni)).collect()
 }
 
-/// One that is on a machine goes only if that one is a node of ours: of others the ledger does not know who lives there. What Berth cannot have
+/// One that is on a machine goes only if that one is a node of ours that has reported: of others the ledger does not know who lives there. What Berth cannot have
 /// made stays, whatever its tags say.
 fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniAttachment>)> {
     let on = eni.attachment.clone();
     let is_ours = |on: &EniAttachment| {
-        let mut nodes = ledger.nodes();
-        nodes.any(|node| node.identity.as_str() == on.instance.as_str())
+        let is_it = |node: &Arc<Node>| node.identity.as_str() == on.instance.as_str();
+        ledger.nodes().any(is_it) && !ledger.silent_nodes().any(is_it)
     };
     match eni.status {
         _ if matches!(eni.kind, EniKind::Primary | EniKind::Other) => None,

@@ -335,3 +335,51 @@ fn a_vswitch_that_differs_is_barred() {
         );
     }
 }
+
+/// Promise: after a rollback a silent node keeps its ENIs and their addresses, known or not, until it has reported (the control).
+#[test]
+fn a_silent_node_keeps_its_enis() {
+    let mut world = World::new();
+    let to = berth_domain::version::LIFE_CYCLE;
+    world.done(Command::SetClusterVersion(SetClusterVersion { to }));
+    world.done(Command::Recover(Recover {
+        cluster: world.ledger.cluster().clone(),
+        kind: berth_domain::row::RecoveryKind::RolledBack,
+        revision_jump: 1 << 40,
+        unknown_nodes: false,
+    }));
+    let mut younger = there("eni-9");
+    younger.primary = [10, 1, 0, 9].into();
+    younger.secondary.clear();
+    let audit = Audit {
+        orphans: [(younger.id.clone(), 0)].into(),
+        enis: vec![younger],
+        ..Audit::default()
+    };
+    let later = Header {
+        ledger_time_ms: berth_domain::row::REPORTS_WITHIN_MS,
+        wall_time_ms: 0,
+    };
+    for word in [Word::Timeout, Word::Report] {
+        let node = world.node;
+        let plan = Plan::Unassign {
+            eni: world.eni,
+            addresses: vec![ip(ADDRESSES[1])],
+        };
+        let commands = [
+            Command::ConfirmNode(ConfirmNode {
+                node,
+                word,
+                live: Vec::new(),
+            }),
+            Command::BeginJob(BeginJob { node, plan }),
+        ];
+        let applied = world.ledger.apply(&later, commands.map(proposal).into());
+        assert!(!world.ledger.is_recovering());
+        assert_eq!(applied.answers[1].result.is_ok(), word == Word::Report);
+        assert_eq!(
+            judge(&world.ledger, &audit).unused.is_empty(),
+            word == Word::Timeout
+        );
+    }
+}

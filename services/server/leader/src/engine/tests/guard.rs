@@ -15,7 +15,6 @@ fn name(node: &str) -> NodeName {
     NodeName::new(node).expect("a name")
 }
 
-/// Whether the cluster is recovering after this node's word.
 async fn lie(backend: &Backend, node: &str) -> bool {
     let seen = LedgerPosition {
         revision: u64::MAX,
@@ -23,6 +22,11 @@ async fn lie(backend: &Backend, node: &str) -> bool {
             .guard
             .answer(&LedgerPosition::default(), Standing::Current)
     };
+    recovers(backend, node, seen).await
+}
+
+/// Whether the cluster is recovering after this node's word.
+async fn recovers(backend: &Backend, node: &str, seen: LedgerPosition) -> bool {
     let standing = backend.guard.admit(name(node), seen, async { false }).await;
     assert_eq!(standing.expect("it leads"), Ok(Standing::Ahead));
     backend
@@ -73,4 +77,27 @@ fn a_lying_node_is_outvoted() {
         assert!(!lie(&backend, "n1").await);
         allocate(&backend, add("c1", "n2")).await;
     });
+}
+
+/// Promise: a node of another installation begins no recovery in a cluster that has pods. In an empty one it does (the control).
+#[test]
+fn a_stranger_is_outvoted_at_once() {
+    for has_pods in [true, false] {
+        run(async {
+            let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(600_000)).await;
+            let (_, backend) = cluster.leader().await;
+            furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2"]).await;
+            if has_pods {
+                allocate(&backend, add("c1", "n2")).await;
+            }
+            open(&backend, "n2", boot().as_str()).await;
+            let seen = LedgerPosition {
+                founded_wall_ms: 1,
+                ..backend
+                    .guard
+                    .answer(&LedgerPosition::default(), Standing::Current)
+            };
+            assert_eq!(recovers(&backend, "n1", seen).await, !has_pods);
+        });
+    }
 }
