@@ -7290,6 +7290,8 @@ pub struct Acknowledgement {
     pub reason: ::prost::alloc::string::String,
     /// Wall clock, ms since 1970.
     #[prost(uint64, tag = "4")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
 }
 /// The CNI network that gives a Kubernetes cluster's pods their eth0.

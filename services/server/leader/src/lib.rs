@@ -7,8 +7,8 @@
 
 pub mod auditor;
 pub mod engine;
-pub mod old_claims;
 pub mod guard;
+pub mod old_claims;
 pub mod outside;
 pub mod refusals;
 pub mod registration;
