@@ -506,7 +506,7 @@ fn what_a_node_does_not_report_has_ended() {
         assert!(world.ledger.allocation(&key("gone")).is_some());
         let lives = match word {
             Word::Report => vec![live("lives", "10.0.0.5")],
-            Word::Admin => vec![],
+            _ => vec![],
         };
         world.done(Command::ConfirmNode(ConfirmNode {
             node: world.nodes[0],
