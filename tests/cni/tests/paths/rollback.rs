@@ -7,6 +7,7 @@ use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::{POD_CIDRS, World};
 use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_testkit::process::binary;
 use berth_testkit::shell::run;
 use serde_json::Value;
 
@@ -83,7 +84,11 @@ fn a_rolled_back_server_recovers() {
         start_until(&mut world, 0, OPEN);
         // The history has the jump of the revisions, and replays.
         with_data(&mut world, |_| {});
-        world.berthctl(&format!("snapshot inspect {}", back_up(&world)));
+        let berthd = binary("berthd").expect("built");
+        run(
+            &berthd.to_string_lossy(),
+            &["snapshot", "inspect", &back_up(&world)],
+        );
         let new = world.nodes[0].run("new");
         reaches(&new, &[&client, &younger]);
 
