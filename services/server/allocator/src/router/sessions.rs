@@ -346,7 +346,8 @@ fn release_of(gone: &Gone) -> Release {
         proof: Proof::Absent {
             session: gone.session,
         },
-        // The pod may only have ended, or have a successor of its name. `claims` decides whether its claim ends.
-        pod_gone: false,
+        // The ledger frees a dynamic address only with this second witness. Whether a claim ends is left to `claims`, because
+        // its pod may only have ended, or have a successor of its name.
+        pod_gone: row.claim.is_none() && gone.without_pod.is_some(),
     }
 }
