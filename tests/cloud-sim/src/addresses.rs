@@ -65,13 +65,22 @@ impl World {
         all.saturating_sub(self.used4(&vswitch.id))
     }
 
-    /// Up to so many free IPv4 addresses, from a place that the seed says on.
+    /// Where the search for free addresses begins.
+    fn first_offset(&mut self, size: u64) -> u64 {
+        if self.setup.addresses_in_order {
+            0
+        } else {
+            self.random.below(size)
+        }
+    }
+
+    /// Up to so many free IPv4 addresses.
     pub(super) fn pick4(&mut self, vswitch: &VSwitch, count: usize) -> Vec<Ipv4Addr> {
         let Some((first, last)) = vswitch.usable4() else {
             return Vec::new();
         };
         let size = u64::from(last - first) + 1;
-        let start = self.random.below(size);
+        let start = self.first_offset(size);
         let at = |step: u64| Ipv4Addr::from(first + ((start + step) % size) as u32);
         let free = (0..size)
             .map(at)
@@ -86,7 +95,7 @@ impl World {
         };
         let size = u128::from(cidr.broadcast()) - u128::from(cidr.network());
         let range = u64::try_from(size).unwrap_or(PICK6).min(PICK6);
-        let mut start = self.random.below(range);
+        let mut start = self.first_offset(range);
         let mut picked = Vec::new();
         for _ in 0..range.min(PICK6) {
             if picked.len() == count {

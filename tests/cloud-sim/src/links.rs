@@ -46,28 +46,46 @@ impl Links {
             .map(|one| one.id.as_str())
             .chain([VPC, OUTSIDE])
         {
-            let name = links.namespace(host);
-            if !name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-            {
-                return Err(io::Error::other(format!(
-                    "{name:?} is not a valid network namespace name; use letters, digits, - and _"
-                )));
-            }
-            run("ip", &["netns", "add", &name], "")?;
-            links.made.push(name);
+            links.add_namespace(host)?;
         }
         links.start(Router::new(cloud.clone(), prefix, Hosts::Own), VPC)
     }
 
     /// Adds ENIs to namespaces that exist, such as those of `tests/kubernetes`. `PREFIX-outside` is the router, and loses its
-    /// nftables rules. The instance `i-X` is `PREFIX-X`; the router's link `X` stands for its primary ENI.
+    /// nftables rules. The instance `i-X` is `PREFIX-X`; the router's link `X` stands for its primary ENI. The instances
+    /// `own` are no nodes: each gets a namespace `PREFIX-<instance id>`.
     ///
     /// # Errors
     /// There is no such router, or what `ip` or `nft` said.
-    pub fn join(cloud: &Server, prefix: &str) -> io::Result<Self> {
-        Self::new(prefix).start(Router::new(cloud.clone(), prefix, Hosts::Existing), OUTSIDE)
+    pub fn join(cloud: &Server, prefix: &str, own: Vec<String>) -> io::Result<Self> {
+        let mut links = Self::new(prefix);
+        for host in &own {
+            if cloud.with(|simulator| simulator.world.primary_of(host).is_none()) {
+                return Err(io::Error::other(format!(
+                    "the setup has no instance {host} in one of its vSwitches; add it"
+                )));
+            }
+            links.add_namespace(host)?;
+        }
+        links.start(
+            Router::new(cloud.clone(), prefix, Hosts::Existing { own }),
+            OUTSIDE,
+        )
+    }
+
+    fn add_namespace(&mut self, host: &str) -> io::Result<()> {
+        let name = self.namespace(host);
+        if !name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        {
+            return Err(io::Error::other(format!(
+                "{name:?} is not a valid network namespace name; use letters, digits, - and _"
+            )));
+        }
+        run("ip", &["netns", "add", &name], "")?;
+        self.made.push(name);
+        Ok(())
     }
 
     fn new(prefix: &str) -> Self {

@@ -4,7 +4,7 @@ mod text;
 
 use crate::catalogue::{InstanceType, catalogue};
 use crate::fault::FaultPlan;
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,15 @@ pub struct Setup {
     /// Whether lists show trunk members only with `Type=Member` or by id. The API reference leaves that open.
     #[serde(default)]
     pub members_need_type: bool,
+    /// Whether the cloud picks a vSwitch's lowest free addresses, as Berth does. Otherwise it starts at a random one.
+    #[serde(default)]
+    pub addresses_in_order: bool,
     /// vSwitches, each with its VPC and zone.
     pub vswitches: Vec<VSwitch>,
     pub security_groups: Vec<SecurityGroup>,
+    /// What security groups admit besides their own members.
+    #[serde(default)]
+    pub inbound_rules: Vec<InboundRule>,
     /// Virtual machines; each gets a primary ENI.
     pub instances: Vec<Instance>,
     /// What types have room for.
@@ -98,6 +104,27 @@ pub struct SecurityGroup {
     /// `sg-...`.
     pub id: String,
     pub vpc: String,
+}
+
+/// A rule of a basic security group (ECS, "Security group rules").
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct InboundRule {
+    /// The group whose ENIs receive the packets.
+    pub group: String,
+    pub source: Source,
+    /// A TCP and UDP port; none = all protocols and ports.
+    #[serde(default)]
+    pub port: Option<u16>,
+}
+
+/// Whom a rule admits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// Every ENI in that security group.
+    Group(String),
+    Cidr(#[serde(with = "text")] IpNet),
 }
 
 /// A virtual machine.
@@ -190,6 +217,8 @@ impl Setup {
             machine_role: Some("acs:ram::1:role/sim-role".into()),
             metadata_needs_token: false,
             members_need_type: false,
+            addresses_in_order: false,
+            inbound_rules: Vec::new(),
             vswitches: vec![
                 vswitch("vsw-i", "i", [10, 1, 0, 0], 20, 1),
                 vswitch("vsw-j", "j", [10, 2, 0, 0], 20, 2),

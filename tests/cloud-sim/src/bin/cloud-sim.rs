@@ -35,6 +35,9 @@ struct Options {
     /// With --links, uses the namespaces of a cluster of tests/kubernetes: the instance i-X is the node X.
     #[arg(long, requires = "links")]
     existing: bool,
+    /// With --existing, makes the namespace PREFIX-INSTANCE for an instance that is no node; may be repeated.
+    #[arg(long, value_name = "INSTANCE", requires = "existing")]
+    host: Vec<String>,
     /// Prints the simulated resources as JSON, and exits.
     #[arg(long)]
     print_setup: bool,
@@ -68,7 +71,7 @@ async fn run(options: Options) -> Result<(), String> {
     let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
     let links = options
         .links
-        .map(|prefix| plug(&server, &prefix, options.existing))
+        .as_ref().map(|prefix| plug(&server, prefix, &options))
         .transpose()
         .map_err(|error| format!("cannot set up --links, which needs root and an unused prefix, or with --existing a running cluster: {error}"))?;
     let listener = TcpListener::bind(options.listen).await;
@@ -100,9 +103,9 @@ async fn run(options: Options) -> Result<(), String> {
 }
 
 /// This program then listens on the outside host, which the machines reach.
-fn plug(server: &Server, prefix: &str, existing: bool) -> io::Result<Links> {
-    let links = if existing {
-        Links::join(server, prefix)?
+fn plug(server: &Server, prefix: &str, options: &Options) -> io::Result<Links> {
+    let links = if options.existing {
+        Links::join(server, prefix, options.host.clone())?
     } else {
         Links::plug(server, prefix)?
     };

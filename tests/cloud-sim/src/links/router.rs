@@ -4,6 +4,7 @@ use super::rules::{self, Port, Trunk};
 use super::{OUTSIDE, OUTSIDE_IPV4, OUTSIDE_IPV6, run};
 use crate::eni::Eni;
 use crate::http::{Server, now_ms};
+use crate::setup::InboundRule;
 use crate::{Setup, Simulator};
 use berth_cloud::eni::{EniKind, EniStatus};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -23,10 +24,13 @@ const SETTINGS: [(&str, &str); 7] = [
 const LINKS: &str = "/proc/thread-self/net/dev";
 
 /// Who made the machines' namespaces and their `eth0`.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub enum Hosts {
     Own,
-    Existing,
+    /// Somebody else, except for these instances.
+    Existing {
+        own: Vec<String>,
+    },
 }
 
 pub struct Router {
@@ -34,6 +38,7 @@ pub struct Router {
     prefix: String,
     hosts: Hosts,
     ports: Vec<Port>,
+    rules: Vec<InboundRule>,
 }
 
 impl Router {
@@ -43,6 +48,7 @@ impl Router {
             prefix: prefix.to_owned(),
             hosts,
             ports: Vec::new(),
+            rules: Vec::new(),
         }
     }
 
@@ -67,16 +73,26 @@ impl Router {
     pub fn follow(&mut self) -> io::Result<()> {
         let present = fs::read_to_string(LINKS)?;
         let mut wanted = self.cloud.with(|simulator| wanted(simulator, &self.ports));
-        if self.hosts == Hosts::Existing {
+        let inbound = self
+            .cloud
+            .with(|simulator| simulator.setup().inbound_rules.clone());
+        if let Hosts::Existing { own } = &self.hosts {
             wanted = wanted
                 .into_iter()
-                .filter_map(|port| on_existing_host(port, &present))
+                .filter_map(|port| {
+                    if own.contains(&port.host) {
+                        Some(port)
+                    } else {
+                        on_existing_host(port, &present)
+                    }
+                })
                 .collect();
         }
         let script = self.changes(&wanted, &present);
-        if wanted != self.ports {
-            run("nft", &["-f", "-"], &rules::filter(&wanted))?;
+        if wanted != self.ports || inbound != self.rules {
+            run("nft", &["-f", "-"], &rules::filter(&wanted, &inbound))?;
             self.ports = wanted;
+            self.rules = inbound;
         }
         match script.is_empty() {
             true => Ok(()),

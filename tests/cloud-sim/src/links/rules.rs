@@ -1,5 +1,7 @@
 //! What the VPC forwards, in the languages of `ip` and `nft`. Pure.
 
+use crate::setup::{InboundRule, Source};
+use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -28,8 +30,8 @@ pub struct Trunk {
     pub vlan: u16,
 }
 
-/// A packet passes if its source belongs to the ENI that sent it, and if both ENIs share a security group.
-pub fn filter(ports: &[Port]) -> String {
+/// A packet passes if its source belongs to the ENI that sent it, and if a security group of the receiving ENI admits it.
+pub fn filter(ports: &[Port], rules: &[InboundRule]) -> String {
     let mut script = "flush ruleset\nadd table inet vpc\nadd chain inet vpc groups\nadd chain inet vpc sources { type filter hook forward priority 0; policy drop; }\n".to_owned();
     // One lookup for all ports, so that measurements favour none of them.
     for (ip, is_ipv6) in [("ip", false), ("ip6", true)] {
@@ -51,23 +53,49 @@ pub fn filter(ports: &[Port]) -> String {
             own.join(", ")
         );
     }
-    script += &uplinks(ports);
+    script + &uplinks(ports) + &security_groups(ports, rules)
+}
+
+/// A basic group lets everything out. It lets in its own members, what its rules admit, and the rest of an admitted connection.
+fn security_groups(ports: &[Port], rules: &[InboundRule]) -> String {
     let groups: BTreeSet<&String> = ports
         .iter()
         .flat_map(|port| &port.security_groups)
         .collect();
-    for group in groups {
-        let members: Vec<&str> = ports
+    let implicit = groups.into_iter().map(|group| InboundRule {
+        group: group.clone(),
+        source: Source::Group(group.clone()),
+        port: None,
+    });
+    // Without rules both directions are judged alike, so measurements need not pay for connection tracking.
+    let replies = (!rules.is_empty()).then(|| "ct state established,related".to_owned());
+    implicit
+        .chain(rules.iter().cloned())
+        .filter_map(|rule| admitted(ports, &rule))
+        .chain(replies)
+        .map(|packets| format!("add rule inet vpc groups {packets} accept\n"))
+        .collect()
+}
+
+/// The packets that a rule admits; none if one of its groups is empty.
+fn admitted(ports: &[Port], rule: &InboundRule) -> Option<String> {
+    let members = |group: &String| {
+        let names: Vec<&str> = ports
             .iter()
             .filter(|port| port.security_groups.contains(group))
             .map(|port| port.name.as_str())
             .collect();
-        script += &format!(
-            "add rule inet vpc groups iifname {{ {0} }} oifname {{ {0} }} accept\n",
-            members.join(", ")
-        );
-    }
-    script
+        (!names.is_empty()).then(|| format!("{{ {} }}", names.join(", ")))
+    };
+    let source = match &rule.source {
+        Source::Group(group) => format!("iifname {}", members(group)?),
+        Source::Cidr(IpNet::V4(cidr)) => format!("ip saddr {cidr}"),
+        Source::Cidr(IpNet::V6(cidr)) => format!("ip6 saddr {cidr}"),
+    };
+    let port = rule.port.map_or(String::new(), |port| {
+        format!(" meta l4proto {{ tcp, udp }} th dport {port}")
+    });
+    Some(format!("{source} oifname {}{port}", members(&rule.group)?))
 }
 
 /// The sources of an uplink are those that the router routes to it. Such a router is the outside host too, so the check comes
@@ -187,7 +215,7 @@ mod tests {
                 .routes(&[])
                 .contains(&format!("lladdr {TRUNK_MAC} dev eni2"))
         );
-        let sources = filter(&[member]);
+        let sources = filter(&[member], &[]);
         for mac in [TRUNK_MAC, MEMBER_MAC] {
             assert!(
                 sources.contains(&format!("eni2 . {mac} . 10.1.0.7")),
@@ -195,6 +223,6 @@ mod tests {
             );
         }
         assert!(plain.routes(&[]).contains(MEMBER_MAC));
-        assert!(!filter(&[plain]).contains(TRUNK_MAC));
+        assert!(!filter(&[plain], &[]).contains(TRUNK_MAC));
     }
 }

@@ -9,6 +9,7 @@ mod official_sdk;
 mod preflight;
 mod process;
 mod sagas;
+mod security_groups;
 mod server;
 mod simulated;
 mod tls;
