@@ -35,6 +35,7 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         late_detach: None,
         vlan: command.vlan,
         planned_at_ms: Some(context.now_ms),
+        has_own_groups: command.has_own_groups,
     };
     let mut changes = vec![Change::Eni {
         number,

@@ -34,10 +34,12 @@ pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
             kind,
             security_groups,
             addresses,
+            has_own_groups,
         } => {
             let asked = create_eni::Asked {
                 vswitch: *vswitch,
                 kind: *kind,
+                has_own_groups: *has_own_groups,
                 security_groups,
                 addresses,
             };

@@ -31,6 +31,7 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
         vswitch: vswitch.id,
         addresses: command.addresses.clone(),
         security_groups: security_groups::of_claim(vswitch, &command.security_groups)?,
+        is_explicit: vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE,
         ..claim
     }));
     let addresses = command.addresses.clone();
@@ -84,6 +85,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         migration: None,
         last_use: None,
         handover: 0,
+        is_explicit: false,
         life_cycle: (context.ledger.version() >= LIFE_CYCLE).then(Arc::default),
     }
 }

@@ -39,5 +39,7 @@ stored! {
         pub addresses: Vec<IpAddr> = 7,
         /// Of a trunk member.
         pub vlan: Option<u16> = 8,
+        /// See [`crate::row::Eni::has_own_groups`].
+        pub has_own_groups: bool = 9 => late,
     }
 }

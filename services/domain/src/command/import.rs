@@ -61,6 +61,10 @@ impl Import {
 }
 
 impl ImportStep {
+    pub(super) fn needs_version_8(&self) -> bool {
+        matches!(self, Self::AdoptEni(adopt) if adopt.has_own_groups)
+    }
+
     pub(super) fn needs_version_7(&self) -> bool {
         match self {
             Self::CreateVSwitch(create) => create.outside.is_set(),

@@ -1,5 +1,6 @@
 //! Jobs of cloud calls: their begin, and what came of each step.
 
+use crate::apply::JOB_ADDRESSES_MAX;
 use crate::id::*;
 use crate::row::{Cause, EniKind, Step};
 use crate::stored::stored;
@@ -28,8 +29,10 @@ stored! {
             security_groups: Vec<SecurityGroup> = 3,
             /// IPv4 first.
             addresses: Vec<IpAddr> = 4,
+            /// See [`crate::row::Eni::has_own_groups`].
+            has_own_groups: bool = 5 => late,
         } = 2 hashed 0,
-        /// These addresses, which are free, go onto an ENI that is in use; at most ten of each family.
+        /// These addresses, which are free, go onto an ENI that is in use; at most ten of each family, or fifty if all are IPv4.
         Assign {
             /// The ENI that gets the addresses.
             eni: EniNumber = 1,
@@ -144,6 +147,17 @@ stored! {
         pub come: Vec<IpAddr> = 2,
         /// Nobody has them any more.
         pub gone: Vec<IpAddr> = 3,
+    }
+}
+
+impl Plan {
+    /// Addresses that one `Assign` brings at most, if all are IPv4. From cluster version 8 on.
+    pub const ASSIGN_IPV4_MAX: usize = 50;
+
+    /// Whether they are too many for any other job, but not for an `Assign`.
+    pub(crate) fn is_large_assign(addresses: &[IpAddr]) -> bool {
+        (JOB_ADDRESSES_MAX + 1..=Self::ASSIGN_IPV4_MAX).contains(&addresses.len())
+            && addresses.iter().all(IpAddr::is_ipv4)
     }
 }
 

@@ -103,7 +103,12 @@ impl Command {
                 AUDIT
             }
             Self::Repair(_) | Self::Recover(_) | Self::ConfirmNode(_) => CARE,
-            Self::BeginJob(begin) => match begin.plan {
+            Self::BeginJob(begin) => match &begin.plan {
+                Plan::CreateEni {
+                    has_own_groups: true,
+                    ..
+                } => LIFE_CYCLE,
+                Plan::Assign { addresses, .. } if Plan::is_large_assign(addresses) => LIFE_CYCLE,
                 Plan::TakeOver { .. } | Plan::MoveEni { .. } | Plan::KeepEni { .. } => STATIC,
                 Plan::CreateEni {
                     kind: EniKind::Member,
@@ -122,6 +127,10 @@ impl Command {
             | Self::DeleteNodePool(_)
             | Self::SetVSwitch(_) => CLOUD,
             Self::SetPodNetworking(_) | Self::DeletePodNetworking(_) => STATIC,
+            Self::AdoptEni(adopt) if adopt.has_own_groups => LIFE_CYCLE,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_8) => {
+                LIFE_CYCLE
+            }
             Self::AdoptEni(_) => AUDIT,
             Self::Adopt(adopt) if adopt.boot.is_some() => AUDIT,
             Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_7) => AUDIT,

@@ -76,6 +76,14 @@ stored! {
         pub handover: u32 = 480 => (hash_handover),
         /// None while it has the holder that made it, and until something happens to a claim from before cluster version 8.
         pub life_cycle: Option<Arc<LifeCycle>> = 560 => (hash_life_cycle),
+        /// An administrator created it, and no pod's ADD. Recorded only in a cloud's vSwitch, from cluster version 8 on.
+        pub is_explicit: bool = 561 => (hash_explicit),
+    }
+}
+
+fn hash_explicit(row: &Claim, to: &mut Writer<'_>) {
+    if row.is_explicit {
+        to.no_text(57);
     }
 }
 

@@ -31,6 +31,8 @@ stored! {
         pub vlan: Option<u16> = 41 => unhashed,
         /// When it was planned, ledger time; none = before cluster version 5.
         pub planned_at_ms: Option<u64> = 42 => late,
+        /// Its groups are a PodNetworking's or a claim's, and it serves only pods that need them. Never set for a member; see [`Eni::follows_pool`].
+        pub has_own_groups: bool = 43 => (hash_own_groups),
     }
 }
 
@@ -78,6 +80,19 @@ fn hash_moves(row: &Eni, to: &mut Writer<'_>) {
     if row.late_detach.is_some() || row.vlan.is_some() {
         to.put(&row.late_detach);
         to.put(&row.vlan);
+    }
+}
+
+fn hash_own_groups(row: &Eni, to: &mut Writer<'_>) {
+    if row.has_own_groups {
+        to.no_text(43);
+    }
+}
+
+impl Eni {
+    /// Whether its security groups change with those of its node's pool. Other ENIs keep theirs for life.
+    pub fn follows_pool(&self) -> bool {
+        self.kind != EniKind::Member && !self.has_own_groups
     }
 }
 

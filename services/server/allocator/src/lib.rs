@@ -10,6 +10,7 @@ pub mod capacity;
 pub mod claims;
 pub mod cloud;
 pub mod eni_manager;
+pub mod eni_model;
 pub mod hand_over;
 mod imported;
 pub mod ip_allocator;

@@ -2,7 +2,8 @@
 
 use super::{begun, in_use, job, of_a_cloud, one_call, paired, reserve, whole_claim};
 use crate::address::Family;
-use crate::apply::{Context, Decided, invalid};
+use crate::apply::{Context, Decided, given, invalid};
+use crate::command::Plan;
 use crate::id::EniNumber;
 use crate::ledger::nodes;
 use crate::outcome::Refusal;
@@ -24,7 +25,11 @@ pub(super) fn decide(
              if it persists",
         ));
     }
-    one_call(addresses)?;
+    if Plan::is_large_assign(addresses) {
+        given::distinct(addresses)?;
+    } else {
+        one_call(addresses)?;
+    }
     paired(vswitch, addresses)?;
     whole_claim(context, addresses)?;
     never_taken_back(context, eni, addresses)?;

@@ -15,6 +15,7 @@ use std::sync::Arc;
 pub(super) struct Asked<'a> {
     pub(super) vswitch: VSwitchId,
     pub(super) kind: EniKind,
+    pub(super) has_own_groups: bool,
     pub(super) security_groups: &'a [SecurityGroup],
     pub(super) addresses: &'a [IpAddr],
 }
@@ -44,6 +45,7 @@ pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> D
         late_detach: None,
         vlan: None,
         planned_at_ms: (context.ledger.version() >= MACHINES).then_some(context.now_ms),
+        has_own_groups: asked.has_own_groups,
     };
     let job = job(context, &eni, Work::CreateEni, asked.addresses.to_vec());
     let mut changes = reserve(context, vswitch, node, &job)?;

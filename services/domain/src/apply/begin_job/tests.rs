@@ -57,6 +57,7 @@ fn what_cannot_be_is_refused() {
         kind: EniKind::Secondary,
         security_groups: vec![name("sg-1", SecurityGroup::new)],
         addresses: vec![ip("10.0.0.5")],
+        has_own_groups: false,
     };
     assert!(cloud.refused(routed).to_string().contains("routed"));
 }

@@ -396,6 +396,7 @@ pub(super) fn bind(
             migration: None,
             last_use: create_claim::last_use(context, name, allocation),
             handover: 0,
+            is_explicit: false,
             life_cycle: None,
         })),
     }

@@ -92,6 +92,7 @@ impl Cloudy {
             kind: EniKind::Secondary,
             security_groups: vec![name("sg-1", SecurityGroup::new)],
             addresses: addresses.iter().map(|at| ip(at)).collect(),
+            has_own_groups: false,
         }
     }
 

@@ -36,6 +36,7 @@ fn eni_and_job() -> (Eni, Job) {
         state: EniState::InUse,
         late_detach: None,
         planned_at_ms: None,
+        has_own_groups: false,
         vlan: None,
     };
     let job = Job {

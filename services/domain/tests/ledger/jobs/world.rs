@@ -212,6 +212,7 @@ impl World {
                     },
                     security_groups: vec![name("sg-1", SecurityGroup::new)],
                     addresses: self.some_free(vswitch, d),
+                    has_own_groups: false,
                 }
             }
             (Some(eni), 1) => {

@@ -228,6 +228,7 @@ impl World {
             kind: EniKind::Secondary,
             security_groups: vec![name("sg-built-in", SecurityGroup::new)],
             addresses: self.free(300, count),
+            has_own_groups: false,
         }
     }
 
@@ -252,6 +253,7 @@ impl World {
             kind,
             security_groups: vec![name("sg-built-in", SecurityGroup::new)],
             addresses,
+            has_own_groups: false,
         }
     }
 

@@ -272,6 +272,7 @@ fn a_member_comes_to_another_trunk() {
             kind,
             security_groups,
             addresses,
+            has_own_groups: false,
         },
         other => other,
     };

@@ -36,6 +36,7 @@ impl World {
             kind: EniKind::Secondary,
             security_groups: vec![SecurityGroup::new("sg-1").expect("a name")],
             addresses: ADDRESSES.map(ip).into(),
+            has_own_groups: false,
         });
         world.eni = world.ledger.job(job).expect("begun").eni;
         let made = Report::Created {

@@ -386,5 +386,6 @@ fn own_eni(claim: &Claim, kind: EniKind, security_groups: Vec<SecurityGroup>) ->
         kind,
         security_groups,
         addresses: claim.addresses.clone(),
+        has_own_groups: false,
     }
 }

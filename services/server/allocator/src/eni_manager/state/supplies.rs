@@ -409,6 +409,7 @@ impl EniManagerState {
                 kind: *kind,
                 security_groups: pool.groups_of(&self.node).to_vec(),
                 addresses,
+                has_own_groups: false,
             },
             Intent::Member {
                 vswitch,
@@ -418,6 +419,7 @@ impl EniManagerState {
                 kind: EniKind::Member,
                 security_groups: security_groups.clone(),
                 addresses,
+                has_own_groups: false,
             },
             Intent::Assign { eni, .. } => command::Plan::Assign {
                 eni: *eni,

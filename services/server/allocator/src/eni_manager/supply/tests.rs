@@ -57,6 +57,7 @@ fn eni(number: u64, load: u32, idle: u32) -> EniScene {
             state: EniState::InUse,
             late_detach: None,
             planned_at_ms: None,
+            has_own_groups: false,
             vlan: None,
         }),
         load,

@@ -170,6 +170,7 @@ fn attach(play: &mut Play, node: &str, addresses: Vec<IpAddr>) -> (NodeId, VSwit
         kind: EniKind::Secondary,
         security_groups: vec![SecurityGroup::new("sg-1").expect("a name")],
         addresses: addresses.clone(),
+        has_own_groups: false,
     };
     let begin = Command::BeginJob(BeginJob { node, plan });
     let Outcome::Job(job) = apply(play, begin) else {

@@ -497,6 +497,7 @@ fn claim() -> impl Strategy<Value = Claim> {
                 migration,
                 last_use: last_use(numbers[1]),
                 handover: numbers[1] as u32 % 3,
+                is_explicit: numbers[0] > numbers[1],
                 life_cycle: claims::life_cycle(numbers[2]),
             },
         )

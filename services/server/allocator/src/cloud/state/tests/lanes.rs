@@ -19,6 +19,7 @@ fn eni(number: u64) -> Eni {
         state: EniState::InUse,
         late_detach: None,
         planned_at_ms: None,
+        has_own_groups: false,
         vlan: None,
     }
 }

@@ -391,6 +391,7 @@ impl<'a> Input<'a> {
             .as_ref()
             .filter(|_| kind == EniKind::Member && self.target.is_some());
         Ok(AdoptEni {
+            has_own_groups: false,
             id: name("eni", eni.id.as_str(), EniId::new)?,
             mac: name("mac", &eni.mac, MacAddress::new)?,
             node: self.target.map(|one| one.name.clone()),

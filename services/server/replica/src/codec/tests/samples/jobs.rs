@@ -53,6 +53,7 @@ pub fn eni_row() -> impl Strategy<Value = Eni> {
             late_detach,
             vlan,
             planned_at_ms: numbers[0].checked_sub(numbers[1]),
+            has_own_groups: numbers[1] > numbers[2],
         },
     )
 }
@@ -104,6 +105,7 @@ fn plan() -> impl Strategy<Value = Plan> {
     prop_oneof![
         create.prop_map(
             |(vswitch, kind, security_groups, addresses)| Plan::CreateEni {
+                has_own_groups: vswitch % 2 == 1,
                 vswitch: VSwitchId(vswitch),
                 kind,
                 security_groups,
@@ -215,6 +217,7 @@ fn adopt_eni() -> impl Strategy<Value = Command> {
             security_groups: row.security_groups,
             addresses,
             vlan: row.vlan,
+            has_own_groups: row.has_own_groups,
         };
         match is_step {
             true => Command::Import(Import {
