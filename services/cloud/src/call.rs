@@ -5,8 +5,10 @@ use crate::id::*;
 use crate::token::ClientToken;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Addresses that one call may name: the cloud's limit for IPv6 and for an ENI that is not attached; ours for all.
+/// Addresses that one call may name: the cloud's limit for IPv6 and for an ENI that is not attached; ours for unassigning.
 pub const ADDRESSES_PER_CALL: usize = 10;
+/// IPv4 addresses that one assign may name. On an attached ENI the cloud's only limit is the instance type's (ECS API, `PrivateIpAddress.N`).
+pub const IPV4_PER_ASSIGN: usize = 50;
 /// ENIs that a look by tags shows, all its pages together. Of more nothing says that they are missing (ECS API, `Tag.N.Value`).
 pub const ENIS_BY_TAGS: usize = 1_000;
 /// ENIs that one describing call may name.
@@ -31,7 +33,7 @@ pub enum Call {
     AssignPrivateIpAddresses {
         /// Onto which.
         eni: EniId,
-        /// At most [`ADDRESSES_PER_CALL`].
+        /// At most [`IPV4_PER_ASSIGN`].
         addresses: Vec<Ipv4Addr>,
         /// The same call again is the same token.
         token: ClientToken,
@@ -104,7 +106,7 @@ pub struct CreateNetworkInterface {
     pub kind: EniKind,
     /// At least one, at most 10.
     pub security_groups: Vec<SecurityGroupId>,
-    /// None = the default one.
+    /// None = the client's, or else the account's default one.
     pub resource_group: Option<ResourceGroupId>,
     /// Its primary address.
     pub primary: Ipv4Addr,
@@ -139,6 +141,7 @@ pub struct DescribeNetworkInterfaces {
     pub vpc: Option<VpcId>,
     pub vswitch: Option<CloudVSwitchId>,
     pub instance: Option<InstanceId>,
+    pub resource_group: Option<ResourceGroupId>,
     /// With this primary address.
     pub primary: Option<Ipv4Addr>,
     pub kind: Option<EniKind>,

@@ -63,6 +63,8 @@ pub struct Conductor {
     /// Steps that were begun anew, and steps back, in the job's life with this leader.
     setbacks: u32,
     step_since_ms: u64,
+    /// When it asked for its last call.
+    called_at_ms: u64,
     /// What the ENI is on, as the last look showed; none = it was not looked at.
     on: Option<InstanceId>,
     /// The trunk that it is on, as the last look showed.
@@ -147,6 +149,7 @@ impl Conductor {
             failures: 0,
             setbacks: 0,
             step_since_ms: moment.now_ms,
+            called_at_ms: moment.now_ms,
             on: None,
             on_trunk: None,
             left: None,
@@ -215,6 +218,7 @@ impl Conductor {
             }
             Stage::ToCall => {
                 self.stage = Stage::Calling;
+                self.called_at_ms = moment.now_ms;
                 Some(Next::Call(Box::new(self.order())))
             }
             Stage::ToLook(why) => {
@@ -313,8 +317,16 @@ impl Conductor {
             _ if self.may_have_been_made => 0,
             Step::AwaitDetached if self.is_urgent() => AWAITED_MS,
             Step::AwaitAttached if self.is_urgent() && self.is_new_there() => AWAITED_MS,
+            // The attach began with its call, not with the answer.
+            _ if self.awaits_new_eni() => (self.called_at_ms + USUAL_MS)
+                .saturating_sub(self.step_since_ms)
+                .max(USUAL_MS - LOOK_EVERY_MS),
             _ => USUAL_MS,
         }
+    }
+
+    fn awaits_new_eni(&self) -> bool {
+        self.job.work == row::Work::CreateEni && self.job.step == Step::AwaitAttached
     }
 
     /// Whether a state of some moments ago cannot show the ENI where it is to come: it was nowhere, or on another machine. On a trunk that would be

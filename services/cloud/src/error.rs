@@ -180,10 +180,11 @@ impl Cause {
             }
             Self::NoSuchVSwitch | Self::NoSuchSecurityGroup => "; check its ID and the region",
             Self::Elsewhere => {
-                "; give the node's pool vSwitches in the instance's zone, and security groups in its VPC"
+                "; give the node's pool, or the pod's PodNetworking, vSwitches in the instance's zone, and security groups in its VPC"
             }
             Self::Forbidden => {
-                "; allow the call in their RAM policy, as deploy/ram-policy.json does"
+                "; allow the call in their RAM policy, as deploy/ram-policy.json does; a key that is limited to a resource group needs \
+                 ALIBABA_CLOUD_RESOURCE_GROUP_ID (Helm value cloud.resourceGroupID), and can use only what is in that group"
             }
             Self::Credentials if !code.is_empty() => {
                 "; check the ALIBABA_CLOUD_* variables (Helm value cloud.credentialsSecret) or the RAM role"

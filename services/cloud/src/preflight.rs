@@ -7,7 +7,7 @@ mod looks;
 use crate::alibaba::product::Product;
 use crate::call::Action;
 use crate::error::Error;
-use crate::id::{CloudVSwitchId, InstanceId, SecurityGroupId};
+use crate::id::{CloudVSwitchId, InstanceId, ResourceGroupId, SecurityGroupId};
 use crate::instance_type::InstanceTypeFacts;
 use crate::provider::Cloud;
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
@@ -38,6 +38,8 @@ pub struct Seen {
     pub enis: usize,
     /// How many of those the account may have in the region; none = it could not be seen.
     pub eni_quota: Option<u64>,
+    /// The key may see nothing outside it.
+    pub resource_group: Option<ResourceGroupId>,
 }
 
 /// Something that stands in the way, or will.
@@ -62,7 +64,8 @@ pub fn permission(action: Action) -> String {
 /// The message for permissions that the cloud denied.
 pub(crate) fn lacking(permissions: &str) -> String {
     format!(
-        "the credentials lack the RAM permission for {permissions}; attach Berth's policy, deploy/ram-policy.json, to their user or role"
+        "the credentials lack the RAM permission for {permissions}; attach Berth's policy, deploy/ram-policy.json, to their user or role; \
+         if it is attached for one resource group, set ALIBABA_CLOUD_RESOURCE_GROUP_ID to that group"
     )
 }
 

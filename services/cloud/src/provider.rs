@@ -2,6 +2,7 @@
 
 use crate::call::Call;
 use crate::error::Error;
+use crate::id::ResourceGroupId;
 use crate::reply::Reply;
 use futures::future::BoxFuture;
 use std::sync::Arc;
@@ -21,6 +22,11 @@ pub struct Order {
 pub trait Cloud: Send + Sync {
     /// Carries one call out. Ends by itself, at the latest at the sender's own time limit.
     fn call(&self, order: Order) -> BoxFuture<'static, Result<Reply, Error>>;
+
+    /// Where new ENIs go. The key may be limited to it.
+    fn resource_group(&self) -> Option<&ResourceGroupId> {
+        None
+    }
 
     /// Whether there are ENIs with it at all; if not, no job is begun for it.
     fn makes_enis(&self) -> bool {

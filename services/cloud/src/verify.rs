@@ -5,6 +5,7 @@
 mod addresses;
 mod api;
 mod behaviours;
+mod classes;
 mod cleanup;
 mod enis;
 mod family;

@@ -30,6 +30,7 @@ mod quota;
 mod random;
 pub mod refusal;
 pub mod request;
+mod resource_groups;
 pub mod setup;
 mod throttle;
 mod world;
@@ -179,6 +180,7 @@ impl Simulator {
             .as_ref()
             .is_some_and(|rights| !rights.contains(action))
             || setup.faults.denied.contains(action)
+            || !self.world.is_in_scope(request)
         {
             let message = "User not authorized to operate on the specified resource, or this API doesn't support RAM.";
             return Err(Refusal::new(403, "Forbidden.RAM", message));

@@ -36,6 +36,9 @@ pub struct Setup {
     /// What security groups admit besides their own members.
     #[serde(default)]
     pub inbound_rules: Vec<InboundRule>,
+    /// By id. What none of them lists is in the account's default group.
+    #[serde(default)]
+    pub resource_groups: BTreeMap<String, ResourceGroup>,
     /// Virtual machines; each gets a primary ENI.
     pub instances: Vec<Instance>,
     /// What types have room for.
@@ -71,6 +74,18 @@ pub struct AccessKey {
     /// From when on it is no longer valid, ms since 1970; none = never.
     #[serde(default)]
     pub ends_ms: Option<u64>,
+}
+
+/// Resources, and the keys that may use no others.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ResourceGroup {
+    /// Ids of instances, vSwitches and security groups.
+    pub resources: BTreeSet<String>,
+    /// Ids of keys.
+    pub keys: BTreeSet<String>,
+    /// Actions that these keys may call for the whole account.
+    pub account_rights: BTreeSet<String>,
 }
 
 /// A RAM role.
@@ -219,6 +234,7 @@ impl Setup {
             members_need_type: false,
             addresses_in_order: false,
             inbound_rules: Vec::new(),
+            resource_groups: BTreeMap::new(),
             vswitches: vec![
                 vswitch("vsw-i", "i", [10, 1, 0, 0], 20, 1),
                 vswitch("vsw-j", "j", [10, 2, 0, 0], 20, 2),

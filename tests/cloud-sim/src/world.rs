@@ -65,6 +65,7 @@ impl World {
         eni.status = EniStatus::InUse;
         eni.instance = Some(instance.id.clone());
         eni.delete_on_release = true;
+        eni.resource_group = self.resource_group_of(&instance.id).to_owned();
         self.add(eni);
     }
 

@@ -1,28 +1,31 @@
 //! The client: calls go out signed over HTTPS, and what comes back is a reply or a cause.
 //!
-//! Nothing is retried here: the budget says when a call may go out again, and the conductor whether it should. What this promises is
+//! No call is repeated unchanged: the budget says when a call may go out again, and the conductor whether it should. What this promises is
 //! to know: [`Cause::NotSent`] is said only where no byte went out, and everything after that without a readable answer is
 //! [`Cause::Unknown`].
 
 mod credentials;
 mod endpoints;
 mod metadata;
+mod resource_group;
 mod transport;
 
 pub use credentials::{Base, Key, NoCredentials, Oidc, Role, Source};
 pub use endpoints::{Endpoint, Endpoints, NotAnEndpoint};
 pub use metadata::instance_region;
+pub use resource_group::resource_group;
 
 use crate::alibaba::decode::{Answer, decode};
 use crate::alibaba::encode::{Request, encode};
 use crate::alibaba::signature::{METHOD, PATH, Signer, Unsigned, sign};
 use crate::error::{Cause, Error};
-use crate::id::RegionId;
+use crate::id::{RegionId, ResourceGroupId};
 use crate::provider::{Cloud, Order};
 use crate::reply::Reply;
 use credentials::Credentials;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use resource_group::ResourceGroup;
 use rustls::RootCertStore;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -39,6 +42,8 @@ pub struct Settings {
     pub endpoints: Endpoints,
     /// With whose key.
     pub source: Source,
+    /// For new ENIs, and for lists if the key is limited to it.
+    pub resource_group: Option<ResourceGroupId>,
     /// Whose certificates are trusted.
     pub roots: RootCertStore,
     /// The wall clock.
@@ -54,6 +59,11 @@ pub enum SetupError {
     /// There is no key.
     #[error(transparent)]
     Credentials(#[from] NoCredentials),
+    /// The variable is no resource group's id.
+    #[error(
+        "ALIBABA_CLOUD_RESOURCE_GROUP_ID (Helm value cloud.resourceGroupID) cannot be {0:?}; set it to one resource group's ID, such as rg-acfmxazb4ph6aiy"
+    )]
+    ResourceGroup(String),
     /// TLS cannot be set up.
     #[error("cannot set up TLS for the cloud API: {0}")]
     Tls(String),
@@ -69,6 +79,7 @@ struct Inner {
     region: RegionId,
     endpoints: Endpoints,
     credentials: Credentials,
+    resource_group: Option<ResourceGroup>,
     transport: Transport,
     clock: Clock,
 }
@@ -95,6 +106,7 @@ impl Settings {
         Ok(Self {
             endpoints: Endpoints::new(&region, &variable)?,
             source: Source::from_environment(&variable)?,
+            resource_group: resource_group(&variable)?,
             region,
             roots,
             clock: Arc::new(SystemTime::now),
@@ -115,6 +127,7 @@ impl Client {
             endpoints: settings.endpoints,
             credentials: Credentials::new(settings.source),
             transport: Transport::new(settings.roots).map_err(SetupError::Tls)?,
+            resource_group: settings.resource_group.map(ResourceGroup::new),
             clock: settings.clock,
         };
         let inner = Arc::new(inner);
@@ -123,11 +136,15 @@ impl Client {
 
     async fn carried_out(&self, order: &Order) -> Result<Reply, Error> {
         let request = encode(&order.call, &self.inner.region)?;
+        match &self.inner.resource_group {
+            Some(group) => group.call(self, order, request).await,
+            None => self.request(order, &request).await,
+        }
+    }
+
+    async fn request(&self, order: &Order, request: &Request) -> Result<Reply, Error> {
         let key = self.inner.credentials.key(self).await?;
-        let signed = Signed {
-            request: &request,
-            key: &key,
-        };
+        let signed = Signed { request, key: &key };
         let answer = self.send(&signed, &*order.still_wanted).await?;
         let reply = decode(order.call.action(), &answer);
         if matches!(&reply, Err(error) if error.cause == Cause::Credentials) {
@@ -209,5 +226,9 @@ impl Cloud for Client {
     fn call(&self, order: Order) -> BoxFuture<'static, Result<Reply, Error>> {
         let client = self.clone();
         async move { client.carried_out(&order).await }.boxed()
+    }
+
+    fn resource_group(&self) -> Option<&ResourceGroupId> {
+        self.inner.resource_group.as_ref().map(|group| &group.id)
     }
 }

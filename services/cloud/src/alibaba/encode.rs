@@ -11,7 +11,7 @@ mod tests;
 
 use crate::alibaba::parameters::Parameters;
 use crate::alibaba::product::Product;
-use crate::call::Call;
+use crate::call::{ADDRESSES_PER_CALL, Call, IPV4_PER_ASSIGN};
 use crate::error::{Cause, Error};
 use crate::id::RegionId;
 
@@ -55,17 +55,17 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
             eni,
             addresses,
             token,
-        } => change::assign(eni, ("PrivateIpAddress", addresses), token)?,
+        } => change::assign(eni, "PrivateIpAddress", addresses, IPV4_PER_ASSIGN, token)?,
         Call::UnassignPrivateIpAddresses { eni, addresses } => {
-            change::addresses(eni, ("PrivateIpAddress", addresses))?
+            change::unassign(eni, "PrivateIpAddress", addresses)?
         }
         Call::AssignIpv6Addresses {
             eni,
             addresses,
             token,
-        } => change::assign(eni, ("Ipv6Address", addresses), token)?,
+        } => change::assign(eni, "Ipv6Address", addresses, ADDRESSES_PER_CALL, token)?,
         Call::UnassignIpv6Addresses { eni, addresses } => {
-            change::addresses(eni, ("Ipv6Address", addresses))?
+            change::unassign(eni, "Ipv6Address", addresses)?
         }
         Call::ModifyNetworkInterfaceAttribute {
             eni,

@@ -2,7 +2,7 @@
 
 use super::refusal::{self, Meaning};
 use super::{Conductor, Moment, Stage, Why};
-use crate::error::Error;
+use crate::error::{Cause as CloudCause, Error};
 use crate::reply::{Body, Reply};
 use berth_domain::command::Report;
 use berth_domain::row::{Cause, Step};
@@ -53,7 +53,12 @@ impl Conductor {
     }
 
     fn failed(&mut self, error: Error, moment: Moment) {
-        let meaning = refusal::meaning(error.cause);
+        let creates_own_class = self.setting.has_own_class && self.job.step == Step::Create;
+        let meaning = match error.cause {
+            // The key may lack the right to this class alone. Waiting would keep a slot from the node's other pods.
+            CloudCause::Forbidden if creates_own_class => Meaning::Refused(Cause::Other),
+            cause => refusal::meaning(cause),
+        };
         self.trouble = Some(error);
         match meaning {
             Meaning::Passing => self.rest(moment),

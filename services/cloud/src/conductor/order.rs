@@ -67,7 +67,7 @@ impl Conductor {
                 row::EniKind::Trunk => EniKind::Trunk,
             },
             security_groups: self.eni.security_groups.iter().filter_map(group).collect(),
-            resource_group: self.setting.resource_group.clone(),
+            resource_group: None,
             primary,
             secondary: secondary.collect(),
             ipv6: self.ipv6(),

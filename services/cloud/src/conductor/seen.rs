@@ -4,7 +4,7 @@ use super::look::{Shown, on};
 use super::naming::TAG_CLUSTER;
 use super::{
     AWAITED_LOOK_EVERY_MS, Conductor, LOOK_EVERY_MS, Moment, PATIENCE_MS, REST_MAX_MS, SETTLE_MS,
-    Stage, Why, refusal,
+    Stage, USUAL_MS, Why, refusal,
 };
 use crate::eni::Eni;
 use crate::error::Error;
@@ -120,9 +120,13 @@ impl Conductor {
         if why == Why::Waiting && waited_ms >= PATIENCE_MS {
             return Stage::ToReport(refusal::report(Cause::WrongState, Vec::new()));
         }
-        let pause_ms = match self.is_urgent() {
-            true => (waited_ms / 5).clamp(AWAITED_LOOK_EVERY_MS, LOOK_EVERY_MS),
-            false => LOOK_EVERY_MS,
+        let pause_ms = if self.is_urgent() {
+            (waited_ms / 5).clamp(AWAITED_LOOK_EVERY_MS, LOOK_EVERY_MS)
+        } else if self.awaits_new_eni() && waited_ms.abs_diff(USUAL_MS) < AWAITED_LOOK_EVERY_MS {
+            // The first look may have been a moment too early.
+            AWAITED_LOOK_EVERY_MS
+        } else {
+            LOOK_EVERY_MS
         };
         Stage::Resting(moment.now_ms + pause_ms)
     }

@@ -1,7 +1,7 @@
 //! What a job's row does not say, because it is the node's and the vSwitch's.
 
 use crate::eni::Tags;
-use crate::id::{CloudVSwitchId, EniId, InstanceId, ResourceGroupId};
+use crate::id::{CloudVSwitchId, EniId, InstanceId};
 
 /// The machine of a node that is gone, if nobody remembers it: a call for it is refused by the cloud, and a look says where the ENI is.
 pub const UNKNOWN_INSTANCE: &str = "i-unknown";
@@ -15,8 +15,8 @@ pub struct Setting {
     pub instance: InstanceId,
     /// The vSwitch as the cloud names it.
     pub vswitch: CloudVSwitchId,
-    /// For new ENIs; none = the default one.
-    pub resource_group: Option<ResourceGroupId>,
+    /// The ENI's vSwitch or security groups are a rule's or a claim's, not its pool's.
+    pub has_own_class: bool,
     /// New ENIs get these besides Berth's own. One may replace the cluster's tag.
     pub tags: Tags,
     /// The node's trunk; none = it has none.

@@ -25,11 +25,26 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
         if let Err(error) = ended {
             // A role that cannot be assumed is another call's refusal.
             let is_denied = error.cause == Cause::Forbidden && error.action == action.name();
-            findings.push(missing(match is_denied {
-                true => lacking(&format!("{} ({})", permission(*action), error.code)),
-                false => error.to_string(),
-            }));
+            let permission = permission(*action);
+            findings.push(match without_account_right(*action) {
+                _ if !is_denied => missing(error.to_string()),
+                Some(loss) if seen.resource_group.is_some() => advice(format!(
+                    "the credentials lack {permission}, so {loss}; allow it for the whole account"
+                )),
+                _ => missing(lacking(&format!("{permission} ({})", error.code))),
+            });
         }
+    }
+}
+
+/// What is lost without an action that belongs to no resource group.
+fn without_account_right(action: Action) -> Option<&'static str> {
+    match action {
+        Action::DescribeAccountAttributes => Some("the account's ENI quota is not checked"),
+        Action::DescribeInstanceTypes => {
+            Some("Berth knows only the instance types of its catalogue")
+        }
+        _ => None,
     }
 }
 
@@ -70,7 +85,7 @@ fn unseen<T: Display>(
 ) {
     for id in asked.iter().filter(|id| !there.contains(&*id.to_string())) {
         findings.push(missing(format!(
-            "there is no {what} {id} in this region, or the credentials are not allowed to see it; check the ID, --region and the credentials' permissions"
+            "there is no {what} {id} in this region, or the credentials are not allowed to see it; check the ID, --region and the credentials' permissions and resource group"
         )));
     }
 }

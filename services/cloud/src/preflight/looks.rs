@@ -2,7 +2,7 @@
 
 use super::{Question, Seen};
 use crate::call::{Action, Call, DescribeNetworkInterfaces, DescribeVSwitches};
-use crate::eni::EniKind;
+use crate::eni::{Eni, EniKind};
 use crate::error::{Cause, Error};
 use crate::id::{EniId, VpcId};
 use crate::provider::{Cloud, Order};
@@ -22,7 +22,10 @@ struct Looks<'a> {
 }
 
 pub(super) async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
-    let seen = Seen::default();
+    let seen = Seen {
+        resource_group: cloud.resource_group().cloned(),
+        ..Seen::default()
+    };
     let mut looks = Looks { cloud, seen };
     looks.instances(question).await;
     looks.types().await;
@@ -139,7 +142,20 @@ impl Looks<'_> {
             let found = found.await;
             let own = found.iter().filter(|eni| eni.kind != EniKind::Primary);
             self.seen.enis += own.count();
-            one = one.or_else(|| found.first().map(|eni| eni.id.clone()));
+            // A limited key may list more ENIs than it may read. Its instances' are in its resource group.
+            let is_on_instance = |eni: &&Eni| {
+                let on = eni.attachment.as_ref().map(|on| &on.instance);
+                self.seen
+                    .instances
+                    .iter()
+                    .any(|instance| Some(&instance.id) == on)
+            };
+            let any = found.first().filter(|_| self.seen.resource_group.is_none());
+            one = one.or(found
+                .iter()
+                .find(is_on_instance)
+                .or(any)
+                .map(|eni| eni.id.clone()));
         }
         if let Some(eni) = one {
             let call = Call::DescribeNetworkInterfaceAttribute { eni };

@@ -3,7 +3,7 @@
 use super::api::POLL_MS;
 use super::family::{Family, assign, has_only, unassign};
 use super::trial::{Checked, Problem, Trial, ensure, require};
-use crate::call::{ADDRESSES_PER_CALL, Call, DescribeVSwitches};
+use crate::call::{ADDRESSES_PER_CALL, Call, DescribeVSwitches, IPV4_PER_ASSIGN};
 use crate::conductor::SETTLE_MS;
 use crate::error::Cause;
 use crate::reply::Body;
@@ -49,6 +49,20 @@ pub async fn named(trial: &Trial<'_>, family: Family) -> Checked {
         })
         .await
         .map(drop)
+}
+
+pub async fn fill(trial: &Trial<'_>) -> Checked {
+    let addresses = fitting(
+        trial,
+        Family::V4,
+        room(trial, Family::V4).min(IPV4_PER_ASSIGN),
+    )?;
+    require(
+        addresses.len() > ADDRESSES_PER_CALL,
+        "the instance type has too few addresses per ENI",
+    )?;
+    let eni = trial.attached(&[]).await?.id;
+    check_answer(trial.call(assign(&eni, &addresses)).await?, &addresses)
 }
 
 pub async fn token(trial: &Trial<'_>, family: Family) -> Checked {

@@ -2,7 +2,7 @@
 
 use super::family::Family::{V4, V6};
 use super::trial::{Checked, Trial};
-use super::{addresses, enis, trunks};
+use super::{addresses, classes, enis, trunks};
 use futures::future::LocalBoxFuture;
 
 #[derive(Debug)]
@@ -212,5 +212,41 @@ pub static BEHAVIOURS: &[Behaviour] = &[
         assumption: "an ENI takes exactly as many addresses as the instance type says",
         consequence: "a node's capacity is wrong, or a full ENI is not recognised; lower the kubelet's maxPods",
         check: |trial| Box::pin(addresses::limit(trial, V6)),
+    },
+    Behaviour {
+        name: "fill-ipv4",
+        assumption: "one call fills an ENI that has just been attached, with up to 50 addresses",
+        consequence: "a node that gets more than ten pods at once is refused their addresses; start fewer at a time",
+        check: |trial| Box::pin(addresses::fill(trial)),
+    },
+    Behaviour {
+        name: "attach-all",
+        assumption: "an instance accepts attaches for all its slots at once",
+        consequence: "many pods on a new node wait longer for their addresses",
+        check: |trial| Box::pin(enis::attach_all(trial)),
+    },
+    Behaviour {
+        name: "own-vswitch",
+        assumption: "an instance takes an ENI of another vSwitch of its zone",
+        consequence: "pods start only in their instance's vSwitch; name no other in pools and PodNetworkings",
+        check: |trial| Box::pin(classes::own_vswitch(trial)),
+    },
+    Behaviour {
+        name: "own-groups",
+        assumption: "an ENI keeps security groups that its instance lacks, when it is attached and detached",
+        consequence: "pods may not get their own security groups; name none in PodNetworkings and claims",
+        check: |trial| Box::pin(classes::own_groups(trial)),
+    },
+    Behaviour {
+        name: "group-list",
+        assumption: "a list of security groups shows their VPC, and leaves unknown ids out",
+        consequence: "a PodNetworking's wrong group is found only when the cloud refuses its ENI",
+        check: |trial| Box::pin(classes::group_list(trial)),
+    },
+    Behaviour {
+        name: "resource-group",
+        assumption: "a new ENI is in the named resource group, and is listed by group and tags within 10 s",
+        consequence: "Berth may lose track of its ENIs; use a key for the whole account",
+        check: |trial| Box::pin(enis::resource_group(trial)),
     },
 ];

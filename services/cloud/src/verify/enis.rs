@@ -6,16 +6,17 @@ use crate::call::{
     ADDRESSES_PER_CALL, Call, CreateNetworkInterface, DescribeNetworkInterfaces as Filter,
 };
 use crate::conductor::{Look, PATIENCE_MS, SETTLE_MS};
-use crate::eni::{Eni, Tags};
+use crate::eni::{Eni, EniStatus, Tags};
 use crate::error::Cause;
 use crate::id::{EniId, InstanceId, SecurityGroupId};
+use crate::provider::Order;
 use crate::reply::Body;
 use berth_domain::id::MacAddress;
 use std::collections::BTreeSet;
 
 const SECOND_TAG: &str = "berth-verify-step";
 
-fn has_groups(eni: &Eni, groups: &[SecurityGroupId]) -> bool {
+pub fn has_groups(eni: &Eni, groups: &[SecurityGroupId]) -> bool {
     BTreeSet::from_iter(&eni.security_groups) == BTreeSet::from_iter(groups)
 }
 
@@ -237,6 +238,47 @@ pub async fn attach(trial: &Trial<'_>) -> Checked {
         ..Filter::default()
     };
     finds(trial, filter, &eni.id, "the ENI by its instance").await
+}
+
+pub async fn attach_all(trial: &Trial<'_>) -> Checked {
+    let slots = trial.plan.limits.enis;
+    // Skips the check in a vSwitch that is too small.
+    trial.free(Family::V4, slots as usize)?;
+    let mut enis = Vec::new();
+    for _ in 1..slots {
+        enis.push(trial.create(trial.spec(&[])?).await?.id);
+    }
+    for eni in &enis {
+        // Without retries, which would hide a cloud that attaches one ENI at a time.
+        let attach = Order::always(Call::AttachNetworkInterface(trial.attachment(eni, None)));
+        if let Err(error) = trial.api.cloud.call(attach).await {
+            ensure(error.cause != Cause::Conflict, error.to_string())?;
+            require(
+                error.cause != Cause::Throttled,
+                "the cloud throttled an attach",
+            )?;
+            return Err(error.into());
+        }
+    }
+    for eni in &enis {
+        trial.reaches(eni, EniStatus::InUse).await?;
+    }
+    Ok(())
+}
+
+pub async fn resource_group(trial: &Trial<'_>) -> Checked {
+    let spec = trial.spec(&[])?;
+    require(
+        spec.resource_group.is_some(),
+        "ALIBABA_CLOUD_RESOURCE_GROUP_ID is not set",
+    )?;
+    let filter = Filter {
+        resource_group: spec.resource_group.clone(),
+        tags: spec.tags.clone(),
+        ..Filter::default()
+    };
+    let id = trial.create(spec).await?.id;
+    finds(trial, filter, &id, "the ENI by its resource group and tags").await
 }
 
 pub async fn reattach(trial: &Trial<'_>) -> Checked {

@@ -81,7 +81,7 @@ impl Plan {
             .types
             .into_iter()
             .find(|one| one.name == instance.instance_type)
-            .ok_or_else(|| unseen("type"))?;
+            .ok_or_else(|| Refusal(format!("the cloud does not show the type of {id}; allow ecs:DescribeInstanceTypes for the whole account, or use another instance")))?;
         let attached = api
             .list(DescribeNetworkInterfaces {
                 instance: Some(id.clone()),

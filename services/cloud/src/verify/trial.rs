@@ -113,6 +113,7 @@ impl<'a> Trial<'a> {
         {
             calls.extend([assign(&eni, &address), unassign(&eni, &address)]);
         }
+        let tried = calls.len();
         let mut missing = Vec::new();
         for call in calls {
             let action = call.action();
@@ -123,6 +124,10 @@ impl<'a> Trial<'a> {
             {
                 missing.push(crate::preflight::permission(action));
             }
+        }
+        // An ENI that does not exist is in no resource group, so such a key may be denied everything on it.
+        if missing.len() == tried && self.api.cloud.resource_group().is_some() {
+            return Ok(());
         }
         match missing.is_empty() {
             true => Ok(()),
@@ -182,7 +187,7 @@ impl<'a> Trial<'a> {
             vswitch: self.plan.vswitch.id.clone(),
             kind: EniKind::Secondary,
             security_groups: self.plan.security_groups.clone(),
-            resource_group: None,
+            resource_group: self.api.cloud.resource_group().cloned(),
             primary: ipv4(&self.free(Family::V4, 1)?)[0],
             secondary: ipv4(addresses),
             ipv6: ipv6(addresses),
@@ -235,6 +240,11 @@ impl<'a> Trial<'a> {
         let answer = match self.send(call).await? {
             Ok(_) => "succeeded".to_owned(),
             Err(error) if error.cause == cause => return Ok(()),
+            Err(error)
+                if error.cause == Cause::Forbidden && self.api.cloud.resource_group().is_some() =>
+            {
+                format!("answered {}", error.code)
+            }
             Err(error) => match Problem::from(error.clone()) {
                 Problem::Differs(_) => format!("answered {} ({})", error.code, error.message),
                 failed => return Err(failed),

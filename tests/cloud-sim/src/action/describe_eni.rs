@@ -14,7 +14,7 @@ pub(super) const OWNER: &str = "1234567890123456";
 const LONGEST: usize = 500;
 /// ENIs that one call may name (ECS API, `NetworkInterfaceId.N`).
 const NAMED: usize = 100;
-/// ENIs that a look by tags shows, all its pages together (ECS API, `Tag.N.Value`).
+/// ENIs that a look by tags or resource group shows, all its pages together (ECS API, `Tag.N.Value`, `ResourceGroupId`).
 const TAGGED: usize = 1_000;
 
 pub(super) fn many(world: &mut World, request: &Request) -> Result<Value, Refusal> {
@@ -35,7 +35,7 @@ pub(super) fn many(world: &mut World, request: &Request) -> Result<Value, Refusa
             found.push(eni.json(OWNER));
         }
     }
-    if !request.tags().is_empty() {
+    if !request.tags().is_empty() || request.text("ResourceGroupId").is_some() {
         found.truncate(TAGGED);
     }
     Ok(page.answer("NetworkInterfaceSets", "NetworkInterfaceSet", found))

@@ -94,7 +94,8 @@ pub(super) fn instances(world: &World, request: &Request) -> Result<Value, Refus
             && same("VSwitchId", &home.id)
             && same("ZoneId", &home.zone)
             && same("InstanceType", &instance.instance_type)
-            && same("Status", &instance.status);
+            && same("Status", &instance.status)
+            && world.is_in_listed_group(&instance.id, request);
         if fits
             && named
                 .as_ref()
@@ -154,6 +155,7 @@ pub(super) fn security_groups(world: &World, request: &Request) -> Result<Value,
     let wanted = |group: &&SecurityGroup| {
         named.as_ref().is_none_or(|named| named.contains(&group.id))
             && vpc.is_none_or(|vpc| vpc == group.vpc)
+            && world.is_in_listed_group(&group.id, request)
     };
     let shown = |group: &SecurityGroup| json!({ "SecurityGroupId": group.id, "VpcId": group.vpc, "SecurityGroupType": "normal" });
     let found = world
@@ -174,6 +176,7 @@ pub(super) fn vswitches(world: &World, request: &Request) -> Result<Value, Refus
         same("VSwitchId", &vswitch.id)
             && same("VpcId", &vswitch.vpc)
             && same("ZoneId", &vswitch.zone)
+            && world.is_in_listed_group(&vswitch.id, request)
     };
     let shown = |vswitch: &VSwitch| {
         json!({

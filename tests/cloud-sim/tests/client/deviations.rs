@@ -1,6 +1,7 @@
 //! For each behaviour of `berthctl cloud verify`, clouds that differ in it.
 
 use crate::direct::{Account, Handler};
+use berth_cloud::eni::EniStatus;
 use berth_cloud_sim::{Answer, Request};
 use serde_json::json;
 
@@ -74,6 +75,21 @@ pub const DEVIATIONS: &[(&str, &str, Handler)] = &[
     }),
     ("address-limit", "DescribeInstanceTypes", |cloud, call| {
         limits(cloud.handle(call), 16)
+    }),
+    ("fill", "Assign", |cloud, call| {
+        cloud.handle(without(call, "Address.11"))
+    }),
+    ("attach-all", "Attach", one_attach_at_a_time),
+    ("own-vswitch", "Attach", |_, _| {
+        refused("InvalidOperation.VpcMismatch")
+    }),
+    ("own-groups", "Attach", resets_groups),
+    ("own-groups", "Detach", resets_groups),
+    ("group-list", "DescribeSecurityGroups", |cloud, call| {
+        hide(cloud.handle(call), "VpcId")
+    }),
+    ("resource-group", "Create", |cloud, call| {
+        cloud.handle(without(call, "ResourceGroupId"))
     }),
 ];
 
@@ -164,5 +180,31 @@ fn slow_lists(cloud: &mut Account, call: Request) -> Answer {
 
 fn hides_members(cloud: &mut Account, call: Request) -> Answer {
     cloud.simulator.setup().members_need_type = true;
+    cloud.handle(call)
+}
+
+fn refused(code: &str) -> Answer {
+    Answer {
+        status: 400,
+        body: json!({"Code": code, "Message": "", "RequestId": "1"}),
+        lost: false,
+    }
+}
+
+fn one_attach_at_a_time(cloud: &mut Account, call: Request) -> Answer {
+    if cloud
+        .simulator
+        .enis()
+        .any(|eni| eni.status == EniStatus::Attaching)
+    {
+        return refused("Operation.Conflict");
+    }
+    cloud.handle(call)
+}
+
+fn resets_groups(cloud: &mut Account, call: Request) -> Answer {
+    cloud
+        .simulator
+        .set_security_groups(&call.parameters["NetworkInterfaceId"], &["sg-built-in"]);
     cloud.handle(call)
 }

@@ -1,7 +1,7 @@
 //! The simulator behind the shipped wire, without a socket and with a simulated clock.
 
 use berth_cloud::alibaba::{self, decode, encode};
-use berth_cloud::id::RegionId;
+use berth_cloud::id::{RegionId, ResourceGroupId};
 use berth_cloud::verify::Timer;
 use berth_cloud::{Cloud, Error, Order, Reply};
 use berth_cloud_sim::{Answer, Request, Setup, Simulator};
@@ -12,7 +12,10 @@ use std::sync::{Mutex, MutexGuard};
 /// Answers in the simulator's place.
 pub type Handler = fn(&mut Account, Request) -> Answer;
 
-pub struct Direct(Mutex<Account>);
+pub struct Direct {
+    account: Mutex<Account>,
+    pub resource_group: Option<ResourceGroupId>,
+}
 
 pub struct Account {
     pub simulator: Simulator,
@@ -30,16 +33,19 @@ impl Account {
 
 impl Direct {
     pub fn new(setup: Setup) -> Self {
-        Self(Mutex::new(Account {
-            simulator: Simulator::new(setup, 1),
-            calls: Vec::new(),
-            deviation: None,
-            now_ms: 1_767_000_000_000,
-        }))
+        Self {
+            resource_group: None,
+            account: Mutex::new(Account {
+                simulator: Simulator::new(setup, 1),
+                calls: Vec::new(),
+                deviation: None,
+                now_ms: 1_767_000_000_000,
+            }),
+        }
     }
 
     pub fn account(&self) -> MutexGuard<'_, Account> {
-        self.0.lock().expect("no panic")
+        self.account.lock().expect("no panic")
     }
 
     fn answered(&self, order: Order) -> Result<Reply, Error> {
@@ -69,6 +75,10 @@ impl Direct {
 impl Cloud for Direct {
     fn call(&self, order: Order) -> BoxFuture<'static, Result<Reply, Error>> {
         ready(self.answered(order)).boxed()
+    }
+
+    fn resource_group(&self) -> Option<&ResourceGroupId> {
+        self.resource_group.as_ref()
     }
 }
 

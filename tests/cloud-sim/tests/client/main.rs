@@ -8,6 +8,7 @@ mod ends;
 mod official_sdk;
 mod preflight;
 mod process;
+mod resource_groups;
 mod sagas;
 mod security_groups;
 mod server;
@@ -15,7 +16,7 @@ mod simulated;
 mod tls;
 mod verify;
 
-use berth_cloud::alibaba::client::{Client, Endpoints, Settings, Source};
+use berth_cloud::alibaba::client::{Client, Endpoints, Settings, Source, resource_group};
 use berth_cloud::id::{InstanceId, RegionId};
 use berth_cloud::{Call, Cloud, Error, Order, Reply};
 use std::sync::Arc;
@@ -50,6 +51,7 @@ fn settings(variables: &[(&'static str, String)]) -> Settings {
     Settings {
         endpoints: Endpoints::new(&region, &variable).expect("endpoints"),
         source: Source::from_environment(&variable).expect("credentials"),
+        resource_group: resource_group(&variable).expect("an id"),
         region,
         roots: rustls::RootCertStore::empty(),
         clock: Arc::new(SystemTime::now),

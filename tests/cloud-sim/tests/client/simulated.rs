@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::net::TcpListener;
 
-async fn endpoint(setup: Setup) -> String {
+pub async fn endpoint(setup: Setup) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let endpoint = listener.local_addr().expect("an address").to_string();
     let server = Server::new(Simulator::new(setup, 1));

@@ -4,7 +4,7 @@ use crate::deviations::DEVIATIONS;
 use crate::direct::Direct;
 use berth_cloud::call::Action;
 use berth_cloud::eni::EniKind;
-use berth_cloud::id::{CloudVSwitchId, InstanceId, SecurityGroupId};
+use berth_cloud::id::{CloudVSwitchId, InstanceId, ResourceGroupId, SecurityGroupId};
 use berth_cloud::preflight::permission;
 use berth_cloud::verify::{self, Api, BEHAVIOURS, Plan, Problem, Refusal, Report, Target};
 use berth_cloud_sim::setup::SecurityGroup;
@@ -37,6 +37,16 @@ fn cloud(change: impl FnOnce(&mut Setup)) -> Direct {
     Direct::new(setup)
 }
 
+/// No behaviour is skipped here, in `vsw-i`.
+fn complete_cloud(change: impl FnOnce(&mut Setup)) -> Direct {
+    let mut cloud = cloud(|setup| {
+        setup.instances[0].vswitch = "vsw-small".into();
+        change(setup);
+    });
+    cloud.resource_group = ResourceGroupId::new("rg-shop");
+    cloud
+}
+
 fn plan_in(cloud: &Direct, instance: &str, vswitch: &str) -> Result<Plan, Refusal> {
     let target = Target {
         instance: InstanceId::new(instance).expect("an id"),
@@ -58,7 +68,7 @@ fn plan_in(cloud: &Direct, instance: &str, vswitch: &str) -> Result<Plan, Refusa
 }
 
 fn plan_of(cloud: &Direct, behaviour: &str) -> Plan {
-    let mut plan = plan_in(cloud, "i-g7", "").expect("a plan");
+    let mut plan = plan_in(cloud, "i-g7", "vsw-i").expect("a plan");
     plan.behaviours.retain(|one| one.name == behaviour);
     plan
 }
@@ -101,7 +111,7 @@ fn the_ram_policy_is_our_calls() {
 #[test]
 fn the_simulator_is_as_assumed() {
     for lag_ms in [0, 2_000] {
-        let cloud = cloud(|setup| {
+        let cloud = complete_cloud(|setup| {
             (setup.faults.stale, setup.times.stale_ms) = (500, lag_ms);
             setup
                 .faults
@@ -110,7 +120,7 @@ fn the_simulator_is_as_assumed() {
                 .or_default()
                 .throttled = 100;
         });
-        let report = run(&cloud, &plan_in(&cloud, "i-g7", "").unwrap());
+        let report = run(&cloud, &plan_in(&cloud, "i-g7", "vsw-i").unwrap());
         for (behaviour, result) in &report.results {
             assert_eq!(
                 *result,
@@ -141,7 +151,7 @@ fn every_deviation_is_found() {
             behaviour.name
         );
         for &(_, actions, handler) in rows {
-            let cloud = cloud(|_| ());
+            let cloud = complete_cloud(|_| ());
             cloud.account().deviation = Some((actions, handler));
             let report = run(&cloud, &plan_of(&cloud, behaviour.name));
             assert!(
@@ -168,7 +178,14 @@ fn what_cannot_be_tried_is_skipped() {
     assert!(report.holds(), "{report:?}");
     for (behaviour, result) in report.results {
         let lacks = behaviour.name.ends_with("ipv6")
-            || ["trunk", "members-listed"].contains(&behaviour.name);
+            || [
+                "trunk",
+                "members-listed",
+                "fill-ipv4",
+                "own-vswitch",
+                "resource-group",
+            ]
+            .contains(&behaviour.name);
         assert_eq!(result.is_err(), lacks, "{}", behaviour.name);
     }
 }

@@ -63,17 +63,22 @@ pub(super) fn one(eni: &EniId) -> Parameters {
 
 pub(super) fn assign<A: Display>(
     eni: &EniId,
-    list: (&str, &[A]),
+    name: &str,
+    addresses: &[A],
+    most: usize,
     token: &ClientToken,
 ) -> Result<Parameters, Refusal> {
-    let mut parameters = addresses(eni, list)?;
+    some("address", addresses.len(), most)?;
+    let mut parameters = one(eni);
+    parameters.list(name, addresses);
     parameters.set("ClientToken", token);
     Ok(parameters)
 }
 
-pub(super) fn addresses<A: Display>(
+pub(super) fn unassign<A: Display>(
     eni: &EniId,
-    (name, addresses): (&str, &[A]),
+    name: &str,
+    addresses: &[A],
 ) -> Result<Parameters, Refusal> {
     some("address", addresses.len(), ADDRESSES_PER_CALL)?;
     let mut parameters = one(eni);

@@ -31,6 +31,7 @@ pub(super) fn enis(describe: &DescribeNetworkInterfaces) -> Result<Parameters, R
     parameters.set_if_some("VpcId", describe.vpc.as_ref());
     parameters.set_if_some("VSwitchId", describe.vswitch.as_ref());
     parameters.set_if_some("InstanceId", describe.instance.as_ref());
+    parameters.set_if_some("ResourceGroupId", describe.resource_group.as_ref());
     parameters.set_if_some("PrimaryIpAddress", describe.primary);
     parameters.set_if_some("Type", describe.kind.map(EniKind::name));
     parameters.set_if_some("Status", describe.status.map(EniStatus::name));

@@ -67,14 +67,14 @@ fn what_cannot_be_asked_is_refused() {
         },
         Call::DescribeInstances { instances: vec![] },
         assign4(0),
-        assign4(11),
+        assign4(51),
     ];
     for call in nothing {
         let error = encode(&call, &region()).unwrap_err();
         assert_eq!(error.cause, Cause::Invalid, "{call:?}");
         assert_eq!(error.action, call.action().name());
     }
-    assert!(encode(&assign4(10), &region()).is_ok());
+    assert!(encode(&assign4(50), &region()).is_ok());
 }
 
 /// Promise: an ENI without a security group, with more addresses than it can have, or of a kind that is not made, is not created.

@@ -385,7 +385,7 @@ fn setting(ledger: &Ledger, job: &Job) -> Setting {
         cluster: CLUSTER.into(),
         instance: InstanceId::new(instance).expect("a name"),
         vswitch: CloudVSwitchId::new("vsw-i").expect("a name"),
-        resource_group: None,
+        has_own_class: false,
         tags: Tags::new(),
         outlives: node.is_some_and(|node| node.addresses_per_eni == 1),
         trunk: { ledger.enis_of(job.node) }

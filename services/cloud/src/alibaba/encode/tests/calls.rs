@@ -143,6 +143,7 @@ fn all_filters() -> DescribeNetworkInterfaces {
         vpc: VpcId::new("vpc-1"),
         vswitch: CloudVSwitchId::new("vsw-1"),
         instance: InstanceId::new("i-1"),
+        resource_group: None,
         primary: Some(Ipv4Addr::new(10, 0, 0, 7)),
         kind: Some(EniKind::Member),
         status: Some(EniStatus::InUse),

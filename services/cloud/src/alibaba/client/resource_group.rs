@@ -1,0 +1,114 @@
+//! Names the resource group in the calls that need it.
+//!
+//! In a list the group is also a filter, and what a list lacks is taken for deleted. So a list names the group only if the key
+//! gets nothing without it.
+
+use super::{Client, SetupError};
+use crate::alibaba::encode::Request;
+use crate::call::Action;
+use crate::error::{Cause, Error};
+use crate::id::ResourceGroupId;
+use crate::provider::Order;
+use crate::reply::{Body, Reply};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+const PARAMETER: &str = "ResourceGroupId";
+/// After this long the key may have been given more rights.
+const RECHECK_AFTER: Duration = Duration::from_secs(600);
+
+pub(super) struct ResourceGroup {
+    pub id: ResourceGroupId,
+    /// The lists that were allowed only with the group, and when.
+    limited: Mutex<BTreeMap<Action, SystemTime>>,
+}
+
+/// Reads `ALIBABA_CLOUD_RESOURCE_GROUP_ID`.
+///
+/// # Errors
+/// It is neither empty nor an id.
+pub fn resource_group(
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<Option<ResourceGroupId>, SetupError> {
+    let typed = variable("ALIBABA_CLOUD_RESOURCE_GROUP_ID").unwrap_or_default();
+    let text = typed.trim().to_ascii_lowercase();
+    if text.is_empty() {
+        return Ok(None);
+    }
+    let is_id = text.strip_prefix("rg-").is_some_and(|rest| {
+        !rest.is_empty() && rest.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+    });
+    let id = ResourceGroupId::new(text).filter(|_| is_id);
+    id.map(Some).ok_or(SetupError::ResourceGroup(typed))
+}
+
+impl ResourceGroup {
+    pub fn new(id: ResourceGroupId) -> Self {
+        Self {
+            id,
+            limited: Mutex::default(),
+        }
+    }
+
+    pub async fn call(
+        &self,
+        client: &Client,
+        order: &Order,
+        mut request: Request,
+    ) -> Result<Reply, Error> {
+        match order.call.action() {
+            _ if request.parameters.iter().any(|(name, _)| name == PARAMETER) => {}
+            Action::CreateNetworkInterface => request.parameters.set(PARAMETER, &self.id),
+            Action::DescribeNetworkInterfaces
+            | Action::DescribeInstances
+            | Action::DescribeSecurityGroups
+            | Action::DescribeVSwitches => return self.list(client, order, request).await,
+            _ => {}
+        }
+        client.request(order, &request).await
+    }
+
+    async fn list(
+        &self,
+        client: &Client,
+        order: &Order,
+        mut request: Request,
+    ) -> Result<Reply, Error> {
+        let action = order.call.action();
+        let mut was_forbidden = false;
+        if !self.is_limited(action, client.now()) {
+            match client.request(order, &request).await {
+                Err(error) if error.cause == Cause::Forbidden => was_forbidden = true,
+                // A key without the right may also be shown nothing. That proves no limit, so it is not remembered.
+                Ok(reply) if is_empty(&reply.body) => {}
+                answer => return answer,
+            }
+        }
+        request.parameters.set(PARAMETER, &self.id);
+        let reply = client.request(order, &request).await?;
+        if was_forbidden {
+            self.limited().insert(action, client.now());
+        }
+        Ok(reply)
+    }
+
+    fn is_limited(&self, action: Action, now: SystemTime) -> bool {
+        let since = self.limited().get(&action).copied();
+        since.is_some_and(|since| (since..since + RECHECK_AFTER).contains(&now))
+    }
+
+    fn limited(&self) -> MutexGuard<'_, BTreeMap<Action, SystemTime>> {
+        self.limited.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_empty(body: &Body) -> bool {
+    match body {
+        Body::Enis(page) => page.items.is_empty() && page.next.is_none(),
+        Body::Instances(instances) => instances.is_empty(),
+        Body::SecurityGroups(page) => page.items.is_empty() && page.next.is_none(),
+        Body::VSwitches(page) => page.items.is_empty() && page.next.is_none(),
+        _ => false,
+    }
+}

@@ -1,0 +1,66 @@
+//! The checks of ENIs whose vSwitch or security groups are not their instance's. `behaviours` says what each one expects.
+
+use super::enis::has_groups;
+use super::trial::{Checked, Trial, UNKNOWN, ensure, require};
+use crate::call::Call;
+use crate::id::SecurityGroupId;
+use crate::reply::Body;
+
+pub async fn own_vswitch(trial: &Trial<'_>) -> Checked {
+    let vswitch = &trial.plan.vswitch.id;
+    require(
+        *vswitch != trial.plan.primary.vswitch,
+        "it needs another vSwitch than the instance's; name one with --vswitch",
+    )?;
+    let eni = trial.attached(&[]).await?;
+    ensure(
+        eni.vswitch == *vswitch,
+        format!("the ENI is in {}", eni.vswitch),
+    )
+}
+
+pub async fn own_groups(trial: &Trial<'_>) -> Checked {
+    let primary = &trial.plan.primary;
+    let mut spec = trial.spec(&[])?;
+    spec.security_groups
+        .retain(|id| !primary.security_groups.contains(id));
+    let groups = spec.security_groups.clone();
+    require(
+        !groups.is_empty(),
+        "it needs a security group that the instance is not in; name one with --security-group",
+    )?;
+    let id = trial.create(spec).await?.id;
+    let attached = trial.attach(&id, None).await?;
+    ensure(
+        has_groups(&attached, &groups),
+        "the attach changed the ENI's security groups",
+    )?;
+    let detached = trial.detach(&id, None).await?;
+    ensure(
+        has_groups(&detached, &groups),
+        "the detach changed the ENI's security groups",
+    )
+}
+
+pub async fn group_list(trial: &Trial<'_>) -> Checked {
+    let known = &trial.plan.security_groups;
+    let mut groups = known.clone();
+    groups.extend(SecurityGroupId::new(format!("sg-{UNKNOWN}")));
+    let list = Call::DescribeSecurityGroups {
+        groups,
+        vpc: None,
+        page: None,
+    };
+    let Body::SecurityGroups(page) = trial.call(list).await? else {
+        return ensure(false, "the answer has no security groups");
+    };
+    ensure(
+        page.items.len() == known.len(),
+        "the list did not show just the known groups",
+    )?;
+    let vpc = Some(&trial.plan.vswitch.vpc);
+    ensure(
+        page.items.iter().all(|group| group.vpc.as_ref() == vpc),
+        "a group does not name its VPC",
+    )
+}
