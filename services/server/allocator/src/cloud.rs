@@ -19,6 +19,8 @@ pub use message::{LastAudit, LoadInstanceType, SendCall};
 
 use berth_cloud::Cloud;
 use berth_cloud::budget::Limits;
+use berth_domain::command::{Command, Proposal};
+use berth_domain::id::Principal;
 use std::sync::Arc;
 
 /// No ENI that is younger is deleted, unless somebody is known to wait for that.
@@ -35,6 +37,12 @@ pub struct Provision {
     pub makes_enis: bool,
     /// An ENI of this cluster that the ledger does not know goes so long after it was first seen, if nobody uses it; none = never.
     pub orphan_after_ms: Option<u64>,
+}
+
+/// In the name of whoever leads.
+fn proposal(command: Command) -> Proposal {
+    let principal = Principal::new("berthd/cloud").expect("plain"); // fixed text within the limit
+    berthd_replica::request::proposal(&principal, None, None, command)
 }
 
 // === impl Provision ===

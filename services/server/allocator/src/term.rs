@@ -20,19 +20,31 @@ use berth_actors::{Address, Recipient};
 use berth_domain::id::{ClaimName, NodeId, VSwitchId};
 use berthd_facts::Facts;
 use berthd_replica::journal::{Journal, LedgerClock};
-use message::{Ask, ClaimAwaited, GiveBack, Reload, Scheduled, SpareEnis, Urgent, Yield};
+use message::{
+    Ask, ClaimAwaited, GiveBack, Reload, Scheduled, SpareEnis, Survey, Surveyed, Urgent, Yield,
+};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 /// A vSwitch's actor, as other actors reach it.
-pub trait VSwitchRecipient: Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload> {}
-impl<A: Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload>> VSwitchRecipient for A {}
+pub trait VSwitchRecipient:
+    Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload> + Recipient<Surveyed>
+{
+}
+impl<A: Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload> + Recipient<Surveyed>>
+    VSwitchRecipient for A
+{
+}
 
 /// A node's actor, as other actors reach it.
 pub trait NodeRecipient: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled> {}
 impl<A: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled>> NodeRecipient for A {}
+
+/// The cloud's actor, as other actors reach it.
+pub trait CloudRecipient: Recipient<Urgent> + Recipient<Survey> {}
+impl<A: Recipient<Urgent> + Recipient<Survey>> CloudRecipient for A {}
 
 /// Belongs to the actors' thread.
 #[derive(Debug)]
@@ -52,7 +64,7 @@ pub struct Term {
     /// Who hands claims over.
     pub router: Arc<dyn Recipient<ClaimAwaited>>,
     /// Where cloud calls are made; none until it is started.
-    pub cloud: RefCell<Option<Arc<dyn Recipient<Urgent>>>>,
+    pub cloud: RefCell<Option<Arc<dyn CloudRecipient>>>,
     /// Whether there is a cloud that makes ENIs.
     pub makes_enis: Cell<bool>,
     /// What the cloud would not do.

@@ -4,13 +4,13 @@ use super::compare::{self, Judged};
 use super::message::{Changed, CheckMachine, End, LastAudit, LoadInstanceType, Observe, SendCall};
 use super::state::{CloudState, Effect, Observation, Provided};
 use super::{Provision, foreign_addresses};
-use crate::term::message::{Scheduled, Urgent};
+use crate::term::message::{Scheduled, Survey, Surveyed, Urgent};
 use crate::term::{CloudErrors, Term};
 use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
 use berth_cloud::budget::Ticket;
 use berth_cloud::{Call, Error, Order};
 use berth_domain::command::NoteForeign;
-use berth_domain::id::{ClusterId, JobId, Revision};
+use berth_domain::id::{ClusterId, JobId, Revision, VSwitchId};
 use berthd_replica::failure::Failure;
 use berthd_replica::feed;
 use berthd_replica::journal::{Committed, Propose};
@@ -37,6 +37,8 @@ pub struct CloudActor {
 
 /// What the ledger does not know of others' addresses.
 struct ForeignChanges(NoteForeign);
+
+struct SurveyEnded(VSwitchId);
 
 struct Answered {
     ticket: Ticket,
@@ -135,6 +137,7 @@ impl CloudActor {
                     foreign_addresses::news(ledger, &seen)
                 });
             }
+            Effect::SurveyFailed(vswitch) => self.handle(SurveyEnded(vswitch), context),
             Effect::Look(nodes) => {
                 let pooled = self.term.pooled.borrow();
                 let actors = nodes.iter().filter_map(|node| pooled.get(node));
@@ -234,7 +237,46 @@ impl Handler<Answered> for CloudActor {
 
 impl Handler<ForeignChanges> for CloudActor {
     fn handle(&mut self, ForeignChanges(news): ForeignChanges, context: &mut Context<Self>) {
-        self.work(context, |_, _, _, out| CloudState::on_strangers(news, out));
+        let vswitch = news.vswitch;
+        let commands = foreign_addresses::commands(&news);
+        let Some(last) = commands.len().checked_sub(1) else {
+            return self.handle(SurveyEnded(vswitch), context);
+        };
+        tracing::info!(%vswitch, come = news.come.len(), gone = news.gone.len(), "the addresses that other cloud resources use in this vSwitch have changed");
+        for (index, command) in commands.into_iter().enumerate() {
+            let address = context.address();
+            // The journal answers in order, and after the changes have gone to the actors.
+            let reply = Reply::call(move |_: Result<Committed, Unanswered>| {
+                if index == last {
+                    address.deliver(SurveyEnded(vswitch));
+                }
+            });
+            self.propose(Propose {
+                proposal: super::proposal(command),
+                span: Span::none(),
+                until_ms: None,
+                reply,
+            });
+        }
+    }
+}
+
+impl Handler<Survey> for CloudActor {
+    fn handle(&mut self, Survey(vswitch): Survey, context: &mut Context<Self>) {
+        let row = self.term.view.borrow().vswitch_by_id(vswitch).cloned();
+        if let Some(row) = row {
+            self.work(context, |state, now_ms, troubles, out| {
+                state.on_survey_wanted(&row, now_ms, troubles, out)
+            });
+        }
+    }
+}
+
+impl Handler<SurveyEnded> for CloudActor {
+    fn handle(&mut self, SurveyEnded(vswitch): SurveyEnded, _: &mut Context<Self>) {
+        if let Some(actor) = self.term.vswitches.borrow().get(&vswitch) {
+            actor.deliver(Surveyed);
+        }
     }
 }
 

@@ -75,9 +75,9 @@ pub enum Kind {
     Outdated,
     /// See [`Audit::unowned`].
     Unowned,
-    /// A vSwitch is gone, or has another CIDR or zone.
+    /// A vSwitch is gone, or has another CIDR, zone or VPC.
     VSwitch,
-    /// A pool's security group is gone.
+    /// A security group of a pool, a rule or a claim is gone, or in another VPC.
     SecurityGroup,
     /// A node's instance is gone, or has another type or zone.
     Instance,
@@ -117,7 +117,8 @@ impl Kind {
             }
             Self::Vanished => {
                 "delete the pods on this ENI, which have no network; their replacements get other ENIs, and Berth forgets this one when \
-                 its last pod is gone; a static address without a pod gets a new ENI when its pod starts"
+                 its last pod is gone; a static address without a pod gets a new ENI when its pod starts. But if the ENI is only outside the \
+                 resource group of Berth's key, its pods work: move it into that group"
             }
             Self::Elsewhere => {
                 "delete the pods on this ENI, which have no network, and detach it from any other instance; Berth then deletes it. New pods \
@@ -147,11 +148,11 @@ impl Kind {
             }
             Self::VSwitch => {
                 "give the vSwitch the cloud's CIDR with `berthctl vswitch set`, or replace it in its pools with `berthctl pool set \
-                 --vswitch` and delete it; then re-create its pods. Until then, new pods get no addresses from it"
+                 --vswitch` and in its PodNetworkings, and delete it; then re-create its pods. Until then, new pods get no addresses from it"
             }
             Self::SecurityGroup => {
                 "name existing groups with `berthctl pool set POOL --security-group`, or in the NodePool object; until then, the pool's \
-                 nodes get no new ENIs"
+                 nodes get no new ENIs. A PodNetworking or claim needs groups of the nodes' VPC too; only its own pods wait"
             }
             Self::Instance => {
                 "drain the node and run `berthctl node remove NODE --confirmed-dead`; if the instance still exists, register it again. \

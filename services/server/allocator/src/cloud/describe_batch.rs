@@ -9,16 +9,29 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Between two calls that look.
 const EVERY_MS: u64 = 1_000;
-/// The same while a pod is without its static address until something is seen. It is not waited for others then.
+/// The same while a pod waits.
 const EVERY_AWAITED_MS: u64 = AWAITED_LOOK_EVERY_MS;
 /// So long others may join the first.
 const GATHER_MS: u64 = 200;
+
+/// The same while a pod waits: enough for the ENIs that a node has ordered together.
+const GATHER_AWAITED_MS: u64 = 25;
+
+/// Who waits for a look.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Urgency {
+    #[default]
+    Background,
+    Pod,
+    /// It is without its static address until then.
+    StaticPod,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct DescribeBatch {
     wanted: BTreeMap<Look, BTreeSet<JobId>>,
     first_wanted_at_ms: u64,
-    is_awaited: bool,
+    urgency: Urgency,
     last_ms: Option<u64>,
 }
 
@@ -36,19 +49,20 @@ pub(super) struct DescribeInFlight {
 // === impl DescribeBatch ===
 
 impl DescribeBatch {
-    pub(crate) fn want(&mut self, look: Look, job: JobId, (is_awaited, now_ms): (bool, u64)) {
+    pub(crate) fn want(&mut self, look: Look, job: JobId, urgency: Urgency, now_ms: u64) {
         if self.wanted.is_empty() {
             self.first_wanted_at_ms = now_ms;
         }
-        self.is_awaited |= is_awaited;
+        self.urgency = self.urgency.max(urgency);
         self.wanted.entry(look).or_default().insert(job);
     }
 
     /// When [`Self::take`] has something; none = nothing is wanted.
     pub(crate) fn due_ms(&self) -> Option<u64> {
-        let (gather_ms, every_ms) = match self.is_awaited {
-            true => (0, EVERY_AWAITED_MS),
-            false => (GATHER_MS, EVERY_MS),
+        let (gather_ms, every_ms) = match self.urgency {
+            Urgency::StaticPod => (0, EVERY_AWAITED_MS),
+            Urgency::Pod => (GATHER_AWAITED_MS, EVERY_AWAITED_MS),
+            Urgency::Background => (GATHER_MS, EVERY_MS),
         };
         let gathered_ms = self.first_wanted_at_ms + gather_ms;
         let next_ms = self.last_ms.map_or(0, |last_ms| last_ms + every_ms);
@@ -61,7 +75,7 @@ impl DescribeBatch {
             return Vec::new();
         }
         self.last_ms = Some(now_ms);
-        self.is_awaited = false;
+        self.urgency = Urgency::Background;
         let mut taken = Vec::new();
         let mut named: Vec<(EniId, BTreeSet<JobId>)> = Vec::new();
         for (look, jobs) in std::mem::take(&mut self.wanted) {
@@ -108,7 +122,12 @@ mod tests {
         let mut describe_batch = DescribeBatch::default();
         assert_eq!(describe_batch.due_ms(), None);
         for number in 0..100 {
-            describe_batch.want(eni(number), JobId(u64::from(number)), (false, 50));
+            describe_batch.want(
+                eni(number),
+                JobId(u64::from(number)),
+                Urgency::Background,
+                50,
+            );
         }
         assert!(describe_batch.take(249).is_empty());
         let taken = describe_batch.take(250);
@@ -117,15 +136,20 @@ mod tests {
             (1, 100, 100)
         );
         for number in 0..101 {
-            describe_batch.want(eni(number), JobId(u64::from(number)), (false, 300));
+            describe_batch.want(
+                eni(number),
+                JobId(u64::from(number)),
+                Urgency::Background,
+                300,
+            );
         }
         assert_eq!(describe_batch.due_ms(), Some(1_250));
         assert_eq!(describe_batch.take(1_250).len(), 2);
         assert_eq!(describe_batch.due_ms(), None);
         // All that is wanted goes with what a pod waits for.
-        describe_batch.want(eni(1), JobId(1), (false, 1_300));
+        describe_batch.want(eni(1), JobId(1), Urgency::Background, 1_300);
         assert_eq!(describe_batch.due_ms(), Some(2_250));
-        describe_batch.want(eni(2), JobId(2), (true, 1_310));
+        describe_batch.want(eni(2), JobId(2), Urgency::StaticPod, 1_310);
         assert_eq!(describe_batch.due_ms(), Some(1_500));
         assert_eq!(describe_batch.take(1_500)[0].jobs.len(), 2);
     }

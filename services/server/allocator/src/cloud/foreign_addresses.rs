@@ -1,14 +1,14 @@
 //! Compares the foreign addresses in a vSwitch with the ledger. Pure.
 
 use berth_domain::Ledger;
-use berth_domain::command::NoteForeign;
+use berth_domain::command::{Command, NoteForeign};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::AddressState;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Of each kind in one command, which takes 512 in all; what is more is said after the next look.
-const NOTED_MAX: usize = 256;
+/// Addresses that one command takes.
+const NOTED_MAX: usize = 512;
 
 /// What a look at all ENIs of a vSwitch showed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,15 +39,29 @@ pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let gone = ledger.addresses(seen.vswitch).filter(has_gone);
     NoteForeign {
         vswitch: seen.vswitch,
-        come: come.copied().take(NOTED_MAX).collect(),
-        gone: gone.map(|(at, _)| at).take(NOTED_MAX).collect(),
+        come: come.copied().collect(),
+        gone: gone.map(|(at, _)| at).collect(),
     }
+}
+
+/// As many commands as the news need.
+pub(crate) fn commands(news: &NoteForeign) -> Vec<Command> {
+    let note = |come: &[IpAddr], gone: &[IpAddr]| {
+        Command::NoteForeign(NoteForeign {
+            vswitch: news.vswitch,
+            come: come.to_vec(),
+            gone: gone.to_vec(),
+        })
+    };
+    let come = news.come.chunks(NOTED_MAX).map(|some| note(some, &[]));
+    let gone = news.gone.chunks(NOTED_MAX).map(|some| note(&[], some));
+    come.chain(gone).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use berth_domain::command::{Command, Header, SetClusterVersion};
+    use berth_domain::command::{Header, SetClusterVersion};
     use berth_domain::id::ClusterId;
     use berth_domain::version::CLOUD;
     use berthd_replica::samples::{create_vswitch, ip, proposal};

@@ -32,7 +32,6 @@ use berth_domain::command::{Command, NoteCloud, Proposal};
 use berth_domain::id::*;
 use berth_domain::row::{Cause, Cluster, Eni, Node, NodePool, Step};
 use berthd_replica::journal::LedgerClock;
-use berthd_replica::request::proposal;
 use inventory::Inventories;
 use machines::Machines;
 use repairs::Repairs;
@@ -62,8 +61,10 @@ pub enum Effect {
     },
     /// Hold this against the ledger and bring back what it shows.
     Judge(Box<Audit>),
-    /// Hold this against the ledger; then [`CloudState::on_strangers`].
+    /// Hold this against the ledger, and note what is new.
     ForeignAddresses(ForeignAddresses),
+    /// This vSwitch's requests need not wait any longer.
+    SurveyFailed(VSwitchId),
     /// These nodes plan anew: they have ENIs that are of no use any more, or kept what they did not need while the cloud failed.
     Look(BTreeSet<NodeId>),
     /// What the cloud says of these types is known, or why it has said nothing.
@@ -158,6 +159,8 @@ pub struct CloudState {
 struct RunningJob {
     conductor: Conductor,
     lane: Lane,
+    /// Its ENI's security groups, if they or its vSwitch are not the pool's.
+    own_class: Option<Vec<SecurityGroup>>,
     /// The step and attempt whose report is in the journal.
     reporting: Option<(Step, u32)>,
     /// The last report was a refusal.
@@ -168,10 +171,8 @@ struct RunningJob {
 // === impl Effect ===
 
 impl Effect {
-    /// In the name of whoever leads.
     fn propose(command: Command, job: JobId) -> Self {
-        let principal = Principal::new("berthd/cloud").expect("plain"); // fixed text within the limit
-        let proposal = proposal(&principal, None, None, command);
+        let proposal = super::proposal(command);
         Self::Propose { proposal, job }
     }
 }

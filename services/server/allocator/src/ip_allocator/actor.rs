@@ -4,7 +4,7 @@ use super::message::{Changed, CreateClaim, NodeEnded, VSwitchSnapshot};
 use super::state::{Effect, IpAllocatorState, Observation, Tag};
 use crate::ip_allocator::message::TakeBack;
 use crate::term::Term;
-use crate::term::message::{Ask, GiveBack, Reload, Yield, sets};
+use crate::term::message::{Ask, GiveBack, Reload, Survey, Surveyed, Yield, sets};
 use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
 use berth_domain::id::{NodeId, VSwitchId};
 use berth_domain::outcome::Refusal;
@@ -63,6 +63,23 @@ impl IpAllocator {
         ledger.read_frozen(reply, move |ledger, _| VSwitchSnapshot::of(ledger, id));
     }
 
+    /// A vSwitch in which Berth has no ENI yet may be full of others' addresses.
+    fn survey_if_unused(&mut self, now_ms: u64) {
+        if self.term.makes_enis.get()
+            && self.state.take_survey_turn(now_ms)
+            && !self
+                .term
+                .view
+                .borrow()
+                .enis()
+                .any(|eni| eni.vswitch == self.id)
+            && let Some(cloud) = self.term.cloud.borrow().as_ref()
+        {
+            self.state.await_survey(now_ms);
+            cloud.deliver(Survey(self.id));
+        }
+    }
+
     fn work(
         &mut self,
         context: &mut Context<Self>,
@@ -70,6 +87,9 @@ impl IpAllocator {
     ) {
         let mut out = Vec::new();
         self.state.set_stale_peers(self.term.facts.stale_peers());
+        if let Some(count) = self.term.troubles.borrow().hidden_conflicts.get(&self.id) {
+            self.state.set_hidden_conflicts(*count);
+        }
         work(&mut self.state, context.now_ms(), &mut out);
         if let Some(free) = self.state.free_sets() {
             self.term.free.borrow_mut().insert(self.id, free);
@@ -152,6 +172,7 @@ impl Actor for IpAllocator {
     type Observation = Observation;
 
     fn started(&mut self, context: &mut Context<Self>) {
+        self.survey_if_unused(context.now_ms());
         self.load(context);
     }
 
@@ -162,15 +183,23 @@ impl Actor for IpAllocator {
 
 impl Handler<Ask> for IpAllocator {
     fn handle(&mut self, ask: Ask, context: &mut Context<Self>) {
+        self.survey_if_unused(context.now_ms());
         self.work(context, |state, now_ms, out| state.on_ask(ask, now_ms, out));
     }
 }
 
 impl Handler<CreateClaim> for IpAllocator {
     fn handle(&mut self, create: CreateClaim, context: &mut Context<Self>) {
+        self.survey_if_unused(context.now_ms());
         self.work(context, |state, now_ms, out| {
             state.on_claim(create, now_ms, out)
         });
+    }
+}
+
+impl Handler<Surveyed> for IpAllocator {
+    fn handle(&mut self, _: Surveyed, context: &mut Context<Self>) {
+        self.work(context, IpAllocatorState::on_surveyed);
     }
 }
 

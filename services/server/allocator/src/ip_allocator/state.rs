@@ -3,6 +3,7 @@
 //! Pure: time comes in with each call, and what is to be done goes out through [`Effect`].
 
 mod deferred;
+mod foreign;
 mod ranges;
 mod serve;
 
@@ -79,6 +80,7 @@ pub struct IpAllocatorState {
     row: Arc<VSwitch>,
     pool: Pool,
     deferred: Deferred,
+    foreign: foreign::Avoidance,
     /// What each node was promised and has neither taken nor given back.
     promised: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     clock: LedgerClock,
@@ -156,6 +158,7 @@ impl IpAllocatorState {
             row,
             pool: Pool::Loading(Vec::new()),
             deferred: Deferred::default(),
+            foreign: foreign::Avoidance::default(),
             promised: BTreeMap::new(),
             clock,
             queue: VecDeque::new(),

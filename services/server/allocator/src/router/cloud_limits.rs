@@ -3,7 +3,7 @@
 use super::Router;
 use crate::term::{Flaw, Scope};
 use berth_actors::{Context, Handler, Reply};
-use berth_domain::id::{EniNumber, NodeId, VSwitchId};
+use berth_domain::id::{EniNumber, NodeId, SecurityGroup, VSwitchId};
 use berth_domain::version::AUDIT;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,6 +26,20 @@ pub struct CloudLimits {
     pub closed: BTreeSet<EniNumber>,
     /// ENIs that get no new pods, and keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
+    /// Why no ENI can have a rule's or a claim's security group.
+    pub groups: BTreeMap<SecurityGroup, String>,
+    /// Why the cloud has refused a rule's or a claim's vSwitch with these groups.
+    pub classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), String>,
+}
+
+impl CloudLimits {
+    /// Why no node gets an ENI or an address of this class.
+    pub fn bad_class(&self, vswitch: VSwitchId, groups: &[SecurityGroup]) -> Option<&str> {
+        let audited = groups.iter().find_map(|id| self.groups.get(id));
+        audited
+            .or_else(|| self.classes.get(&(vswitch, groups.to_vec())))
+            .map(String::as_str)
+    }
 }
 
 /// Only a leader answers.
@@ -63,6 +77,8 @@ impl Handler<GetCloudLimits> for Router {
             vswitches: vswitches
                 .filter(|id| refusal(Scope::VSwitch(*id)).is_some())
                 .collect(),
+            groups: errors.drift.groups.clone(),
+            classes: errors.resting_classes(since_ms),
             nodes: by_node(Scope::Node),
             enis: by_node(Scope::Enis),
         });

@@ -1,8 +1,10 @@
 //! The cloud's recent refusals. Planners read what not to request for a while, and why a node waits.
 
+mod classes;
+
 use super::Drift;
 use berth_cloud::budget::Level;
-use berth_domain::id::{EniNumber, Generation, JobId, NodeId, VSwitchId};
+use berth_domain::id::{EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
 use berth_domain::row::{Cause, Job, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -32,6 +34,10 @@ pub enum Scope {
 #[derive(Clone, Debug, Default)]
 pub struct CloudErrors {
     rests: BTreeMap<Scope, Rest>,
+    /// The refused classes of rules and claims. They rest on all nodes, and keep no other pods waiting.
+    classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Rest>,
+    /// How often a vSwitch's addresses were taken by a holder that no list shows.
+    pub(crate) hidden_conflicts: BTreeMap<VSwitchId, u32>,
     /// What a node's jobs wait for, in the cloud's words.
     slow: BTreeMap<(NodeId, JobId), String>,
     /// Nodes whose last ENI the account's quota has refused, and when.
@@ -71,12 +77,20 @@ pub struct Trouble {
     pub rests_ms: u64,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Rest {
     until_ms: u64,
     in_a_row: u32,
     /// Empty = nobody waits for it.
     why: String,
+}
+
+impl Rest {
+    fn extend(&mut self, why: String, now_ms: u64) {
+        self.until_ms = now_ms + (REST_FIRST_MS << self.in_a_row.min(10)).min(REST_MAX_MS);
+        self.in_a_row = self.in_a_row.saturating_add(1);
+        self.why = why;
+    }
 }
 
 fn brings_an_eni(job: &Job) -> bool {
@@ -124,19 +138,12 @@ impl Scope {
 impl CloudErrors {
     /// The cloud has refused what this job was to bring.
     pub fn refused(&mut self, cause: Cause, job: &Job, why: String, now_ms: u64) {
-        let rest = self.rests.entry(Scope::by(cause, job)).or_insert(Rest {
-            until_ms: 0,
-            in_a_row: 0,
-            why: String::new(),
-        });
-        let rest_ms = match (cause, rest.in_a_row) {
-            // Whose they are is noted by now: others may be free.
-            (Cause::AddressTaken, 0) => 0,
-            (_, in_a_row) => (REST_FIRST_MS << in_a_row.min(10)).min(REST_MAX_MS),
-        };
-        rest.in_a_row = rest.in_a_row.saturating_add(1);
-        rest.until_ms = now_ms + rest_ms;
-        rest.why = why;
+        let rest = self.rests.entry(Scope::by(cause, job)).or_default();
+        rest.extend(why, now_ms);
+        // Whose they are is noted by now: others may be free.
+        if cause == Cause::AddressTaken && rest.in_a_row == 1 {
+            rest.until_ms = now_ms;
+        }
     }
 
     /// What this job was to bring is there.
@@ -265,7 +272,10 @@ impl CloudErrors {
             Scope::Node(node)..=Scope::Node(node),
         ];
         let rests = own.into_iter().flat_map(|scopes| self.rests.range(scopes));
-        let ends = rests.map(|(_, rest)| rest.until_ms);
+        let ends = rests
+            .map(|(_, rest)| rest)
+            .chain(self.classes.values())
+            .map(|rest| rest.until_ms);
         ends.filter(|end_ms| *end_ms > now_ms).min()
     }
 
@@ -313,7 +323,11 @@ impl CloudErrors {
             why: why.clone(),
             rests_ms: 0,
         });
-        account.chain(rests).chain(slow).collect()
+        account
+            .chain(rests)
+            .chain(self.class_troubles(now_ms))
+            .chain(slow)
+            .collect()
     }
 }
 

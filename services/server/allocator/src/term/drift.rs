@@ -1,6 +1,6 @@
 //! What the last audit found unfit for new pods.
 
-use berth_domain::id::{EniNumber, VSwitchId};
+use berth_domain::id::{EniNumber, SecurityGroup, VSwitchId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -22,6 +22,8 @@ pub struct Drift {
     pub missing: BTreeMap<IpAddr, EniNumber>,
     /// vSwitches in which a pod would have no network, and why.
     pub vswitches: BTreeMap<VSwitchId, String>,
+    /// The security groups of rules and claims that no ENI can have, and why.
+    pub groups: BTreeMap<SecurityGroup, String>,
 }
 
 // === impl Flaw ===

@@ -56,6 +56,14 @@ pub struct GiveBack {
 #[derive(Clone, Copy, Debug)]
 pub struct Reload;
 
+/// Asks for the addresses that others use in a vSwitch. Its actor then gets [`Surveyed`].
+#[derive(Clone, Copy, Debug)]
+pub struct Survey(pub VSwitchId);
+
+/// A survey's result is in the ledger, or the survey has failed.
+#[derive(Clone, Copy, Debug)]
+pub struct Surveyed;
+
 /// Asks a node to return warm addresses, because its vSwitch is exhausted and other pods wait.
 #[derive(Debug)]
 pub struct Yield {

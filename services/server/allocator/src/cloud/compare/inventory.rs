@@ -1,21 +1,31 @@
 //! Compares what ENIs depend on: vSwitches, security groups and instances. Pure.
 
 use super::{Audit, Difference, Kind, of_resource};
-use berth_cloud::vswitch::{CloudVSwitch, Instance};
+use berth_cloud::id::VpcId;
+use berth_cloud::vswitch::{CloudVSwitch, Instance, SecurityGroup as CloudGroup};
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
-use berth_domain::id::VSwitchId;
+use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{Node, VSwitch};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The cloud's last answers, by its ids. None = it does not show that resource; no entry = it has not answered.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     pub vswitches: BTreeMap<String, Option<CloudVSwitch>>,
     pub instances: BTreeMap<String, Option<Instance>>,
-    pub missing_groups: BTreeSet<String>,
+    pub groups: BTreeMap<String, Option<CloudGroup>>,
     /// By action, in the cloud's words.
     pub forbidden: BTreeMap<&'static str, String>,
+}
+
+impl Inventory {
+    /// False while no node's instance is known.
+    fn has_no_node_in(&self, vpc: &VpcId) -> bool {
+        let instances = self.instances.values().flatten();
+        let mut vpcs = instances.filter_map(|one| one.vpc.as_ref()).peekable();
+        vpcs.peek().is_some() && vpcs.all(|known| known != vpc)
+    }
 }
 
 pub(super) fn differences(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
@@ -26,18 +36,18 @@ pub(super) fn differences(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     let pooled = ledger.nodes().filter(|node| node.pool.is_some());
     found.extend(pooled.filter_map(|node| instance(audit, node)));
     for pool in ledger.node_pools() {
-        let missing = pool
-            .security_groups
-            .iter()
-            .filter(|id| audit.inventory.missing_groups.contains(id.as_str()));
-        let what = || {
-            format!(
-                "is a security group of pool {}, but the cloud does not show it",
-                pool.name
-            )
-        };
-        found.extend(missing.map(|id| of_resource(Kind::SecurityGroup, id, what())));
+        let user = format!("pool {}", pool.name);
+        found.extend(
+            pool.security_groups
+                .iter()
+                .filter_map(|id| security_group(audit, id, &user)),
+        );
     }
+    let own = own_groups(ledger);
+    found.extend(
+        own.iter()
+            .filter_map(|(id, user)| security_group(audit, id, user)),
+    );
     let forbidden = audit.inventory.forbidden.iter();
     found.extend(forbidden.map(|(action, why)| of_resource(Kind::Unchecked, action, why.clone())));
     found
@@ -51,12 +61,59 @@ pub(super) fn bad_vswitches(ledger: &Ledger, audit: &Audit) -> BTreeMap<VSwitchI
         .collect()
 }
 
+/// The security groups that rules and claims name, each with one of those.
+pub(super) fn own_groups(ledger: &Ledger) -> BTreeMap<SecurityGroup, String> {
+    let mut users = BTreeMap::new();
+    for rule in ledger.pod_networkings() {
+        for id in &rule.spec.security_groups {
+            users
+                .entry(id.clone())
+                .or_insert_with(|| format!("PodNetworking {}", rule.name));
+        }
+    }
+    for claim in ledger.claims() {
+        for id in &claim.security_groups {
+            users
+                .entry(id.clone())
+                .or_insert_with(|| format!("claim {}", claim.name));
+        }
+    }
+    users
+}
+
+/// Why no ENI can have this security group.
+pub(super) fn group_problem(audit: &Audit, id: &SecurityGroup) -> Option<String> {
+    let Some(there) = audit.inventory.groups.get(id.as_str())? else {
+        // A group with an ENI exists, even if Berth's key may not see it.
+        let mut used = audit.enis.iter().flat_map(|eni| &eni.security_groups);
+        return used
+            .all(|one| one.as_str() != id.as_str())
+            .then(|| "the cloud does not show it".to_owned());
+    };
+    let vpc = there.vpc.as_ref()?;
+    audit
+        .inventory
+        .has_no_node_in(vpc)
+        .then(|| format!("it is in VPC {vpc}, which has no node"))
+}
+
+fn security_group(audit: &Audit, id: &SecurityGroup, user: &str) -> Option<Difference> {
+    let what = format!(
+        "is a security group of {user}, but {}",
+        group_problem(audit, id)?
+    );
+    Some(of_resource(Kind::SecurityGroup, id, what))
+}
+
 fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
     let id = row.cloud.as_ref()?.as_str();
     let what = match audit.inventory.vswitches.get(id)? {
         // A vSwitch with an ENI exists, even if Berth's key may not see it.
         None if audit.enis.iter().any(|eni| eni.vswitch.as_str() == id) => return None,
-        None => "does not exist in the cloud".to_owned(),
+        None => "does not exist in the cloud, or Berth's credentials may not see it".to_owned(),
+        Some(there) if audit.inventory.has_no_node_in(&there.vpc) => {
+            format!("is in VPC {}, which has no node", there.vpc)
+        }
         Some(there) if there.zone.as_str() != row.zone.as_str() => {
             format!(
                 "is in zone {} in the cloud, not in {}",

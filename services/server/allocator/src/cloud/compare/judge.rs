@@ -28,6 +28,8 @@ pub struct Judged {
     /// ENIs that have their pool's security groups, although their rows do not say so.
     pub regrouped: Vec<(EniNumber, Vec<SecurityGroup>)>,
     pub harms: Vec<Harm>,
+    /// The security groups of rules and claims, which the inventory is to read.
+    pub own_groups: Vec<SecurityGroup>,
 }
 
 /// A running pod that a difference affects.
@@ -52,6 +54,15 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
     }
     let mut judged = Judged::default();
     judged.drift.vswitches = inventory::bad_vswitches(ledger, audit);
+    for id in inventory::own_groups(ledger).into_keys() {
+        if let Some(problem) = inventory::group_problem(audit, &id) {
+            let why = format!(
+                "security group {id} cannot be used: {problem}; see `berthctl check --cloud`"
+            );
+            judged.drift.groups.insert(id.clone(), why);
+        }
+        judged.own_groups.push(id);
+    }
     for eni in ledger
         .enis()
         .filter(|eni| !is_worked_on(ledger, audit, eni))

@@ -68,7 +68,7 @@ impl CloudState {
                     body: Body::Enis(page),
                     ..
                 }) => self.surveyed(surveying, (page.items, page.next), out),
-                _ => self.surveys.failed(),
+                _ => self.survey_failed(&surveying, out),
             },
             CloudRequest::Machines(checking) => self.checked_machines(&checking, answer, troubles),
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
@@ -115,6 +115,9 @@ impl CloudState {
                 if page.next.is_some() {
                     looking.call.page = page.next;
                     return self.ask_to_look(looking);
+                }
+                if let Some(vswitch) = &looking.call.vswitch {
+                    self.note_foreign(vswitch, &looking.enis, out);
                 }
                 Ok(looking.enis)
             }

@@ -13,7 +13,7 @@ use berth_cloud::id::{InstanceId, SecurityGroupId, VpcId};
 use berth_cloud::reply::{Body, Page, Reply};
 use berth_cloud::vswitch::Instance;
 use berth_domain::command::NoteCloud;
-use berth_domain::id::{InstanceType, NodeId};
+use berth_domain::id::{InstanceType, NodeId, SecurityGroup};
 use berth_domain::row::{self, Node, Room};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,20 @@ pub(super) struct Inventories {
     /// VPCs whose ENIs this round has asked for.
     listed: BTreeSet<VpcId>,
     types: InstanceTypes,
+    /// The security groups of rules and claims, by the last audit.
+    own_groups: Vec<SecurityGroup>,
+}
+
+fn group_calls<'a>(groups: impl Iterator<Item = &'a SecurityGroup>) -> Vec<Call> {
+    let ids: BTreeSet<_> = groups
+        .filter_map(|id| SecurityGroupId::new(id.as_str()))
+        .collect();
+    let call = |some: &[SecurityGroupId]| Call::DescribeSecurityGroups {
+        groups: some.to_vec(),
+        vpc: None,
+        page: None,
+    };
+    Vec::from_iter(ids).chunks(IDS_PER_CALL).map(call).collect()
 }
 
 // === impl Inventories ===
@@ -104,18 +118,8 @@ impl CloudState {
             .map(|some| Call::DescribeInstances {
                 instances: some.to_vec(),
             });
-        let groups = self.pools.values().flat_map(|pool| &pool.security_groups);
-        let groups: BTreeSet<_> = groups
-            .filter_map(|id| SecurityGroupId::new(id.as_str()))
-            .collect();
-        let groups = Vec::from_iter(groups);
-        let groups = groups
-            .chunks(IDS_PER_CALL)
-            .map(|some| Call::DescribeSecurityGroups {
-                groups: some.to_vec(),
-                vpc: None,
-                page: None,
-            });
+        let of_pools = self.pools.values().flat_map(|pool| &pool.security_groups);
+        let groups = group_calls(of_pools.chain(&self.inventories.own_groups));
         let vswitches = self.vswitches.values().map(|id| {
             Call::DescribeVSwitches(DescribeVSwitches {
                 vswitch: Some(id.clone()),
@@ -123,6 +127,14 @@ impl CloudState {
             })
         });
         instances.chain(groups).chain(vswitches).collect()
+    }
+
+    /// Reads these groups in every round, and the new ones at once.
+    pub(super) fn watch_groups(&mut self, groups: &[SecurityGroup]) {
+        let before = std::mem::replace(&mut self.inventories.own_groups, groups.to_vec());
+        for call in group_calls(groups.iter().filter(|id| !before.contains(id))) {
+            self.read(call, Others::new());
+        }
     }
 
     pub(super) fn read(&mut self, call: Call, others: Others) {
@@ -191,10 +203,10 @@ impl CloudState {
             }
             (Call::DescribeSecurityGroups { groups, .. }, Ok(Body::SecurityGroups(page))) => {
                 for id in groups {
-                    match page.next.is_some() || page.items.iter().any(|one| one.id == id) {
-                        true => known.missing_groups.remove(id.as_str()),
-                        false => known.missing_groups.insert(id.to_string()),
-                    };
+                    let there = page.items.iter().find(|one| one.id == id);
+                    if there.is_some() || page.next.is_none() {
+                        known.groups.insert(id.to_string(), there.cloned());
+                    }
                 }
             }
             (_, Err(error)) if error.cause == Cause::Forbidden => {

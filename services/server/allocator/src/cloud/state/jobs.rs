@@ -1,6 +1,7 @@
 //! Advances one job: it asks the conductor for the next step, and then requests a call from the budget or proposes a report.
 
 use super::{CloudRequest, CloudState, Effect, RunningJob};
+use crate::cloud::describe_batch::Urgency;
 use crate::term::CloudErrors;
 use berth_cloud::budget::Lane;
 use berth_cloud::conductor::Next;
@@ -8,8 +9,13 @@ use berth_cloud::error::Cause as CloudCause;
 use berth_cloud::error::{Cause, Error};
 use berth_domain::command::{AdvanceJob, Command, Report};
 use berth_domain::id::JobId;
-use berth_domain::row::{Job, Step, Work};
+use berth_domain::row::{self, Job, Step, Work};
 use std::sync::Arc;
+
+/// Whether the cloud refused an address as taken, and no listed ENI has it.
+fn has_hidden_holder(report: &Report) -> bool {
+    matches!(report, Report::Refused { cause: row::Cause::AddressTaken, foreign, .. } if foreign.is_empty())
+}
 
 // === impl CloudState ===
 
@@ -42,11 +48,20 @@ impl CloudState {
                 self.ask(CloudRequest::Step { job: id, at, call }, lane, job.node.0);
             }
             Some(Next::Look(look)) => {
-                let is_urgent = conducting.conductor.is_urgent();
-                self.describe_batch.want(look, id, (is_urgent, now_ms));
+                let urgency = match lane {
+                    _ if conducting.conductor.is_urgent() => Urgency::StaticPod,
+                    Lane::WaitingPod => Urgency::Pod,
+                    _ => Urgency::Background,
+                };
+                self.describe_batch.want(look, id, urgency, now_ms);
             }
             Some(Next::Wait(at_ms)) => out.push(Effect::WakeAt(at_ms.max(now_ms + 1))),
-            Some(Next::Report(report)) => out.push(conducting.report(report)),
+            Some(Next::Report(report)) => {
+                if job.claim.is_none() && has_hidden_holder(&report) {
+                    *troubles.hidden_conflicts.entry(job.vswitch).or_default() += 1;
+                }
+                out.push(conducting.report(report));
+            }
         }
         troubles.slow(&job, trouble);
     }

@@ -147,6 +147,7 @@ impl CloudState {
                     enis = drift.enis.len(),
                     addresses = drift.missing.len(),
                     vswitches = drift.vswitches.len(),
+                    security_groups = drift.groups.len(),
                     "some resources were changed in the cloud, so new pods do not get them; see `berthctl check --cloud`"
                 );
             }
@@ -164,6 +165,7 @@ impl CloudState {
         }
         self.regroup_all(None);
         self.identify(out);
+        self.watch_groups(&judged.own_groups);
         self.remove_orphans(judged, now_ms);
         out.extend(
             judged

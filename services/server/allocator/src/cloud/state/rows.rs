@@ -7,7 +7,7 @@ use berth_cloud::eni::Tags;
 use berth_cloud::id::{CloudVSwitchId, EniId, InstanceId};
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::*;
-use berth_domain::row::{Change, Eni, EniKind, Job, Node, NodePool, Step, VSwitch};
+use berth_domain::row::{Cause, Change, Eni, EniKind, Job, Node, NodePool, Step, VSwitch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl CloudState {
         }
     }
 
-    fn know_vswitch(&mut self, row: &VSwitch) {
+    pub(super) fn know_vswitch(&mut self, row: &VSwitch) {
         if let Some(cloud) = row
             .cloud
             .as_ref()
@@ -73,6 +73,7 @@ impl CloudState {
         };
         let setting = self.setting(job);
         let conducting = RunningJob {
+            own_class: setting.has_own_class.then(|| eni.security_groups.clone()),
             conductor: conductor(setting, Arc::clone(job), eni, moment),
             lane: RunningJob::lane(job),
             reporting: None,
@@ -92,11 +93,22 @@ impl CloudState {
             vswitch: vswitch.unwrap_or_else(|| {
                 CloudVSwitchId::new("vsw-unknown").expect("a name") // fixed text
             }),
-            resource_group: None,
+            has_own_class: self
+                .enis
+                .get(&job.eni)
+                .is_some_and(|eni| self.has_own_class(eni)),
             tags: self.all_tags(job.node),
             trunk: self.trunk(job),
             outlives: self.outlives(job),
         }
+    }
+
+    /// Whether a rule or a claim, and not the pool, has chosen its vSwitch or its security groups.
+    fn has_own_class(&self, eni: &Eni) -> bool {
+        let home = self.pool(eni.node).zip(self.nodes.get(&eni.node));
+        home.is_some_and(|(pool, node)| {
+            !pool.vswitches.contains(&eni.vswitch) || pool.groups_of(node) != eni.security_groups
+        })
     }
 
     /// Whether the job's ENI is for one pod: that may be a static one, which has it on another machine when this one is gone.
@@ -226,7 +238,12 @@ impl CloudState {
             let was_refused = conducting.settle(&job, now_ms, troubles);
             match job.work.brings() {
                 _ if was_refused => {}
-                true if is_on_the_way(job.step) => troubles.brought(&job),
+                true if is_on_the_way(job.step) => {
+                    troubles.brought(&job);
+                    if let Some(groups) = conducting.own_class {
+                        troubles.class_brought(job.vswitch, groups);
+                    }
+                }
                 // It was refused earlier, and has taken back what had come.
                 true => {}
                 false => {
@@ -247,6 +264,16 @@ fn is_on_the_way(step: Step) -> bool {
     )
 }
 
+/// Whether other classes of ENIs may still work on the node after this refusal.
+fn is_of_class(cause: Cause, step: Step) -> bool {
+    match cause {
+        Cause::SecurityGroup | Cause::Other => true,
+        // A create names no instance.
+        Cause::Elsewhere => step == Step::Create,
+        _ => false,
+    }
+}
+
 // === impl RunningJob ===
 
 impl RunningJob {
@@ -256,7 +283,12 @@ impl RunningJob {
             Some((cause, why, at_quota)) if job.work.brings() => {
                 tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses \
                     for the node with this ID; Berth retries after a pause. If this repeats, fix the cause; see `berthctl cloud status`");
-                troubles.refused(cause, job, why, now_ms);
+                match &self.own_class {
+                    Some(groups) if is_of_class(cause, job.step) => {
+                        troubles.class_refused(job.vswitch, groups, why, now_ms)
+                    }
+                    _ => troubles.refused(cause, job, why, now_ms),
+                }
                 if at_quota {
                     troubles.reach_quota(job.node, now_ms);
                 }

@@ -1,13 +1,17 @@
 //! Scans one vSwitch after the other for foreign addresses. Berth then avoids them, and frees them when their owners have gone.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
-use crate::cloud::foreign_addresses::ForeignAddresses;
+use crate::cloud::foreign_addresses::{ForeignAddresses, commands};
 use crate::periods::PERIODS;
+use crate::term::CloudErrors;
 use berth_cloud::budget::{Lane, Level};
 use berth_cloud::call::DescribeNetworkInterfaces;
+use berth_cloud::conductor::Look;
 use berth_cloud::eni::Eni as CloudEni;
-use berth_domain::command::{Command, NoteForeign};
+use berth_cloud::id::CloudVSwitchId;
+use berth_domain::command::NoteForeign;
 use berth_domain::id::{JobId, VSwitchId};
+use berth_domain::row::VSwitch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -33,6 +37,8 @@ pub(super) struct Surveying {
     pub vswitch: VSwitchId,
     pub call: DescribeNetworkInterfaces,
     pub theirs: BTreeSet<IpAddr>,
+    /// Requests wait for it; it is no part of a round.
+    is_awaited: bool,
 }
 
 // === impl Surveys ===
@@ -49,11 +55,16 @@ impl Surveys {
     pub(crate) fn due_ms(&self) -> Option<u64> {
         self.next_ms.filter(|_| !self.is_out)
     }
+}
 
-    /// It failed: the rest of the round is looked at in the next one.
-    pub fn failed(&mut self) {
-        self.is_out = false;
-        self.left.clear();
+impl Surveying {
+    fn new(vswitch: VSwitchId, cloud: &CloudVSwitchId, is_awaited: bool) -> Self {
+        Self {
+            vswitch,
+            call: Look::VSwitch(cloud.clone()).filter(),
+            theirs: BTreeSet::new(),
+            is_awaited,
+        }
     }
 }
 
@@ -75,19 +86,61 @@ impl CloudState {
     }
 
     fn survey_next(&mut self) {
+        self.surveys
+            .left
+            .retain(|id| self.vswitches.contains_key(id));
         let next = self.surveys.left.pop();
-        let next = next.and_then(|id| Some((id, self.vswitches.get(&id)?.clone())));
         self.surveys.is_out = next.is_some();
-        let Some((vswitch, cloud)) = next else { return };
-        let surveying = Surveying {
-            vswitch,
-            call: DescribeNetworkInterfaces {
-                vswitch: Some(cloud),
-                ..DescribeNetworkInterfaces::default()
-            },
-            theirs: BTreeSet::new(),
+        if let Some((vswitch, cloud)) = next.and_then(|id| self.vswitches.get_key_value(&id)) {
+            self.ask_survey(Surveying::new(*vswitch, cloud, false));
+        }
+    }
+
+    /// Surveys one vSwitch outside the rounds, because its first addresses are wanted.
+    pub(crate) fn on_survey_wanted(
+        &mut self,
+        row: &VSwitch,
+        now_ms: u64,
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
+        self.know_vswitch(row);
+        match self.vswitches.get(&row.id) {
+            Some(cloud) if self.budget.level() == Level::Normal => {
+                self.ask_survey(Surveying::new(row.id, cloud, true))
+            }
+            _ => out.push(Effect::SurveyFailed(row.id)),
+        }
+        self.send(now_ms, troubles, out);
+    }
+
+    fn ask_survey(&mut self, surveying: Surveying) {
+        let lane = if surveying.is_awaited {
+            Lane::WaitingPod
+        } else {
+            Lane::Look
         };
-        self.ask(CloudRequest::Survey(surveying), Lane::Look, NOBODY);
+        self.ask(CloudRequest::Survey(surveying), lane, NOBODY);
+    }
+
+    /// The rest of a failed round is looked at in the next one.
+    pub(super) fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
+        if surveying.is_awaited {
+            out.push(Effect::SurveyFailed(surveying.vswitch));
+        } else {
+            self.surveys.is_out = false;
+            self.surveys.left.clear();
+        }
+    }
+
+    fn foreign_addresses(&self, enis: &[CloudEni]) -> Vec<IpAddr> {
+        let known = self.known_ids();
+        // One of ours that has lost its tag is no stranger's.
+        let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_of_cluster(eni);
+        enis.iter()
+            .filter(|eni| !is_ours(eni))
+            .flat_map(CloudEni::addresses)
+            .collect()
     }
 
     /// A page has come.
@@ -97,37 +150,54 @@ impl CloudState {
         (enis, next): (Vec<CloudEni>, Option<String>),
         out: &mut Vec<Effect>,
     ) {
-        let known = self.known_ids();
-        // One of ours that has lost its tag is no stranger's.
-        let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_of_cluster(eni);
-        let others = enis.iter().filter(|eni| !is_ours(eni));
-        surveying
-            .theirs
-            .extend(others.flat_map(CloudEni::addresses));
+        surveying.theirs.extend(self.foreign_addresses(&enis));
         if next.is_some() {
             surveying.call.page = next;
-            return self.ask(CloudRequest::Survey(surveying), Lane::Look, NOBODY);
+            return self.ask_survey(surveying);
         }
         let Surveying {
-            vswitch, theirs, ..
+            vswitch,
+            theirs,
+            is_awaited,
+            ..
         } = surveying;
         let before = self.surveys.shown.insert(vswitch, theirs.clone());
         out.push(Effect::ForeignAddresses(ForeignAddresses {
             vswitch,
             theirs,
             before: before.unwrap_or_default(),
-            tries_all: self.surveys.rounds.is_multiple_of(TRIED_EACH),
+            tries_all: !is_awaited && self.surveys.rounds.is_multiple_of(TRIED_EACH),
         }));
-        self.survey_next();
+        if !is_awaited {
+            self.survey_next();
+        }
     }
 
-    /// What the ledger did not know.
-    pub(crate) fn on_strangers(news: NoteForeign, out: &mut Vec<Effect>) {
-        if news.come.is_empty() && news.gone.is_empty() {
-            return;
+    /// A refused job has listed its whole vSwitch. What others have there is noted before the job's report, so the next job avoids it.
+    pub(super) fn note_foreign(
+        &mut self,
+        cloud: &CloudVSwitchId,
+        enis: &[CloudEni],
+        out: &mut Vec<Effect>,
+    ) {
+        let theirs = self.foreign_addresses(enis);
+        for (&vswitch, _) in self.vswitches.iter().filter(|(_, id)| *id == cloud) {
+            let shown = self.surveys.shown.entry(vswitch).or_default();
+            let come = theirs
+                .iter()
+                .copied()
+                .filter(|at| shown.insert(*at))
+                .collect();
+            let notes = commands(&NoteForeign {
+                vswitch,
+                come,
+                gone: Vec::new(),
+            });
+            out.extend(
+                notes
+                    .into_iter()
+                    .map(|note| Effect::propose(note, JobId(0))),
+            );
         }
-        let (come, gone) = (news.come.len(), news.gone.len());
-        tracing::info!(vswitch = %news.vswitch, come, gone, "the addresses that other cloud resources use in this vSwitch have changed");
-        out.push(Effect::propose(Command::NoteForeign(news), JobId(0)));
     }
 }

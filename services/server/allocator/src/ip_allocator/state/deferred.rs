@@ -3,7 +3,7 @@
 //! They are set aside as promises when their turn comes. So each is passed over once, however many ADDs follow.
 
 use super::Waiting;
-use berth_domain::address::Family;
+use berth_domain::address::{AddressRange, Family};
 use berth_domain::choose::{Families, VSwitchPool};
 use berth_domain::row::Change;
 use std::collections::{BTreeMap, HashSet};
@@ -72,19 +72,15 @@ impl Deferred {
         &mut self,
         pool: &mut VSwitchPool,
         waiting: &Waiting,
+        ranges: Option<&[AddressRange]>,
         now_ms: u64,
     ) -> Vec<Vec<IpAddr>> {
         if self.stale_peers.is_none() {
-            return pool.take_within(
-                waiting.count,
-                waiting.families,
-                waiting.ranges.as_deref(),
-                now_ms,
-            );
+            return pool.take_within(waiting.count, waiting.families, ranges, now_ms);
         }
         let mut take = |pool: &mut VSwitchPool| loop {
             let set = pool
-                .take_within(1, waiting.families, waiting.ranges.as_deref(), now_ms)
+                .take_within(1, waiting.families, ranges, now_ms)
                 .pop()?;
             if !set.iter().any(|address| self.is_stale(address)) {
                 return Some(set);

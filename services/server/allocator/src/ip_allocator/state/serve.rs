@@ -37,6 +37,9 @@ impl IpAllocatorState {
         if matches!(self.pool, Pool::Loading(_)) {
             return;
         }
+        if now_ms < self.foreign.paused_until_ms {
+            return out.push(Effect::WakeAt(self.foreign.paused_until_ms));
+        }
         let mut pods: u32 = self.queue.iter().map(Waiting::pods).sum();
         for waiting in std::mem::take(&mut self.queue) {
             let behind = pods - waiting.pods();
@@ -101,7 +104,18 @@ impl IpAllocatorState {
         let Pool::Ready(pool, _) = &mut self.pool else {
             return Vec::new();
         };
-        self.deferred.take_others(pool, waiting, now_ms)
+        let ranges = waiting.ranges.as_deref();
+        if ranges.is_none()
+            && let Some(preferred) = self.foreign.preferred_ranges(&self.row)
+        {
+            let sets = self
+                .deferred
+                .take_others(pool, waiting, Some(&preferred), now_ms);
+            if !sets.is_empty() {
+                return sets;
+            }
+        }
+        self.deferred.take_others(pool, waiting, ranges, now_ms)
     }
 
     fn grant(&mut self, waiting: Waiting, mut sets: Vec<Vec<IpAddr>>, out: &mut Vec<Effect>) {

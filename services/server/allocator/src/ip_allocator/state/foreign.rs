@@ -1,0 +1,68 @@
+//! Avoids the addresses that others use in a cloud's vSwitch, before the ledger knows them.
+
+use super::{Effect, IpAllocatorState};
+use berth_domain::address::{AddressRange, Subnet};
+use berth_domain::row::VSwitch;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// A survey serves the requests of so long.
+const SURVEY_FRESH_MS: u64 = 10_000;
+/// Requests go on without it after this long. The cloud still refuses an address that is taken.
+const SURVEY_WAIT_MS: u64 = 3_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Avoidance {
+    next_survey_ms: u64,
+    /// Requests wait for a survey until then.
+    pub paused_until_ms: u64,
+    hidden_conflicts: u32,
+}
+
+impl Avoidance {
+    /// Where to look first. Holders that no list shows tend to have a block of addresses, so each conflict with one moves the
+    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on.
+    pub fn preferred_ranges(&self, row: &VSwitch) -> Option<Vec<AddressRange>> {
+        let fraction = u128::from(self.hidden_conflicts).reverse_bits();
+        let subnets = row.ipv4.iter().chain(&row.ipv6);
+        (fraction > 0).then(|| subnets.map(|subnet| tail(subnet, fraction)).collect())
+    }
+}
+
+/// A subnet from `fraction / 2^128` of its size on.
+fn tail(subnet: &Subnet, fraction: u128) -> AddressRange {
+    let offset = fraction
+        .checked_shr(subnet.cidr.prefix_len().into())
+        .unwrap_or(0);
+    let first = match subnet.cidr.network() {
+        IpAddr::V4(network) => IpAddr::V4(network | Ipv4Addr::from((offset >> 96) as u32)),
+        IpAddr::V6(network) => IpAddr::V6(network | Ipv6Addr::from(offset)),
+    };
+    AddressRange {
+        first,
+        last: subnet.cidr.broadcast(),
+    }
+}
+
+impl IpAllocatorState {
+    /// True at most once in [`SURVEY_FRESH_MS`], and only in a cloud.
+    pub(crate) fn take_survey_turn(&mut self, now_ms: u64) -> bool {
+        let is_due = self.row.cloud.is_some() && now_ms >= self.foreign.next_survey_ms;
+        if is_due {
+            self.foreign.next_survey_ms = now_ms + SURVEY_FRESH_MS;
+        }
+        is_due
+    }
+
+    pub(crate) fn await_survey(&mut self, now_ms: u64) {
+        self.foreign.paused_until_ms = now_ms + SURVEY_WAIT_MS;
+    }
+
+    pub(crate) fn on_surveyed(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
+        self.foreign.paused_until_ms = 0;
+        self.serve(now_ms, out);
+    }
+
+    pub(crate) fn set_hidden_conflicts(&mut self, count: u32) {
+        self.foreign.hidden_conflicts = count;
+    }
+}
