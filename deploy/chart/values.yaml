@@ -91,6 +91,8 @@ cloud:
   endpoints: ""
   # A Secret in this namespace with the keys ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET.
   credentialsSecret: ""
+  # The resource group of new ENIs: rg-ID. Required if the credentials are limited to that group.
+  resourceGroupID: ""
   # A role to assume: acs:ram::ACCOUNT:role/NAME
   roleArn: ""
   # RRSA: assume that role as the service account berth. acs:ram::ACCOUNT:oidc-provider/ack-rrsa-CLUSTER

@@ -114,6 +114,12 @@ and gets no address before the servers run.
   valueFrom: {secretKeyRef: {name: {{ quote $cloud.credentialsSecret }}, key: ALIBABA_CLOUD_{{ $key }}, optional: {{ eq $key "SECURITY_TOKEN" }}}}
 {{- end }}
 {{- end }}
+{{- with $cloud.resourceGroupID | default "" | trim | lower }}
+{{- if not (regexMatch "^rg-[a-z0-9-]+$" .) }}
+  {{- fail (printf "cloud.resourceGroupID cannot be %q; set it to one resource group's ID, such as rg-acfmxazb4ph6aiy" .) }}
+{{- end }}
+- {name: ALIBABA_CLOUD_RESOURCE_GROUP_ID, value: {{ quote . }}}
+{{- end }}
 {{- with $cloud.roleArn }}
 - {name: ALIBABA_CLOUD_ROLE_ARN, value: {{ quote . }}}
 {{- end }}

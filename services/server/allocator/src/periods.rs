@@ -25,7 +25,7 @@ pub struct Periods {
     pub surplus_ms: u64,
     /// A node collects new pods for this long, so that one call to the cloud serves them all.
     pub gather_ms: u64,
-    /// A command that asks the cloud waits at least this long, even if it could do without the answer.
+    /// A command that asks the cloud waits at least this long, even if it could do without the answer. So does a vSwitch's first address.
     pub lookup_ms: u64,
 }
 

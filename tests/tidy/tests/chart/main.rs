@@ -368,6 +368,14 @@ fn vswitches_are_enough() {
     }
 }
 
+/// Promise: the servers get the resource group's id however it is typed, and a group's name is refused.
+#[test]
+fn the_resource_group_reaches_the_servers() {
+    let typed = rendered(&[VSWITCHES, "cloud.resourceGroupID= RG-Shop"]).expect("it renders");
+    assert!(typed.contains("ALIBABA_CLOUD_RESOURCE_GROUP_ID, value: \"rg-shop\""));
+    assert!(rendered(&[VSWITCHES, "cloud.resourceGroupID=shop"]).is_err());
+}
+
 /// Promise: a subnet's settings for the outside restart no agent, and are refused where they would do nothing. Control: a route table restarts them.
 #[test]
 fn announcing_restarts_no_agent() {

@@ -12,7 +12,7 @@ use berth_cloud::id::{EniId, SecurityGroupId};
 use berth_cloud::token::ClientToken;
 use berth_domain::command::NoteCloud;
 use berth_domain::id::{EniNumber, NodeId, SecurityGroup};
-use berth_domain::row::{Eni, EniKind, EniState};
+use berth_domain::row::{Eni, EniState};
 use berth_domain::version::AUDIT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -70,7 +70,7 @@ impl CloudState {
     /// The pool's security groups, if the ENI's row has others.
     fn new_groups(&self, eni: &Eni) -> Option<Vec<SecurityGroup>> {
         let wanted = self.pool(eni.node)?.groups_of(self.nodes.get(&eni.node)?);
-        let follows_pool = eni.kind != EniKind::Member && eni.state == EniState::InUse;
+        let follows_pool = eni.follows_pool() && eni.state == EniState::InUse;
         (follows_pool && !wanted.is_empty() && wanted != eni.security_groups)
             .then(|| wanted.to_vec())
     }

@@ -107,7 +107,8 @@ impl CloudState {
     fn has_own_class(&self, eni: &Eni) -> bool {
         let home = self.pool(eni.node).zip(self.nodes.get(&eni.node));
         home.is_some_and(|(pool, node)| {
-            !pool.vswitches.contains(&eni.vswitch) || pool.groups_of(node) != eni.security_groups
+            !pool.vswitches.contains(&eni.vswitch)
+                || !eni.follows_pool() && pool.groups_of(node) != eni.security_groups
         })
     }
 

@@ -1,14 +1,13 @@
 //! Avoids the addresses that others use in a cloud's vSwitch, before the ledger knows them.
 
 use super::{Effect, IpAllocatorState};
+use crate::periods::PERIODS;
 use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::row::VSwitch;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// A survey serves the requests of so long.
 const SURVEY_FRESH_MS: u64 = 10_000;
-/// Requests go on without it after this long. The cloud still refuses an address that is taken.
-const SURVEY_WAIT_MS: u64 = 3_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Avoidance {
@@ -53,8 +52,9 @@ impl IpAllocatorState {
         is_due
     }
 
+    /// A slow survey is not waited for: the cloud still refuses an address that is taken.
     pub(crate) fn await_survey(&mut self, now_ms: u64) {
-        self.foreign.paused_until_ms = now_ms + SURVEY_WAIT_MS;
+        self.foreign.paused_until_ms = now_ms + PERIODS.lookup_ms;
     }
 
     pub(crate) fn on_surveyed(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
