@@ -3,7 +3,9 @@
 
 mod reserved;
 
-pub use reserved::{Pods, Reserved, VM_POD_PREFIX, may_be_of, may_forbid, may_rule, reserved};
+pub use reserved::{
+    Pods, Reserved, VM_POD_PREFIX, may_be_of, may_forbid, may_rule, may_select, reserved,
+};
 
 use crate::address::Family;
 use crate::id::{EniId, NodeId, VSwitchId};

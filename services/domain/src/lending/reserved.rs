@@ -140,7 +140,8 @@ pub fn may_rule(rule: &PodNetworking, vswitches: &BTreeSet<VSwitchId>, namespace
     may_select(rule, namespace) && matters(rule, vswitches)
 }
 
-fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
+/// Whether a rule may select a pod of this namespace, whose labels are not known.
+pub fn may_select(rule: &PodNetworking, namespace: &str) -> bool {
     let names = named(&rule.spec.selector);
     names.is_none_or(|names| names.iter().any(|name| name.as_str() == namespace))
 }

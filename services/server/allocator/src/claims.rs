@@ -21,7 +21,7 @@ use std::sync::Arc;
 const CLAIMS_PER_LOOK: usize = 512;
 
 /// What one look goes by.
-pub(crate) struct Look<'a> {
+pub(crate) struct Inputs<'a> {
     pub view: &'a LedgerView,
     pub facts: &'a Facts,
     pub ledger_ms: u64,
@@ -46,19 +46,19 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// What is due for the next claims.
-    pub fn advance(&mut self, look: &Look<'_>) -> Vec<Due> {
-        let vacant = look
+    pub fn advance(&mut self, inputs: &Inputs<'_>) -> Vec<Due> {
+        let vacant = inputs
             .view
             .expiring_claims(self.vacant_after, CLAIMS_PER_LOOK);
         self.vacant_after = cursor_after(&vacant);
-        let mut due = self.expiry.due(&vacant, look);
-        if look.view.version() >= LIFE_CYCLE {
-            let bound = look.view.bound_claims(self.bound_after, CLAIMS_PER_LOOK);
+        let mut due = self.expiry.due(&vacant, inputs);
+        if inputs.view.version() >= LIFE_CYCLE {
+            let bound = inputs.view.bound_claims(self.bound_after, CLAIMS_PER_LOOK);
             self.bound_after = cursor_after(&bound);
             due.extend(
                 bound
                     .iter()
-                    .filter_map(|claim| notes::from_facts(claim, look)),
+                    .filter_map(|claim| notes::from_facts(claim, inputs)),
             );
         }
         due
@@ -70,7 +70,7 @@ fn cursor_after(page: &[Arc<Claim>]) -> ClaimId {
         .map_or(ClaimId(0), |last| last.id)
 }
 
-impl Look<'_> {
+impl Inputs<'_> {
     /// Whether the API server has confirmed the facts since a bind. Older ones may lack its pod because that is new.
     pub fn has_facts_since(&self, cluster: &ClusterName, bound_at_ms: u64) -> bool {
         let since_bind_ms = self.ledger_ms.saturating_sub(bound_at_ms);

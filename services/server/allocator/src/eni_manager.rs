@@ -15,5 +15,5 @@ mod work;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use actor::{Changed, End, EniManager, Shelter, Wake};
+pub(crate) use actor::{Changed, End, EniManager, ParkClaim, Wake};
 pub use pod_networking::no_statics;

@@ -54,6 +54,10 @@ pub struct NodeEnis {
     pub free: BTreeMap<VSwitchId, u64>,
     /// False while the cloud refuses this node new ENIs.
     pub can_create: bool,
+    /// The classes of rules and claims that the cloud refuses for now, with their groups spelt out.
+    pub refused_classes: Vec<(VSwitchId, Vec<SecurityGroup>)>,
+    /// Their security groups that no ENI can have.
+    pub bad_groups: Vec<SecurityGroup>,
 }
 
 /// One ENI, with its addresses by use.
@@ -155,6 +159,15 @@ impl NodeSpec {
         class.groups.is_empty() && self.pool.takes_from(class.vswitch)
     }
 
+    /// Whether ordinary ENIs can serve this need.
+    pub fn takes_warm(&self, need: &Need) -> bool {
+        !need.is_member
+            && need
+                .vswitches
+                .iter()
+                .any(|id| self.is_ordinary(&self.class_for(need, *id)))
+    }
+
     /// Whether a pod with this need has an ENI to itself.
     pub fn is_dedicated(&self, need: &Need) -> bool {
         need.is_member || self.addresses_per_eni == 1
@@ -190,6 +203,8 @@ impl NodeEnis {
             enis: Vec::new(),
             free: BTreeMap::new(),
             can_create: true,
+            refused_classes: Vec::new(),
+            bad_groups: Vec::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod calls;
+mod classes;
 mod differences;
 mod drift;
 mod ends;

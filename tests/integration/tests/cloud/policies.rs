@@ -8,7 +8,7 @@ use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::polling::PATIENCE;
 
-fn pod(name: &str) -> Report {
+pub fn pod(name: &str) -> Report {
     Report::Pod(v1::PodFact {
         namespace: "shop".into(),
         name: name.into(),
@@ -18,7 +18,7 @@ fn pod(name: &str) -> Report {
     })
 }
 
-fn rule(app: &str) -> v1::SetPodNetworkingRequest {
+pub fn rule(app: &str) -> v1::SetPodNetworkingRequest {
     v1::SetPodNetworkingRequest {
         name: app.into(),
         pod_selector: Some(format!("app={app}")),
@@ -49,10 +49,6 @@ async fn a_rule_decides_on_enis_too() {
     let world = two().await;
     let rules = [
         v1::SetPodNetworkingRequest {
-            security_groups: vec!["sg-other".into()],
-            ..rule("grouped")
-        },
-        v1::SetPodNetworkingRequest {
             eni_type: "eni".into(),
             ..rule("alone")
         },
@@ -69,19 +65,12 @@ async fn a_rule_decides_on_enis_too() {
         let made = world.client.set_pod_networking(rule).await.expect("set");
         warned.push(made.warnings.len());
     }
-    assert_eq!(warned, [1, 1, 0]);
+    assert_eq!(warned, [1, 0]);
     let source = FactsSource::new("default", "test");
-    let pods = ["grouped", "alone", "db"].map(pod);
+    let pods = ["alone", "db"].map(pod);
     let facts = source.start(world.client.clone(), pods);
     facts.settled(PATIENCE).await.expect("taken");
 
-    world
-        .until_refused(
-            1,
-            "grouped",
-            "requires security groups sg-other, but the ENIs",
-        )
-        .await;
     world
         .until_refused(
             1,

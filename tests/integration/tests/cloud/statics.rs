@@ -103,7 +103,7 @@ pub fn shown(answer: &v1::AllocateResponse) -> Vec<String> {
 }
 
 /// The security groups that the cloud itself has for an ENI.
-fn groups_in_cloud(world: &World, id: &str) -> Vec<String> {
+pub fn groups_in_cloud(world: &World, id: &str) -> Vec<String> {
     world.cloud.with(|cloud| {
         let eni = cloud.enis().find(|eni| eni.id == id);
         eni.expect("there").security_groups.clone()
@@ -294,8 +294,8 @@ fn outlives_its_machine(world: &World, id: &str) -> bool {
     })
 }
 
-/// Promise: a claim with security groups of its own has its pod on an ENI with them, on the node's trunk; where the node has neither such ENIs nor
-/// a trunk the pod is refused with both lists.
+/// Promise: a claim with security groups of its own has its pod on an ENI with them, on the node's trunk; without a trunk, on a
+/// shared ENI.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_security_groups_of_its_own() {
     let world = World::usual(1, "ecs.g7.xlarge", "shared+trunk").await;
@@ -315,8 +315,11 @@ async fn with_security_groups_of_its_own() {
 
     let plain = World::usual(1, "ecs.g7.xlarge", "shared").await;
     plain.client.create_claim(own).await.expect("made");
-    let reason = "claim default/shop/db-0 requires security groups sg-machines, but the ENIs of node worker-1 use";
-    plain.until_refused(1, "db-0", reason).await;
+    let answer = Life::first("db-0", 1).begin(&plain.client).await;
+    assert_eq!(
+        groups_in_cloud(&plain, &answer.addresses[0].eni),
+        ["sg-machines"]
+    );
 }
 
 /// Promise: a static pod that may have another address in another zone gets one there, with an ENI or on one, and back again; nothing of it is left

@@ -1,7 +1,7 @@
 //! Keeps and ends claims that have no holder, by their policies. What the facts do not say ends nothing.
 
 use super::waiting::WaitingPods;
-use super::{Due, Look};
+use super::{Due, Inputs};
 use berth_domain::command::{Command, DeleteClaim, ExtendClaim, FactsVersion};
 use berth_domain::id::{ClaimId, ClaimIdentity, Generation};
 use berth_domain::row::{Claim, ClaimState, Policy};
@@ -22,53 +22,53 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    pub fn due(&mut self, claims: &[Arc<Claim>], look: &Look<'_>) -> Vec<Due> {
+    pub fn due(&mut self, claims: &[Arc<Claim>], inputs: &Inputs<'_>) -> Vec<Due> {
         self.surplus
-            .retain(|id, _| look.view.claim_by_id(*id).is_some());
+            .retain(|id, _| inputs.view.claim_by_id(*id).is_some());
         // Until all nodes have reported, any claim may have a holder.
-        let may_end = look.view.recovering().is_none();
+        let may_end = inputs.view.recovering().is_none();
         let due = claims.iter().filter_map(|claim| match claim.policy {
-            Policy::Ttl { ttl_ms } => self.extended(claim, ttl_ms, look),
+            Policy::Ttl { ttl_ms } => self.extended(claim, ttl_ms, inputs),
             Policy::Delete if may_end && !claim.is_in_doubt() => {
-                let version = owner_deleted(claim, look)?;
+                let version = owner_deleted(claim, inputs)?;
                 Some(end(
                     claim,
                     version,
                     "the claim's owner was deleted from Kubernetes",
                 ))
             }
-            Policy::OnScaleDown if may_end => self.scaled_down(claim, look),
+            Policy::OnScaleDown if may_end => self.scaled_down(claim, inputs),
             _ => None,
         });
         due.collect()
     }
 
-    fn scaled_down(&mut self, claim: &Claim, look: &Look<'_>) -> Option<Due> {
+    fn scaled_down(&mut self, claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
         let seen = self.surplus.remove(&claim.id);
-        let version = surplus(claim, look)?;
+        let version = surplus(claim, inputs)?;
         let since_ms = match seen {
             Some((generation, since_ms)) if generation == claim.generation => since_ms,
-            _ => look.ledger_ms,
+            _ => inputs.ledger_ms,
         };
         self.surplus.insert(claim.id, (claim.generation, since_ms));
-        (look.ledger_ms >= since_ms + SEEN_TWICE_MS)
+        (inputs.ledger_ms >= since_ms + SEEN_TWICE_MS)
             .then(|| end(claim, version, "the claim's workload was scaled down"))
     }
 
     /// A TTL counts from when a pod for the claim was last seen, with or without a sandbox.
-    fn extended(&mut self, claim: &Claim, ttl_ms: u64, look: &Look<'_>) -> Option<Due> {
+    fn extended(&mut self, claim: &Claim, ttl_ms: u64, inputs: &Inputs<'_>) -> Option<Due> {
         let ClaimState::Held { release_at_ms, .. } = claim.state else {
             return None;
         };
-        let left_ms = release_at_ms?.saturating_sub(look.ledger_ms);
+        let left_ms = release_at_ms?.saturating_sub(inputs.ledger_ms);
         if left_ms >= ttl_ms {
             return None;
         }
         let cluster = &claim.name.cluster;
         let step_ms = EXTENDED_EVERY_MS.min(ttl_ms / 4);
-        let (for_ms, reason) = if self.waiting.has_pod_for(&claim.name, look) {
+        let (for_ms, reason) = if self.waiting.has_pod_for(&claim.name, inputs) {
             (ttl_ms.saturating_add(step_ms), "a pod for the claim exists")
-        } else if left_ms < step_ms && look.facts.is_awaited(cluster) {
+        } else if left_ms < step_ms && inputs.facts.is_awaited(cluster) {
             (
                 2 * step_ms,
                 "berth-operator does not report whether the claim's pod exists",
@@ -83,7 +83,7 @@ impl Expiry {
         };
         Some(Due {
             command: Command::ExtendClaim(extend),
-            facts: look.facts.last_version(cluster),
+            facts: inputs.facts.last_version(cluster),
             reason,
         })
     }
@@ -103,26 +103,26 @@ fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
 }
 
 /// The facts by which the pod, virtual machine or IPAMClaim in the claim's name is deleted.
-fn owner_deleted(claim: &Claim, look: &Look<'_>) -> Option<FactsVersion> {
+fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let bound_at_ms = claim.life_cycle.as_ref().map_or(0, |row| row.bound_at_ms);
-    match look.facts.of_claim(&claim.name) {
-        Some(Lookup::Gone(version)) => look
+    match inputs.facts.of_claim(&claim.name) {
+        Some(Lookup::Gone(version)) => inputs
             .has_facts_since(&claim.name.cluster, bound_at_ms)
             .then_some(version),
         Some(_) => None,
         // A machine gets its claim only once the facts name it, so they cannot be too old.
-        None => look.facts.without_owner(&claim.name),
+        None => inputs.facts.without_owner(&claim.name),
     }
 }
 
 /// The facts by which a claim's place is none of its workload's. A workload that they do not name says nothing: it may have been deleted
 /// for a moment, and a StatefulSet's volumes stay then, too.
-fn surplus(claim: &Claim, look: &Look<'_>) -> Option<FactsVersion> {
-    let Look { view, facts, .. } = look;
+fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
+    let Inputs { view, facts, .. } = inputs;
     let name = &claim.name;
     let (has_place, version) = match &name.identity {
         ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
-            owner_deleted(claim, look)?;
+            owner_deleted(claim, inputs)?;
             let (set, ordinal) = name.pod()?.as_str().rsplit_once('-')?;
             let ordinal: u32 = ordinal.parse().ok()?;
             let set = format!("StatefulSet/{set}");

@@ -1,6 +1,6 @@
 //! Finds what a claim's row must remember, and the ledger cannot see.
 
-use super::{Due, Look};
+use super::{Due, Inputs};
 use crate::release_policy;
 use crate::rules::applying_rule;
 use berth_domain::command::{ClaimNote, Command, NoteClaim};
@@ -34,19 +34,20 @@ pub(super) fn outlives_its_pod(claim: &Claim) -> bool {
 }
 
 /// What the facts about its holder add to a claim.
-pub(super) fn from_facts(claim: &Claim, look: &Look<'_>) -> Option<Due> {
+pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     let ClaimState::Bound { key, .. } = &claim.state else {
         return None;
     };
-    let holder = look.view.static_sandbox(key)?;
+    let holder = inputs.view.static_sandbox(key)?;
     let Lookup::Known(fact, version) =
-        look.facts
+        inputs
+            .facts
             .pod(&key.cluster, &holder.pod.namespace, &holder.pod.name)
     else {
         return None;
     };
     let (found, reason) = if claim.is_policy_assumed() {
-        let policy = asked_policy(claim, holder, &fact, look).unwrap_or(claim.policy);
+        let policy = asked_policy(claim, holder, &fact, inputs).unwrap_or(claim.policy);
         (
             ClaimNote::Policy(policy),
             "a recovered claim gets the release policy that its pod asks for",
@@ -71,7 +72,7 @@ fn asked_policy(
     claim: &Claim,
     holder: &Allocation,
     fact: &PodFact,
-    look: &Look<'_>,
+    inputs: &Inputs<'_>,
 ) -> Option<Policy> {
     let key = &*holder.key;
     let annotated = annotations::of_interface(&fact.annotations, STATIC_ANNOTATION, key)
@@ -83,8 +84,8 @@ fn asked_policy(
         &key.cluster,
         &holder.pod.namespace,
         fact,
-        look.view,
-        look.facts,
+        inputs.view,
+        inputs.facts,
     );
     match (rule.map(|rule| rule.spec.allocation), &claim.name.identity) {
         (Some(AllocationType::Fixed(policy)), _) => Some(policy),

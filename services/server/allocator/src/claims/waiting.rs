@@ -1,6 +1,6 @@
 //! Finds out whether a pod exists that would get a claim. Keys, slots and machines have no pod's name to look up.
 
-use super::Look;
+use super::Inputs;
 use berth_client::annotations::{CALICO, KUBE_OVN};
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
 use berth_domain::row::{ClaimState, ClaimTemplate, Overflow};
@@ -33,10 +33,10 @@ pub(super) struct WaitingPods {
 
 impl WaitingPods {
     /// A pod that has ended does not count.
-    pub fn has_pod_for(&mut self, name: &ClaimName, look: &Look<'_>) -> bool {
+    pub fn has_pod_for(&mut self, name: &ClaimName, inputs: &Inputs<'_>) -> bool {
         let want = match &name.identity {
             ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
-                return matches!(look.facts.of_claim(name), Some(Lookup::Known(fact, _)) if !fact.no_address);
+                return matches!(inputs.facts.of_claim(name), Some(Lookup::Known(fact, _)) if !fact.no_address);
             }
             ClaimIdentity::Key(key) => match key.address() {
                 Some(address) => Want::Address(address),
@@ -46,8 +46,8 @@ impl WaitingPods {
             ClaimIdentity::IpamClaim(object) => Want::IpamClaim(object.to_string()),
             slot @ ClaimIdentity::Slot { .. } => Want::Slot(slot.clone()),
         };
-        if look.ledger_ms >= self.next_scan_ms {
-            self.scan(look);
+        if inputs.ledger_ms >= self.next_scan_ms {
+            self.scan(inputs);
         }
         let wants = self
             .wants
@@ -55,13 +55,13 @@ impl WaitingPods {
         wants.is_some_and(|wants| wants.contains(&want))
     }
 
-    fn scan(&mut self, look: &Look<'_>) {
-        let workloads: HashSet<&str> = look
+    fn scan(&mut self, inputs: &Inputs<'_>) {
+        let workloads: HashSet<&str> = inputs
             .view
             .claim_templates()
             .map(|row| row.workload.as_str())
             .collect();
-        let pods = look.facts.asking(|fact| {
+        let pods = inputs.facts.asking(|fact| {
             fact.annotations
                 .keys()
                 .any(|name| is_key(name) || is_address(name))
@@ -72,7 +72,7 @@ impl WaitingPods {
         let mut namespaces: HashMap<_, Vec<NamedPod>> = HashMap::new();
         for pod in pods {
             // A pod that only its runtime has named may be long gone.
-            if let Lookup::Known(..) = look.facts.pod(&pod.cluster, &pod.namespace, &pod.name) {
+            if let Lookup::Known(..) = inputs.facts.pod(&pod.cluster, &pod.namespace, &pod.name) {
                 let namespace = (pod.cluster.clone(), pod.namespace.clone());
                 namespaces.entry(namespace).or_default().push(pod);
             }
@@ -80,13 +80,13 @@ impl WaitingPods {
         self.wants.clear();
         for ((cluster, namespace), pods) in namespaces {
             let mut wants: HashSet<Want> =
-                pods.iter().flat_map(|pod| named_by(pod, look)).collect();
-            for template in look.view.claim_templates_of(&cluster, &namespace) {
-                wants.extend(next_slots(template, &pods, look));
+                pods.iter().flat_map(|pod| named_by(pod, inputs)).collect();
+            for template in inputs.view.claim_templates_of(&cluster, &namespace) {
+                wants.extend(next_slots(template, &pods, inputs));
             }
             self.wants.insert((cluster, namespace), wants);
         }
-        self.next_scan_ms = look.ledger_ms + SCAN_EVERY_MS;
+        self.next_scan_ms = inputs.ledger_ms + SCAN_EVERY_MS;
     }
 }
 
@@ -100,7 +100,7 @@ fn is_address(annotation: &str) -> bool {
         || KUBE_OVN.iter().any(|end| annotation.ends_with(end))
 }
 
-fn named_by(pod: &NamedPod, look: &Look<'_>) -> Vec<Want> {
+fn named_by(pod: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
     let fact = &pod.fact;
     let mut wants: Vec<Want> = fact
         .ipam_claims
@@ -117,20 +117,20 @@ fn named_by(pod: &NamedPod, look: &Look<'_>) -> Vec<Want> {
         if is_key(annotation) {
             wants.push(Want::Key(value.to_lowercase()));
         } else if is_address(annotation) {
-            wants.extend(own_address(value, pod, look).map(Want::Address));
+            wants.extend(own_address(value, pod, inputs).map(Want::Address));
         }
     }
     wants
 }
 
 /// A StatefulSet's pods take a list's addresses by ordinal.
-fn own_address(list: &str, pod: &NamedPod, look: &Look<'_>) -> Option<IpAddr> {
+fn own_address(list: &str, pod: &NamedPod, inputs: &Inputs<'_>) -> Option<IpAddr> {
     let list = AddressList::parse(list).ok()?;
     let place = if list.pods() == 1 {
         0
     } else {
         let ordinal: u32 = pod.name.as_str().rsplit_once('-')?.1.parse().ok()?;
-        let ordinals = look
+        let ordinals = inputs
             .facts
             .ordinals(&pod.cluster, &pod.namespace, &pod.fact.owner);
         ordinal.checked_sub(ordinals.map_or(0, |(range, _)| range.start))?
@@ -139,15 +139,15 @@ fn own_address(list: &str, pod: &NamedPod, look: &Look<'_>) -> Option<IpAddr> {
 }
 
 /// The lowest free slots, one for each pod of the workload that has none.
-fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], look: &Look<'_>) -> Vec<Want> {
+fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();
     for claim in
-        (0..template.slots).filter_map(|number| look.view.claim(&template.name.slot(number)))
+        (0..template.slots).filter_map(|number| inputs.view.claim(&template.name.slot(number)))
     {
         match &claim.state {
             ClaimState::Bound { key, .. } => {
-                holders.extend(look.view.static_sandbox(key).map(|row| &row.pod.name))
+                holders.extend(inputs.view.static_sandbox(key).map(|row| &row.pod.name))
             }
             ClaimState::Held { .. } => free.push(Want::Slot(claim.name.identity.clone())),
         }

@@ -33,7 +33,7 @@ pub struct EniManager {
     term: Rc<Term>,
     wake: OneTimer,
     /// A look is due because pods were scheduled, or wait.
-    will_look: bool,
+    will_plan: bool,
 }
 
 /// After the raft thread had no time.
@@ -54,7 +54,7 @@ pub struct Wake;
 
 /// Puts a claim's unassigned address on an ENI of this node, if one has room, so that the cloud cannot give it away.
 #[derive(Clone, Copy, Debug)]
-pub struct Shelter(pub ClaimId);
+pub struct ParkClaim(pub ClaimId);
 
 /// The term or the node is over.
 #[derive(Clone, Debug)]
@@ -83,7 +83,7 @@ impl EniManager {
             waiting: Vec::new(),
             term,
             wake: OneTimer::default(),
-            will_look: false,
+            will_plan: false,
         }
     }
 
@@ -238,11 +238,11 @@ impl EniManager {
         }
     }
 
-    /// Many pods come at once: one look for all that have come by then.
+    /// Many pods come at once: one plan for all that have come by then.
     fn gather(&mut self, context: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.will_look, true) {
+        if !std::mem::replace(&mut self.will_plan, true) {
             context.run_later(PERIODS.gather_ms, |actor, context| {
-                actor.will_look = false;
+                actor.will_plan = false;
                 actor.work(context, EniManagerState::restock);
             });
         }
@@ -405,7 +405,7 @@ impl Handler<Yield> for EniManager {
     fn handle(&mut self, asked: Yield, context: &mut Context<Self>) {
         let mut some = false;
         self.work(context, |state, world, out| {
-            some = state.on_yield(asked.vswitch, (asked.sets, asked.pods), world, out);
+            some = state.on_yield(asked.vswitch, asked.sets, asked.pods, world, out);
         });
         asked.reply.answer(some);
     }
@@ -423,10 +423,10 @@ impl Handler<SpareEnis> for EniManager {
     }
 }
 
-impl Handler<Shelter> for EniManager {
-    fn handle(&mut self, Shelter(claim): Shelter, context: &mut Context<Self>) {
+impl Handler<ParkClaim> for EniManager {
+    fn handle(&mut self, ParkClaim(claim): ParkClaim, context: &mut Context<Self>) {
         self.work(context, |state, world, out| {
-            state.shelter(claim, world, out)
+            state.park_claim(claim, world, out)
         });
     }
 }

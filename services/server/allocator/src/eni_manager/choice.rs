@@ -14,24 +14,23 @@ mod slot;
 mod tenants;
 mod vm;
 
-pub(super) use claim::held;
+pub(super) use claim::{Move, Source, held};
 pub(super) use requirements::{Wishes, prepare};
 pub(super) use slot::promise;
 
 pub(crate) use super::allocations::Allocations;
-use super::pod_networking::{self, EniRequirements};
+use super::pod_networking;
 use super::room;
 use super::state::World;
 use crate::eni_manager::work::Add;
+use crate::eni_model::{AddressKind, ClaimRequirements, Need, Requirements};
 use crate::out_of_range;
 use crate::release_policy;
 use crate::term::LedgerView;
 use berth_domain::command::{BindClaim, Command, FactsVersion};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{
-    Allocation, BOUND_AHEAD, Claim, Node, NodePool, OnEni, PodNetworking, Policy, VSwitch,
-};
+use berth_domain::row::{Allocation, BOUND_AHEAD, Node, PodNetworking, Policy, VSwitch};
 use berthd_facts::annotations::*;
 use berthd_facts::{Lookup, PodFact};
 use berthd_replica::failure::Failure;
@@ -42,9 +41,9 @@ use std::sync::Arc;
 /// How long an ADD waits for its pod to show up in synced facts: the source may be a little behind the kubelet.
 pub(crate) const FACTS_LAG_MS: u64 = 250;
 /// How often it looks meanwhile.
-const FACTS_LOOK_EVERY_MS: u64 = 25;
+const FACTS_POLL_MS: u64 = 25;
 /// The same once its source should have named the pod, and may have died: a thousand pods may wait for the next one.
-const SILENT_LOOK_EVERY_MS: u64 = 500;
+const SILENT_POLL_MS: u64 = 500;
 /// An ADD's field, as its caller knows it.
 const REQUESTED: &str = "requested_addresses";
 
@@ -78,8 +77,6 @@ pub enum Found {
     Lent,
 }
 
-// === impl Found ===
-
 impl Found {
     /// For traces.
     pub fn word(&self) -> &'static str {
@@ -98,16 +95,30 @@ impl Found {
 pub struct Plan {
     /// In the order in which they are tried; at least one.
     pub candidates: Vec<Arc<VSwitch>>,
-    /// That order is a PodNetworking's, and not the pool's: it counts for new ENIs too.
+    /// That order is a PodNetworking's, so a lent address of a later one will not do.
     pub is_ordered: bool,
-    /// It gets an ENI for itself on the node's trunk, with these security groups; none = it shares one.
-    pub own: Option<Vec<SecurityGroup>>,
+    /// None = the node is in no pool. Read it through [`Plan::need`].
+    need: Option<Need>,
     /// Asked for; at most one per family.
     pub requested: Vec<IpAddr>,
     /// Static, or not.
     pub claim: BindClaim,
     /// The facts it was decided on.
     pub facts: Option<FactsVersion>,
+}
+
+impl Plan {
+    /// What the pod needs of its node's ENIs, with the final candidates and claim.
+    pub fn need(&self) -> Need {
+        Need {
+            vswitches: self.candidates.iter().map(|row| row.id).collect(),
+            address: match self.claim {
+                BindClaim::None => AddressKind::Dynamic,
+                _ => AddressKind::NewStatic,
+            },
+            ..self.need.clone().unwrap_or_default()
+        }
+    }
 }
 
 /// What comes next for an ADD.
@@ -135,13 +146,10 @@ pub enum Decision {
         /// What the caller hears if its deadline comes first.
         failure: Failure,
     },
-    /// The claim's address is to come here first, from where it stands.
-    Bring(Arc<Claim>, Option<OnEni>),
-    /// The claim's address is to be taken off the ENI of a deleted pod, which holds it on that node since that bind.
-    TakeOver(Arc<Claim>, NodeId, Generation),
+    /// The claim's address has to change ENIs first.
+    Move(Move),
     /// This command is to give the claim its virtual machine's current address first.
     Claim(Box<Command>),
-    /// It cannot be.
     Refuse(Failure),
 }
 
@@ -162,7 +170,7 @@ pub(super) fn decide(
     }
     let name = own_claim::name(add, allocations, world);
     if let Some(claim) = name.as_ref().and_then(|name| world.view.claim(name)) {
-        return claim::decide(add, (node, claim), allocations, world);
+        return claim::decide(add, node, claim, allocations, world);
     }
     if let Some(refusal) = world.view.recovering() {
         return Decision::Refuse(Failure::Refused(refusal));
@@ -177,7 +185,7 @@ pub(super) fn decide(
     {
         return decision;
     }
-    let plan = match plan(add, (node, allocations), name, &known, world) {
+    let plan = match plan(add, node, allocations, name, &known, world) {
         Ok(plan) => plan,
         Err(failure) => return Decision::Refuse(failure),
     };
@@ -201,6 +209,13 @@ fn known(
         let since_ms = add.came_at_ms;
         world.facts.is_complete(&add.key.cluster, since_ms)
     };
+    let must_be_exact = |version| {
+        missing_facts::will_be_reported(add, version)
+            && pod_networking::isolating_rule(add, node, world).is_some()
+    };
+    // A late watch may still show an earlier pod of this name, whose labels must not choose this one's security groups.
+    let is_told =
+        is_told && !matches!(&lookup, Lookup::Known(_, version) if must_be_exact(*version));
     match &lookup {
         Lookup::Known(fact, version) if is_told || is_of(add, fact) => {
             if !is_told && pod_networking::lacks_namespace(add, world) {
@@ -278,7 +293,7 @@ fn repeat(allocation: &Allocation) -> Choice {
     }
 }
 
-/// The same, of a claim that several pods may have: the bind says why it is this one's.
+/// For a claim that several pods may have, the bind says why this pod gets it.
 fn shared(decision: Decision, claim: BindClaim, facts: Option<FactsVersion>) -> Decision {
     match decision {
         Decision::Bind(choice) => Decision::Bind(Choice {
@@ -294,11 +309,11 @@ fn has_waited(add: &Add, world: &World<'_>) -> bool {
     world.now_ms >= add.came_at_ms + FACTS_LAG_MS
 }
 
-/// Of a source that is heard it is a matter of milliseconds.
+/// Polls, because a live source reports the pod within milliseconds.
 fn await_fact(add: &Add, reason: &str, world: &World<'_>) -> Decision {
     let every_ms = match has_waited(add, world) {
-        false => FACTS_LOOK_EVERY_MS,
-        true => SILENT_LOOK_EVERY_MS,
+        false => FACTS_POLL_MS,
+        true => SILENT_POLL_MS,
     };
     Decision::Park {
         until_ms: Some(world.now_ms + every_ms),
@@ -321,8 +336,6 @@ fn await_facts(add: &Add, reason: String) -> Decision {
     }
 }
 
-// === no claim ===
-
 /// What the facts say of a pod, if anybody says something.
 #[derive(Debug, Default)]
 struct Known {
@@ -334,7 +347,8 @@ struct Known {
 
 fn plan(
     add: &Add,
-    here: (&Node, &Allocations),
+    node: &Node,
+    allocations: &Allocations,
     name: Option<ClaimName>,
     known: &Known,
     world: &World<'_>,
@@ -352,47 +366,50 @@ fn plan(
         (None, Some(policy), Some(name)) => BindClaim::New { name, policy },
         _ => BindClaim::None,
     };
-    places(
-        add,
-        here,
-        (claim, EniRequirements::of(rule, None)),
-        known,
-        world,
-    )
+    places(add, node, allocations, claim, None, known, world)
 }
 
-/// Where addresses for it may come from: the pod says it, else its rule, else its node's pool, else its network by what it uses.
+/// Where the pod's new address may come from: it says so itself, else its rule does, else its node's pool, else its network.
 fn places(
     add: &Add,
-    (node, allocations): (&Node, &Allocations),
-    (claim, wish): (BindClaim, Option<EniRequirements<'_>>),
+    node: &Node,
+    allocations: &Allocations,
+    claim: BindClaim,
+    of_claim: Option<ClaimRequirements<'_>>,
     known: &Known,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
-    let fact = known.fact.as_deref();
     let rule = known.rule.as_deref();
-    let own = match wish {
-        Some(wish) => pod_networking::check_enis(&wish, node, world)?,
-        None => None,
-    };
     let requested = requested(add)?;
-    let named = candidates(add, fact, world)?;
+    let named = named_vswitch(add, known.fact.as_deref(), world)?;
+    if node.pool.is_some() && !requested.is_empty() {
+        return Err(Failure::Refused(not_on_enis(node)));
+    }
+    let pod = Requirements {
+        rule,
+        vswitch: named.as_ref().map(|row| row.id),
+        claim: of_claim,
+        ..Requirements::default()
+    };
+    let need = pod_networking::need(&pod, node, world)?;
     let ruled = match (&named, rule) {
         (None, Some(rule)) => pod_networking::candidates(rule, add, node, world)?,
         _ => None,
     };
     let is_ordered = ruled.is_some();
-    let candidates = match (named, ruled) {
-        (Some(named), _) => named,
-        (None, Some(ruled)) => default_vswitch::of_link(add, node, allocations, ruled),
-        (None, None) => default_vswitch::of_network(add, node, allocations, world)?,
-    };
-    if node.pool.is_some() && !requested.is_empty() {
-        return Err(Failure::Refused(not_on_enis(node)));
-    }
-    let candidates = match world.view.pool_of(node) {
-        Some(pool) => of_pool(candidates, is_ordered, node, pool).map_err(Failure::Refused)?,
-        None => candidates,
+    let candidates = match (named, ruled, &need) {
+        (Some(named), ..) => vec![named],
+        (_, Some(ruled), Some(need)) => ruled
+            .into_iter()
+            .filter(|row| need.vswitches.contains(&row.id))
+            .collect(),
+        (_, None, Some(need)) => need
+            .vswitches
+            .iter()
+            .filter_map(|id| world.view.vswitch_by_id(*id).cloned())
+            .collect(),
+        (_, Some(ruled), None) => default_vswitch::of_link(add, allocations, ruled),
+        (_, None, None) => default_vswitch::of_network(add, node, allocations, world)?,
     };
     let candidates = tenants::allowed(candidates, &add.request.pod.namespace)?;
     if !requested.is_empty() {
@@ -401,7 +418,7 @@ fn places(
     Ok(Plan {
         candidates,
         is_ordered,
-        own,
+        need,
         requested,
         claim,
         facts: known.version,
@@ -442,25 +459,30 @@ fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
 }
 
 /// What the CNI arguments or else the pod's annotation name; none = they leave it open.
-fn candidates(
+fn named_vswitch(
     add: &Add,
     fact: Option<&PodFact>,
     world: &World<'_>,
-) -> Result<Option<Vec<Arc<VSwitch>>>, Failure> {
+) -> Result<Option<Arc<VSwitch>>, Failure> {
     let annotated = || fact.and_then(|fact| fact.annotations.get(VSWITCH_ANNOTATION));
     let said = add.request.vswitch.as_ref().map(VSwitchName::as_str);
     if let Some(name) = said.or_else(|| annotated().map(String::as_str)) {
-        return Ok(Some(named(name, world)?));
+        let found = VSwitchName::new(name)
+            .ok()
+            .and_then(|name| world.view.vswitch(&name).cloned());
+        let missing = || Refusal::NotFound {
+            what: "vSwitch",
+            name: name.into(),
+        };
+        return Ok(Some(found.ok_or_else(missing)?));
     }
     if let Some(address) = add.request.requested.first() {
         out_of_range::check(REQUESTED, &[*address], world.view.vswitches())?;
-        let found = world.view.vswitch_of(*address).cloned();
-        return Ok(Some(found.into_iter().collect()));
+        return Ok(world.view.vswitch_of(*address).cloned());
     }
     Ok(None)
 }
 
-/// What the cloud is to bring by name belongs to a claim.
 fn not_on_enis(node: &Node) -> Refusal {
     let reason = format!(
         "node {} gets its addresses from ENIs, where a specific address needs a claim; run `berthctl claim create NAMESPACE/POD --vswitch \
@@ -471,50 +493,6 @@ fn not_on_enis(node: &Node) -> Refusal {
         field: REQUESTED,
         reason,
     }
-}
-
-/// Of these, what the node's pool takes addresses from; in the pool's order, unless a PodNetworking has ordered them.
-fn of_pool(
-    candidates: Vec<Arc<VSwitch>>,
-    is_ordered: bool,
-    node: &Node,
-    pool: &NodePool,
-) -> Result<Vec<Arc<VSwitch>>, Refusal> {
-    let place = |row: &Arc<VSwitch>| pool.vswitches.iter().position(|id| *id == row.id);
-    let fits = |row: &Arc<VSwitch>| pool.takes_from(row.id) && row.zone == node.zone;
-    let asked = candidates.iter();
-    let asked: Vec<String> = asked
-        .map(|row| format!("{} (zone {})", row.name, row.zone))
-        .collect();
-    let mut fit: Vec<Arc<VSwitch>> = candidates.into_iter().filter(fits).collect();
-    if !is_ordered {
-        fit.sort_by_key(place);
-    }
-    match fit.is_empty() {
-        false => Ok(fit),
-        true => Err(Refusal::Invalid {
-            field: "vswitch",
-            reason: format!(
-                "cannot use {}: the vSwitch must be in pool {} of node {}, not draining, and in the node's zone {}; request such a \
-                 vSwitch, or schedule the pod on another node",
-                asked.join(", "),
-                pool.name,
-                node.name,
-                node.zone
-            ),
-        }),
-    }
-}
-
-fn named(name: &str, world: &World<'_>) -> Result<Vec<Arc<VSwitch>>, Refusal> {
-    let known = VSwitchName::new(name).ok();
-    let vswitch = known.and_then(|name| world.view.vswitch(&name).cloned());
-    vswitch
-        .map(|vswitch| vec![vswitch])
-        .ok_or_else(|| Refusal::NotFound {
-            what: "vSwitch",
-            name: name.into(),
-        })
 }
 
 /// All of the node's zone, the oldest first; at least one.

@@ -4,16 +4,13 @@
 
 use super::state::World;
 use crate::eni_manager::work::Add;
+use crate::eni_model::{AddressKind, Need, NodeSpec, Requirements};
 use crate::rules::applying_rule;
-use berth_domain::capacity::NodeMode;
-use berth_domain::id::{
-    ClaimIdentity, ClaimName, ClusterName, Namespace, PodName, SecurityGroup, Zone,
-};
+use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, Zone};
+use berth_domain::lending::may_select;
 use berth_domain::outcome::Refusal;
 use berth_domain::pod_networking::NAMESPACE_NAME;
-use berth_domain::row::{
-    AllocationType, EniType, Node, NodePool, PodNetworking, Policy, VSwitch, VSwitchChoice,
-};
+use berth_domain::row::{AllocationType, Node, PodNetworking, Policy, VSwitch, VSwitchChoice};
 use berthd_facts::annotations::STATIC_ANNOTATION;
 use berthd_facts::{Lookup, PodFact};
 use std::cmp::Reverse;
@@ -63,160 +60,62 @@ pub fn no_statics(rule: &PodNetworking) -> String {
     )
 }
 
-/// What is said of the ENI that a pod's addresses are to be on.
-pub(super) struct EniRequirements<'a> {
-    by: (&'static str, String),
-    kind: EniType,
-    /// Empty = the pool's.
-    groups: &'a [SecurityGroup],
-}
-
-/// What is said of a new ENI for a static pod, if it is to have one for itself on the node's trunk. Its claim counts before its rule.
-pub(super) fn own_groups(
-    add: &Add,
-    claim: (&ClaimName, &[SecurityGroup]),
+/// The pod's need on this node; none = the node is in no pool.
+pub(super) fn need(
+    pod: &Requirements<'_>,
     node: &Node,
     world: &World<'_>,
-) -> Result<Option<Vec<SecurityGroup>>, Refusal> {
-    let pod = &add.request.pod;
-    let rule = match { world.facts }.pod(&add.key.cluster, &pod.namespace, &pod.name) {
-        Lookup::Known(fact, _) => applying(add, &fact, world),
+) -> Result<Option<Need>, Refusal> {
+    match world.spec_of(node) {
+        Some(spec) => spec.need(pod, world.view).map(Some),
+        None => pod.check_without_enis(node.name.as_str()).map(|()| None),
+    }
+}
+
+/// A rule that may select the pod, and would keep it off this node's ordinary ENIs. Then only the pod's own labels will do.
+pub(super) fn isolating_rule<'a>(
+    add: &Add,
+    node: &Node,
+    world: &World<'a>,
+) -> Option<&'a Arc<PodNetworking>> {
+    let pool = world
+        .view
+        .pool_of(node)
+        .filter(|_| !add.key.cluster.is_load_test())?;
+    world.view.pod_networkings().find(|rule| {
+        let groups = &rule.spec.security_groups;
+        let is_outside =
+            |row: &Arc<VSwitch>| row.cloud.is_some() && !pool.vswitches.contains(&row.id);
+        let isolates = !groups.is_empty() && groups != pool.groups_of(node)
+            || near(rule, node, world).iter().any(is_outside);
+        isolates && may_select(rule, add.request.pod.namespace.as_str())
+    })
+}
+
+/// What a scheduled pod will need, by its rule. None = it has a static address, or will be refused.
+pub(super) fn expected_need(
+    cluster: &ClusterName,
+    namespace: &Namespace,
+    name: &PodName,
+    spec: &NodeSpec,
+    world: &World<'_>,
+) -> Option<Need> {
+    let claim = ClaimName::of_pod(cluster.clone(), namespace.clone(), name.clone());
+    if world.view.claim(&claim).is_some() {
+        return None;
+    }
+    let rule = match world.facts.pod(cluster, namespace, name) {
+        Lookup::Known(fact, _) => applying_rule(cluster, namespace, &fact, world.view, world.facts),
         _ => None,
     };
-    let wish = EniRequirements::of(rule.as_deref(), Some(claim));
-    wish.map_or(Ok(None), |wish| check_enis(&wish, node, world))
-}
-
-/// Whether the node has such ENIs. Those of a pool are all alike; on a trunk a pod gets one for itself, with the security groups that this says.
-pub(super) fn check_enis(
-    wish: &EniRequirements<'_>,
-    node: &Node,
-    world: &World<'_>,
-) -> Result<Option<Vec<SecurityGroup>>, Refusal> {
-    let (groups, pool) = (wish.groups, world.view.pool_of(node));
-    let own = pool.map(|pool| pool.groups_of(node));
-    let is_alike = groups.is_empty() || own == Some(groups);
-    let has_trunk = pool.is_some_and(|pool| pool.mode == NodeMode::SharedTrunk);
-    let wants_own = match wish.kind {
-        EniType::Trunk => true,
-        EniType::Default => !is_alike,
-        EniType::Eni => false,
+    let mut pod = Requirements {
+        rule: rule.as_deref(),
+        ..Requirements::default()
     };
-    // Until the cloud has said whether it can have members its pods wait.
-    let may_have = world.members_of(node) != Some(0);
-    if let (Some(own), true) = (own, wants_own && has_trunk && may_have) {
-        let groups = if groups.is_empty() { own } else { groups };
-        return Ok(Some(groups.to_vec()));
+    if policy(None, pod.rule).ok()?.is_some() {
+        pod.address = AddressKind::NewStatic;
     }
-    check_type(wish, node, pool)?;
-    if is_alike {
-        return Ok(None);
-    }
-    let list = |groups: &[SecurityGroup]| {
-        let texts: Vec<&str> = groups.iter().map(SecurityGroup::as_str).collect();
-        texts.join(", ")
-    };
-    let has = match own {
-        None => has_no_enis(node),
-        Some(own) => format!(
-            "the ENIs of node {} use its pool's security groups, {}",
-            node.name,
-            list(own)
-        ),
-    };
-    let (what, name) = &wish.by;
-    let reason = format!(
-        "{what} {name} requires security groups {}, but {has}; schedule the pod on a node whose pool has these groups or trunk ENIs",
-        list(groups)
-    );
-    Err(invalid("security_groups", reason))
-}
-
-fn check_type(
-    wish: &EniRequirements<'_>,
-    node: &Node,
-    pool: Option<&Arc<NodePool>>,
-) -> Result<(), Refusal> {
-    let kind = wish.kind;
-    let has = match (kind, pool) {
-        (EniType::Default, _) => return Ok(()),
-        (EniType::Eni, Some(pool)) if pool.mode == NodeMode::Exclusive => return Ok(()),
-        (_, None) => has_no_enis(node),
-        (EniType::Eni, Some(pool)) => format!(
-            "node {} is in pool {}, whose mode is {}",
-            node.name,
-            pool.name,
-            pool.mode.as_str()
-        ),
-        (EniType::Trunk, Some(pool)) => format!(
-            "node {} in pool {} cannot give pods trunk member ENIs",
-            node.name, pool.name
-        ),
-    };
-    let ((what, name), kind) = (&wish.by, kind.name());
-    let reason = format!(
-        "{what} {name} requires ENI type {kind}, but {has}; schedule the pod on a node that provides this type (see \
-        `berthctl pool list`)"
-    );
-    Err(invalid("eni_type", reason))
-}
-
-// === impl EniRequirements ===
-
-impl<'a> EniRequirements<'a> {
-    /// A claim's security groups count, and else the rule's. None = nobody says anything.
-    pub(super) fn of(
-        rule: Option<&'a PodNetworking>,
-        claim: Option<(&ClaimName, &'a [SecurityGroup])>,
-    ) -> Option<Self> {
-        let kind = rule.map_or(EniType::Default, |rule| rule.spec.eni_type);
-        match claim.filter(|(_, groups)| !groups.is_empty()) {
-            Some((name, groups)) => Some(Self {
-                by: ("claim", name.to_string()),
-                kind,
-                groups,
-            }),
-            None => rule.map(|rule| Self {
-                by: ("PodNetworking", rule.name.to_string()),
-                kind,
-                groups: &rule.spec.security_groups,
-            }),
-        }
-    }
-}
-
-fn has_no_enis(node: &Node) -> String {
-    format!("node {} is in no pool and has no ENIs", node.name)
-}
-
-/// Whether a pod that is scheduled to the node will take an address that is warm there: not if it has a static one already, if it gets an ENI
-/// for itself, or if its rule leaves it without any.
-pub(super) fn takes_a_warm_one(
-    (cluster, namespace, name): &(ClusterName, Namespace, PodName),
-    node: &Node,
-    world: &World<'_>,
-) -> bool {
-    let claim = ClaimName {
-        cluster: cluster.clone(),
-        namespace: namespace.clone(),
-        identity: ClaimIdentity::Pod(name.clone()),
-    };
-    if world.view.claim(&claim).is_some() {
-        return false;
-    }
-    if world.view.pod_networkings().len() == 0 {
-        return true;
-    }
-    let Lookup::Known(fact, _) = world.facts.pod(cluster, namespace, name) else {
-        return true;
-    };
-    let Some(rule) = applying_rule(cluster, namespace, &fact, world.view, world.facts) else {
-        return true;
-    };
-    let wish = EniRequirements::of(Some(&rule), None);
-    let own = wish.map_or(Ok(None), |wish| check_enis(&wish, node, world));
-    matches!(own, Ok(None))
-        && (rule.spec.vswitches.is_empty() || !near(&rule, node, world).is_empty())
+    spec.need(&pod, world.view).ok()
 }
 
 /// The rule's vSwitches whose addresses a node can have.

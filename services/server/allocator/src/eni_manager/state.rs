@@ -9,22 +9,23 @@ mod boots;
 mod callers;
 mod dels;
 mod drift;
+mod inventory;
 mod lending;
 mod maintenance;
-mod members;
 mod quota;
 mod statics;
 mod supplies;
-mod supply_input;
+mod waiting;
 
 use super::choice::{Allocations, Choice, Found, Plan};
 use super::supply::Supply;
 use super::warm::Warm;
 use crate::capacity::InstanceTypes;
 use crate::eni_manager::work::*;
+use crate::eni_model::NodeSpec;
 use crate::sessions::Sessions;
 use crate::term::message::{Purpose, Urgent};
-use crate::term::{CloudErrors, LedgerView};
+use crate::term::{CloudErrors, LedgerView, Scope};
 use berth_domain::Ledger;
 use berth_domain::choose::{Families, NodeStock};
 use berth_domain::command::Proposal;
@@ -90,9 +91,23 @@ impl World<'_> {
         self.clock.ledger_ms(self.now_ms)
     }
 
-    /// How many pods of a node can have an ENI for themselves on its trunk; none = the cloud has not said yet.
-    pub(super) fn members_of(&self, node: &Node) -> Option<u32> {
-        self.instance_types.trunk_members(&node.instance_type)
+    /// None = the node is in no pool.
+    pub(super) fn spec_of(&self, node: &Node) -> Option<NodeSpec> {
+        Some(NodeSpec::of(
+            node,
+            self.view.pool_of(node)?,
+            self.instance_types,
+        ))
+    }
+}
+
+impl CloudWorld<'_> {
+    /// Whether the cloud gives this node nothing of this vSwitch for now.
+    fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
+        let rests = |scope| self.troubles.rests(scope, now_ms).is_some();
+        rests(Scope::VSwitch(vswitch))
+            || rests(Scope::Pair(node, vswitch))
+            || self.troubles.bad_vswitch(vswitch).is_some()
     }
 }
 
@@ -202,7 +217,7 @@ pub struct EniManagerState {
     /// Lanes that such ADDs were taken out of.
     cleared: Vec<Arc<AttachmentKey>>,
     /// ADDs that wait for addresses nobody has been asked for yet.
-    wanted: BTreeMap<Need, Vec<Arc<AttachmentKey>>>,
+    wanted: BTreeMap<AskKey, Vec<Arc<AttachmentKey>>>,
     asked: BTreeMap<u64, Asked>,
     jobs: BTreeMap<u64, Job>,
     warm: Warm,
@@ -213,8 +228,8 @@ pub struct EniManagerState {
     number: u64,
 }
 
-/// ADDs with the same need share one ask.
-type Need = (VSwitchId, Families, Option<Ranges>);
+/// ADDs that agree in this share one ask.
+type AskKey = (VSwitchId, Families, Option<Ranges>);
 
 #[derive(Debug)]
 struct Asked {

@@ -1,36 +1,35 @@
 //! Plans the jobs that bring a node in a pool the addresses that its pods need.
 //!
-//! [`plan`] is a function of what there is and what is needed, and of nothing else; [`Supply`] remembers what was begun.
+//! [`crate::eni_model`] decides where each pod goes. The pure [`Planner`] turns its steps into jobs, and [`Supply`] remembers what was begun.
+//! A *set* is one pod's addresses: one of each family that its vSwitch has.
 
 mod grow;
-mod host;
 mod idle;
-mod input;
-pub(super) mod members;
+mod inventory;
 mod shrink;
 
 #[cfg(test)]
 mod tests;
 
-pub(super) use host::{Host, host};
+pub(super) use grow::Planner;
 pub(super) use idle::{Counts, Idle};
-pub(super) use input::{EniScene, Group, SupplyInput};
-pub(super) use shrink::unused;
+pub(super) use inventory::{EniDetail, Inventory};
+pub(super) use shrink::{unused, yielded};
 
-use super::choice::Plan;
+use crate::eni_model::{Class, Need, NodeSpec};
 use crate::term::message::Urgent;
-use berth_domain::command::BindClaim;
+use berth_domain::command::Plan;
 use berth_domain::id::*;
-use berth_domain::row::{Change, Eni, EniKind, Job};
+use berth_domain::row::{Change, Claim, Eni, EniKind, Job};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// ENIs of one node that are made at the same time.
+/// Trunk members of one node that are created at the same time. Its slots bound the other ENIs.
 pub(super) const CREATES_MAX: usize = 4;
-/// Sets of addresses that one job brings: what one call of the cloud takes.
-pub(super) const SETS_PER_JOB: u32 = 10;
+/// What one call of the cloud takes, unless it assigns only IPv4 addresses.
+const SETS_PER_JOB: u32 = 10;
 /// An ENI is not deleted before it is so old: what has just come is soon wanted again. Pods that wait for its slot or its
 /// addresses do not wait for that.
 const ENI_YOUNG_MS: u64 = 600_000;
@@ -39,91 +38,68 @@ const DRY_MS: u64 = 5_000;
 /// After a begin that the ledger refused.
 const REFUSED_MS: u64 = 1_000;
 
-/// A job that brings addresses.
+/// Where new addresses go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Intent {
-    /// With a new ENI.
-    Create { vswitch: VSwitchId, kind: EniKind },
-    /// With a new ENI on the node's trunk, for one pod.
-    Member {
-        vswitch: VSwitchId,
-        security_groups: Vec<SecurityGroup>,
-    },
-    /// Onto an ENI that is there.
+    Create { kind: EniKind, class: Class },
     Assign { vswitch: VSwitchId, eni: EniNumber },
 }
 
-/// What is to be begun.
+/// A job to begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Step {
-    /// Addresses come.
-    Bring {
+pub(super) enum Action {
+    /// The IpAllocator promises the addresses first.
+    Fetch {
         intent: Intent,
         sets: u32,
-        /// Nobody has any free: warm ones of other nodes are taken back.
+        /// The vSwitch has none free, and may reclaim other nodes' warm ones.
         scarce: bool,
     },
-    /// Warm addresses go.
-    TakeOff {
-        eni: EniNumber,
-        /// Which; never its primary one.
-        addresses: Vec<IpAddr>,
-    },
-    /// An ENI goes, with the warm addresses on it.
-    Delete { eni: EniNumber },
-    /// A static pod's own ENI, which nobody uses, leaves this node and stays its claim's.
-    Keep { eni: EniNumber },
+    Unassign(EniNumber, Vec<IpAddr>),
+    Delete(EniNumber),
+    /// A claim's own ENI leaves the node, and keeps its address.
+    Detach(EniNumber),
 }
 
-/// Something that was begun and is not in the ledger yet.
+/// A job that is not in the ledger yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Beginning {
-    /// A job that brings addresses.
-    Bring {
-        intent: Intent,
-        sets: u32,
-        /// Asked of the vSwitch with the right to others' warm ones.
-        scarce: bool,
-    },
-    /// A job on the way of a claim's address.
+pub(super) enum Proposed {
+    Action(Action),
+    /// A step of a static address, onto or off this ENI.
     Move {
-        /// The claim whose address moves.
         claim: ClaimId,
-        /// Onto or off which ENI; 0 = onto one that is made for it.
-        eni: EniNumber,
+        eni: Option<EniNumber>,
     },
-    /// A job that takes some away.
-    Go { eni: EniNumber },
 }
 
-/// What an ADD waits for.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Waits {
-    /// Which vSwitches would do.
-    pub vswitches: Vec<VSwitchId>,
-    /// It becomes a claim's: the first address of an ENI would not do.
-    pub is_static: bool,
-    /// See [`Plan::is_ordered`].
-    pub is_ordered: bool,
-    /// See [`Plan::own`].
-    pub own: Option<Vec<SecurityGroup>>,
+/// A static address that a pod waits for.
+#[derive(Debug)]
+pub(super) struct Incoming {
+    pub claim: Arc<Claim>,
+    pub need: Need,
+    /// Whether it is still safe on its old ENI, and when its ADD came. The lowest gets room first.
+    pub rank: (bool, u64),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Supply {
-    /// ADDs that wait for addresses on ENIs, and the vSwitches that would do.
-    pub waiting: BTreeMap<Arc<AttachmentKey>, Waits>,
-    /// ADDs whose static addresses wait for room on an ENI.
-    pub hosting: BTreeSet<Arc<AttachmentKey>>,
-    /// By the number of their ask or proposal.
-    pub beginning: BTreeMap<u64, Beginning>,
+    /// ADDs that wait for a new address.
+    pub waiting: BTreeMap<Arc<AttachmentKey>, Need>,
+    /// ADDs that wait for their static address.
+    pub incoming: BTreeMap<Arc<AttachmentKey>, Incoming>,
+    /// Claims without a pod, which are parked here once their ENI is ready.
+    pub parking: BTreeSet<ClaimId>,
+    /// See [`Planner::vacating`].
+    pub vacating: BTreeSet<EniNumber>,
+    /// By the number of their request for addresses, or of their proposal.
+    pub proposed: BTreeMap<u64, Proposed>,
     /// vSwitches that had nothing free: until when, and whether others' warm ones were asked for too.
     dry: BTreeMap<VSwitchId, Dry>,
     /// The node's, as this actor was told, so that they fit what it was told of addresses: the term's view may be a turn ahead.
     pub enis: BTreeMap<EniNumber, Arc<Eni>>,
     /// As `enis`; also those that take an ENI of this node to elsewhere, as long as it is here.
     pub jobs: BTreeMap<JobId, Arc<Job>>,
-    /// Jobs of which it was said that pods wait for them, and whether one of them is static.
+    /// Jobs that were marked urgent, and whether for a static pod.
     hurried: BTreeSet<(JobId, bool)>,
     /// Nothing is begun before.
     rest_until_ms: u64,
@@ -145,40 +121,48 @@ struct Dry {
     why: Failure,
 }
 
-/// Which warm addresses go back when so many pods elsewhere need them: from the emptiest ENIs up to `sets`, last of all with whole ENIs that nobody
-/// uses, and of those no more than pods wait for.
-pub(super) fn yielded(scene: &SupplyInput, vswitch: VSwitchId, sets: u32, pods: u32) -> Vec<Step> {
-    shrink::yielded(scene, vswitch, sets, pods)
-}
-
-/// What is to be begun now, in order.
-pub(super) fn plan(scene: &SupplyInput) -> Vec<Step> {
-    let mut steps = shrink::missing(scene);
-    if steps.is_empty() {
-        steps = grow::steps(scene);
-    }
-    if steps.is_empty() {
-        steps = shrink::steps(scene);
-    }
-    steps
-}
-
-// === impl Intent ===
-
 impl Intent {
     pub fn vswitch(&self) -> VSwitchId {
         match self {
-            Self::Create { vswitch, .. }
-            | Self::Member { vswitch, .. }
-            | Self::Assign { vswitch, .. } => *vswitch,
+            Self::Create { class, .. } => class.vswitch,
+            Self::Assign { vswitch, .. } => *vswitch,
+        }
+    }
+
+    pub fn plan(&self, addresses: Vec<IpAddr>, spec: &NodeSpec) -> Plan {
+        match self {
+            Self::Create { kind, class } => Plan::CreateEni {
+                vswitch: class.vswitch,
+                kind: *kind,
+                security_groups: spec.groups_or_pools(&class.groups).to_vec(),
+                addresses,
+                has_own_groups: *kind != EniKind::Member && !class.groups.is_empty(),
+            },
+            Self::Assign { eni, .. } => Plan::Assign {
+                eni: *eni,
+                addresses,
+            },
         }
     }
 }
 
-// === impl Supply ===
+impl Proposed {
+    /// The existing ENI that it changes.
+    pub fn eni(&self) -> Option<EniNumber> {
+        match self {
+            Self::Move { eni, .. } => *eni,
+            Self::Action(Action::Unassign(eni, _) | Action::Delete(eni) | Action::Detach(eni)) => {
+                Some(*eni)
+            }
+            Self::Action(Action::Fetch { intent, .. }) => match intent {
+                Intent::Assign { eni, .. } => Some(*eni),
+                Intent::Create { .. } => None,
+            },
+        }
+    }
+}
 
 impl Supply {
-    /// Of a node with these.
     pub fn new(enis: Vec<Arc<Eni>>, jobs: Vec<Arc<Job>>) -> Self {
         let mut supply = Self::default();
         supply.refresh(enis, jobs);
@@ -214,25 +198,14 @@ impl Supply {
         }
     }
 
-    /// Slots that ENIs of other nodes still take here.
-    pub(crate) fn leaving(&self, node: NodeId) -> u32 {
-        let others = self.jobs.values().filter(|job| job.node != node);
-        others.count() as u32 // a few dozen at most
+    /// Of all ADDs that wait.
+    pub fn needs(&self) -> impl Iterator<Item = &Need> {
+        self.waiting
+            .values()
+            .chain(self.incoming.values().map(|one| &one.need))
     }
 
-    /// An ADD waits.
-    pub fn wait(&mut self, key: &Arc<AttachmentKey>, plan: &Plan) {
-        let ids = plan.candidates.iter().map(|row| row.id);
-        let waits = Waits {
-            vswitches: ids.collect(),
-            is_static: plan.claim != BindClaim::None,
-            is_ordered: plan.is_ordered,
-            own: plan.own.clone(),
-        };
-        self.waiting.insert(Arc::clone(key), waits);
-    }
-
-    /// Jobs that bring addresses and do not know yet that pods wait for them; from now on they do.
+    /// Marks the jobs that bring addresses as urgent, each once.
     pub(crate) fn hurry(&mut self, is_static: bool) -> Vec<Urgent> {
         self.hurried.retain(|(id, _)| self.jobs.contains_key(id));
         let brings = self.jobs.values().filter(|job| job.work.brings());
@@ -242,7 +215,7 @@ impl Supply {
     }
 
     /// A vSwitch had nothing.
-    pub(crate) fn dried(&mut self, vswitch: VSwitchId, scarce: bool, why: Failure, now_ms: u64) {
+    pub(crate) fn mark_dry(&mut self, vswitch: VSwitchId, scarce: bool, why: Failure, now_ms: u64) {
         let until_ms = now_ms + DRY_MS;
         let before = self.dry.get(&vswitch).map_or(0, |dry| dry.scarce_until_ms);
         let dry = Dry {
@@ -254,11 +227,11 @@ impl Supply {
     }
 
     /// A vSwitch gave something.
-    pub(crate) fn flows(&mut self, vswitch: VSwitchId) {
+    pub(crate) fn clear_dry(&mut self, vswitch: VSwitchId) {
         self.dry.remove(&vswitch);
     }
 
-    /// The ledger refused a begin, or nobody knows.
+    /// Pauses all planning after a job's proposal has failed, and returns until when.
     pub(crate) fn rest(&mut self, now_ms: u64) -> u64 {
         self.rest_until_ms = now_ms + REFUSED_MS;
         self.rest_until_ms
@@ -268,7 +241,7 @@ impl Supply {
         now_ms < self.rest_until_ms
     }
 
-    /// Whether a vSwitch has nothing free, and whether not even others' warm ones.
+    /// Whether a vSwitch has no free address, and whether reclaiming warm ones has failed too.
     pub(crate) fn is_dry(&self, vswitch: VSwitchId, now_ms: u64) -> (bool, bool) {
         let dry = self.dry.get(&vswitch);
         (
@@ -277,11 +250,13 @@ impl Supply {
         )
     }
 
-    /// Why one of these has nothing.
+    /// The IpAllocator's refusal, if all of these are dry.
     pub(crate) fn why_dry(&self, vswitches: &[VSwitchId], now_ms: u64) -> Option<&Failure> {
-        let dry = vswitches.iter().filter_map(|id| self.dry.get(id));
-        let mut dry = dry.filter(|dry| now_ms < dry.until_ms);
-        dry.next().map(|dry| &dry.why)
+        let first = self.dry.get(vswitches.first()?)?;
+        vswitches
+            .iter()
+            .all(|id| self.is_dry(*id, now_ms).0)
+            .then_some(&first.why)
     }
 
     /// When something that rests may be tried again, or an ENI is old enough to go.
@@ -297,7 +272,7 @@ impl Supply {
     }
 
     /// Notes when each ENI is old enough. One whose row does not say its age counts from now.
-    pub(crate) fn know(&mut self, now_ms: u64, ledger_ms: u64) {
+    pub(crate) fn note_ages(&mut self, now_ms: u64, ledger_ms: u64) {
         self.old_at_ms
             .retain(|number, _| self.enis.contains_key(number));
         for row in self.enis.values() {

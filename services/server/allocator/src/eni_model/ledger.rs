@@ -32,6 +32,8 @@ impl NodeEnis {
             enis: enis.collect(),
             free: refused.map(|id| (id, 0)).collect(),
             can_create: !is_cut_off && !limits.enis.contains_key(&node.id),
+            refused_classes: limits.classes.keys().cloned().collect(),
+            bad_groups: limits.groups.keys().cloned().collect(),
             spec,
         })
     }

@@ -4,12 +4,12 @@ use super::NodeSpec;
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::{ClaimName, SecurityGroup, VSwitchId};
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Claim, EniType, PodNetworking, VSwitch, VSwitchChoice};
+use berth_domain::row::{Claim, Eni, EniKind, EniType, PodNetworking, VSwitch, VSwitchChoice};
 use berth_domain::version::{ClusterVersion, LIFE_CYCLE};
 use std::sync::Arc;
 
 const UPGRADE: &str =
-    "needs cluster version 8; finish the upgrade of the servers (see `berthctl cluster status`)";
+    "needs cluster version 8; finish the upgrade of the servers (see `berthctl version show`)";
 
 /// What the cluster's administrator has set up. The ledger and the leader's view of it both tell.
 pub trait Settings {
@@ -168,6 +168,19 @@ impl NodeSpec {
             is_member,
             trunk_vswitches: for_trunk.and_then(Result::ok).unwrap_or_default(),
         })
+    }
+
+    /// A claim whose own ENI is a member with the right groups keeps it on a node with a trunk, even if no rule asks for one.
+    pub fn keep_member(&self, need: &mut Need, own: &Eni, settings: &impl Settings) {
+        if own.kind == EniKind::Member
+            && self.member_slots != Some(0)
+            && own.security_groups == self.groups_or_pools(&need.groups)
+        {
+            need.is_member = true;
+            need.trunk_vswitches = self
+                .vswitches(&Requirements::default(), settings)
+                .unwrap_or_default();
+        }
     }
 
     fn is_member(&self, pod: &Requirements<'_>, has_own_groups: bool) -> Result<bool, Refusal> {

@@ -43,7 +43,7 @@ pub enum Shortage {
     TrunkUnknown,
     /// None of the need's vSwitches gives an address.
     Addresses,
-    /// The cloud refuses new ENIs.
+    /// The cloud refuses new ENIs: all, or those of this class.
     Quota,
 }
 
@@ -195,7 +195,16 @@ impl NodeEnis {
 
     fn can_assign(&self, need: &Need, eni: &EniUsage) -> bool {
         !self.spec.is_dedicated(need)
+            && !self.is_refused(&eni.class)
             && (need.address == AddressKind::Static || self.free_in(eni.class.vswitch) > 0)
+    }
+
+    fn is_refused(&self, class: &Class) -> bool {
+        let groups = self.spec.groups_or_pools(&class.groups);
+        let mut refused = self.refused_classes.iter();
+        !self.spec.is_ordinary(class)
+            && (groups.iter().any(|id| self.bad_groups.contains(id))
+                || refused.any(|(vswitch, its)| *vswitch == class.vswitch && its == groups))
     }
 
     fn free_in(&self, vswitch: VSwitchId) -> u64 {
@@ -210,13 +219,16 @@ impl NodeEnis {
 
     /// In the place of an address that no pod uses.
     fn on_full_eni(&self, need: &Need) -> Option<Vec<Step>> {
-        let with = |state| self.fullest(need, |eni| self.has(need, eni, state));
+        let with = |state| {
+            self.fullest(need, |eni| {
+                self.has(need, eni, state)
+                    && (need.address != AddressKind::Static || self.can_assign(need, eni))
+            })
+        };
         if need.address != AddressKind::Static {
             if let Some(eni) = with(Primary::Pending) {
                 return Some(vec![Step::Await(eni), Step::Take(eni)]);
             }
-        } else if self.spec.is_dedicated(need) {
-            return None;
         } else if let Some(eni) = with(Primary::Warm) {
             return Some(vec![Step::Unassign(eni), Step::Assign(eni)]);
         } else if let Some(eni) = with(Primary::Pending) {
@@ -241,8 +253,13 @@ impl NodeEnis {
             AddressKind::NewStatic if !is_dedicated => 2,
             _ => 1,
         };
+        let mut vswitches = need.vswitches.clone();
+        vswitches.retain(|id| !self.is_refused(&self.spec.class_for(need, *id)));
+        if vswitches.is_empty() && !need.vswitches.is_empty() {
+            return Err(Shortage::Quota);
+        }
         let vswitch = self
-            .choose(&need.vswitches, need.choice, addresses)
+            .choose(&vswitches, need.choice, addresses)
             .ok_or(Shortage::Addresses)?;
         let class = self.spec.class_for(need, vswitch);
         let lacks_trunk =
@@ -384,7 +401,7 @@ impl fmt::Display for Shortage {
                 "it is waiting for the cloud to report whether its instance type supports trunk ENIs; see `berthctl cloud status`"
             }
             Self::Addresses => "it can get no more addresses from the pod's vSwitches; add a vSwitch to the pool or PodNetworking",
-            Self::Quota => "the cloud refuses it another ENI; see `berthctl cloud status`",
+            Self::Quota => "the cloud refuses it an ENI for the pod; see `berthctl cloud status`",
         })
     }
 }

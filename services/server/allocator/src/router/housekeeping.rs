@@ -2,9 +2,9 @@
 
 use super::Router;
 use super::actors::TermActors;
-use super::orphans::{Evidence, Orphans, Seen};
-use crate::claims::{Look, Sweep};
-use crate::eni_manager::Shelter;
+use super::orphans::{Evidence, Orphans, Scan};
+use crate::claims::{Inputs, Sweep};
+use crate::eni_manager::ParkClaim;
 use crate::ip_allocator::state::EXPIRE_ROWS;
 use crate::term::LedgerView;
 use berth_actors::{Context, Handler, Reply, Unanswered};
@@ -21,7 +21,7 @@ use tracing::Span;
 /// How often it looks.
 const EVERY_MS: u64 = 1_000;
 /// A pod that changes nodes is there by then.
-const SHELTER_AFTER_MS: u64 = 5_000;
+const PARK_AFTER_MS: u64 = 5_000;
 /// Claims looked at each time: all of a hundred thousand within minutes, at no cost that shows.
 const CLAIMS_PER_LOOK: usize = 256;
 
@@ -31,7 +31,8 @@ pub(super) struct Housekeeping {
     pub due_ms: Option<u64>,
     expiring: bool,
     /// Claims that had pods and stand nowhere, and since when; monotonic.
-    nowhere: BTreeMap<ClaimId, u64>,
+    /// Also how many nodes were asked to park each.
+    nowhere: BTreeMap<ClaimId, (u64, usize)>,
     /// ENIs that were kept for claims which are gone, and when each is next asked to go; monotonic.
     abandoned: BTreeMap<EniNumber, u64>,
     claims: Sweep,
@@ -42,7 +43,7 @@ pub(super) struct Housekeeping {
 /// Whom a look has found.
 pub(super) struct Looked {
     term: u64,
-    seen: Option<Seen>,
+    seen: Option<Scan>,
 }
 
 pub(super) struct Expired {
@@ -76,7 +77,7 @@ impl Router {
         if let Some(leading) = self.leading() {
             leading.follow_guests();
             leading.claim_imported();
-            leading.shelter_claims(now_ms);
+            leading.park_claims(now_ms);
             leading.end_abandoned_enis(now_ms);
             leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
@@ -117,7 +118,7 @@ impl Router {
         }
         let term = &leading.term;
         let number = term.number;
-        let reply = Reply::call(move |seen: Result<Seen, Unanswered>| {
+        let reply = Reply::call(move |seen: Result<Scan, Unanswered>| {
             let (term, seen) = (number, seen.ok());
             address.deliver(Looked { term, seen });
         });
@@ -209,7 +210,7 @@ impl Handler<Expired> for Router {
 impl TermActors {
     /// Ends and keeps claims by what Kubernetes says of their workloads and pods.
     fn watch_claims(&mut self, now_ms: u64) {
-        let all = self.housekeeping.claims.advance(&Look {
+        let all = self.housekeeping.claims.advance(&Inputs {
             view: &self.term.view.borrow(),
             facts: &self.term.facts,
             ledger_ms: self.term.clock.ledger_ms(now_ms),
@@ -223,7 +224,7 @@ impl TermActors {
 
     /// What a pod has had stays with the cluster: on an ENI nobody else in the cloud can take it. A node with room takes it in, unless its
     /// pod comes meanwhile.
-    fn shelter_claims(&mut self, now_ms: u64) {
+    fn park_claims(&mut self, now_ms: u64) {
         if !self.term.makes_enis.get() {
             return;
         }
@@ -233,17 +234,20 @@ impl TermActors {
             .retain(|claim| claim.had_a_holder() && matches!(claim.state, ClaimState::Held { .. }));
         let before = std::mem::take(&mut self.housekeeping.nowhere);
         for claim in nowhere {
-            let since_ms = before.get(&claim.id).copied().unwrap_or(now_ms);
-            let is_due = now_ms >= since_ms + SHELTER_AFTER_MS;
+            let (since_ms, mut attempt) = before.get(&claim.id).copied().unwrap_or((now_ms, 0));
+            let is_due = now_ms >= since_ms + PARK_AFTER_MS;
             if is_due && self.term.watchers.borrow().contains_key(&claim.name) {
-                // Its pod would take it off the shelter at once. If the pod still waits, it watches again.
+                // Its pod would take it off that ENI at once. If the pod still waits, it watches again.
                 self.wake_watchers(&claim.name);
-            } else if is_due && let Some(node) = host_of(&view, &claim) {
+            } else if is_due && let Some(node) = parking_node(&view, &claim, attempt) {
+                attempt += 1;
                 let actor = self.nodes.get(&node).into_iter();
-                actor.for_each(|actor| actor.deliver(Shelter(claim.id)));
+                actor.for_each(|actor| actor.deliver(ParkClaim(claim.id)));
             }
             let since_ms = if is_due { now_ms } else { since_ms };
-            self.housekeeping.nowhere.insert(claim.id, since_ms);
+            self.housekeeping
+                .nowhere
+                .insert(claim.id, (since_ms, attempt));
         }
     }
 
@@ -290,15 +294,24 @@ impl TermActors {
     }
 }
 
-/// A node with an ENI in the claim's vSwitch; another one for each claim.
-fn host_of(view: &LedgerView, claim: &Claim) -> Option<NodeId> {
-    let fit = |eni: &&Arc<Eni>| eni.vswitch == claim.vswitch && eni.state == EniState::InUse;
-    let enis: Vec<NodeId> = view.enis().filter(fit).map(|eni| eni.node).collect();
-    let alive: Vec<NodeId> = { enis }
-        .into_iter()
-        .filter(|id| view.node_by_id(*id).is_some())
-        .collect();
-    // The remainder is below a length.
-    let place = claim.id.0.checked_rem(alive.len() as u64)?;
-    alive.get(place as usize).copied()
+/// The node to ask at this attempt: those with an ENI in the claim's vSwitch, and then the others of its zone, which may create one.
+fn parking_node(view: &LedgerView, claim: &Claim, attempt: usize) -> Option<NodeId> {
+    let vswitch = view
+        .vswitch_by_id(claim.vswitch)
+        .filter(|row| row.cloud.is_some())?;
+    let enis = view
+        .enis()
+        .filter(|eni| eni.vswitch == claim.vswitch && eni.state == EniState::InUse);
+    let with_eni: BTreeSet<NodeId> = enis.map(|eni| eni.node).collect();
+    let near = view
+        .nodes()
+        .filter(|node| node.pool.is_some() && node.zone == vswitch.zone);
+    let (mut nodes, others): (Vec<_>, Vec<_>) = near
+        .map(|node| node.id)
+        .partition(|id| with_eni.contains(id));
+    // Each claim begins with another node.
+    let first = claim.id.0.checked_rem(nodes.len() as u64).unwrap_or(0);
+    nodes.rotate_left(first as usize);
+    nodes.extend(others);
+    nodes.get(attempt.checked_rem(nodes.len())?).copied()
 }

@@ -71,7 +71,7 @@ enum Proof {
 
 /// What was seen of some nodes.
 #[derive(Debug)]
-pub struct Seen {
+pub struct Scan {
     /// Nobody is there any more, and they keep addresses warm or have joined by themselves.
     deserted: Vec<Arc<Node>>,
     /// Those after this one ...
@@ -94,7 +94,7 @@ pub struct Orphans {
 
 impl Orphans {
     /// Takes a look in; those that are gone by now. What was not seen again has its time begin anew.
-    pub fn take(&mut self, seen: Seen, now_ms: u64) -> Vec<Suspect> {
+    pub fn take(&mut self, seen: Scan, now_ms: u64) -> Vec<Suspect> {
         self.after = seen.last.unwrap_or_default();
         let is_seen =
             |node: &NodeId| *node > seen.after && seen.last.is_none_or(|last| *node <= last);
@@ -150,8 +150,8 @@ impl Proof {
 
 impl Evidence {
     /// Looks at the nodes after this one, and begins anew behind the last.
-    pub fn look(&self, ledger: &Ledger, after: NodeId) -> Seen {
-        let mut seen = Seen {
+    pub fn look(&self, ledger: &Ledger, after: NodeId) -> Scan {
+        let mut seen = Scan {
             after,
             last: None,
             suspects: Vec::new(),

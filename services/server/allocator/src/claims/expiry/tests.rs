@@ -151,7 +151,7 @@ impl World {
 
     fn look(&mut self) -> Vec<Due> {
         let ledger_ms = self.now_ms();
-        self.sweep.advance(&Look {
+        self.sweep.advance(&Inputs {
             view: &LedgerView::of(&self.ledger),
             facts: &self.facts,
             ledger_ms,

@@ -2,19 +2,20 @@
 //! node.
 
 use super::{
-    Allocations, Choice, Decision, FACTS_LAG_MS, Found, OTHER_ZONE_ANNOTATION, Plan, REQUESTED,
+    Allocations, Choice, Decision, FACTS_LAG_MS, Found, OTHER_ZONE_ANNOTATION, REQUESTED, known,
     other_zone,
 };
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::eni_model::{Class, Need, Requirements};
 use crate::hand_over;
 use crate::sessions::UnconfirmedRelease;
 use crate::term::Standing;
 use berth_domain::command::BindClaim;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Claim, ClaimState, Node};
+use berth_domain::row::{Claim, ClaimState, Node, OnEni};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -22,108 +23,178 @@ use std::sync::Arc;
 /// A node that can still speak says its DEL by then, and nothing has to be taken from it.
 const TAKE_OVER_AFTER_MS: u64 = 2_000;
 
+/// A static address that has to change ENIs before its pod can start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub claim: Arc<Claim>,
+    pub from: Source,
+    /// None = it only has to leave its ENI: the node is in no pool, or the pod gets a new address.
+    pub need: Option<Need>,
+}
+
+/// Where a static address is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Source {
+    Nowhere,
+    Parked(OnEni),
+    Job(JobId),
+    /// With a deleted pod, whose node has not reported its end.
+    Holder(NodeId, Generation),
+}
+
 pub(super) fn decide(
     add: &Add,
-    (node, claim): (&Node, &Arc<Claim>),
+    node: &Node,
+    claim: &Arc<Claim>,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Decision {
-    let elsewhere = match checked(add, (node, claim), allocations, world) {
-        Ok(elsewhere) => elsewhere,
-        Err(decision) => return *decision,
+    try_decide(add, node, claim, allocations, world).unwrap_or_else(|decision| *decision)
+}
+
+fn try_decide(
+    add: &Add,
+    node: &Node,
+    claim: &Arc<Claim>,
+    allocations: &Allocations,
+    world: &World<'_>,
+) -> Result<Decision, Box<Decision>> {
+    fits(add, claim, world).map_err(refuse)?;
+    let (need, elsewhere) = match check_zone(&claim.name, claim.vswitch, node, world) {
+        Ok(()) if is_restart(add, claim, allocations) => (None, None),
+        Ok(()) => (need(add, node, claim, world)?, None),
+        Err(pinned) => (
+            None,
+            Some(other_zone::decide(
+                add,
+                node,
+                claim,
+                pinned,
+                allocations,
+                world,
+            )?),
+        ),
     };
     let is_near = elsewhere.is_none();
-    let bind = |eni| match elsewhere {
-        None => Decision::Bind(existing_claim(claim, eni)),
-        Some(plan) => Decision::Find(plan),
+    let bind = |eni| {
+        elsewhere.map_or_else(
+            || Decision::Bind(existing_claim(claim, eni)),
+            Decision::Find,
+        )
     };
-    let standing = match claim.state {
-        ClaimState::Held { .. } => world.view.standing(claim),
-        ClaimState::Bound { .. } => Standing::Nowhere,
+    let move_from = |from| {
+        Decision::Move(Move {
+            claim: Arc::clone(claim),
+            from,
+            need: need.clone(),
+        })
     };
-    let (settled_at_ms, holder) = match &claim.state {
-        // What the cloud takes off an ENI needs no rest: nobody can use it there any more.
-        ClaimState::Held { .. }
-            if matches!(standing, Standing::Moves(_)) || is_near && !is_here(&standing, node) =>
-        {
-            return bring(claim, standing);
-        }
-        ClaimState::Held { .. } if let Some(doubt) = doubted(claim, node, world) => {
-            return await_silence(claim, doubt, world);
-        }
-        ClaimState::Held { settled_at_ms, .. } if world.ledger_ms() >= *settled_at_ms => {
-            let eni = match standing {
-                Standing::On(on) => Some(on.eni),
-                _ => None,
-            };
-            return bind(eni);
-        }
-        ClaimState::Held { settled_at_ms, .. } => {
-            (Some(*settled_at_ms), "a pod that was just deleted".into())
-        }
-        ClaimState::Bound { key, .. }
-            if supersedes(add, node, claim, allocations) || **key == *add.key =>
-        {
-            let held = allocations.get(key);
-            let eni = held.and_then(|held| held.eni.clone());
-            return bind(eni);
-        }
-        ClaimState::Bound {
-            generation, node, ..
-        } if is_silenced(claim, *generation, *node, world) => {
-            return bind(None);
-        }
+    // The claim's last pod may have had another rule, or the rule other groups.
+    let suits = |eni: &EniId| {
+        let row = || world.view.enis().find(|row| row.id.as_ref() == Some(eni));
+        let wanted = need.as_ref().zip(world.spec_of(node));
+        wanted.is_none_or(|(need, spec)| {
+            row().is_none_or(|row| spec.fits(need, row.kind, &Class::of(row)))
+        })
+    };
+    Ok(match &claim.state {
+        // An address that changes ENIs need not settle: the cloud cuts its last holder off.
+        ClaimState::Held { settled_at_ms, .. } => match world.view.standing(claim) {
+            Standing::Moves(job) => move_from(Source::Job(job)),
+            Standing::Nowhere if need.is_some() => move_from(Source::Nowhere),
+            Standing::On(on) if is_near && (on.node != node.id || !suits(&on.eni)) => {
+                move_from(Source::Parked(on))
+            }
+            _ if let Some(doubt) = doubted(claim, node, world) => {
+                await_silence(claim, doubt, world)
+            }
+            _ if world.ledger_ms() < *settled_at_ms => await_settling(claim, *settled_at_ms, world),
+            Standing::On(on) => bind(Some(on.eni)),
+            Standing::Nowhere => bind(None),
+        },
         ClaimState::Bound {
             key,
             generation,
             node: at,
         } => {
-            let take_over = take_over(add, (node, claim), (*at, *generation), world);
-            return take_over.unwrap_or_else(|| await_holder(claim, (key, *at), world));
+            let eni = allocations.get(key).and_then(|held| held.eni.clone());
+            if (supersedes(add, node, claim, allocations) || **key == *add.key)
+                && eni.as_ref().is_none_or(suits)
+            {
+                bind(eni)
+            } else if is_silenced(claim, *generation, *at, world) {
+                bind(None)
+            } else {
+                let ready = move_from(Source::Holder(*at, *generation));
+                take_over(add, node, claim, *at, ready, world)
+                    .unwrap_or_else(|| await_holder(claim, key, *at, world))
+            }
         }
+    })
+}
+
+fn refuse(refusal: Refusal) -> Box<Decision> {
+    Box::new(Decision::Refuse(Failure::Refused(refusal)))
+}
+
+/// Whether this very pod has the address on this node. It keeps its ENI, whatever its rule says by now.
+fn is_restart(add: &Add, claim: &Claim, allocations: &Allocations) -> bool {
+    let uid = &add.request.pod.uid;
+    let ClaimState::Bound { key, .. } = &claim.state else {
+        return false;
+    };
+    !uid.as_str().is_empty()
+        && allocations
+            .get(key)
+            .is_some_and(|held| held.pod.uid == *uid)
+}
+
+/// A static pod starts without its facts, unless a rule may isolate it.
+fn need(
+    add: &Add,
+    node: &Node,
+    claim: &Claim,
+    world: &World<'_>,
+) -> Result<Option<Need>, Box<Decision>> {
+    if node.pool.is_none() && claim.security_groups.is_empty() {
+        return Ok(None);
+    }
+    let pod = &add.request.pod;
+    let own = ClaimName::of_pod(
+        add.key.cluster.clone(),
+        pod.namespace.clone(),
+        pod.name.clone(),
+    );
+    let rule = match world.facts.of_claim(&own) {
+        _ if pod_networking::isolating_rule(add, node, world).is_some() => {
+            known(add, node, Some(&own), world)?.rule
+        }
+        Some(Lookup::Known(fact, _)) => pod_networking::applying(add, &fact, world),
+        _ => None,
+    };
+    let pod = Requirements::of_claim(claim, rule.as_deref());
+    let mut need = pod_networking::need(&pod, node, world).map_err(refuse)?;
+    if let (Some(need), Some(spec)) = (&mut need, world.spec_of(node))
+        && let Some(eni) = world
+            .view
+            .enis()
+            .find(|row| claim.addresses.contains(&row.primary))
+    {
+        spec.keep_member(need, eni, world.view);
+    }
+    Ok(need)
+}
+
+fn await_settling(claim: &Claim, settled_at_ms: u64, world: &World<'_>) -> Decision {
+    let refusal = Refusal::HeldByLiveHolder {
+        claim: claim.name.clone(),
+        holder: "a pod that was just deleted".into(),
+        settled_at_ms: Some(settled_at_ms),
     };
     Decision::Park {
-        until_ms: settled_at_ms.map(|ledger_ms| world.clock.monotonic_ms(ledger_ms)),
+        until_ms: Some(world.clock.monotonic_ms(settled_at_ms)),
         claim: Some(claim.name.clone()),
-        failure: held(
-            Refusal::HeldByLiveHolder {
-                claim: claim.name.clone(),
-                holder,
-                settled_at_ms,
-            },
-            world,
-        ),
-    }
-}
-
-/// Whether the pod can have its claim's address on this node; or where it gets another one, if it says so.
-fn checked(
-    add: &Add,
-    (node, claim): (&Node, &Claim),
-    allocations: &Allocations,
-    world: &World<'_>,
-) -> Result<Option<Plan>, Box<Decision>> {
-    let refuse = |refusal| Box::new(Decision::Refuse(Failure::Refused(refusal)));
-    fits(add, claim, world).map_err(refuse)?;
-    if let Err(pinned) = reaches((&claim.name, claim.vswitch), node, world) {
-        let plan = other_zone::decide(add, (node, claim), pinned, allocations, world);
-        return plan.map(Some);
-    }
-    // An ENI that it stands on was right when it came there.
-    let needs_eni = node.pool.is_some() || !claim.security_groups.is_empty();
-    if needs_eni && !stands_here(claim, node, world) {
-        let groups = (&claim.name, claim.security_groups.as_slice());
-        pod_networking::own_groups(add, groups, node, world).map_err(refuse)?;
-    }
-    Ok(None)
-}
-
-fn stands_here(claim: &Claim, node: &Node, world: &World<'_>) -> bool {
-    match &claim.state {
-        ClaimState::Held { .. } => {
-            matches!(world.view.standing(claim), Standing::On(on) if on.node == node.id)
-        }
-        ClaimState::Bound { node: at, .. } => *at == node.id,
+        failure: held(refusal, world),
     }
 }
 
@@ -168,32 +239,6 @@ pub(in crate::eni_manager) fn held(refusal: Refusal, world: &World<'_>) -> Failu
     }
 }
 
-/// Whether a held address can be bound on this node where it stands.
-fn is_here(standing: &Standing, node: &Node) -> bool {
-    match standing {
-        Standing::On(on) => on.node == node.id,
-        Standing::Nowhere => node.pool.is_none(),
-        Standing::Moves(_) => false,
-    }
-}
-
-fn bring(claim: &Arc<Claim>, standing: Standing) -> Decision {
-    match standing {
-        Standing::On(on) => Decision::Bring(Arc::clone(claim), Some(on)),
-        Standing::Nowhere => Decision::Bring(Arc::clone(claim), None),
-        Standing::Moves(job) => Decision::Park {
-            until_ms: None,
-            claim: Some(claim.name.clone()),
-            failure: Failure::Unavailable {
-                reason: format!(
-                    "the address of claim {} is being moved in the cloud; see cloud job {job} in `berthctl job list`",
-                    claim.name
-                ),
-            },
-        },
-    }
-}
-
 /// The end of its node's session proves that the holder is silent. The ledger decides it again.
 pub(super) fn is_silenced(
     claim: &Claim,
@@ -208,13 +253,14 @@ pub(super) fn is_silenced(
         .is_some_and(|(session, vswitch)| session.silences(generation, claim.id, vswitch))
 }
 
-/// In a cloud the proof can always be had: the address is taken off the holder's ENI. That is done once Kubernetes has the pod
-/// here, and has said so since that one got it: then the one that holds it is deleted, and only its node has not said so. None = it is not,
-/// or has no ENI.
+/// In a cloud, taking the address off the holder's ENI proves that the holder is silent. That is `ready` once Kubernetes has the pod here,
+/// and has said so since the holder's bind: then the holder is deleted. None = it may be alive, or has no ENI.
 fn take_over(
     add: &Add,
-    (node, claim): (&Node, &Arc<Claim>),
-    (at, generation): (NodeId, Generation),
+    node: &Node,
+    claim: &Claim,
+    at: NodeId,
+    ready: Decision,
     world: &World<'_>,
 ) -> Option<Decision> {
     let name = &claim.name;
@@ -249,16 +295,12 @@ fn take_over(
                 retry_after_ms: due_ms - world.now_ms,
             },
         },
-        false => Decision::TakeOver(Arc::clone(claim), at, generation),
+        false => ready,
     })
 }
 
 /// Waits for any proof that the holder is gone; each changes the claim, or ends a session.
-fn await_holder(
-    claim: &Claim,
-    (key, node): (&AttachmentKey, NodeId),
-    world: &World<'_>,
-) -> Decision {
+fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<'_>) -> Decision {
     let session = world.view.session(node);
     let left = session.and_then(|session| world.sessions.left(session.epoch));
     let name = world.view.node_by_id(node).map(|row| row.name.to_string());
@@ -284,39 +326,30 @@ fn await_holder(
     }
 }
 
-/// An address is pinned to its zone, and a cloud's comes only to nodes whose pool takes addresses of its vSwitch.
-pub(super) fn reaches(
-    (name, vswitch): (&ClaimName, VSwitchId),
+/// A static address is pinned to its zone.
+pub(super) fn check_zone(
+    name: &ClaimName,
+    vswitch: VSwitchId,
     node: &Node,
     world: &World<'_>,
 ) -> Result<(), Refusal> {
     let Some(vswitch) = world.view.vswitch_by_id(vswitch) else {
         return Ok(());
     };
-    let pool = world.view.pool_of(node);
-    // On a routed network who has no zone is everywhere.
+    // On a routed network, no zone means every zone.
     let is_anywhere = vswitch.zone.as_str().is_empty() || node.zone.as_str().is_empty();
-    let is_near = vswitch.zone == node.zone || pool.is_none() && is_anywhere;
-    let why = match pool.filter(|pool| !pool.takes_from(vswitch.id)) {
-        _ if !is_near => format!(
-            "is in zone {}, but node {} is in zone {}, and a static address cannot change zones; schedule the pod in the claim's zone{}",
-            vswitch.zone,
-            node.name,
-            node.zone,
-            match name.pod() {
-                Some(_) => format!(
-                    ", or annotate it with {OTHER_ZONE_ANNOTATION}=new-address to get a new address here"
-                ),
-                None => String::new(),
-            }
-        ),
-        None => return Ok(()),
-        Some(pool) => format!(
-            "is in vSwitch {}, which pool {} of node {} does not use or is draining; schedule the pod on a node whose pool uses it",
-            vswitch.name, pool.name, node.name
-        ),
-    };
-    let reason = format!("{name} {why}");
+    if vswitch.zone == node.zone || node.pool.is_none() && is_anywhere {
+        return Ok(());
+    }
+    let mut reason = format!(
+        "{name} is in zone {}, but node {} is in zone {}, and a static address cannot change zones; schedule the pod in the claim's zone",
+        vswitch.zone, node.name, node.zone
+    );
+    if name.pod().is_some() {
+        reason += &format!(
+            ", or annotate it with {OTHER_ZONE_ANNOTATION}=new-address to get a new address here"
+        );
+    }
     Err(Refusal::Invalid {
         field: "claim",
         reason,

@@ -37,8 +37,7 @@ pub(super) fn of_network(
     };
     let plugin = add.request.plugin.as_ref();
     found.retain(|row| !is_opt_in(row, node, world.view) || is_tied_to(add, row, world.view));
-    // An ENI brings its own subnet, and the pool says which.
-    if node.pool.is_some() || found.len() == 1 {
+    if found.len() == 1 {
         return Ok(found);
     }
     // The pods of this name may be those of another definition, on another link.
@@ -102,13 +101,12 @@ fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
 /// Of several that a PodNetworking gives, the one that the pods' link has already; who routes subnets may have any.
 pub(super) fn of_link(
     add: &Add,
-    node: &Node,
     allocations: &Allocations,
     mut given: Vec<Arc<VSwitch>>,
 ) -> Vec<Arc<VSwitch>> {
     let plugin = add.request.plugin.as_ref();
     let is_one = plugin.is_some_and(|plugin| !plugin.routes_subnets && plugin.is_gateway);
-    if given.len() < 2 || !is_one || node.pool.is_some() {
+    if given.len() < 2 || !is_one {
         return given;
     }
     let place = of_bridge(plugin, &given).or_else(|| most(&here(add, allocations), &given));

@@ -51,7 +51,7 @@ pub(super) fn decide(
     }
     let claim = world.view.claim(&name(add, &key))?;
     let policy = claim.policy;
-    let decision = claim::decide(add, (node, claim), allocations, world);
+    let decision = claim::decide(add, node, claim, allocations, world);
     let decision = requirements::with_rival(add, decision);
     Some(shared(
         decision,

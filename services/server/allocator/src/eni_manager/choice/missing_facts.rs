@@ -2,6 +2,7 @@
 //! the reason. A node's agent follows the same rule while no leader answers (`berth_domain::lending`).
 
 use super::{CLAIM_ANNOTATION, Known, STATIC_ANNOTATION, default_vswitch, of_zone, requirements};
+use crate::eni_manager::pod_networking::isolating_rule;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::release_policy;
@@ -109,14 +110,17 @@ fn check_rules(
         own.any(|key| annotations.contains_key(*key)) || requirements::address_key(add).is_some();
     let namespace = add.request.pod.namespace.as_str();
     let mut rules = world.view.pod_networkings();
-    // Where nobody ever told facts, rules about vSwitches and ENIs have never applied. One that makes pods static is still not passed over.
+    // Without a source of facts a rule is passed over, unless it makes pods static or isolates them.
     let counts =
         |rule: &PodNetworking| is_told || matches!(rule.spec.allocation, AllocationType::Fixed(_));
     let matters = |rule: &&Arc<PodNetworking>| {
         counts(rule) && may_rule(rule, &vswitches, namespace)
             || is_static && may_forbid(rule, namespace)
     };
-    match rules.find(matters) {
+    match rules
+        .find(matters)
+        .or_else(|| isolating_rule(add, node, world))
+    {
         None => Ok(()),
         Some(rule) => Err(format!(
             "PodNetworking {} may apply to the pod, so Berth cannot choose its address yet",

@@ -1,30 +1,28 @@
 //! Chooses for a pod that was scheduled outside its claim's zone. If the pod allows it, its claim gets a new address there.
 
-use super::claim::reaches;
+use super::claim::check_zone;
 use super::{Allocations, Decision, Known, OTHER_ZONE_ANNOTATION, Plan, known, places, room};
-use crate::eni_manager::pod_networking::EniRequirements;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::eni_model::ClaimRequirements;
 use berth_domain::command::BindClaim;
 use berth_domain::id::VSwitchId;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node};
 use berthd_replica::failure::Failure;
 
-/// Where the other address may come from. Else it stays with the one that it has, and `pinned` says why that cannot be here: nobody says otherwise,
-/// it is shared with other pods, just this one is asked for, or it is not the zone that is in the way.
+/// Where the new address may come from. The refusal `pinned` stands if the pod does not allow one, asks for this very address, or shares its claim.
 pub(super) fn decide(
     add: &Add,
-    (node, claim): (&Node, &Claim),
+    node: &Node,
+    claim: &Claim,
     pinned: Refusal,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<Plan, Box<Decision>> {
     let refuse = |refusal| Box::new(Decision::Refuse(Failure::Refused(refusal)));
     let is_asked_for = !add.request.requested.is_empty() || add.request.vswitch.is_some();
-    let vswitch = world.view.vswitch_by_id(claim.vswitch);
-    let is_in_zone = vswitch.is_some_and(|row| row.zone == node.zone);
-    if claim.name.pod().is_none() || is_asked_for || is_in_zone {
+    if claim.name.pod().is_none() || is_asked_for {
         return Err(refuse(pinned));
     }
     let known = match known(add, node, Some(&claim.name), world) {
@@ -41,7 +39,7 @@ pub(super) fn decide(
     if !may_leave || !is_its_own {
         return Err(refuse(pinned));
     }
-    match plan(add, (node, claim), &known, allocations, world) {
+    match plan(add, node, claim, &known, allocations, world) {
         Ok(plan) if !plan.candidates.is_empty() => Ok(plan),
         Ok(_) | Err(Failure::Missing { .. } | Failure::Refused(Refusal::NotFound { .. })) => {
             Err(refuse(pinned))
@@ -71,21 +69,19 @@ fn pinned_too(parked: Decision, pinned: &Refusal) -> Decision {
 
 fn plan(
     add: &Add,
-    (node, claim): (&Node, &Claim),
+    node: &Node,
+    claim: &Claim,
     known: &Known,
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
-    let groups = (&claim.name, claim.security_groups.as_slice());
-    let wish = EniRequirements::of(known.rule.as_deref(), Some(groups));
-    let mut plan = places(
-        add,
-        (node, allocations),
-        (BindClaim::Elsewhere(claim.id), wish),
-        known,
-        world,
-    )?;
-    let is_near = |id: VSwitchId| reaches((&claim.name, id), node, world).is_ok();
+    let of_claim = ClaimRequirements {
+        vswitch: None,
+        ..ClaimRequirements::of(claim)
+    };
+    let bind = BindClaim::Elsewhere(claim.id);
+    let mut plan = places(add, node, allocations, bind, Some(of_claim), known, world)?;
+    let is_near = |id: VSwitchId| check_zone(&claim.name, id, node, world).is_ok();
     plan.candidates
         .retain(|row| row.id != claim.vswitch && is_near(row.id));
     room::check(add, node, allocations, &plan)?;

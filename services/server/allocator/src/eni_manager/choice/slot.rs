@@ -1,10 +1,11 @@
 //! Chooses for a pod whose workload has a claim template: the free slot with the lowest number.
 
-use super::claim::{self, doubted, holder, is_silenced, reaches, supersedes};
-use super::{Allocations, Decision, Known, Plan, placement, room, shared};
-use crate::eni_manager::pod_networking::own_groups;
+use super::claim::{self, check_zone, doubted, holder, is_silenced, supersedes};
+use super::{Allocations, Decision, Known, Move, Plan, placement, room, shared};
+use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::eni_model::{ClaimRequirements, Requirements};
 use crate::term::Promised;
 use berth_domain::command::BindClaim;
 use berth_domain::id::ClaimName;
@@ -51,7 +52,7 @@ pub(super) fn decide(
         world,
     };
     let slots: Vec<Slot> = (0..template.slots)
-        .map(|number| asked.look(&template.name.slot(number)))
+        .map(|number| asked.state_of(&template.name.slot(number)))
         .collect();
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
         Slot::Free(promised, claim) => Some((*promised, number, claim.as_ref())),
@@ -67,7 +68,7 @@ pub(super) fn decide(
         workload: template.workload.clone(),
     };
     let decision = match claim {
-        Some(claim) => claim::decide(add, (node, claim), allocations, world),
+        Some(claim) => claim::decide(add, node, claim, allocations, world),
         None => asked.make(template, (number, &bind), known),
     };
     Some(shared(decision, bind, known.version))
@@ -78,7 +79,7 @@ pub(in crate::eni_manager) fn promise(add: &Add, decision: &Decision, world: &Wo
     let (slot, until_ms) = match decision {
         Decision::Bind(choice) => (slot_of(add, &choice.claim), world.now_ms + PROMISE_MS),
         Decision::Find(plan) => (slot_of(add, &plan.claim), add.give_up_at_ms),
-        Decision::Bring(claim, _) | Decision::TakeOver(claim, ..) => {
+        Decision::Move(Move { claim, .. }) => {
             let slot = claim.name.template().map(|_| claim.name.clone());
             (slot, add.give_up_at_ms)
         }
@@ -144,7 +145,7 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
 // === impl Asked ===
 
 impl Asked<'_> {
-    fn look(&self, name: &ClaimName) -> Slot {
+    fn state_of(&self, name: &ClaimName) -> Slot {
         let Self {
             add,
             node,
@@ -204,10 +205,19 @@ impl Asked<'_> {
     ) -> Decision {
         let (node, world) = (self.node, self.world);
         let name = template.name.slot(number);
-        let near = reaches((&name, template.vswitch), node, world);
-        let groups = (&name, template.security_groups.as_slice());
-        let own = match own_groups(self.add, groups, node, world) {
-            Ok(own) => own,
+        let pod = Requirements {
+            rule: known.rule.as_deref(),
+            claim: Some(ClaimRequirements {
+                name: &name,
+                vswitch: Some(template.vswitch),
+                groups: &template.security_groups,
+                is_explicit: true,
+            }),
+            ..Requirements::default()
+        };
+        let near = check_zone(&name, template.vswitch, node, world);
+        let need = match near.and_then(|()| pod_networking::need(&pod, node, world)) {
+            Ok(need) => need,
             Err(refusal) => return Decision::Refuse(Failure::Refused(refusal)),
         };
         let plan = Plan {
@@ -215,13 +225,12 @@ impl Asked<'_> {
                 .cloned()
                 .collect(),
             is_ordered: false,
-            own,
+            need,
             requested: Vec::new(),
             claim: claim.clone(),
             facts: known.version,
         };
-        let checked = near.and_then(|()| room::check(self.add, node, self.allocations, &plan));
-        match checked {
+        match room::check(self.add, node, self.allocations, &plan) {
             Ok(()) => Decision::Find(plan),
             Err(refusal) => Decision::Refuse(Failure::Refused(refusal)),
         }

@@ -267,7 +267,7 @@ impl Case<'_> {
         {
             return Ok(Some(decision));
         }
-        let decision = claim::decide(self.add, (self.node, claim), self.allocations, self.world);
+        let decision = claim::decide(self.add, self.node, claim, self.allocations, self.world);
         let (name, policy) = (name.clone(), claim.policy);
         Ok(Some(shared(
             decision,
@@ -277,9 +277,15 @@ impl Case<'_> {
     }
 
     fn plan(&self, name: &ClaimName) -> Step<Plan> {
-        let here = (self.node, self.allocations);
-        let plan =
-            plan(self.add, here, Some(name.clone()), self.known, self.world).map_err(refused)?;
+        let plan = plan(
+            self.add,
+            self.node,
+            self.allocations,
+            Some(name.clone()),
+            self.known,
+            self.world,
+        )
+        .map_err(refused)?;
         let room = crate::eni_manager::room::check(self.add, self.node, self.allocations, &plan);
         room.map(|()| plan)
             .map_err(|refusal| refused(refusal.into()))

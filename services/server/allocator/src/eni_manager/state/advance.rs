@@ -2,7 +2,7 @@
 
 use super::callers::rebooted;
 use super::{Effect, EniManagerState, Tag, World, chosen, lane_full};
-use crate::claims::Look;
+use crate::claims::Inputs;
 use crate::eni_manager::choice::{self, Choice, Decision, Found, Plan};
 use crate::eni_manager::work::*;
 use crate::term::message::without;
@@ -76,6 +76,7 @@ impl EniManagerState {
             return None;
         }
         self.supply.waiting.remove(&add.key);
+        self.supply.incoming.remove(&add.key);
         if let Some(failure) = self.released(world) {
             add.answer(Err(failure));
             return None;
@@ -99,10 +100,7 @@ impl EniManagerState {
                 self.find_on_enis(add, plan, world, out)
             }
             Decision::Find(plan) => Some(self.find(add, Search { plan, candidate: 0 }, world, out)),
-            Decision::TakeOver(claim, at, generation) => {
-                self.take_over(add, (claim, at, generation), world, out)
-            }
-            Decision::Bring(claim, from) => self.bring_claim(add, (claim, from), world, out),
+            Decision::Move(wanted) => self.move_claim(add, wanted, world, out),
             Decision::Claim(command) => self.propose_claim(add, *command, world, out),
             Decision::Refuse(failure) => {
                 add.answer(Err(failure));
@@ -293,13 +291,13 @@ impl EniManagerState {
             .pod(&key.cluster, &row.pod.namespace, &row.pod.name)
         {
             Lookup::Gone(version) => {
-                let look = Look {
+                let inputs = Inputs {
                     view: world.view,
                     facts: world.facts,
                     ledger_ms: world.clock.ledger_ms(world.now_ms),
                 };
                 let is_gone = !row.pod.name.as_str().is_empty()
-                    && look.has_facts_since(&key.cluster, row.bound_at_ms);
+                    && inputs.has_facts_since(&key.cluster, row.bound_at_ms);
                 (is_gone, Some(version))
             }
             Lookup::Known(_, version) => (false, Some(version)),

@@ -38,7 +38,7 @@ impl EniManagerState {
                 number,
                 vswitch,
                 addresses,
-            } => self.on_begun((number, vswitch, addresses), committed, world, out),
+            } => self.on_begun(number, vswitch, addresses, committed, world, out),
             Tag::Lend { addresses } => self.on_lent(&addresses, &committed, world, out),
             Tag::Free { addresses } => {
                 if !matches!(&committed, Ok(answer) if answer.result.is_ok()) {
@@ -236,7 +236,7 @@ impl EniManagerState {
             return;
         };
         if asked.for_job {
-            return self.begin((number, &asked), grant, world, out);
+            return self.on_job_grant(number, asked.vswitch, grant, world, out);
         }
         if asked.keys.is_empty() {
             return self.stock(&asked, grant, world, out);

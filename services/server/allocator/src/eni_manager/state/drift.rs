@@ -1,15 +1,16 @@
 //! Keeps new pods from what is gone or outdated in the cloud, and returns ENIs that must go.
 
-use super::{CloudWorld, Effect, EniManagerState, World};
+use super::{Effect, EniManagerState, World};
 use crate::capacity::why_reduced;
 use crate::eni_manager::choice::{Choice, Decision};
-use crate::eni_manager::supply::{Beginning, EniScene, Step};
+use crate::eni_manager::supply::{Action, EniDetail, Inventory};
 use crate::eni_manager::work::{Add, Phase, Work};
+use crate::eni_model::{EniUsage, Status};
 use crate::sessions::Lent;
 use crate::term::{CloudErrors, Flaw};
 use berth_domain::id::{EniId, EniNumber};
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Eni, EniKind, EniState};
+use berth_domain::row::{Eni, EniKind};
 use berth_domain::version::AUDIT;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
@@ -28,7 +29,7 @@ impl EniManagerState {
             .map(|pool| pool.groups_of(&self.node));
         // An older cluster cannot record new groups, and goes on as its release did.
         world.view.cluster_row().version >= AUDIT
-            && eni.kind != EniKind::Member
+            && eni.follows_pool()
             && wanted.is_some_and(|wanted| !wanted.is_empty() && wanted != eni.security_groups)
     }
 
@@ -47,20 +48,6 @@ impl EniManagerState {
             (_, None) => "does not have its pool's security groups yet".to_owned(),
         };
         Some(format!("ENI {id} {what}; see `berthctl check --cloud`"))
-    }
-
-    /// What may keep a pod waiting: an ENI's defect, or one of a former vSwitch while no slot is free.
-    pub(super) fn obstacle(&self, world: World<'_>) -> Option<String> {
-        let (pool, enis) = (world.view.pool_of(&self.node)?, || {
-            self.supply.enis.values()
-        });
-        enis().find_map(|eni| self.defect(eni, world)).or_else(|| {
-            let used = enis().filter(|eni| eni.kind != EniKind::Member).count();
-            let old = enis().find(|eni| !pool.takes_from(eni.vswitch))?.id.as_ref()?;
-            (used >= self.node.usable_eni_slots() as usize).then(|| {
-                format!("no ENI slot is free, and ENI {old} is in a vSwitch that the pool no longer uses; re-create the pods on it")
-            })
-        })
     }
 
     /// This node's addresses that are no longer on their ENIs.
@@ -129,7 +116,7 @@ impl EniManagerState {
         if self.node.pool.is_none() || self.warm.stock().lent().next().is_none() {
             return;
         }
-        let (enis, missing) = (self.barred(world), self.missing_addresses(world));
+        let (enis, missing) = (self.closed_enis(world), self.missing_addresses(world));
         let is_unfit = |(at, eni): (IpAddr, Option<&EniId>)| {
             missing.contains(&at) || eni.is_some_and(|eni| enis.contains(eni))
         };
@@ -139,25 +126,45 @@ impl EniManagerState {
     }
 
     /// Adds the audit's findings to a plan's input. An ENI that only waits for its new groups stays open: that takes one call.
-    pub(super) fn mark_drift(&self, eni: &mut EniScene, troubles: &CloudErrors, world: World<'_>) {
-        let (number, drift) = (eni.row.number, &troubles.drift);
-        eni.missing = drift.missing_on(number).collect();
+    pub(super) fn mark_drift(
+        &self,
+        usage: &mut EniUsage,
+        eni: &mut EniDetail,
+        troubles: &CloudErrors,
+        world: World<'_>,
+    ) {
+        let row = &eni.row;
+        let drift = &troubles.drift;
         // The primary address has lost its IPv6 partner, and cannot leave the ENI with it.
-        let is_unpaired = eni.removable.iter().any(|at| eni.missing.contains(at))
-            && !eni.removable.iter().any(IpAddr::is_ipv4);
-        eni.is_broken = (drift.is_broken(number) || is_unpaired) && !self.carries_members(&eni.row);
-        eni.is_left_alone =
-            troubles.is_left_alone(number) || drift.enis.get(&number) == Some(&Flaw::Moved);
-        eni.is_closed |= eni.is_left_alone || is_unpaired || drift.is_broken(number);
+        let mut removable = eni.warm.iter().filter(|at| **at != row.primary);
+        let is_unpaired =
+            removable.clone().any(|at| eni.missing.contains(at)) && !removable.any(IpAddr::is_ipv4);
         let is_outdated =
-            troubles.outdated.contains_key(&number) && self.has_old_groups(&eni.row, world);
-        if !eni.is_closed && (is_outdated || troubles.bad_vswitch(eni.row.vswitch).is_some()) {
-            eni.is_closed = true;
-            // A mistake in the settings may leave no other ENI to keep static addresses on. So they leave only while a pod waits.
-            match is_outdated && self.has_parked_add() {
-                true => eni.is_broken = !self.carries_members(&eni.row),
-                false => eni.held.clear(),
-            }
+            troubles.outdated.contains_key(&row.number) && self.has_old_groups(row, world);
+        let is_open = usage.status == Status::Open;
+        if troubles.is_left_alone(row.number) || drift.enis.get(&row.number) == Some(&Flaw::Moved) {
+            usage.status = Status::Stuck;
+            eni.is_ready = false;
+        } else if drift.is_broken(row.number)
+            || is_unpaired
+            || is_open && is_outdated && self.has_parked_add()
+        {
+            usage.status = Status::Closed;
+            eni.is_broken = !self.carries_members(row);
+        } else if is_open && (is_outdated || troubles.bad_vswitch(row.vswitch).is_some()) {
+            // A mistake in the settings may leave no other ENI to park static addresses on.
+            usage.status = if usage.parked > 0 {
+                Status::Stuck
+            } else {
+                Status::Closed
+            };
+        } else if row.id.as_ref().is_some_and(|id| {
+            world
+                .sessions
+                .missing_enis(&self.node.name)
+                .contains_key(id)
+        }) {
+            usage.status = Status::Closed;
         }
     }
 
@@ -188,50 +195,34 @@ impl EniManagerState {
                 .any(|row| row.kind == EniKind::Member)
     }
 
-    /// Deletes broken trunk members, and after `berthctl cloud release` all ENIs, once no pod uses them.
-    pub(super) fn discard(
+    /// Whether the ENI is broken, or `berthctl cloud release` returns it.
+    pub(super) fn must_go(&self, eni: EniNumber, world: World<'_>) -> bool {
+        let drift = world.cloud.map(|cloud| &cloud.troubles.drift);
+        world.view.cluster_row().is_released
+            || drift
+                .is_some_and(|drift| drift.is_broken(eni) || drift.missing_on(eni).next().is_some())
+    }
+
+    /// After `berthctl cloud release` every ENI is deleted, once the ledger would allow it.
+    pub(super) fn release_enis(
         &mut self,
-        cloud: CloudWorld<'_>,
+        inventory: &Inventory,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let drift = &cloud.troubles.drift;
-        let must_go = |eni: &Eni| {
-            let is_broken =
-                drift.is_broken(eni.number) || drift.missing_on(eni.number).next().is_some();
-            let is_ours = !cloud.troubles.is_left_alone(eni.number)
-                && drift.enis.get(&eni.number) != Some(&Flaw::Moved);
-            is_ours
-                && (world.view.cluster_row().is_released
-                    || eni.kind == EniKind::Member && is_broken)
-        };
-        let going = self
-            .supply
-            .enis
-            .values()
-            .filter(|eni| must_go(eni) && self.is_vacant(eni, world));
-        for eni in going.map(|eni| eni.number).collect::<Vec<_>>() {
-            self.take_step(Step::Delete { eni }, world, out);
+        for (usage, eni) in inventory.enis() {
+            let has_job = self
+                .supply
+                .jobs
+                .values()
+                .any(|job| job.eni == eni.row.number);
+            if eni.is_ready
+                && !has_job
+                && usage.pods + usage.pending == 0
+                && !self.carries_members(&eni.row)
+            {
+                self.act(Action::Delete(eni.row.number), world, out);
+            }
         }
-    }
-
-    /// Whether the ledger would let it be deleted: no job works on it, and all its addresses are warm or held.
-    fn is_vacant(&self, eni: &Eni, world: World<'_>) -> bool {
-        let Some(id) = &eni.id else { return false };
-        let is_going = |one: &Beginning| *one == Beginning::Go { eni: eni.number };
-        let is_busy = self.supply.jobs.values().any(|job| job.eni == eni.number)
-            || self.supply.beginning.values().any(is_going);
-        let held = world
-            .view
-            .standing_on(self.node.id)
-            .filter(|(_, on)| *on == id);
-        let stock = self.warm.stock();
-        let unused =
-            stock.warm_on(id).len() + held.map(|(claim, _)| claim.addresses.len()).sum::<usize>();
-        let load: u32 = stock.load_of(id).iter().sum();
-        eni.state == EniState::InUse
-            && !is_busy
-            && !self.carries_members(eni)
-            && unused >= load as usize
     }
 }

@@ -1,12 +1,14 @@
 //! Lends addresses to the node's agent ahead of an outage. Until one comes, the agent's ordinary ADDs use them.
 
+use super::waiting::Unfit;
 use super::{Effect, EniManagerState, Tag, World, chosen};
 use crate::eni_manager::choice::{Choice, Found, Plan, default_vswitch};
 use crate::eni_manager::work::Add;
+use crate::eni_model::Requirements;
 use crate::sessions::Lent;
-use berth_domain::choose::{Barred, Families};
-use berth_domain::command::{BindClaim, Command, Lend};
-use berth_domain::id::{EniId, Principal, VSwitchId};
+use berth_domain::choose::Families;
+use berth_domain::command::{Command, Lend};
+use berth_domain::id::{Principal, VSwitchId};
 use berth_domain::lending::LENT_SETS_MAX;
 use berth_domain::row::VSwitch;
 use berthd_replica::journal::Committed;
@@ -41,13 +43,9 @@ impl EniManagerState {
         let is_whole = Families::of(vswitch).iter().count() == offered.len();
         // The order of a PodNetworking is its own: what is first there has to be asked first.
         let is_in_order = place == 0 || !plan.is_ordered;
-        let is_static = plan.claim != BindClaim::None;
-        let barred = [self.firsts(is_static), self.missing_addresses(world)].concat();
-        let is_usable = !offered.iter().any(|at| barred.contains(at));
-        let unfit = self.unfit(plan.own.as_deref());
-        let is_open = eni
-            .as_ref()
-            .is_none_or(|eni| !self.barred(world).contains(eni) && !unfit.contains(eni));
+        let unfit = self.unfit(&plan.need(), world);
+        let is_usable = !offered.iter().any(|at| unfit.addresses.contains(at));
+        let is_open = eni.as_ref().is_none_or(|eni| !unfit.enis.contains(eni));
         let is_in_range = offered.iter().all(|at| add.may_have(*at));
         let fits = is_whole && is_in_order && is_usable && is_open && is_in_range;
         fits.then(|| chosen(plan, vswitch, eni.clone(), offered.clone(), Found::Lent))
@@ -55,7 +53,7 @@ impl EniManagerState {
 
     /// The agent gets what the node keeps warm in any case. Pods that wait come first, here and elsewhere.
     pub(super) fn lend(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
-        let waits = !self.supply.waiting.is_empty() || !self.wanted.is_empty();
+        let waits = self.supply.needs().next().is_some() || !self.wanted.is_empty();
         if self.lending.is_under_way || waits || world.now_ms < self.lending.rest_until_ms {
             return;
         }
@@ -84,10 +82,12 @@ impl EniManagerState {
         };
         let vswitches = world.view.vswitches().filter(has_more);
         let vswitches = vswitches.map(|row| (row.id, Families::of(row))).collect();
-        // What a pod had for itself on a trunk goes with its ENI.
-        let mut closed = self.barred(world);
-        closed.extend(self.unfit(None));
-        let addresses = self.take_warm(missing, vswitches, &closed, world);
+        // The agent gives them to pods without a rule.
+        let ordinary = world
+            .spec_of(&self.node)
+            .and_then(|spec| spec.need(&Requirements::default(), world.view).ok());
+        let unfit = self.unfit(&ordinary.unwrap_or_default(), world);
+        let addresses = self.take_warm(missing, vswitches, &unfit, world);
         if addresses.is_empty() {
             return;
         }
@@ -108,11 +108,15 @@ impl EniManagerState {
     }
 
     /// An ADD offers a lent address only as it begins. If it waits and no job will bring one, the agent must return its own.
-    pub(super) fn recall_for_waiting(&self, world: World<'_>) {
+    /// A static address needs that only if the plan awaits a pending address.
+    pub(super) fn recall_for_waiting(&self, is_awaited: bool, world: World<'_>) {
         let supply = &self.supply;
-        let is_stuck = supply.waiting.values().any(|waits| waits.own.is_none())
+        let is_stuck = world
+            .spec_of(&self.node)
+            .is_some_and(|spec| supply.needs().any(|need| spec.takes_warm(need)))
             && supply.jobs.is_empty()
-            && supply.beginning.is_empty();
+            && supply.proposed.is_empty()
+            && (!supply.waiting.is_empty() || is_awaited);
         if is_stuck && self.warm.stock().lent_sets() > 0 {
             world.sessions.recall(Lent::To(self.node.name.clone()));
         }
@@ -122,14 +126,10 @@ impl EniManagerState {
         &mut self,
         mut missing: u32,
         vswitches: Vec<(VSwitchId, Families)>,
-        enis: &[EniId],
+        unfit: &Unfit,
         world: World<'_>,
     ) -> Vec<IpAddr> {
-        let gone = self.missing_addresses(world);
-        let barred = Barred {
-            enis,
-            addresses: &gone,
-        };
+        let barred = unfit.barred();
         let mut addresses = Vec::new();
         for (vswitch, families) in vswitches {
             while missing > 0

@@ -1,8 +1,8 @@
 //! At the account's ENI quota, ENIs that carry no pod make room for pods that wait, on whichever node.
 
+use super::inventory::is_stuck;
 use super::{CloudWorld, Effect, EniManagerState, World};
-use crate::eni_manager::supply::members::Usage;
-use crate::eni_manager::supply::{self, CREATES_MAX, Step};
+use crate::eni_manager::supply::{self, Action, CREATES_MAX};
 use berth_domain::id::NodeId;
 use berth_domain::row::Work;
 
@@ -21,18 +21,13 @@ impl EniManagerState {
         if reached_ms <= self.supply.room_asked_ms {
             return;
         }
-        let own = self
-            .supply
-            .waiting
-            .values()
-            .filter(|waits| waits.own.is_some())
-            .count();
-        let shared = self.supply.waiting.len() + self.supply.hosting.len() - own;
+        let own = self.supply.needs().filter(|need| need.is_member).count();
+        let shared = self.supply.needs().count() - own;
         let needed = own + shared.div_ceil(self.node.addresses_per_eni.max(1) as usize);
-        let going = world.view.jobs().filter(|job| {
-            job.work == Work::DeleteEni
-                && world.ledger_ms() < job.step_since_ms + super::supply_input::STUCK_MS
-        });
+        let going = world
+            .view
+            .jobs()
+            .filter(|job| job.work == Work::DeleteEni && !is_stuck(job, world));
         let count = needed.min(CREATES_MAX).saturating_sub(going.count()) as u32; // at most CREATES_MAX
         if needed > 0 {
             self.supply.room_asked_ms = reached_ms;
@@ -50,29 +45,28 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) -> u32 {
-        let (Some(pool), Some(cloud)) = (world.view.pool_of(&self.node).cloned(), world.cloud)
+        let Some(inventory) = self
+            .inventory(world)
+            .filter(|inventory| !inventory.keeps_all)
         else {
             return 0;
         };
-        let scene = self.scene(&pool, cloud, world);
-        if scene.keeps_all
-            || scene.expected > 0
-            || !self.supply.waiting.is_empty()
-            || !self.supply.hosting.is_empty()
-        {
-            return 0;
-        }
-        let members = self
-            .members(cloud, world)
-            .enis
-            .into_iter()
-            .filter(|eni| eni.usage == Usage::Idle);
-        let unused = members
-            .map(|eni| eni.row.number)
-            .chain(supply::unused(&scene));
+        // An ENI stays if a pod of this node will use it. One of another class goes, also for this node's own pods.
+        let spec = &inventory.model.spec;
+        let expected = self.expected(spec, world);
+        let expects_ordinary = expected.ordinary > self.warm.stock().lent_sets();
+        let unused = supply::unused(&inventory).filter(|eni| {
+            let mut needs = self.supply.needs().chain(&expected.others);
+            !(expects_ordinary && spec.is_ordinary(&eni.class)
+                || needs.any(|need| spec.fits(need, eni.kind, &eni.class)))
+        });
+        let unused: Vec<_> = unused
+            .filter_map(|eni| eni.number)
+            .take(count as usize)
+            .collect();
         let mut spared = 0;
-        for eni in unused.take(count as usize) {
-            self.take_step(Step::Delete { eni }, world, out);
+        for eni in unused {
+            self.act(Action::Delete(eni), world, out);
             self.supply.spared_until_ms = world.now_ms + SPARED_MS;
             spared += 1;
         }

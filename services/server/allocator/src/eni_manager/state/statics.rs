@@ -1,391 +1,354 @@
-//! Moves a static address to its pod's node: first off its old ENI, then onto one here.
+//! Moves a static address to its pod's node: it makes room here, takes the address off its old ENI, and assigns it here.
 //!
-//! Two jobs, one after the other, each begun by whoever wants the address now. So a move goes on with the next ADD, whoever leads.
-//! Where each pod has an ENI of its own it is one job: the ENI comes with the address.
+//! Between two ENIs anybody in the VPC can take the address, so the room comes first. No row records a move: each step follows from where
+//! the address is, so any leader continues with the pod's next ADD. A pod's own ENI moves with its address, in one job.
 
-use super::{CloudWorld, Effect, EniManagerState, Tag, World};
-use crate::eni_manager::pod_networking;
-use crate::eni_manager::supply::{Beginning, Host, SupplyInput, host};
-use crate::eni_manager::work::*;
-use crate::term::Flaw;
-use berth_domain::capacity::NodeMode;
-use berth_domain::command;
-use berth_domain::id::*;
-use berth_domain::outcome::Refusal;
-use berth_domain::row::{Claim, Eni, EniKind, EniState, LateDetach, NodePool, OnEni};
+use super::{Effect, EniManagerState, World};
+use crate::eni_manager::choice::{Move, Source};
+use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed};
+use crate::eni_manager::work::{Add, Phase};
+use crate::eni_model::{Class, Need, NodeSpec, Requirements, Shortage, Step};
+use crate::term::{Flaw, Standing};
+use berth_domain::command::Plan;
+use berth_domain::id::{ClaimId, NodeId};
+use berth_domain::row::{Claim, ClaimState, Eni, EniKind, EniState};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// What the cloud refused rests for two seconds at least, and nobody says when it is over.
-const LOOK_EVERY_MS: u64 = 2_000;
-
-/// With which ENI a static address comes.
-pub(super) enum With {
-    /// One that is here, or that is made as the pool's are.
-    Any,
-    /// The one that it has for itself; from that bind, if a pod has it still.
-    Own(Arc<Eni>, Option<Generation>),
-    /// A new one on the trunk, with these security groups.
-    Member(Vec<SecurityGroup>),
-}
-
-// === impl With ===
-
-impl With {
-    fn is_member(&self) -> bool {
-        match self {
-            Self::Any => false,
-            Self::Own(eni, _) => eni.kind == EniKind::Member,
-            Self::Member(_) => true,
-        }
-    }
-}
-
-// === impl EniManagerState ===
+/// Nobody announces the end of the pause after a refusal of the cloud, which takes at least this long.
+const RETRY_MS: u64 = 2_000;
 
 impl EniManagerState {
-    /// The next step towards its pod's node; the ADD waits for the claim's next change. None if it was answered.
-    pub(super) fn bring_claim(
-        &mut self,
-        add: Box<Add>,
-        (claim, from): (Arc<Claim>, Option<OnEni>),
-        world: World<'_>,
-        out: &mut Vec<Effect>,
-    ) -> Option<Box<Add>> {
-        let failure = match &from {
-            Some(from) => match self.with_its_eni(&claim, from.node, world) {
-                Some(eni) => self.take_in(&claim, With::Own(eni, None), world, out),
-                None => self.take_off(&claim, from, world, out),
-            },
-            None => {
-                let groups = (&claim.name, claim.security_groups.as_slice());
-                match pod_networking::own_groups(&add, groups, &self.node, &world) {
-                    Ok(own) => {
-                        let with = own.map_or(With::Any, With::Member);
-                        self.take_in(&claim, with, world, out)
-                    }
-                    Err(refusal) => Failure::Refused(refusal),
-                }
-            }
-        };
-        self.await_claim(add, (&claim, failure), world, out)
-    }
-
-    /// Until the claim changes; none if the ADD was answered.
-    fn await_claim(
+    /// Begins the move's next step, and parks the ADD. None if it was answered.
+    pub(super) fn move_claim(
         &mut self,
         mut add: Box<Add>,
-        (claim, failure): (&Claim, Failure),
+        wanted: Move,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
+        let claim = &wanted.claim;
+        let moving = match &wanted.need {
+            Some(need) => {
+                let incoming = Incoming {
+                    claim: Arc::clone(claim),
+                    need: need.clone(),
+                    rank: (
+                        matches!(wanted.from, Source::Parked(_) | Source::Holder(..)),
+                        add.came_at_ms,
+                    ),
+                };
+                self.supply.incoming.insert(Arc::clone(&add.key), incoming);
+                self.move_here(&wanted, need, world, out)
+            }
+            None => {
+                self.take_off(&wanted, world, out);
+                Ok(())
+            }
+        };
+        // The router parks no address that an ADD watches, so one that cannot come here is not watched.
+        out.extend(moving.is_ok().then(|| Effect::Watch(claim.name.clone())));
+        let failure = match moving {
+            Err(failure) if claim.lost.is_none() => failure,
+            _ => self.progress(&wanted, world),
+        };
         world
             .facts
             .note_wait(&add.key.cluster, &add.request.pod, &failure);
         if matches!(failure, Failure::Refused(_)) || world.now_ms >= add.give_up_at_ms {
+            self.supply.incoming.remove(&add.key);
             add.answer(Err(failure));
             return None;
         }
-        self.supply.hosting.insert(Arc::clone(&add.key));
-        out.push(Effect::Watch(claim.name.clone()));
-        out.push(Effect::WakeAt(add.give_up_at_ms.max(world.now_ms + 1)));
+        out.extend(matches!(add.phase, Phase::New).then_some(Effect::Gather));
+        out.push(Effect::WakeAt(
+            add.give_up_at_ms.min(world.now_ms + RETRY_MS),
+        ));
         add.phase = Phase::Parked(failure);
         Some(add)
     }
 
-    /// Off the ENI of a pod that is deleted, and whose node has not said so.
-    pub(super) fn take_over(
-        &mut self,
-        add: Box<Add>,
-        (claim, at, generation): (Arc<Claim>, NodeId, Generation),
-        world: World<'_>,
-        out: &mut Vec<Effect>,
-    ) -> Option<Box<Add>> {
-        if let Some(eni) = self.with_its_eni(&claim, at, world) {
-            let failure = self.take_in(&claim, With::Own(eni, Some(generation)), world, out);
-            return self.await_claim(add, (&claim, failure), world, out);
-        }
-        if self.may_begin(claim.id, world, out) {
-            let plan = command::Plan::TakeOver {
-                claim: claim.id,
-                generation,
-            };
-            self.begin_move((claim.id, EniNumber(0)), (at, plan), out);
-        }
-        let reason = format!(
-            "the address of claim {} is being moved from the deleted pod's ENI on node {at}",
-            claim.name
-        );
-        self.await_claim(add, (&claim, Failure::Unavailable { reason }), world, out)
-    }
-
-    /// The ENI that the claim has for itself, if it can come here with it: one that this pool would have made the same, and that no late
-    /// call may take off this node again.
-    fn with_its_eni(&self, claim: &Claim, from: NodeId, world: World<'_>) -> Option<Arc<Eni>> {
-        let pool = world.view.pool_of(&self.node)?;
-        // An ENI does not leave its zone.
-        let vswitch = world.view.vswitch_by_id(claim.vswitch);
-        let is_near = vswitch.is_some_and(|row| row.zone == self.node.zone);
-        let is_own = |row: &&Arc<Eni>| row.node == from && claim.addresses.contains(&row.primary);
-        let row = world.view.enis().find(is_own)?;
-        let late = row.late_detach.as_ref();
-        let threatens = |late: &LateDetach| late.threatens(&self.node.identity, world.ledger_ms());
-        // Nobody knows which pool's tags one has that is on nothing.
-        let has_tags = { world.view.pools() }.all(|other| other.eni_tags == pool.eni_tags);
-        let is_alike = match row.kind {
-            EniKind::Member => {
-                pool.mode == NodeMode::SharedTrunk && world.members_of(&self.node) != Some(0)
+    /// Sets room aside for the static addresses that pods wait for, and stops after `last`, whose steps it returns.
+    pub(super) fn plan_incoming(
+        &self,
+        planner: &mut Planner<'_>,
+        last: Option<ClaimId>,
+    ) -> Result<Vec<Step>, Shortage> {
+        let mut all: Vec<&Incoming> = self.supply.incoming.values().collect();
+        all.sort_by_key(|one| one.rank);
+        for Incoming { claim, need, .. } in all {
+            let mut jobs = self.supply.jobs.values();
+            let has_room = jobs.any(|job| {
+                job.claim == Some(claim.id) && job.node == self.node.id && job.work.brings()
+            });
+            if has_room {
+                continue;
             }
-            EniKind::Secondary | EniKind::Trunk => {
-                self.node.addresses_per_eni == 1
-                    && row.security_groups == pool.groups_of(&self.node)
+            let steps = planner.incoming(need, &claim.addresses);
+            if last == Some(claim.id) {
+                return steps;
             }
-        };
-        let is_spoilt = world.cloud.is_some_and(|cloud| {
-            let drift = &cloud.troubles.drift;
-            matches!(
-                drift.enis.get(&row.number),
-                Some(Flaw::Deleted | Flaw::Regrouped)
-            ) || drift.missing_on(row.number).next().is_some()
-        });
-        let comes = matches!(row.state, EniState::InUse | EniState::Kept)
-            && !is_spoilt
-            && is_near
-            && has_tags
-            && is_alike
-            && !late.is_some_and(threatens);
-        comes.then(|| Arc::clone(row))
+        }
+        Ok(Vec::new())
     }
 
-    /// Off another ENI, whoever's node it is on. An ENI of its own goes with it.
-    fn take_off(
+    /// Moves the address if the model has no other step left; [`Self::supply`] takes the others. An error says why it cannot come now.
+    fn move_here(
         &mut self,
-        claim: &Claim,
-        from: &OnEni,
+        wanted: &Move,
+        need: &Need,
         world: World<'_>,
         out: &mut Vec<Effect>,
-    ) -> Failure {
-        let node = world.view.node_by_id(from.node);
-        let name = node.map_or_else(
-            || format!("with ID {}", from.node),
-            |node| node.name.to_string(),
-        );
-        let waits = Failure::Unavailable {
-            reason: format!(
-                "the address of claim {} is being moved from node {name}; the pod gets it when the cloud has finished",
-                claim.name
-            ),
+    ) -> Result<(), Failure> {
+        let claim = &wanted.claim;
+        let holder = match wanted.from {
+            Source::Job(_) => return Ok(()),
+            Source::Holder(_, generation) => Some(generation),
+            Source::Nowhere | Source::Parked(_) => None,
         };
-        let mut enis = world.view.enis();
-        let eni = enis.find(|row| row.node == from.node && row.id.as_ref() == Some(&from.eni));
-        let Some(eni) = eni.filter(|_| self.may_begin(claim.id, world, out)) else {
-            return waits;
+        let Some(inventory) = self.inventory_for(claim, world) else {
+            return Err(self.why_waiting(need, &Ok(Vec::new()), world));
         };
-        let (number, addresses) = (eni.number, claim.addresses.clone());
-        let is_own =
-            node.is_none_or(|node| node.addresses_per_eni == 1) || eni.kind == EniKind::Member;
-        let plan = match is_own {
-            true => command::Plan::DeleteEni {
-                eni: number,
-                trunk_too: false,
-            },
-            false => command::Plan::Unassign {
-                eni: number,
-                addresses,
-            },
-        };
-        self.begin_move((claim.id, number), (from.node, plan), out);
-        waits
-    }
-
-    /// Onto an ENI of this node, for which room is made first; or with its own one, from the bind that has it.
-    pub(super) fn take_in(
-        &mut self,
-        claim: &Claim,
-        with: With,
-        world: World<'_>,
-        out: &mut Vec<Effect>,
-    ) -> Failure {
-        let waits = Failure::Unavailable {
-            reason: format!(
-                "the address of claim {} is being assigned to an ENI of node {}; the pod gets it when the cloud has finished",
-                claim.name, self.node.name
-            ),
-        };
-        let pool = world.view.pool_of(&self.node).cloned();
-        let (Some(pool), Some(cloud)) = (pool, world.cloud) else {
-            return waits;
-        };
-        if with.is_member() && world.members_of(&self.node).is_none() {
-            return self.missing_facts();
-        }
-        if !self.may_begin(claim.id, world, out) {
-            return waits;
-        }
-        let host = match with.is_member() {
-            true => self.members(cloud, world).host(claim.vswitch, 0),
-            false => host(&self.scene_for(claim, &pool, cloud, world), claim.vswitch),
-        };
-        let plan = match host {
-            Host::Eni(eni) => command::Plan::Assign {
-                eni,
-                addresses: claim.addresses.clone(),
-            },
-            Host::Own => match with {
-                With::Own(eni, holder) => command::Plan::MoveEni {
+        let steps = self.plan_incoming(&mut Planner::new(&inventory), Some(claim.id));
+        let steps = steps.map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
+        let plan = arrival(claim, &steps, &inventory);
+        // The ENI may be busy with another job, which will have ended when the address is free.
+        let has_room = plan.is_some()
+            || matches!(steps[..], [Step::Assign(index)] if inventory.details.get(index).is_some_and(|eni| eni.row.state == EniState::InUse));
+        match plan {
+            Some(plan) if wanted.from == Source::Nowhere => {
+                self.begin_move(claim.id, self.node.id, plan, world, out)
+            }
+            Some(_)
+                if let Some(eni) = self.movable_eni(claim, need, &inventory.model.spec, world) =>
+            {
+                let plan = Plan::MoveEni {
                     eni: eni.number,
                     holder,
-                },
-                With::Any => own_eni(
-                    claim,
-                    EniKind::Secondary,
-                    pool.groups_of(&self.node).to_vec(),
-                ),
-                With::Member(groups) => own_eni(claim, EniKind::Member, groups),
-            },
-            Host::First(step) => {
-                // What it begins is counted from now on, so that the next look does not begin it once more.
-                self.take_step(step, world, out);
-                return waits;
+                };
+                self.begin_move(claim.id, self.node.id, plan, world, out);
             }
-            Host::Wait => {
-                out.push(Effect::WakeAt(world.now_ms + LOOK_EVERY_MS));
-                return lost(claim).unwrap_or(waits);
-            }
-            Host::Full => {
-                let members = self.no_more_members(world).filter(|_| with.is_member());
-                return members.unwrap_or_else(|| self.full(world));
-            }
-        };
-        let eni = match &plan {
-            command::Plan::Assign { eni, .. } | command::Plan::MoveEni { eni, .. } => *eni,
-            _ => EniNumber(0),
-        };
-        self.begin_move((claim.id, eni), (self.node.id, plan), out);
-        match cloud.troubles.why(self.node.id, claim.vswitch) {
-            _ if claim.lost.is_some() => lost(claim).unwrap_or(waits),
-            Some(why) => Failure::Unavailable {
-                reason: format!(
-                    "cannot assign the address of claim {} to an ENI of this node: {why}; the pod keeps waiting (see `berthctl cloud \
-                     status`)",
-                    claim.name
-                ),
-            },
-            None => waits,
+            _ if has_room => self.take_off(wanted, world, out),
+            _ => {}
         }
+        Ok(())
     }
 
-    /// Takes a claim in whose pod is not there. For nobody's sake is room made.
-    pub(crate) fn shelter(&mut self, claim: ClaimId, world: World<'_>, out: &mut Vec<Effect>) {
-        let pool = world.view.pool_of(&self.node).cloned();
-        let claim = world.view.claim_by_id(claim).cloned();
-        let (Some(pool), Some(cloud), Some(claim)) = (pool, world.cloud, claim) else {
-            return;
-        };
-        // Its pod will have an ENI for itself.
-        if !claim.security_groups.is_empty() && claim.security_groups != pool.groups_of(&self.node)
-        {
-            return;
-        }
-        let scene = self.scene_for(&claim, &pool, cloud, world);
-        if let Host::Eni(eni) = host(&scene, claim.vswitch)
-            && self.may_begin(claim.id, world, out)
-        {
-            let addresses = claim.addresses.clone();
-            let plan = command::Plan::Assign { eni, addresses };
-            self.begin_move((claim.id, eni), (self.node.id, plan), out);
-        }
+    /// None while the cloud would refuse the claim's address on this node.
+    fn inventory_for(&self, claim: &Claim, world: World<'_>) -> Option<Inventory> {
+        let is_refused = world
+            .cloud?
+            .refuses(self.node.id, claim.vswitch, world.now_ms);
+        self.inventory(world)
+            .filter(|inventory| !inventory.is_blocked && !is_refused)
     }
 
-    /// Without the ENIs that a late call may still take its addresses off.
-    fn scene_for(
-        &mut self,
+    /// The claim's own ENI, if this node would create the same, and no delayed call may detach it from here.
+    fn movable_eni<'a>(
+        &self,
         claim: &Claim,
-        pool: &NodePool,
-        cloud: CloudWorld<'_>,
-        world: World<'_>,
-    ) -> SupplyInput {
-        let mut scene = self.scene(pool, cloud, world);
-        for job in self.supply.jobs.values() {
-            let has_left = claim.addresses.iter().any(|at| job.left.contains(at));
-            let eni = scene
-                .enis
-                .iter_mut()
-                .find(|eni| eni.row.number == job.eni && has_left);
-            eni.into_iter().for_each(|eni| eni.is_closed = true);
-        }
-        scene
+        need: &Need,
+        spec: &NodeSpec,
+        world: World<'a>,
+    ) -> Option<&'a Arc<Eni>> {
+        let row = world
+            .view
+            .enis()
+            .find(|row| claim.addresses.contains(&row.primary))?;
+        let drift = &world.cloud?.troubles.drift;
+        let is_intact = matches!(row.state, EniState::InUse | EniState::Kept)
+            && !matches!(
+                drift.enis.get(&row.number),
+                Some(Flaw::Deleted | Flaw::Regrouped)
+            )
+            && drift.missing_on(row.number).next().is_none();
+        // No row says which pool's tags an ENI has.
+        let is_alike = world
+            .view
+            .pools()
+            .all(|pool| pool.eni_tags == spec.pool.eni_tags)
+            && spec.is_dedicated(need)
+            && spec.fits(need, row.kind, &Class::of(row))
+            && row.security_groups == spec.groups_or_pools(&need.groups);
+        let late = row.late_detach.as_ref();
+        let is_threatened =
+            late.is_some_and(|late| late.threatens(&self.node.identity, world.ledger_ms()));
+        (is_intact && is_alike && !is_threatened).then_some(row)
     }
 
-    /// Whether a step of its way may be begun: none is on its way to the ledger, and the last one was not refused just now. Whoever
-    /// begins anew at once after a refusal may never come to an end.
-    fn may_begin(&self, claim: ClaimId, world: World<'_>, out: &mut Vec<Effect>) -> bool {
-        let is_of_claim =
-            |one: &Beginning| matches!(one, Beginning::Move { claim: of, .. } if *of == claim);
-        if self.supply.rests(world.now_ms) {
-            out.extend(self.supply.next_try_ms(world.now_ms).map(Effect::WakeAt));
-            return false;
-        }
-        !self.supply.beginning.values().any(is_of_claim)
+    /// Takes the address off its ENI, on whichever node. An ENI of its own is deleted.
+    fn take_off(&mut self, wanted: &Move, world: World<'_>, out: &mut Vec<Effect>) {
+        let claim = &wanted.claim;
+        let (node, plan) = match &wanted.from {
+            Source::Holder(node, generation) => (
+                *node,
+                Plan::TakeOver {
+                    claim: claim.id,
+                    generation: *generation,
+                },
+            ),
+            Source::Parked(on)
+                if let Some(row) = world
+                    .view
+                    .enis()
+                    .find(|row| row.id.as_ref() == Some(&on.eni)) =>
+            {
+                let eni = row.number;
+                if claim.addresses.contains(&row.primary) {
+                    (
+                        on.node,
+                        Plan::DeleteEni {
+                            eni,
+                            trunk_too: false,
+                        },
+                    )
+                } else {
+                    let addresses = claim.addresses.clone();
+                    (on.node, Plan::Unassign { eni, addresses })
+                }
+            }
+            _ => return,
+        };
+        self.begin_move(claim.id, node, plan, world, out);
     }
 
+    /// Parks a claim's address that is on no ENI, if that displaces nothing. Ordinary ENIs are everywhere, so only others are created for it.
+    pub(crate) fn park_claim(&mut self, id: ClaimId, world: World<'_>, out: &mut Vec<Effect>) {
+        let is_exposed = |claim: &&Arc<Claim>| {
+            matches!(
+                (&claim.state, world.view.standing(claim)),
+                (ClaimState::Held { .. }, Standing::Nowhere)
+            )
+        };
+        let (Some(claim), Some(spec)) = (
+            world.view.claim_by_id(id).filter(is_exposed),
+            world.spec_of(&self.node),
+        ) else {
+            return;
+        };
+        // Its pod is not known, but probably has the rule that names the vSwitch.
+        let is_pools = spec.pool.takes_from(claim.vswitch);
+        let rule = world
+            .view
+            .pod_networkings()
+            .find(|rule| !is_pools && rule.spec.vswitches.contains(&claim.vswitch));
+        let Ok(need) = spec.need(
+            &Requirements::of_claim(claim, rule.map(Arc::as_ref)),
+            world.view,
+        ) else {
+            return;
+        };
+        let is_quiet = self.supply.incoming.is_empty() && !self.supply.rests(world.now_ms);
+        let Some(inventory) = self.inventory_for(claim, world).filter(|_| is_quiet) else {
+            return;
+        };
+        let mut planner = Planner::new(&inventory);
+        let steps = planner
+            .incoming(&need, &claim.addresses)
+            .unwrap_or_default();
+        let may_create =
+            claim.lost.is_none() && !spec.is_ordinary(&spec.class_for(&need, claim.vswitch));
+        match steps.first() {
+            Some(Step::Assign(_)) => {}
+            Some(Step::Create(..) | Step::Attach(..)) if may_create => {}
+            _ => return,
+        }
+        if let Some(plan) = arrival(claim, &steps, &inventory) {
+            return self.begin_move(id, self.node.id, plan, world, out);
+        }
+        self.supply.parking.insert(id);
+        for action in planner.into_actions() {
+            self.act(action, world, out);
+        }
+    }
+
+    /// Does nothing while a step of this claim is proposed, or just after the ledger has refused a job: an instant retry might never end.
     fn begin_move(
         &mut self,
-        (claim, eni): (ClaimId, EniNumber),
-        (node, plan): (NodeId, command::Plan),
+        claim: ClaimId,
+        node: NodeId,
+        plan: Plan,
+        world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let number = self.next_number();
-        let beginning = Beginning::Move { claim, eni };
-        self.supply.beginning.insert(number, beginning);
-        let tag = Tag::Begin {
-            number,
-            vswitch: VSwitchId(0),
-            addresses: Vec::new(),
-        };
-        self.propose_begin(node, plan, tag, out);
-    }
-
-    fn full(&self, world: World<'_>) -> Failure {
-        let capacity = self.node.pod_capacity();
-        let on_it = self.allocations.len() as u32; // a node's pods are far fewer than 2^32
-        match world.cloud.and_then(|cloud| {
-            cloud
-                .troubles
-                .rests(crate::term::Scope::Enis(self.node.id), world.now_ms)
-        }) {
-            Some((_, why)) => Failure::Unavailable {
-                reason: format!(
-                    "node {} cannot get an ENI for a static address: {why}; the pod keeps waiting (see `berthctl cloud status`)",
-                    self.node.name
-                ),
-            },
-            None => Failure::Refused(Refusal::NodeFull {
-                node: self.node.name.clone(),
-                used: on_it,
-                capacity,
-            }),
+        let mut proposed = self.supply.proposed.values();
+        if self.supply.rests(world.now_ms)
+            || proposed.any(|one| matches!(one, Proposed::Move { claim: of, .. } if *of == claim))
+        {
+            return;
         }
+        let eni = match plan {
+            Plan::Assign { eni, .. } | Plan::Unassign { eni, .. } | Plan::DeleteEni { eni, .. } => {
+                Some(eni)
+            }
+            _ => None,
+        };
+        self.propose_job(Proposed::Move { claim, eni }, node, plan, out);
+    }
+
+    /// What the pod hears if its deadline comes first.
+    fn progress(&self, wanted: &Move, world: World<'_>) -> Failure {
+        let claim = &wanted.claim;
+        let name = |id| {
+            world
+                .view
+                .node_by_id(id)
+                .map_or_else(|| format!("with ID {id}"), |node| node.name.to_string())
+        };
+        let what = match &wanted.from {
+            Source::Job(job) => {
+                format!("is being moved in the cloud; see cloud job {job} in `berthctl job list`")
+            }
+            _ if let Some(lost) = &claim.lost => format!(
+                "was taken in the cloud by {}; Berth keeps trying to get it back (see `berthctl claim show {}`)",
+                lost.owner, claim.name
+            ),
+            _ if let Some(why) = world
+                .cloud
+                .and_then(|cloud| cloud.troubles.why(self.node.id, claim.vswitch)) =>
+            {
+                format!(
+                    "cannot be assigned to an ENI of this node: {why}; the pod keeps waiting (see `berthctl cloud status`)"
+                )
+            }
+            Source::Holder(node, _) => format!(
+                "is being moved from the deleted pod's ENI on node {}",
+                name(*node)
+            ),
+            Source::Parked(on) => format!(
+                "is being moved from node {}; the pod gets it when the cloud has finished",
+                name(on.node)
+            ),
+            Source::Nowhere => format!(
+                "is being assigned to an ENI of node {}; the pod gets it when the cloud has finished",
+                self.node.name
+            ),
+        };
+        let reason = format!("the address of claim {} {what}", claim.name);
+        Failure::Unavailable { reason }
     }
 }
 
-/// A stranger has its address. It is tried again, and no other is given instead.
-fn lost(claim: &Claim) -> Option<Failure> {
-    let owner = &claim.lost.as_ref()?.owner;
-    let reason = format!(
-        "the address of claim {} was taken in the cloud by {owner}; Berth keeps trying to get it back (see `berthctl claim show {0}`)",
-        claim.name
-    );
-    Some(Failure::Unavailable { reason })
-}
-
-/// It comes as the first address of an ENI that nobody else is on.
-fn own_eni(claim: &Claim, kind: EniKind, security_groups: Vec<SecurityGroup>) -> command::Plan {
-    command::Plan::CreateEni {
-        vswitch: claim.vswitch,
-        kind,
-        security_groups,
-        addresses: claim.addresses.clone(),
-        has_own_groups: false,
+/// The job that puts the claim's address on this node, if that is the only step, and it can begin now.
+fn arrival(claim: &Claim, steps: &[Step], inventory: &Inventory) -> Option<Plan> {
+    let addresses = claim.addresses.clone();
+    match steps {
+        [Step::Assign(index)] => {
+            let eni = inventory
+                .details
+                .get(*index)
+                .filter(|eni| eni.is_ready)?
+                .row
+                .number;
+            Some(Plan::Assign { eni, addresses })
+        }
+        [Step::Attach(kind, class)] if *kind != EniKind::Member || inventory.member_creates > 0 => {
+            let create = Intent::Create {
+                kind: *kind,
+                class: class.clone(),
+            };
+            Some(create.plan(addresses, &inventory.model.spec))
+        }
+        _ => None,
     }
 }

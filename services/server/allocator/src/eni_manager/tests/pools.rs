@@ -2,6 +2,7 @@
 
 use super::world::Play;
 use crate::eni_manager::state::Effect;
+use crate::eni_model::{NodeSpec, Requirements};
 use crate::term::CloudErrors;
 use berth_domain::address::NetworkKind;
 use berth_domain::capacity::NodeMode;
@@ -11,7 +12,7 @@ use berth_domain::command::{
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
 use berth_domain::row::{Cause, EniKind, IdleSettings, Job, Policy, Step, VSwitchChoice, Work};
-use berth_domain::version::{AUDIT, STATIC};
+use berth_domain::version::{AUDIT, LIFE_CYCLE, STATIC};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_replica::samples::{add, add_pod, create_vswitch, ip, key, register_node};
@@ -160,6 +161,50 @@ fn a_full_node_recalls_its_lent_addresses() {
     }
 }
 
+/// Promise: a rule's security groups are refused below cluster version 8. From then on its pods wait for missing facts, because
+/// they would otherwise start in the pool's groups.
+#[test]
+fn a_rules_groups_are_never_passed_over() {
+    let mut play = pooled();
+    play.troubles = Some(CloudErrors::default());
+    attach(&mut play, "n1", vec![ip("10.2.0.8"), ip("10.2.0.9")]);
+    let _starts = play.add(add_pod("c1", "n1", "web"));
+    assert_eq!(play.proposed().len(), 1, "without a rule");
+    let mut spec = berth_domain::row::PodNetworkingSpec::default();
+    spec.selector.match_all = true;
+    spec.security_groups = vec![SecurityGroup::new("sg-db").expect("a name")];
+    let name = PodNetworkingName::new("db").expect("a name");
+    apply(
+        &mut play,
+        Command::SetPodNetworking(command::SetPodNetworking { name, spec }),
+    );
+    let need = |ledger: &berth_domain::Ledger| {
+        let node = ledger.nodes().next().expect("there");
+        let spec = NodeSpec::of(
+            node,
+            ledger.pool_of(node).expect("pooled"),
+            &Default::default(),
+        );
+        let rule = ledger.pod_networkings().next().map(|rule| &**rule);
+        spec.need(
+            &Requirements {
+                rule,
+                ..Default::default()
+            },
+            ledger,
+        )
+    };
+    let refusal = need(&play.ledger).expect_err("too old").to_string();
+    assert!(refusal.contains("needs cluster version 8"), "{refusal}");
+    apply(
+        &mut play,
+        Command::SetClusterVersion(SetClusterVersion { to: LIFE_CYCLE }),
+    );
+    need(&play.ledger).expect("served");
+    let _waits = play.add(add_pod("c2", "n1", "db"));
+    assert!(play.proposed().is_empty());
+}
+
 /// The node gets an ENI with these addresses.
 fn attach(play: &mut Play, node: &str, addresses: Vec<IpAddr>) -> (NodeId, VSwitchId, EniId) {
     let name = NodeName::new(node).expect("a name");
@@ -176,7 +221,7 @@ fn attach(play: &mut Play, node: &str, addresses: Vec<IpAddr>) -> (NodeId, VSwit
     let Outcome::Job(job) = apply(play, begin) else {
         panic!("no job");
     };
-    let eni = EniId::new("eni-1").expect("a name");
+    let eni = EniId::new(&format!("eni-{name}")).expect("a name");
     let made = command::Report::Created {
         eni: eni.clone(),
         mac: MacAddress::new("00:16:3e:00:00:01").expect("a name"),
@@ -255,6 +300,7 @@ fn old_facts_take_nothing_over() {
         ..late.pod.clone()
     };
     bound_on_n2(&mut play, newer);
+    attach(&mut play, "n1", vec![ip("10.2.0.20")]);
 
     let _waits = play.add(late);
     play.clock.advance(3_000);

@@ -3,7 +3,7 @@
 //! KubeVirt names the target in `migrationState` only when that pod runs, which is after its ADD. Until then the proof is that the
 //! instance lists the pod, and that a migration of it is open. That admits a standby. Only `migrationState` moves the address.
 
-use super::super::claim::{holder, is_silenced, reaches};
+use super::super::claim::{check_zone, holder, is_silenced};
 use super::{Case, Choice, Decision, Found, Step, refuse, refused};
 use berth_domain::command::BindClaim;
 use berth_domain::id::{PodIdentity, PodName, PodUid};
@@ -108,7 +108,7 @@ impl Case<'_> {
             );
             return Err(refuse("claim", reason));
         }
-        reaches((&claim.name, claim.vswitch), self.node, self.world)
+        check_zone(&claim.name, claim.vswitch, self.node, self.world)
             .map_err(|refusal| refused(refusal.into()))?;
         self.await_earlier_standby(claim)?;
         let names = PodName::new(&launcher.vm)

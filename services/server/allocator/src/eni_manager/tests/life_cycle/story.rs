@@ -1,7 +1,7 @@
 //! One pod and its claim, with a kubelet, an API server and an operator that the test plays.
 
 use super::{Case, Event, Owner, Way};
-use crate::claims::{Kind, Look, Sweep, warnings};
+use crate::claims::{Inputs, Kind, Sweep, warnings};
 use crate::eni_manager::tests::world::{Play, told};
 use crate::release_policy;
 use berth_domain::Ledger;
@@ -202,12 +202,12 @@ impl Story {
             {
                 self.apply(Command::Expire(Expire { limit: 100 }));
             }
-            let look = Look {
+            let inputs = Inputs {
                 view: &self.play.view,
                 facts: &self.play.facts,
                 ledger_ms,
             };
-            for due in self.sweep.advance(&look) {
+            for due in self.sweep.advance(&inputs) {
                 self.apply(due.command);
             }
         }

@@ -1,0 +1,251 @@
+//! Builds the model of the node's ENIs from the actor's state, which also knows what is not in the ledger yet.
+
+use super::{CloudWorld, EniManagerState, World};
+use crate::eni_manager::supply::{Action, CREATES_MAX, EniDetail, Intent, Inventory, Proposed};
+use crate::eni_model::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Status};
+use crate::term::{Flaw, Scope};
+use berth_cloud::budget::Level;
+use berth_domain::row::{Eni, EniKind, EniState, Job, Step, Work};
+use berth_domain::version::LIFE_CYCLE;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A step that has not ended by then is not counted on any more: an attach takes 2 to 5 s.
+pub(super) const STUCK_MS: u64 = 20_000;
+/// Added to each vSwitch's count. That lags, so it may rank the vSwitches, but only the IpAllocator's answer shows that one is exhausted.
+const PLENTY: u64 = 1 << 32;
+
+impl EniManagerState {
+    /// None = the node is in no pool, or the server has no cloud.
+    pub(super) fn inventory(&self, world: World<'_>) -> Option<Inventory> {
+        let spec = world.spec_of(&self.node)?;
+        let cloud = world.cloud?;
+        let rests = |scope| cloud.troubles.rests(scope, world.now_ms).is_some();
+        let rows = self.supply.enis.values();
+        let (mut enis, details): (Vec<_>, Vec<_>) =
+            rows.map(|row| self.eni(row, &spec, cloud, world)).unzip();
+        enis.extend(self.enis_in_transit(world));
+        let mut inventory = Inventory {
+            details,
+            dry: BTreeSet::new(),
+            empty: BTreeSet::new(),
+            tight: BTreeSet::new(),
+            bulk: BTreeSet::new(),
+            member_creates: self.member_creates(&enis, cloud),
+            is_blocked: rests(Scope::Node(self.node.id))
+                || spec.pool_groups.is_empty()
+                || self.released(world).is_some(),
+            keeps_all: cloud.troubles.level() != Level::Normal,
+            model: NodeEnis {
+                enis,
+                can_create: !rests(Scope::Enis(self.node.id)),
+                refused_classes: cloud
+                    .troubles
+                    .resting_classes(world.now_ms)
+                    .into_keys()
+                    .collect(),
+                bad_groups: cloud.troubles.drift.groups.keys().cloned().collect(),
+                ..NodeEnis::new(spec)
+            },
+        };
+        for row in world
+            .view
+            .vswitches()
+            .filter(|row| row.zone == self.node.zone)
+        {
+            let id = row.id;
+            let (is_dry, is_exhausted) = self.supply.is_dry(id, world.now_ms);
+            let is_closed = is_exhausted
+                || row.cloud.is_none()
+                || inventory.model.spec.pool.draining.contains(&id)
+                || cloud.refuses(self.node.id, id, world.now_ms);
+            let count = cloud.free.get(&id).copied();
+            let free = if is_closed {
+                0
+            } else {
+                PLENTY.saturating_add(count.unwrap_or(0))
+            };
+            inventory.model.free.insert(id, free);
+            inventory.dry.extend(is_dry.then_some(id));
+            inventory.empty.extend((count == Some(0)).then_some(id));
+            let is_tight = cloud.troubles.was_refused(Scope::VSwitch(id))
+                || cloud.troubles.was_refused(Scope::Pair(self.node.id, id));
+            inventory.tight.extend(is_tight.then_some(id));
+            inventory
+                .bulk
+                .extend((row.ipv6.is_none() && world.view.version() >= LIFE_CYCLE).then_some(id));
+        }
+        Some(inventory)
+    }
+
+    fn eni(
+        &self,
+        row: &Arc<Eni>,
+        spec: &NodeSpec,
+        cloud: CloudWorld<'_>,
+        world: World<'_>,
+    ) -> (EniUsage, EniDetail) {
+        let stock = self.warm.stock();
+        let id = row.id.as_ref();
+        let parked = world
+            .view
+            .standing_on(self.node.id)
+            .filter(|(_, on)| Some(*on) == id);
+        let mut eni = EniDetail {
+            row: Arc::clone(row),
+            warm: id.map(|id| stock.warm_on(id)).unwrap_or_default(),
+            parked: parked.map(|(claim, _)| claim.addresses.clone()).collect(),
+            missing: cloud.troubles.drift.missing_on(row.number).collect(),
+            left: Vec::new(),
+            is_ready: row.state == EniState::InUse,
+            is_broken: false,
+            is_old: self.supply.is_old(row.number, world.now_ms),
+        };
+        let mut usage = EniUsage {
+            number: Some(row.number),
+            warm: sets(&eni.warm),
+            parked: eni.parked.len() as u32,
+            primary: if !eni.is_ready || eni.warm.contains(&row.primary) {
+                Primary::Warm
+            } else {
+                Primary::Pending
+            },
+            ..EniUsage::new(row.kind, Class::of(row))
+        };
+        for pod in self
+            .allocations
+            .values()
+            .filter(|pod| id.is_some() && pod.eni == row.id)
+        {
+            usage.pods += 1;
+            if pod.addresses.contains(&row.primary) {
+                usage.primary = Primary::Taken;
+            }
+        }
+        let [ipv4, ipv6] = id.map(|id| stock.load_of(id)).unwrap_or_default();
+        usage.pending = ipv4.max(ipv6).saturating_sub(usage.load());
+        if spec.closes(row) || row.state == EniState::Leaving {
+            usage.status = Status::Closed;
+        }
+        self.mark_drift(&mut usage, &mut eni, cloud.troubles, world);
+        self.count_jobs(&mut usage, &mut eni, world);
+        let itself = Scope::Eni(self.node.id, row.number);
+        if cloud.troubles.was_refused(itself) {
+            // After the pause one more address is tried.
+            let more = u32::from(cloud.troubles.rests(itself, world.now_ms).is_none());
+            usage.limit = Some(spec.addresses_per_eni.min(usage.load() + more));
+        }
+        (usage, eni)
+    }
+
+    fn count_jobs(&self, usage: &mut EniUsage, eni: &mut EniDetail, world: World<'_>) {
+        let number = eni.row.number;
+        for job in self.supply.jobs.values().filter(|job| job.eni == number) {
+            let is_stuck = is_stuck(job, world);
+            let brings = !is_stuck
+                && matches!(
+                    job.step,
+                    Step::Create
+                        | Step::Attach
+                        | Step::AwaitAttached
+                        | Step::AssignIpv4
+                        | Step::AssignIpv6
+                );
+            let sets = sets(&job.addresses);
+            match eni.row.state {
+                EniState::Leaving if is_stuck => usage.status = Status::Stuck,
+                EniState::Leaving => {}
+                // A call in doubt may keep these places for a quarter of an hour.
+                EniState::InUse if is_stuck => usage.pods += sets,
+                _ if job.claim.is_some() && job.work.brings() => usage.pods += sets,
+                _ if brings => usage.warm += sets,
+                _ => usage.pending += sets,
+            }
+            eni.left.extend(&job.left);
+            eni.is_ready &= match job.work {
+                Work::Assign => !brings,
+                Work::Unassign => job.step == Step::AwaitUnassigned,
+                Work::CreateEni | Work::DeleteEni | Work::MoveEni => false,
+            };
+        }
+        for proposed in self
+            .supply
+            .proposed
+            .values()
+            .filter(|one| one.eni() == Some(number))
+        {
+            eni.is_ready = false;
+            if let Proposed::Action(Action::Fetch { sets, .. }) = proposed {
+                usage.warm += sets;
+            }
+        }
+    }
+
+    /// They take a slot without a row of this node: their creation is only proposed, or they are moving away.
+    fn enis_in_transit(&self, world: World<'_>) -> Vec<EniUsage> {
+        let coming = self.supply.proposed.values().filter_map(|one| match one {
+            Proposed::Action(Action::Fetch {
+                intent: Intent::Create { kind, class },
+                sets,
+                ..
+            }) => Some(EniUsage {
+                warm: *sets,
+                primary: Primary::Warm,
+                ..EniUsage::new(*kind, class.clone())
+            }),
+            _ => None,
+        });
+        let moves = self
+            .supply
+            .jobs
+            .values()
+            .filter(|job| job.node != self.node.id);
+        let leaving = moves.filter_map(|job| {
+            let row = world.view.enis().find(|row| row.number == job.eni)?;
+            let status = if is_stuck(job, world) {
+                Status::Stuck
+            } else {
+                Status::Closed
+            };
+            Some(EniUsage {
+                status,
+                ..EniUsage::new(row.kind, Class::of(row))
+            })
+        });
+        coming.chain(leaving).collect()
+    }
+
+    fn member_creates(&self, enis: &[EniUsage], cloud: CloudWorld<'_>) -> usize {
+        let rows = &self.supply.enis;
+        // Members have their own security groups, so the trunk's do not matter.
+        let has_trunk = rows.values().any(|row| {
+            let flaw = cloud.troubles.drift.enis.get(&row.number);
+            row.kind == EniKind::Trunk
+                && row.state == EniState::InUse
+                && matches!(flaw, None | Some(Flaw::Regrouped))
+        });
+        let coming = enis.iter().filter(|eni| {
+            eni.kind == EniKind::Member
+                && eni.status == Status::Open
+                && eni
+                    .number
+                    .is_none_or(|number| rows[&number].state != EniState::InUse)
+        });
+        if has_trunk {
+            CREATES_MAX.saturating_sub(coming.count())
+        } else {
+            0
+        }
+    }
+}
+
+pub(super) fn is_stuck(job: &Job, world: World<'_>) -> bool {
+    world.ledger_ms() >= job.step_since_ms + STUCK_MS
+}
+
+/// How many places of an ENI these addresses take.
+fn sets(addresses: &[IpAddr]) -> u32 {
+    let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
+    ipv4.max(addresses.len() - ipv4) as u32
+}
