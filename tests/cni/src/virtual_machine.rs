@@ -29,6 +29,21 @@ pub fn load_ipvs() {
     run("busybox", &["modprobe", "-a", "ip_vs_rr", "dummy"]);
 }
 
+/// The same for the rules that the real kube-proxy writes in that mode.
+pub fn load_ipsets() {
+    let sets = [
+        "bitmap_port",
+        "hash_ip",
+        "hash_ipport",
+        "hash_ipportip",
+        "hash_ipportnet",
+    ];
+    for set in sets {
+        run("busybox", &["modprobe", &format!("ip_set_{set}")]);
+    }
+    run("busybox", &["modprobe", "-a", "xt_set", "xt_conntrack"]);
+}
+
 /// Of the kernel that this process runs on.
 pub fn has_vlan_and_ipvlan() -> bool {
     can_add(&[
@@ -64,7 +79,7 @@ pub fn run_test_again() {
     let thread = std::thread::current();
     let name = thread.name().expect("the harness names a test's thread");
     let console = run_again(&format!(
-        "--exact {name} --nocapture --color never --test-threads 2"
+        "--exact {name} --include-ignored --nocapture --color never --test-threads 2"
     ));
     assert!(console.is_some_and(|console| console.contains(" 1 passed")));
 }

@@ -24,8 +24,14 @@ if [[ $arguments == *::bgp::* ]]; then
   cp --parents /usr/sbin/bird{,c} /usr/lib/frr/{zebra,bgpd} /etc/{passwd,group} root
   mkdir -m 1777 root/var/tmp
 fi
+if [[ $arguments == *real_ipvs::* ]]; then
+  for tool in kube-proxy ipset ip{,6}tables-{save,restore}; do
+    path=$(command -v "$tool") || { echo "this test needs $tool on the PATH; see .ci/install"; exit 1; }
+    cp "$path" root/bin/
+  done
+fi
 { ldd root/bin/* root/usr/{sbin,lib/cni,lib/frr}/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
-(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
+(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipset,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
 busybox depmod -b root "$(ls root/lib/modules)"
 
 cat > root/init <<END

@@ -58,6 +58,8 @@ pub enum Name {
     Cluster,
     /// With --long: all path tests again with DataPath V2
     PathsV2,
+    /// With --long: pods on ENIs beside the real kube-proxy in mode IPVS, in qemu
+    Ipvs,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
     /// With --long: the servers' data are destroyed and restored under load
@@ -72,6 +74,8 @@ pub enum Name {
     FreshMachine,
 }
 
+/// Only the stage `ipvs` runs and counts these.
+const IPVS_TESTS: &str = "real_ipvs::";
 const SEEDS: &[&str] = &["--seeds", "10"];
 const SEEDS_LONG: &[&str] = &["--from", "11", "--seeds", "50", "--events", "1250000"];
 
@@ -128,7 +132,8 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         packages::provide()?;
     }
     let (build, programs) = built::build(arguments.scope())?;
-    let programs = scope::select(programs, arguments.scope(), &arguments.filter)?;
+    let selected = scope::select(programs, arguments.scope(), &arguments.filter)?;
+    let programs = with_tests(&selected, |test| !test.starts_with(IPVS_TESTS));
     let mut stages = Stages::default();
     stages.add(build);
     thread::scope(|scope| {
@@ -150,6 +155,9 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     for name in wanted {
         if name == Name::PathsV2 {
             stages.add(paths_with_v2(&programs)?);
+        } else if name == Name::Ipvs {
+            let programs = with_tests(&selected, |test| test.starts_with(IPVS_TESTS));
+            stages.add(side_by_side::run(name, &programs, &[])?);
         } else if name == Name::Cluster {
             stages.add(clusters(arguments.variables())?);
         } else if let Some(mut command) = exclusive(name)? {
@@ -197,7 +205,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
     let programs = workspace::target()?.join("debug");
     let script = |name| Command::new(tests.join("kubernetes").join(name));
     let mut command = match stage {
-        Name::Build | Name::Tests | Name::Simulation | Name::Cluster | Name::PathsV2 => {
+        Name::Build | Name::Tests | Name::Simulation | Name::Cluster | Name::PathsV2 | Name::Ipvs => {
             return Ok(None);
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
@@ -221,16 +229,20 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
     Ok(Some(command))
 }
 
-fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
+fn with_tests(programs: &[Program], is_wanted: impl Fn(&str) -> bool) -> Vec<Program> {
     let mut programs = programs.to_vec();
-    programs.retain(|program| program.name == "tests/cni paths");
-    // These choose their data path themselves.
-    let unaffected = ["with_v2::", "fast_path::", "services::", "debian_kernel::"];
     for program in &mut programs {
-        let is_affected = |test: &String| !unaffected.iter().any(|name| test.starts_with(name));
-        program.tests.retain(is_affected);
+        program.tests.retain(|test| is_wanted(test));
     }
     programs.retain(|program| !program.tests.is_empty());
+    programs
+}
+
+fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
+    // These choose their data path themselves.
+    let unaffected = ["with_v2::", "fast_path::", "services::", "debian_kernel::"];
+    let mut programs = with_tests(programs, |test| !unaffected.iter().any(|name| test.starts_with(name)));
+    programs.retain(|program| program.name == "tests/cni paths");
     side_by_side::run(Name::PathsV2, &programs, &[("BERTH_TEST_DATA_PATH", "v2")])
 }
 

@@ -38,7 +38,7 @@ pub fn all_nodes_have_v2() -> bool {
     match thread.name().and_then(|test| test.split("::").next()) {
         Some("with_v2") => true,
         // These tests prepare nodes under V1, and then switch.
-        Some("fast_path" | "services" | "debian_kernel") => false,
+        Some("fast_path" | "services" | "debian_kernel" | "real_ipvs") => false,
         _ => std::env::var(DATA_PATH_VARIABLE).is_ok_and(|version| version == "v2"),
     }
 }

@@ -1,4 +1,9 @@
 //! What kube-proxy puts on a node, for many Services at once. Its iptables rules and ipsets are written as nftables rules.
+//! [`KubeProxy`] is the real one.
+
+mod process;
+
+pub use process::KubeProxy;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -5,18 +5,18 @@ use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use berth_cni_tests::paths::kube_proxy::KubeProxy;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, endpoint, gone, policy, service};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::overlay::{Underlay, machine, sysctl};
 use berth_cni_tests::paths::packets::{PORT, talk};
 use berth_cni_tests::paths::services::cluster_ips;
-use berth_cni_tests::paths::{World, addresses, ip};
+use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::polling::wait_for;
 use berth_testkit::shell::run;
 
-use crate::kube_proxy::KubeProxy;
 use crate::objects::{allow, key, slice};
 use crate::ports;
 use crate::sequence::{Event, HOSTS, Host, Peers};
@@ -61,7 +61,16 @@ fn add_node(world: &mut World, number: u8, data_path: &str) -> KubeProxy {
     // kube-proxy sets it at some point, and it changes the source address that a pod sees from its node.
     sysctl(&host, "ipv4/conf/all/route_localnet=1");
     host.inside(ports::use_other_ports);
-    let proxy = KubeProxy::start(&host, &format!("node-{number}"));
+    let mode = std::env::var("BERTH_PROXY_MODE").unwrap_or("iptables".into());
+    let flags = [
+        "--proxy-mode",
+        &mode,
+        "--cluster-cidr",
+        &POD_CIDRS.join(","),
+        "--iptables-min-sync-period=10ms",
+        "--iptables-sync-period=1h",
+    ];
+    let proxy = KubeProxy::start(&host, &format!("node-{number}"), &flags);
     ports::confine_masquerading(&host);
     let option = format!("--data-path={data_path}");
     world.join_overlay(

@@ -4,7 +4,6 @@
 //! their closing.
 
 mod cluster;
-mod kube_proxy;
 mod listed;
 mod lockstep;
 mod objects;

@@ -5,12 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kube_proxy::{Frontend, ProxyMode};
-use berth_cni_tests::paths::kubernetes::{Kubernetes, app, gone, only, pod, policy};
+use berth_cni_tests::paths::kubernetes::{
+    self, Kubernetes, app, endpoint, gone, only, pod, policy,
+};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, talk};
 use berth_cni_tests::paths::{World, addresses};
-use berth_proto::v1::PolicyPeer;
+use berth_proto::v1::facts_report::Report;
+use berth_proto::v1::{PolicyPeer, ServiceEndpoint, ServiceFact};
 use berth_testkit::namespace::Namespace;
 use serde_json::json;
 
@@ -26,20 +29,22 @@ const NODE_PORTS: u16 = 30_000;
 const LOCAL_NODE_PORTS: u16 = 31_000;
 /// The number of a Service whose backend is on the network of the caller's node.
 const ON_HOST: u16 = 99;
+/// Plus the pod's number: that of its Service with externalTrafficPolicy Local.
+const LOCAL: u16 = 100;
 
 /// A pod with a Service of its own.
-struct Backend {
-    pod: Running,
-    node: usize,
-    number: u16,
+pub struct Backend {
+    pub pod: Running,
+    pub node: usize,
+    pub number: u16,
     host_port: u16,
 }
 
-struct Paths<'a> {
+pub struct Paths<'a> {
     world: &'a World,
     /// Each node's, IPv4 first.
     node_ips: Vec<Vec<IpAddr>>,
-    pods: Vec<Backend>,
+    pub pods: Vec<Backend>,
 }
 
 /// Promise: shared and exclusive pods have every path under kube-proxy's NAT rules, and policies hold through Services.
@@ -62,21 +67,22 @@ pub fn every_path_works(
     for (at, node) in world.nodes.iter().enumerate() {
         node.install_kube_proxy(mode, &paths.frontends(at));
     }
-    for node in world.nodes.iter().filter(|_| mode == ProxyMode::Ipvs) {
+    if mode == ProxyMode::Ipvs {
+        wait_until_agents_notice_ipvs(world);
+    }
+    paths.everybody_is_reached();
+    paths.policies_hold(kubernetes);
+}
+
+pub fn wait_until_agents_notice_ipvs(world: &World) {
+    for node in &world.nodes {
         until("the agent has noticed IPVS", || {
             !node.nft("list chain inet berth arriving").contains("fib")
         });
     }
-    for to in &paths.pods {
-        for family in [0, 1] {
-            paths.hosts_reach(to, family);
-            paths.pods_reach(to, family);
-        }
-    }
-    paths.policies_hold(kubernetes);
 }
 
-fn service(number: u16, family: usize) -> SocketAddr {
+pub fn service(number: u16, family: usize) -> SocketAddr {
     let both = [
         IpAddr::from([172, 16, 1, number as u8]),
         IpAddr::from([0xfd00, 0x16, 0, 0, 0, 0, 0, 0x100 + number]),
@@ -84,8 +90,28 @@ fn service(number: u16, family: usize) -> SocketAddr {
     (both[family], SERVICE_PORT).into()
 }
 
+/// `node_port`: 0 = none.
+fn service_fact(number: u16, node_port: u16) -> ServiceFact {
+    let ips = [0, 1].map(|family| service(number, family).ip());
+    let mut fact = kubernetes::service(&format!("service-{number}"), &ips, SERVICE_PORT);
+    let mut second = fact.ports[0].clone();
+    second.name = "second".into();
+    second.port = MASQUERADED_PORT.into();
+    fact.ports[0].node_port = node_port.into();
+    fact.ports.push(second);
+    fact
+}
+
+fn with_slice(service: ServiceFact, endpoints: Vec<ServiceEndpoint>) -> [Report; 2] {
+    let mut slice = kubernetes::slice(&service.name, &service.name, endpoints);
+    let mut second = slice.ports[0].clone();
+    second.name = "second".into();
+    slice.ports.push(second);
+    [Report::Service(service), Report::EndpointSlice(slice)]
+}
+
 impl<'a> Paths<'a> {
-    fn start(world: &'a World, kubernetes: &Kubernetes, names: &[(usize, &str)]) -> Self {
+    pub fn start(world: &'a World, kubernetes: &Kubernetes, names: &[(usize, &str)]) -> Self {
         let mut pods: Vec<Backend> = Vec::new();
         for (&(node, name), number) in names.iter().zip(1..) {
             let host_port =
@@ -142,6 +168,33 @@ impl<'a> Paths<'a> {
         all
     }
 
+    /// The same frontends as Kubernetes' objects. kube-proxy's flags decide whether it masquerades calls to their cluster IPs.
+    pub fn services(&self) -> Vec<Report> {
+        let mut on_host = service_fact(ON_HOST, 0);
+        on_host.internal_local = true;
+        let nodes = self.node_ips.iter().enumerate();
+        let hosts = nodes.flat_map(|(node, ips)| ips.iter().map(move |ip| endpoint(node, *ip)));
+        let mut all = Vec::from(with_slice(on_host, hosts.collect()));
+        for one in &self.pods {
+            let mut local = service_fact(LOCAL + one.number, LOCAL_NODE_PORTS + one.number);
+            local.external_local = true;
+            for fact in [service_fact(one.number, NODE_PORTS + one.number), local] {
+                let endpoints = one.pod.addresses.iter().map(|ip| endpoint(one.node, *ip));
+                all.extend(with_slice(fact, endpoints.collect()));
+            }
+        }
+        all
+    }
+
+    pub fn everybody_is_reached(&self) {
+        for to in &self.pods {
+            for family in [0, 1] {
+                self.hosts_reach(to, family);
+                self.pods_reach(to, family);
+            }
+        }
+    }
+
     fn hosts_reach(&self, to: &Backend, family: usize) {
         let (outside, home) = (&self.world.outside, self.node_ips[to.node][family]);
         for (node, ips) in self.node_ips.iter().enumerate() {
@@ -166,7 +219,7 @@ impl<'a> Paths<'a> {
     }
 
     /// Closed, open to each other, and closed the other way. So no step passes by the rules of the one before.
-    fn policies_hold(&self, kubernetes: &Kubernetes) {
+    pub fn policies_hold(&self, kubernetes: &Kubernetes) {
         let nodes = self.node_ips.iter().flatten().map(|ip| PolicyPeer {
             cidr: format!("{ip}/{}", if ip.is_ipv6() { 128 } else { 32 }),
             ..PolicyPeer::default()

@@ -15,6 +15,7 @@ mod outside;
 mod overlay;
 mod policy;
 mod reach;
+mod real_ipvs;
 mod restore;
 mod rollback;
 mod services;

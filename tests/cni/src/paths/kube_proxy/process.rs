@@ -5,18 +5,19 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Child, Command};
 use std::sync::{Arc, Condvar, Mutex};
-use std::{env, fs, thread};
+use std::{fs, thread};
 
-use berth_cni_tests::paths::kubernetes::NAMESPACE;
-use berth_cni_tests::paths::{POD_CIDRS, addresses};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{EndpointSliceFact, IpProtocol, ServiceFact};
 use berth_testkit::namespace::Namespace;
-use berth_testkit::polling::wait_for;
 use berth_testkit::shell::run;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
+
+use crate::admin::until;
+use crate::paths::addresses;
+use crate::paths::kubernetes::NAMESPACE;
 
 /// API version and kind.
 type Kind = (&'static str, &'static str);
@@ -26,6 +27,7 @@ const SERVICE: Kind = ("v1", "Service");
 const SLICE: Kind = ("discovery.k8s.io/v1", "EndpointSlice");
 const SERVICE_CIDR: Kind = ("networking.k8s.io/v1", "ServiceCIDR");
 
+/// Runs until it is dropped. Its rules stay.
 pub struct KubeProxy {
     child: Child,
     api: Arc<Api>,
@@ -41,7 +43,7 @@ struct Api {
 
 impl KubeProxy {
     /// Returns when its base chains exist.
-    pub fn start(node: &Namespace, name: &str) -> Self {
+    pub fn start(node: &Namespace, name: &str, flags: &[&str]) -> Self {
         let api = Arc::new(Api::default());
         let own = addresses(node)
             .into_iter()
@@ -62,7 +64,6 @@ impl KubeProxy {
             }
         });
         let log = NamedTempFile::new().expect("a file");
-        let mode = env::var("BERTH_PROXY_MODE").unwrap_or("iptables".into());
         let mut command = Command::new("kube-proxy");
         command
             .args([
@@ -70,16 +71,7 @@ impl KubeProxy {
                 "--hostname-override",
                 name,
             ])
-            .args([
-                "--proxy-mode",
-                &mode,
-                "--cluster-cidr",
-                &POD_CIDRS.join(","),
-            ])
-            .args([
-                "--iptables-min-sync-period=10ms",
-                "--iptables-sync-period=1h",
-            ])
+            .args(flags)
             // These two would reach beyond the node's namespace.
             .args(["--conntrack-max-per-core=0", "--oom-score-adj=0"])
             .stderr(log.reopen().expect("it exists"));
@@ -88,7 +80,7 @@ impl KubeProxy {
             .expect("this test needs kube-proxy on the PATH");
         let proxy = Self { child, api, log };
         for family in ["ip", "ip6"] {
-            wait_for("kube-proxy has made its chains", || {
+            until("kube-proxy has made its chains", || {
                 let chains = node.inside(|| run("nft", &["list", "chains", family]));
                 [
                     "filter hook forward",
