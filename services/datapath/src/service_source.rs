@@ -1,7 +1,7 @@
 //! Keeps a pod's address on its calls to cluster IPs. Pure.
 //!
 //! kube-proxy masquerades callers outside its `--cluster-cidr`, and everybody with `--masquerade-all`. The policies of a backend on another
-//! node would then judge the caller's node.
+//! node would then judge the caller's node, and a VPC would apply the node's security groups.
 
 use std::collections::BTreeSet;
 

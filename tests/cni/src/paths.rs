@@ -20,7 +20,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use berth_cloud_sim::http::Server;
 use berth_cloud_sim::links::{Links, OUTSIDE, OUTSIDE_IPV4};
 use berth_cloud_sim::request::Request;
-use berth_cloud_sim::setup::SecurityGroup;
+use berth_cloud_sim::setup::{SecurityGroup, VSwitch};
 use berth_cloud_sim::{ECS, Simulator};
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::{Cluster, Setup};
@@ -81,6 +81,7 @@ pub fn ip(host: &Namespace, line: &str) -> String {
 
 impl World {
     /// A node for each of these flags of `berthctl pool set`. The security group "sg-db" admits only its own members.
+    /// No pool has the cloud's vSwitch "vsw-apart".
     pub fn in_vpc(pools: &[&str]) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         mounts::isolate_test();
@@ -93,6 +94,12 @@ impl World {
         region.security_groups.push(SecurityGroup {
             id: "sg-db".into(),
             vpc: "vpc-built-in".into(),
+        });
+        region.vswitches.push(VSwitch {
+            id: "vsw-apart".into(),
+            cidr: "10.4.0.0/24".parse().expect("a CIDR"),
+            ipv6_cidr: "2408:4005:300:4::/64".parse().ok(),
+            ..region.vswitches[0].clone()
         });
         // The catalogue does not know whether this type can have a trunk.
         for kind in &mut region.instance_types {

@@ -39,7 +39,7 @@ fn to_spare_port(steps: &[Step]) -> [Rule; 2] {
 }
 
 /// After a rule that keeps the source, no other chain can change the port.
-pub fn add_before_kept_sources(chains: &mut [Chain]) {
+fn add_before_kept_sources(chains: &mut [Chain]) {
     for chain in chains {
         let mut rules: Vec<Rule> = Vec::new();
         for known in chain.rules.iter() {

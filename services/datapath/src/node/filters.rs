@@ -16,7 +16,7 @@ use crate::kernel::nftables::{Nftables, Table};
 use crate::kernel::{Kernel, Namespace};
 use crate::policy::denials::Denials;
 use crate::policy::{self, Link, Place, Policies, services, sources};
-use crate::{Error, PolicyMode, links, service_source};
+use crate::{Error, PolicyMode, links};
 use filter::Filter;
 use sandbox::SandboxFilter;
 
@@ -244,15 +244,6 @@ impl Node {
                 .push(sources::on_node(crate::netfilter::veth_names(
                     self.requests(),
                 )));
-            let shared = self
-                .requests()
-                .filter(|one| matches!(one.mode, Mode::Shared(_)));
-            let mut chains =
-                service_source::to_anywhere(&Vec::from_iter(shared), &self.cluster.services);
-            if self.has_fast_path() {
-                crate::fast_path::ports::add_before_kept_sources(&mut chains);
-            }
-            table.chains.extend(chains);
         }
         let sandboxes = self.filters.pods.values();
         if mode == PolicyMode::Enforce && sandboxes.len() > 0 {

@@ -153,6 +153,14 @@ impl Node {
     }
 
     fn service_source(&self, mut peers: PodRanges) -> Vec<Chain> {
+        let shared = Vec::from_iter(
+            self.requests()
+                .filter(|one| matches!(one.mode, Mode::Shared(_))),
+        );
+        // A node in a pool has neither routed nor overlay pods.
+        if !shared.is_empty() {
+            return service_source::to_anywhere(&shared, &self.cluster.services);
+        }
         let callers = Vec::from_iter(self.requests().filter(|one| self.keeps_source(one)));
         // These also call a subnet under their own address that was added without `--pod-cidr`.
         let routed = callers

@@ -1,8 +1,9 @@
-//! A node with ENIs through an upgrade, a flush of nftables and a change of its pool.
+//! A node with ENIs of several classes, and through an upgrade, a flush of nftables and a change of its pool.
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::overlay::sysctl;
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::services::frontends;
 use berth_cni_tests::paths::{World, addresses, ip};
 
 /// Promise: a shared pod loses no packet when nftables is flushed, nor when its node gets the ENIs' marks, as in an upgrade. Then it needs
@@ -84,4 +85,38 @@ fn a_node_changes_its_mode() {
         sessions() > sessions_before
     });
     assert!(has_side_link("after"));
+}
+
+/// Promise: shared pods of several vSwitches and security groups call with their own addresses, which the VPC accepts only from their own
+/// ENIs. That holds through a cluster IP that kube-proxy would masquerade. A pod outside the group is not answered (control).
+#[test]
+pub fn each_pod_leaves_by_its_own_eni() {
+    let world = World::in_vpc(&["--mode shared"; 2]);
+    world.berthctl("vswitch create apart --zone cn-hangzhou-i --cidr 10.4.0.0/24 --ipv6-cidr 2408:4005:300:4::/64 --network vpc --cloud-id vsw-apart");
+    for (pod, vswitch) in [("apart", "apart"), ("beside", "pods"), ("db", "apart")] {
+        world.berthctl(&format!(
+            "claim create shop/{pod} --vswitch {vswitch} --security-group sg-db"
+        ));
+    }
+    let node = &world.nodes[0];
+    let [plain, apart, beside] = ["plain", "apart", "beside"].map(|name| node.run(name));
+    let [web, db] = ["web", "db"].map(|name| world.nodes[1].run(name));
+    for (from, to) in [
+        (&plain, &web),
+        (&apart, &db),
+        (&beside, &db),
+        (&plain, &apart),
+    ] {
+        for (family, service) in frontends(1).into_iter().enumerate() {
+            let own = from.addresses[family];
+            assert_eq!(talk(from, to, (to.addresses[family], PORT)), own);
+            talk(to, from, (own, PORT));
+            talk(&node.namespace, from, (own, PORT));
+            for is_masqueraded in [false, true] {
+                node.serve(service, to.addresses[family], is_masqueraded);
+                assert_eq!(talk(from, to, service), own);
+            }
+        }
+    }
+    assert!(is_cut_off(&plain, &db, db.addresses[0]));
 }

@@ -25,7 +25,7 @@ const PODS: [(usize, &str); 5] = [
 
 /// Promise: under the real kube-proxy in mode IPVS, pods on every kind of ENI have every path, and policies hold through Services.
 #[test]
-#[ignore = "takes minutes: cargo xtask test --long --only ipvs"]
+#[ignore = "needs kube-proxy and some minutes: cargo xtask test --long --only ipvs"]
 fn every_path_works() {
     if !virtual_machine::is_inside() {
         return virtual_machine::run_test_again();
@@ -34,9 +34,11 @@ fn every_path_works() {
     virtual_machine::load_ipvs();
     virtual_machine::load_ipsets();
     try_cluster("v1", "--masquerade-all=false");
+    try_cluster("v1", "--masquerade-all=true");
     // The kernel of BERTH_TEST_KERNEL may be too old for V2.
-    let newest = if kernel_is_at_least(6, 1) { "v2" } else { "v1" };
-    try_cluster(newest, "--masquerade-all=true");
+    if kernel_is_at_least(6, 1) {
+        try_cluster("v2", "--masquerade-all=false");
+    }
 }
 
 fn try_cluster(data_path: &str, masquerading: &str) {
