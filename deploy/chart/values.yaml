@@ -87,6 +87,8 @@ cloud:
   #     default: {minIdle: 5}
   #     databases: {mode: exclusive, securityGroupIDs: [sg-0abc]}
   pools: {}
+  # Let nodes join whose instance type has room for fewer than 12 shared or 7 exclusive pods, as is usual for a control plane.
+  allowFewPods: false
   # The API's endpoints: vpc needs no Internet access; public does. Default: vpc with cloud.vSwitches, otherwise public.
   endpoints: ""
   # A Secret in this namespace with the keys ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET.
@@ -110,7 +112,7 @@ scheduling: {}
 #   podAnnotations: {}
 #   priorityClassName: ""          # default: system-cluster-critical; for agents system-node-critical
 #   nodeSelector: {}               # a node without an agent gets no pod network
-#   affinity: {}                   # two servers, or two operators, never share a node
+#   affinity: {}                   # two servers, or two operators, never share a node; all pods avoid virtual and Windows nodes
 #   tolerations: []                # not for agents
 #   extraEnv: []                   # of the containers berthd, agent and berth-operator
 #   extraVolumes: []

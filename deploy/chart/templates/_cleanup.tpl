@@ -98,9 +98,8 @@ spec:
       {{- with .Values.agent.nodeSelector }}
       nodeSelector: {{ toJson . }}
       {{- end }}
-      {{- with .Values.agent.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
+      affinity:
+        {{- include "berth.affinity" .Values.agent.affinity | nindent 8 }}
       securityContext:
         runAsUser: 0
         {{- include "berth.seLinux" . | nindent 8 }}

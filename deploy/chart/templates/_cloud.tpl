@@ -20,6 +20,9 @@ roll a failed upgrade back; in values.yaml, --reuse-values would miss them. */}}
 {{- if (.Values.cloud).vSwitches }}
   {{- $config = mergeOverwrite (dict "cloud" "alibaba" "default_pool" "default") $config }}
 {{- end }}
+{{- if (.Values.cloud).allowFewPods }}
+  {{- $_ := set $config "allow_few_pods" true }}
+{{- end }}
 {{- toJson $config }}
 {{- end }}
 

@@ -29,13 +29,31 @@ nodeSelector: {{ toJson . }}
 {{- end }}
 {{- end }}
 
+{{/* Takes the user's affinity, and keeps its pods off virtual and Windows nodes. Terms are alternatives, so each gets the requirements.
+An empty one matches no node, and stays so. */}}
+{{- define "berth.affinity" -}}
+{{- $own := list (dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet")) (dict "key" "kubernetes.io/os" "operator" "NotIn" "values" (list "windows")) }}
+{{- $affinity := deepCopy (. | default dict) }}
+{{- $nodes := $affinity.nodeAffinity | default dict }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $required := get $nodes $key | default dict }}
+{{- range $required.nodeSelectorTerms }}
+  {{- if or .matchExpressions .matchFields }}
+    {{- $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $own) }}
+  {{- end }}
+{{- else }}
+  {{- $_ := set $required "nodeSelectorTerms" (list (dict "matchExpressions" $own)) }}
+{{- end }}
+{{- toYaml (set $affinity "nodeAffinity" (set $nodes $key $required)) }}
+{{- end }}
+
 {{/* Takes a component's name and the user's affinity. Its pods use their nodes' ports, so two never share a node. */}}
 {{- define "berth.affinityApart" -}}
 {{- $affinity := deepCopy (last . | default dict) }}
 {{- $anti := $affinity.podAntiAffinity | default dict }}
 {{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
 {{- $_ := set $anti $key (prepend (get $anti $key | default list) (include "berth.apart" (first .) | fromYaml)) }}
-{{- toYaml (set $affinity "podAntiAffinity" $anti) }}
+{{- include "berth.affinity" (set $affinity "podAntiAffinity" $anti) }}
 {{- end }}
 
 {{/* The user's items of a list, to follow the chart's own. */}}

@@ -87,9 +87,8 @@ spec:
       terminationGracePeriodSeconds: 10
       tolerations:
         - {operator: Exists}
-      {{- with .Values.agent.affinity }}
-      affinity: {{ toJson . }}
-      {{- end }}
+      affinity:
+        {{- include "berth.affinity" .Values.agent.affinity | nindent 8 }}
       securityContext:
         {{- include "berth.seLinux" . | nindent 8 }}
       initContainers:

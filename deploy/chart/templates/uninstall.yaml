@@ -67,6 +67,8 @@ spec:
       {{- with .Values.operator.nodeSelector }}
       nodeSelector: {{ toJson . }}
       {{- end }}
+      affinity:
+        {{- include "berth.affinity" dict | nindent 8 }}
       tolerations:
         {{- include "berth.tolerations" . | nindent 8 }}
         {{- include "berth.items" .Values.operator.tolerations | trim | nindent 8 }}

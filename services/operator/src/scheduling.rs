@@ -2,6 +2,7 @@
 //! Nodes' extended resources. The servers compute both.
 
 mod admission;
+mod elsewhere;
 mod mutation;
 mod nodes;
 mod webhook;

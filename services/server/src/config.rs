@@ -74,6 +74,8 @@ pub struct Config {
     pub cloud: Option<(CloudName, Option<RegionId>)>,
     /// The pool of Kubernetes nodes that have no label for one.
     pub default_pool: Option<NodePoolName>,
+    /// Kubernetes nodes join their pools even if they have room for few pods.
+    pub allow_few_pods: bool,
     /// ENIs of this cluster that the ledger does not know are deleted so long after they were first seen, ms; none = never.
     pub orphan_after_ms: Option<u64>,
     /// Where traces go (OTLP over gRPC); "" = nowhere, none = as the `OTEL_*` variables say.
@@ -172,6 +174,7 @@ impl Config {
             backups: backup::schedule(&options)?,
             cloud: cloud(&options)?,
             default_pool: default_pool(&options)?,
+            allow_few_pods: allow_few_pods(&options)?,
             orphan_after_ms: orphan_after_ms(&options)?,
             otlp_endpoint: options.otlp_endpoint,
             log_format: options.log_format.unwrap_or_default(),
@@ -207,6 +210,7 @@ impl Config {
             cluster_version_waits_for_agents: Some(self.hold.waits_for_agents),
             session_ttl_s: Some(self.session_times.ttl_ms / 1_000),
             facts_stale_after_s: Some(self.facts_stale_after_ms / 1_000),
+            allow_few_pods: Some(self.allow_few_pods),
             orphan_after_s: Some(self.orphan_after_ms.unwrap_or(0) / 1_000),
             log_format: Some(self.log_format),
             log_filter: Some(self.log_filter),
@@ -269,6 +273,17 @@ fn default_pool(options: &Options) -> Result<Option<NodePoolName>, Error> {
             .map(Some)
             .map_err(|error| refuse("default_pool", error.to_string())),
     }
+}
+
+fn allow_few_pods(options: &Options) -> Result<bool, Error> {
+    let is_allowed = options.allow_few_pods.unwrap_or(false);
+    if is_allowed && options.cloud.is_none() {
+        return Err(refuse(
+            "allow_few_pods",
+            "is set, but no cloud provider is; set --cloud alibaba, or remove the option",
+        ));
+    }
+    Ok(is_allowed)
 }
 
 fn orphan_after_ms(options: &Options) -> Result<Option<u64>, Error> {

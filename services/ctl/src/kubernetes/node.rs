@@ -30,7 +30,8 @@ pub struct Node {
 
 impl Node {
     pub fn list(kubectl: &Kubectl) -> Result<Vec<Self>, Error> {
-        let found = kubectl.json(&["get", "nodes", "--selector=kubernetes.io/os!=windows"])?;
+        let selector = format!("--selector={}", berth_client::nodes::supported_selector());
+        let found = kubectl.json(&["get", "nodes", &selector])?;
         Ok(items(&found["items"]).map(Self::of).collect())
     }
 

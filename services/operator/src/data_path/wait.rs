@@ -5,10 +5,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use berth_client::nodes::supported_selector;
 use clap::Subcommand;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
+use kube::api::ListParams;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -180,7 +182,7 @@ pub(super) fn unready(set: &DaemonSet) -> Option<usize> {
 
 pub(super) async fn nodes_down(kubernetes: &kube::Client) -> kube::Result<usize> {
     let nodes = Api::<Node>::all(kubernetes.clone())
-        .list(&Default::default())
+        .list(&ListParams::default().labels(&supported_selector()))
         .await?;
     let conditions = nodes
         .into_iter()

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::{Settings, mutation};
+use super::{Settings, elsewhere, mutation};
 use crate::objects::{Object, Pod};
 
 pub const PATH: &str = "/pods";
@@ -51,7 +51,11 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
     let (pod, fact) = (&request["object"], fact(request)?);
     let mut response = json!({"uid": request["uid"], "allowed": true});
     if let Some(settings) = settings.filter(|_| !mutation::is_mirror(pod)) {
-        let placement = placement(berth, settings.network, fact).await;
+        let placement = if elsewhere::is_bound_there(pod) {
+            Some(GetPodPlacementResponse::default())
+        } else {
+            placement(berth, settings.network, fact).await
+        };
         let warnings = [
             placement.is_none().then_some(UNASKED),
             mutation::asks_for_terway(pod).then_some(OF_TERWAY),

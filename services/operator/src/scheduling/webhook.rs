@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::info;
 
-use super::{Settings, admission};
+use super::{Settings, admission, elsewhere};
 use crate::arguments::Arguments;
 use crate::certificates::{Secrets, Subject, renew_files};
 use crate::failure::within;
@@ -136,6 +136,7 @@ impl<'a> Webhook<'a> {
             "clientConfig": {"service": service, "caBundle": authority},
             "rules": [{"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["pods"]}],
             "objectSelector": {"matchExpressions": [{"key": "app.kubernetes.io/name", "operator": "NotIn", "values": ["berth"]}]},
+            "namespaceSelector": elsewhere::other_namespaces(),
             "failurePolicy": "Ignore",
             "sideEffects": "None",
             "timeoutSeconds": admission::time_limit().as_secs() + 1,

@@ -127,6 +127,7 @@ struct FactsState {
     leading: bool,
     stale_after_ms: u64,
     default_pool: Option<String>,
+    allows_few_pods: bool,
     sessions: u64,
     clusters: HashMap<ClusterName, Cluster>,
     /// None while no node watches NetworkPolicies.

@@ -140,6 +140,9 @@ pub struct Options {
     /// The pool that Kubernetes nodes without the label berth.io/pool join; they wait until it exists [default: none]
     #[arg(long, env = "BERTH_DEFAULT_POOL")]
     pub default_pool: Option<String>,
+    /// Let Kubernetes nodes join a pool even if their instance type supports too few pods; see `berthctl capacity` [default: false]
+    #[arg(long, env = "BERTH_ALLOW_FEW_PODS", num_args = 0..=1, default_missing_value = "true")]
+    pub allow_few_pods: Option<bool>,
     /// Seconds after which an unused ENI of this cluster is deleted if Berth has no record of it; at least 600, or 0 = never
     /// [default: 600]
     #[arg(long, env = "BERTH_ORPHAN_AFTER_S")]

@@ -108,6 +108,7 @@ impl Running {
         let facts = engine.backend().reads.facts().clone();
         facts.expire_after(config.facts_stale_after_ms);
         facts.set_default_pool(config.default_pool.as_ref());
+        facts.set_allow_few_pods(config.allow_few_pods);
         let vitals_table = VitalsTable::default();
         let disagreed = Arc::new(Notify::new());
         let (membership, replica) =

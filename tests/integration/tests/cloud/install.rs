@@ -170,6 +170,17 @@ async fn a_bare_node_joins_the_default_pool() {
     world.agree().await;
 }
 
+/// Promise: with the servers' option, a small node joins and serves a pod. The next test has its refusal without.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_node_joins_if_that_is_allowed() {
+    let setup = berth_testkit::process::Setup::default().variable("BERTH_ALLOW_FEW_PODS", "true");
+    let install = Install::start_with(region(1, "ecs.g6.large"), setup).await;
+    install.pool("web", "shared").await;
+    let joins = async || install.join(node(1, &[(POOL, "web")])).await.is_ok();
+    install.world.until("it joins", joins).await;
+    addresses(install.world.come([(1, "a".to_owned())]).await);
+}
+
 /// Promise: a node whose pods would have no network gets no session, and is told why. Nothing is created for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_network_is_refused() {
@@ -200,6 +211,7 @@ async fn a_node_without_a_network_is_refused() {
         ),
         (node(3, &web), "is in VPC vpc-other"),
         (node(4, &web), "supports only 6 pods"),
+        (node(4, &web), "cloud.allowFewPods=true"),
         (node(5, &web), "no such instance"),
     ] {
         let is_told = async || {

@@ -60,7 +60,16 @@ pub fn by_id(name: &str, id: &str) -> v1::CreateVSwitchRequest {
 
 impl Install {
     /// Without a region. An empty name means no default pool.
-    pub async fn start(mut region: CloudSetup, default_pool: &str) -> Self {
+    pub async fn start(region: CloudSetup, default_pool: &str) -> Self {
+        Self::start_with(
+            region,
+            Setup::default().variable("BERTH_DEFAULT_POOL", default_pool),
+        )
+        .await
+    }
+
+    /// The same with any options.
+    pub async fn start_with(mut region: CloudSetup, setup: Setup) -> Self {
         (
             region.times.attach_ms,
             region.times.detach_ms,
@@ -69,10 +78,9 @@ impl Install {
         let cloud = Server::new(Simulator::new(region, 7));
         let (api, _) = serve(&cloud).await;
         let (metadata_endpoint, metadata) = serve(&cloud).await;
-        let setup = Setup::default()
+        let setup = setup
             .flag("--cloud", "alibaba")
             .variable("BERTH_TEST_PERIODS", periods::PATIENT_LOOKUPS)
-            .variable("BERTH_DEFAULT_POOL", default_pool)
             .variable("ECS_ENDPOINT", &api)
             .variable("VPC_ENDPOINT", &api)
             .variable("STS_ENDPOINT", &api)

@@ -5,6 +5,7 @@ use super::vms::{self, Vms};
 use super::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;
 use berth_client::annotations::TERWAY_ADDRESSES;
+use berth_client::nodes::UNSUPPORTED;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
 use berth_domain::pod_networking::{Labels, NAMESPACE_NAME, Subject};
@@ -107,14 +108,23 @@ impl List {
             .collect()
     }
 
-    /// The pods that need an address and fit, in no order.
+    /// False for a virtual or Windows node, whose pods ask Berth for nothing.
+    pub(super) fn supports(&self, node: &str) -> bool {
+        let label = |key: &str| Some(self.nodes.get(node)?.labels.get(key)?.as_str());
+        !UNSUPPORTED
+            .iter()
+            .any(|(key, value)| label(key) == Some(*value))
+    }
+
+    /// The pods that need an address from Berth and fit, in no order.
     pub(super) fn named(
         &self,
         cluster: &ClusterName,
         fits: impl Fn(&PodFact) -> bool,
     ) -> impl Iterator<Item = NamedPod> {
         let mut known: HashMap<&Namespace, Arc<Labels>> = HashMap::new();
-        let pods = { self.pods.iter() }.filter(move |(_, fact)| !fact.no_address && fits(fact));
+        let pods = { self.pods.iter() }
+            .filter(move |(_, fact)| !fact.no_address && fits(fact) && self.supports(&fact.node));
         pods.map(move |((namespace, name), fact)| {
             let labels = known
                 .entry(namespace)

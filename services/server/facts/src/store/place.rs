@@ -43,6 +43,16 @@ impl Facts {
         self.state().default_pool = pool.map(ToString::to_string);
     }
 
+    /// Whether Nodes join their pools even if their instance types have room for few pods.
+    pub fn set_allow_few_pods(&self, is_allowed: bool) {
+        self.state().allows_few_pods = is_allowed;
+    }
+
+    /// See [`Self::set_allow_few_pods`].
+    pub fn allows_few_pods(&self) -> bool {
+        self.state().allows_few_pods
+    }
+
     /// The node's Node object, from the synced facts of any cluster.
     pub fn place(&self, name: &NodeName) -> Option<NodePlace> {
         let now_ms = self.inner.clock.now_ms();
@@ -59,7 +69,8 @@ impl Facts {
         let state = self.state();
         let lists = state.real_clusters().map(|(_, known)| known);
         let lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
-        let nodes = lists.flat_map(|list| list.nodes.values());
+        let nodes =
+            lists.flat_map(|list| list.nodes.values().filter(|node| list.supports(&node.name)));
         nodes
             .filter_map(|node| instance(&node.provider_id))
             .collect()

@@ -226,7 +226,10 @@ impl Facts {
         let Some(list) = state.policy_list(cluster) else {
             return Vec::new();
         };
-        let nodes = list.scheduled.iter().filter(|(node, _)| wants_node(node));
+        let nodes = list
+            .scheduled
+            .iter()
+            .filter(|(node, _)| wants_node(node) && list.supports(node));
         let keys = nodes
             .flat_map(|(_, pods)| pods)
             .filter(|key| wants_namespace(key.0.as_str()));

@@ -286,6 +286,37 @@ fn a_deleted_node_is_told_from_an_unknown_one() {
     assert_eq!(kubelet(&world, "worker-1"), Kubelet::Unsaid);
 }
 
+/// Promise: rules and findings do not see the pods of virtual and Windows nodes, even if those were reported before their nodes.
+#[test]
+fn pods_of_unsupported_nodes_are_left_out() {
+    let mut world = World::leading();
+    let mut session = world.begin(1).expect("begins");
+    for (key, name) in [
+        ("type", "virtual-kubelet"),
+        ("kubernetes.io/os", "windows"),
+        ("kubernetes.io/os", "linux"),
+    ] {
+        let pod = v1::PodFact {
+            namespace: "web".into(),
+            name: name.into(),
+            node: name.into(),
+            ..Default::default()
+        };
+        let node = v1::NodeFact {
+            name: name.into(),
+            labels: [(key.into(), name.into())].into(),
+            ..Default::default()
+        };
+        for report in [Report::Pod(pod), Report::Node(node)] {
+            world.say(&mut session, report).expect("taken");
+        }
+    }
+    let synced = Report::Synced(v1::FactsSynced {});
+    world.say(&mut session, synced).expect("taken");
+    let pods = world.facts.asking(|_| true);
+    assert!(pods.iter().map(|pod| pod.name.as_str()).eq(["linux"]));
+}
+
 /// Promise: rules see every pod that needs an address, with its namespace's labels, the name among them; without usable facts there are none.
 #[test]
 fn pods_are_named_with_their_namespace() {

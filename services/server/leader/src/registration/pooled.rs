@@ -62,13 +62,17 @@ impl Registration {
             instance_type,
             ..
         } = machine;
-        let room =
-            self.cloud
-                .node_capacity(&instance_type, Some((found.row.mode, found.stack)), false);
+        let setup = Some((found.row.mode, found.stack));
+        let allows_few_pods = self.reads.facts().allows_few_pods();
+        let room = self
+            .cloud
+            .node_capacity(&instance_type, setup, allows_few_pods);
         let room = room.await.map_err(|failure| match failure {
+            Failure::Refused(refusal) if allows_few_pods => refuse(format!("{refusal}. Use another instance type or pool")),
             Failure::Refused(refusal) => refuse(format!(
-                "{refusal}. Use another instance type or pool, or run `berthctl node register {name} --zone {zone} --identity {identity} \
-                 --instance-type {instance_type} --pool {pool} --allow-few-pods`"
+                "{refusal}. Use another instance type or pool, let small nodes join with the Helm value cloud.allowFewPods=true (berthd's \
+                 --allow-few-pods), or run `berthctl node register {name} --zone {zone} --identity {identity} --instance-type \
+                 {instance_type} --pool {pool} --allow-few-pods`"
             )),
             Failure::Unavailable { reason } => refuse(reason),
             other => other,
