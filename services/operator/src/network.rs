@@ -159,15 +159,18 @@ impl Network {
     async fn service_cidrs(&mut self, choice: &Choice, record: &Data) -> Vec<String> {
         let is_fresh = |asked: Instant| asked.elapsed() < SERVICE_CIDRS_EVERY;
         if choice.needs_service_cidrs() && !self.service_cidrs_asked.is_some_and(is_fresh) {
-            self.service_cidrs_asked = Some(Instant::now());
+            let is_first = self.service_cidrs_asked.replace(Instant::now()).is_none();
             let found = service_cidrs::find(&self.kubernetes, &self.namespace).await;
             if !found.is_empty() {
                 return found;
             }
-            warn!(
-                "cannot discover the cluster's Service CIDRs; list them in the Helm value network.plugin.node_cidrs, \
-                 so that pods with an ENI or ipvlan interface can reach Services"
-            );
+            // The values may have them already, so once is enough then.
+            if is_first || choice.node_cidrs().is_empty() {
+                warn!(
+                    "cannot discover the cluster's Service CIDRs; list them in the Helm value network.plugin.node_cidrs, \
+                     so that pods with an ENI or ipvlan interface can reach Services"
+                );
+            }
         }
         plan::recorded_service_cidrs(record)
     }

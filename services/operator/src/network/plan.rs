@@ -110,9 +110,16 @@ impl Choice {
         text.map(|text| serde_json::from_str(text)).transpose()
     }
 
-    /// Whether the plugin takes `node_cidrs`, and the values give none.
+    /// Whether the plugin takes `node_cidrs`, and the values have not emptied that key.
     pub fn needs_service_cidrs(&self) -> bool {
-        self.plugin_type() == OUR_PLUGIN && !self.plugin.contains_key("node_cidrs")
+        let is_emptied = self.plugin.contains_key("node_cidrs") && self.node_cidrs().is_empty();
+        self.plugin_type() == OUR_PLUGIN && !is_emptied
+    }
+
+    /// Those that the values name.
+    pub fn node_cidrs(&self) -> &[Value] {
+        let listed = self.plugin.get("node_cidrs").and_then(Value::as_array);
+        listed.map_or(&[], Vec::as_slice)
     }
 
     /// Whether Berth serves only secondary networks.
@@ -263,7 +270,13 @@ impl Values {
         main.extend(self.mtu.map(|mtu| ("mtu".to_owned(), mtu.into())));
         // berth-cni refuses pods whose subnet overlaps node_cidrs. What nobody asked for must not stop a cluster.
         let is_apart = |cidr: &&String| !self.pod_cidrs.iter().any(|pods| overlaps(pods, cidr));
-        let node_cidrs: Vec<&String> = service_cidrs.iter().filter(is_apart).collect();
+        let named = choice.node_cidrs();
+        let found = service_cidrs
+            .iter()
+            .filter(is_apart)
+            .map(|cidr| json!(cidr));
+        let mut node_cidrs = named.to_vec();
+        node_cidrs.extend(found.filter(|cidr| !named.contains(cidr)));
         if choice.needs_service_cidrs() && !node_cidrs.is_empty() {
             main.insert("node_cidrs".to_owned(), json!(node_cidrs));
         }

@@ -85,7 +85,19 @@ fn options_are_not_recorded() {
     assert_eq!(kept, Some(Choice::overlay()));
 }
 
-/// Promise: found Service CIDRs give way to the user's, and to the pods' own subnets.
+/// Promise: naming more destinations never drops the Services, and doubles none.
+#[test]
+fn named_destinations_add_to_the_services() {
+    let plugin = json!({"type": "berth-cni", "node_cidrs": ["169.254.25.10/32", "10.96.0.0/12"]});
+    let values = json!({"choice": {"overlay": "off", "plugin": plugin}});
+    let main = main_plugin(&record(&values, &["10.96.0.0/12", "fd00:96::/112"]));
+    assert_eq!(
+        main["node_cidrs"],
+        json!(["169.254.25.10/32", "10.96.0.0/12", "fd00:96::/112"])
+    );
+}
+
+/// Promise: found Service CIDRs give way to an empty list, and to the pods' own subnets.
 #[test]
 fn found_service_cidrs_give_way() {
     let found = ["10.0.0.0/8", "fd00:96::/112"];
