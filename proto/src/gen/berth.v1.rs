@@ -1673,6 +1673,23 @@ pub struct RenewSessionRequest {
     /// Complete each time. Absent = the agent is too old to announce addresses.
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<OutsideReport>,
+    /// Complete each time. Absent = the agent is too old to look.
+    #[prost(message, optional, tag = "580")]
+    pub unshaped: ::core::option::Option<UnshapedPods>,
+}
+/// The pods whose eth0 Berth has made, and whose bandwidth the node does not limit. Each list has the generations of at most 1,000 binds.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnshapedPods {
+    /// Nothing limits what these receive.
+    #[prost(uint64, repeated, tag = "1")]
+    pub ingress: ::prost::alloc::vec::Vec<u64>,
+    /// Nothing limits what these send.
+    #[prost(uint64, repeated, tag = "2")]
+    pub egress: ::prost::alloc::vec::Vec<u64>,
+    /// Their packets bypass the node, so it cannot limit them. They are in both other lists too.
+    #[prost(uint64, repeated, tag = "3")]
+    pub bypassing: ::prost::alloc::vec::Vec<u64>,
 }
 /// The addresses in a node's network namespaces, whoever assigned them. The leader compares them with the ledger.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1767,6 +1784,17 @@ pub struct RenewSessionResponse {
     /// What is wrong with the node, in a sentence each, for the agent's log.
     #[prost(string, repeated, tag = "140")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent = the node is in no pool.
+    #[prost(message, optional, tag = "581")]
+    pub enis: ::core::option::Option<NodeEnis>,
+}
+/// Berth's ENIs of a node, with or without pods. The agent undoes what a DHCP client does to them.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeEnis {
+    /// Also of those that are still being attached, but not of trunk members.
+    #[prost(string, repeated, tag = "1")]
+    pub macs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -230,6 +230,11 @@ impl Keepalive {
                 self.scanner.drift.of_held(&attachments),
             )
         };
+        let unshaped = self
+            .kernel
+            .links
+            .shaping
+            .for_renewal(&self.pods.attachments());
         let mut request = RenewSessionRequest {
             node: self.session.identity.node.clone(),
             boot_id: self.session.identity.boot_id.clone(),
@@ -246,6 +251,7 @@ impl Keepalive {
             endpoint,
             network_problems,
             scan: None,
+            unshaped: Some(unshaped),
             outside: Some(self.announcer.for_renewal()),
         };
         request.scan = self.scanner.for_renewal(request.encoded_len());
@@ -260,6 +266,7 @@ impl Keepalive {
         let now_ms = boot_time_ms();
         match outcome {
             Ok(mut response) => {
+                self.kernel.links.set_enis(response.enis.take());
                 let before = std::mem::replace(warnings, std::mem::take(&mut response.warnings));
                 for warning in warnings.iter().filter(|one| !before.contains(one)) {
                     warn!(%warning, "the servers report a problem with this node's configuration");

@@ -336,6 +336,7 @@ impl Agent {
         });
         tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
         tokio::spawn(upkeep::run(&kernel.links, cluster, session, pods));
+        tokio::spawn(upkeep::dhcp::run(&kernel.links, session, pods));
         tokio::spawn(self.announcer.run());
         tokio::spawn(self.announcer.keep_reported());
         tokio::spawn(self.bgp.export(&cluster.check_now));

@@ -1,5 +1,7 @@
 //! Repairs the pods' links, and withdraws the routes of addresses that the node no longer holds.
 
+pub mod dhcp;
+
 use std::net::IpAddr;
 
 use berth_datapath::{Held, Node, cleanup};
@@ -29,6 +31,7 @@ pub async fn run(
     }
     loop {
         let round = links.with(move |node| {
+            dhcp::clear_enis(node, links, session, pods);
             if node.is_used() {
                 node.set_cluster(cluster.subnets());
                 let mut held = held(cluster, session, pods);
@@ -37,6 +40,7 @@ pub async fn run(
                 links.unrouted.send_replace(node.unrouted()?);
                 repaired?;
                 links.arrivals.announce(node, held.as_ref());
+                links.shaping.update(node.shaping()?);
             }
             links.look_for_enis(node)
         });

@@ -31,11 +31,23 @@ pub const TERWAY_RESERVATION: &str = "k8s.aliyun.com/pod-ip-reservation";
 pub const TERWAY_REQUEST: &str = "k8s.aliyun.com/pod-networks-request";
 /// Terway writes it on the pods that it has served.
 pub const TERWAY_ADDRESSES: &str = "k8s.aliyun.com/pod-ips";
+/// Kubernetes' limits on what a pod receives and sends. Berth only reports where they have no effect.
+pub const BANDWIDTH: [&str; 2] = [
+    "kubernetes.io/ingress-bandwidth",
+    "kubernetes.io/egress-bandwidth",
+];
+/// Terway's older names for them.
+pub const TERWAY_BANDWIDTH: [&str; 2] = [
+    "k8s.aliyun.com/ingress-bandwidth",
+    "k8s.aliyun.com/egress-bandwidth",
+];
 
 /// Whether the servers read it.
 pub fn is_read(name: &str) -> bool {
     name.starts_with(OWN)
         || [NETWORKS, TERWAY_REQUEST, TERWAY_ADDRESSES].contains(&name)
+        || BANDWIDTH.contains(&name)
+        || TERWAY_BANDWIDTH.contains(&name)
         || is_of_peer(name)
 }
 

@@ -22,6 +22,8 @@ const NODE_END: u8 = 0xbe;
 const POD_END: u8 = 0xba;
 /// The pods' IPv4 gateway. Every node has it on each pod's veth.
 pub const GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
+/// Where NodeLocal DNSCache listens on every node, on ACK and in Kubernetes' manual.
+pub const NODE_LOCAL_DNS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 20, 10));
 
 /// The pod's gateway: the other end of its veth.
 pub fn node_hop(like: IpAddr) -> IpAddr {
@@ -252,7 +254,7 @@ impl Mode {
     }
 
     /// The MAC of a pod's interface that bypasses the node's routing.
-    pub(crate) fn direct(self) -> Option<Mac> {
+    pub fn direct(self) -> Option<Mac> {
         match self {
             Self::Routed | Self::Overlay | Self::Shared(_) => None,
             Self::Ipvlan(mac) | Self::Exclusive(mac) | Self::Trunk { trunk: mac, .. } => Some(mac),

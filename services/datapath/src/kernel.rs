@@ -25,7 +25,7 @@ pub mod xfrm;
 
 pub use item::{Item, MAIN, POD_TABLE, Protocol, Selector, set, setting};
 pub use link::{DEVICE, IPVS_LINK, Link, Stacked, Vxlan};
-pub use link_monitor::LinkMonitor;
+pub use link_monitor::{EniMonitor, LinkMonitor};
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
 pub use monitor::RoutingMonitor;
 pub use namespace::Namespace;

@@ -33,7 +33,7 @@ mod survey;
 mod uplink;
 
 pub use attachment::{Address, Attachment, HostPort, Mac, Mode, Owner, Request, Route, Transport};
-pub use attachment::{GATEWAY_IPV4, node_hop};
+pub use attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, node_hop};
 pub use cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
 pub use encoded::Encoded;
 pub use error::Error;
@@ -44,10 +44,10 @@ pub use fence::{Fence, ProxyFence, Side};
 pub use firewall::Firewall;
 pub use kernel::bpf::take_refused_entries;
 pub use kernel::tc::QdiscWatch;
-pub use kernel::{DEVICE, Namespace, RoutingMonitor, Wiring};
+pub use kernel::{DEVICE, EniMonitor, Namespace, RoutingMonitor, Wiring};
 pub use networks::NodeNetworks;
 pub use node::{
-    ClusterSubnets, Held, Node, PodLink, pod_links, remove_terways_rules, terway_veths,
+    ClusterSubnets, Held, Node, PodLink, Shaping, pod_links, remove_terways_rules, terway_veths,
 };
 pub use outside::{Announce, Outside};
 pub use overlay::{Overlay, Path};

@@ -2,12 +2,14 @@
 
 mod alias;
 mod connections;
+mod dhcp;
 mod enis;
 mod fast_path;
 mod filters;
 mod lookup;
 mod old_marks;
 mod routes;
+mod shaping;
 mod steering;
 mod subnets;
 mod table;
@@ -15,6 +17,7 @@ mod terway;
 mod upkeep;
 
 pub use alias::{PodLink, pod_links};
+pub use shaping::Shaping;
 pub use terway::{remove_terways_rules, terway_veths};
 pub use upkeep::{ClusterSubnets, Held};
 
@@ -29,7 +32,7 @@ use tracing::warn;
 use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::error::During;
 use crate::kernel::nftables::Nftables;
-use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, host, setting};
+use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, setting};
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
 use crate::{Error, Outside, Settings, Uplink, links, netfilter, survey};
@@ -177,10 +180,14 @@ impl Node {
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
         let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
-        let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
-        if let Some(eni) = eni.as_ref().filter(|eni| eni.index != uplink.link.index) {
-            host::clear_eni(kernel, eni)?;
+        // First, because a lease's default route would make the ENI look like the uplink.
+        if let Some(eni) = eni
+            .as_ref()
+            .filter(|eni| request.uplink.as_ref() != Some(&eni.name))
+        {
+            self.clear_eni(kernel, eni)?;
         }
+        let uplink = Uplink::choose(kernel, &self.settings, request.uplink.as_deref())?;
         survey::check_subnets(kernel, &request, &uplink.link, may_share)?;
         if may_share && request.is_static {
             forget_transit(&request);

@@ -2,6 +2,7 @@
 
 pub mod migration;
 pub mod options;
+mod shaping;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_datapath::{Error, Mac, Mode, Node, Owner, Problem, Request};
-use berth_proto::v1::{LinkOptions, MissingEni};
+use berth_proto::v1::{LinkOptions, MissingEni, NodeEnis};
 use ipnet::IpNet;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
@@ -37,6 +38,9 @@ pub struct Links {
     pub arrivals: migration::Arrivals,
     /// As of the last upkeep: the addresses whose packets miss their pods, with the pods' names.
     pub unrouted: watch::Sender<Vec<(IpAddr, String)>>,
+    /// The node's ENIs, as of the last renewal. None = it is in no pool, or the servers have not said it.
+    pub enis: watch::Sender<Option<BTreeSet<Mac>>>,
+    pub shaping: shaping::Observed,
     /// By the ENI's id.
     missing: Mutex<BTreeMap<String, Missing>>,
 }
@@ -109,6 +113,8 @@ impl Links {
             node: Arc::new(tokio::sync::Mutex::new(node)),
             defaults,
             unrouted: watch::Sender::default(),
+            enis: watch::Sender::default(),
+            shaping: shaping::Observed::default(),
             missing: Mutex::default(),
         }
     }
@@ -184,6 +190,13 @@ impl Links {
             .requests()
             .map(|one| (one.owner.clone(), one.ips().collect()))
             .collect()
+    }
+
+    pub fn set_enis(&self, enis: Option<NodeEnis>) {
+        let macs = enis.map(|enis| enis.macs.iter().filter_map(|mac| Mac::parse(mac)).collect());
+        if *self.enis.borrow() != macs {
+            self.enis.send_replace(macs);
+        }
     }
 
     /// The kernel does not show the ENI that this pod needs.

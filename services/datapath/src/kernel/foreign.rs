@@ -1,10 +1,10 @@
-//! Reads the routing rules and routes that are not Berth's.
+//! Reads and removes the routing rules and routes that are not Berth's.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteType};
+use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 
 use super::message::{family, ip, protocol, read};
@@ -97,6 +97,41 @@ impl Kernel {
         visited.map(drop)
     }
 
+    /// Removes the routes that lead only through this link, if `is_meant` accepts their table and destination.
+    pub fn remove_foreign_routes(
+        &mut self,
+        link: u32,
+        is_meant: impl Fn(u32, IpNet) -> bool,
+    ) -> Result<(), Error> {
+        for is_ipv6 in [false, true] {
+            let mut question = RouteMessage::default();
+            question.header.address_family = family(is_ipv6);
+            question.attributes = vec![RouteAttribute::Oif(link)];
+            let routes = self.dump(Message::GetRoute(question), |message| match message {
+                Message::NewRoute(route) => Some((read_route(route.clone())?, route)),
+                _ => None,
+            })?;
+            for (route, mut message) in routes {
+                if route.links == [link] && is_meant(table(&message), route.to) {
+                    // The kernel refuses some of the flags and attributes that it lists.
+                    message.header.flags = RouteFlags::empty();
+                    message.attributes.retain(|attribute| {
+                        use RouteAttribute::*;
+                        matches!(
+                            attribute,
+                            Destination(_) | Gateway(_) | Oif(_) | Priority(_) | Table(_)
+                        )
+                    });
+                    self.delete(
+                        Message::DelRoute(message),
+                        format_args!("route {}", route.to),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The link by which a UDP packet of the node's own would leave. It sends none.
     pub fn link_for_udp(&mut self, from: IpAddr, to: SocketAddr, mark: u32) -> Result<u32, Error> {
         let (mut question, length) = (RouteMessage::default(), IpNet::from(from).prefix_len());
@@ -185,6 +220,17 @@ fn read_route(route: RouteMessage) -> Option<ForeignRoute> {
         },
         is_encapsulating,
     })
+}
+
+fn table(route: &RouteMessage) -> u32 {
+    let named = route
+        .attributes
+        .iter()
+        .find_map(|attribute| match attribute {
+            RouteAttribute::Table(table) => Some(*table),
+            _ => None,
+        });
+    named.unwrap_or(route.header.table.into())
 }
 
 fn links(route: &RouteMessage) -> Vec<u32> {

@@ -1,12 +1,11 @@
-//! Changes to the node that no plan lists, because they are made once or undo what another program did.
+//! Changes to the node that no plan lists, because they are made once.
 
 use std::fs;
 
 use tracing::{info, warn};
 
-use crate::Error;
 use crate::attachment::is_veth_name;
-use crate::kernel::{Item, Kernel, Link, set, setting};
+use crate::kernel::{Item, Kernel, set, setting};
 
 /// Each pod needs an entry on the node and one of its own, in a table that all namespaces share. The kernel allows 1,024.
 const NEIGHBOUR_LIMITS: [(&str, &str); 2] = [("gc_thresh2", "8192"), ("gc_thresh3", "16384")];
@@ -56,26 +55,6 @@ fn is_below(found: Option<&str>, wanted: &str) -> bool {
     found
         .and_then(number)
         .is_some_and(|found| Some(found) < number(wanted))
-}
-
-/// Cloud images run DHCP on every new ENI. The node then has an address that Berth gives to a pod, and routes that lead its own packets
-/// to the wrong ENI. The routes go with the addresses.
-pub fn clear_eni(kernel: &mut Kernel, eni: &Link) -> Result<(), Error> {
-    let all = kernel.addresses()?;
-    for &(_, network) in all.iter().filter(|(link, _)| *link == eni.index) {
-        // Terway's copy of the node's address does no harm, and running pods would lose their routes with it.
-        let is_copy = all
-            .iter()
-            .any(|(link, own)| *link != eni.index && own.addr() == network.addr());
-        if is_copy && network.prefix_len() == network.max_prefix_len() {
-            continue;
-        }
-        warn!(link = eni.name, %network, "removing an address that another program added to one of Berth's ENIs. Stop that program from \
-            configuring secondary ENIs: on Alibaba Cloud Linux run `systemctl disable --now eni.service`; elsewhere check NetworkManager or \
-            the DHCP client");
-        kernel.remove_address(eni.index, network)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

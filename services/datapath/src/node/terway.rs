@@ -13,7 +13,7 @@ use crate::{Error, Uplink, survey};
 const TO_POD: u32 = 512;
 const FROM_POD: u32 = 2048;
 /// An ENI's table is this plus its index.
-const TABLES: u32 = 1_000;
+pub(super) const TABLES: u32 = 1_000;
 /// On a trunk they strip and add the members' VLAN tags, which would keep all packets from Berth's VLAN links.
 const VLAN_FILTERS: [(Side, u16); 3] = [
     (Side::Ingress, 20_000),

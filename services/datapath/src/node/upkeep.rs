@@ -45,7 +45,6 @@ impl Node {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
         host::enlarge_neighbour_tables(kernel);
-        self.clear_enis(kernel, &links)?;
         self.end_lost(kernel, &links);
         self.keep_up_aliases(kernel);
         let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());
@@ -99,19 +98,6 @@ impl Node {
         self.attachments().filter_map(|one| {
             plan::unwanted_gateway(one, self.links.get(&one.request.owner)?.veth.as_ref()?)
         })
-    }
-
-    fn clear_enis(&self, kernel: &mut Kernel, links: &[Link]) -> Result<(), Error> {
-        let used = self.attachments().filter_map(|one| {
-            let mac = one.request.mode.eni_on_node()?;
-            let eni = links
-                .iter()
-                .find(|link| link.is_eni(mac) && link.name != one.uplink)?;
-            Some((eni.index, eni))
-        });
-        let used: BTreeMap<u32, &Link> = used.collect();
-        used.values()
-            .try_for_each(|eni| host::clear_eni(kernel, eni))
     }
 
     /// Plans for the links that the node has now, and returns them.

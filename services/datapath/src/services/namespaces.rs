@@ -108,7 +108,9 @@ impl Namespaces {
 
 /// A pod that sends by an ENI itself passes the node only for the CIDRs that it routes there.
 pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
-    pod.request.mode.direct().is_none() || pod.request.routes.iter().any(|route| route.via_node)
+    let mut routes = pod.request.routes.iter();
+    pod.request.mode.direct().is_none()
+        || routes.any(|route| route.via_node && route.to.addr() != crate::NODE_LOCAL_DNS)
 }
 
 /// The node's, then those of the pods that still have one.

@@ -17,6 +17,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod unconfirmed;
+mod unshaped;
 
 pub use difference::Difference;
 pub(crate) use missing::Gone;
@@ -28,6 +29,7 @@ pub use recalls::Lent;
 pub use rivals::{Claimant, Former, Rival};
 pub(crate) use state::UnconfirmedRelease;
 pub use state::{Contested, TimeLeft, Times};
+pub use unshaped::Unshaped;
 
 use berth_actors::Clock;
 use berth_domain::id::{

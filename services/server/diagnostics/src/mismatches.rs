@@ -1,6 +1,7 @@
 //! Finds pods that did not get what they asked for: a dynamic address in place of a static one, an annotation without effect, or
 //! something else than their network's definition says.
 
+mod bandwidth;
 mod definitions;
 mod ignored;
 
@@ -46,6 +47,7 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
     let (facts, pod) = (backend.reads.facts().clone(), pod.cloned());
     let defined = backend.admission.definitions();
+    let sessions = backend.sessions.sessions.clone();
     // There may be a hundred thousand pods, and this thread serves everybody.
     let found = tokio::task::spawn_blocking(move || {
         let mut pods = asking(&ledger, &facts);
@@ -62,6 +64,10 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
             pods.retain(|one| (&one.cluster, &one.namespace, Some(&one.name)) == is_it);
         }
         found.extend(pods.iter().flat_map(|pod| of_pod(&ledger, pod)));
+        found.extend(
+            pods.iter()
+                .filter_map(|pod| bandwidth::find(&ledger, &sessions, pod)),
+        );
         found.sort_by_key(|one| one.allocation.generation);
         found
     });

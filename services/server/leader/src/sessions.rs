@@ -24,7 +24,7 @@ use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::request::proposal;
-use node_network::endpoint_change;
+use node_network::{endpoint_change, eni_macs};
 use report::registered;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -85,6 +85,8 @@ pub struct Renewed {
     pub changes: Vec<Command>,
     /// For [`NodeSessions::report_outside`].
     pub expected_outside: Vec<Expected>,
+    /// Of the node's ENIs; none = it is in no pool.
+    pub eni_macs: Option<Vec<MacAddress>>,
 }
 
 /// So many the agent can name as absent at once.
@@ -370,6 +372,7 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         lent: Lent::of(ledger, node),
         doubted: ledger.node_allocations(node).cloned().collect(),
         warnings: Vec::new(),
+        eni_macs: eni_macs(ledger, node),
         expected_outside: crate::outside::expected(ledger, node),
         changes: Vec::from_iter(endpoint_change(ledger, node, renewal.endpoint.as_ref())),
     };

@@ -133,7 +133,7 @@ impl Node {
     pub fn cni<T: Send>(&self, more: &Value, call: impl FnOnce(&mut Network<'_>) -> T + Send) -> T {
         let mut config = json!({
             "cniVersion": "1.0.0", "name": "pods", "type": "berth-cni",
-            "node_cidrs": ["172.16.0.0/16", "fd00:16::/112", LOCAL_DNS],
+            "node_cidrs": ["172.16.0.0/16", "fd00:16::/112"],
             "ipam": {"socket": self.agent.socket(), "deadline_ms": 100_000},
         });
         for (key, value) in [&self.keys, more]

@@ -226,6 +226,7 @@ impl Sessions for Services {
             doubted: Vec::new(),
             lending: None,
             warnings: Vec::new(),
+            enis: None,
         }))
     }
 

@@ -6,7 +6,6 @@ use berth_cni_tests::paths::overlay::{Underlay, machine, script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, talk};
 use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
 use berth_testkit::namespace::Namespace;
-use rustix::process::Signal;
 use serde_json::json;
 
 use crate::faults::is_reported;
@@ -160,26 +159,4 @@ fn later_plugins_find_an_ordinary_link() {
     {
         talk(&guest, outside, (address, PORT));
     }
-}
-
-/// Promise: when the cloud image's own service configures an ENI, the node loses that address and its routes again, and pods go on.
-#[test]
-fn the_images_eni_service_is_undone() {
-    let world = World::in_vpc(&["--mode shared"]);
-    let node = &world.nodes[0];
-    let pod = node.run("pod");
-    // If the agent removed the address between the two commands, the kernel would refuse the route.
-    node.agent.signal(Signal::STOP);
-    script(
-        &node.namespace,
-        &format!(
-            "addr add {}/20 dev eth1; route add default via 10.1.15.253 dev eth1 metric 1001",
-            pod.addresses[0]
-        ),
-    );
-    node.agent.signal(Signal::CONT);
-    until("the ENI is cleared", || {
-        !ip(&node.namespace, "route").contains("eth1") && node.agent.log().contains("eni.service")
-    });
-    talk(&world.outside, &pod, (pod.addresses[0], PORT));
 }

@@ -1,8 +1,10 @@
 //! `berth-cni` as the main plugin: every data path, tested with packets.
 
 mod bad_input;
+mod bandwidth;
 mod cleanup;
 mod debian_kernel;
+mod dhcp;
 mod enis;
 mod fast_path;
 mod faults;

@@ -1,7 +1,9 @@
 //! Joins what a conflist says and what the servers gave into a request to the data path. Pure.
 
 use berth_address::parse;
-use berth_datapath::{Address, Attachment, Error, HostPort, Mac, Mode, Request, Route, Transport};
+use berth_datapath::{
+    Address, Attachment, Error, HostPort, Mac, Mode, NODE_LOCAL_DNS, Request, Route, Transport,
+};
 use berth_proto::v1::{
     AllocateResponse, AssignedAddress, LinkOptions, PodLink, PodRoute, PortMapping,
 };
@@ -39,6 +41,7 @@ impl Asked {
             &options.ip_stack
         };
         let addresses = addresses(given, stack)?;
+        let mode = mode(options, given)?;
         Ok(Request {
             owner: self.key.owner(),
             network: self.key.network.clone(),
@@ -51,8 +54,8 @@ impl Asked {
                 .unwrap_or_default(),
             netns: self.netns.clone(),
             invoked_at_ms: self.invoked_at_ms,
-            mode: mode(options, given)?,
-            routes: self.routes(defaults, &addresses)?,
+            mode,
+            routes: self.routes(defaults, &addresses, mode)?,
             addresses,
             is_static: !given.claim.is_empty(),
             mac: (!given.claim.is_empty()).then(|| Mac::of_claim(&given.claim)),
@@ -72,7 +75,12 @@ impl Asked {
         })
     }
 
-    fn routes(&self, defaults: &LinkOptions, addresses: &[Address]) -> Result<Vec<Route>, Error> {
+    fn routes(
+        &self,
+        defaults: &LinkOptions,
+        addresses: &[Address],
+        mode: Mode,
+    ) -> Result<Vec<Route>, Error> {
         let is_first = self.key.owner().is_first();
         let mut routes = Vec::new();
         for one in addresses.iter().filter(|_| self.options.routes.is_empty()) {
@@ -102,6 +110,14 @@ impl Asked {
         for cidr in self.options.node_cidrs.iter().chain(&defaults.node_cidrs) {
             routes.push(Route {
                 to: network(cidr)?.trunc(),
+                metric: 0,
+                via_node: true,
+            });
+        }
+        // All other pods reach it by their default route.
+        if is_first && mode.direct().is_some() && !self.options.vlan_only {
+            routes.push(Route {
+                to: NODE_LOCAL_DNS.into(),
                 metric: 0,
                 via_node: true,
             });

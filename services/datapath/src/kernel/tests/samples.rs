@@ -189,6 +189,15 @@ fn foreign_routing() -> Vec<Sample> {
             Some(links == [7])
         }),
         sample(&route, || {
+            let is_seen = std::cell::Cell::new(false);
+            let keep = |_, _| {
+                is_seen.set(true);
+                false
+            };
+            kernel().remove_foreign_routes(7, keep).ok()?;
+            Some(is_seen.get())
+        }),
+        sample(&route, || {
             Some(kernel().link_for_udp(POD.into(), (POD, 1).into(), 0).ok()? == 7)
         }),
         sample(&answer(0x13, &policy, number(5, 0)), || {

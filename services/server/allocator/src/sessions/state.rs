@@ -8,6 +8,7 @@ use super::outside::OutsideStatus;
 use super::recalls::Recalls;
 use super::rivals::{Claimant, Former, Rival, Rivals};
 use super::unconfirmed::Unconfirmed;
+use super::unshaped::Unshaped;
 use berth_domain::id::{BootId, Generation, NodeId, Revision, SessionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -63,6 +64,7 @@ pub struct SessionsState {
     pub(super) wanted: Recalls,
     pub(super) network_problems: BTreeMap<SessionEpoch, Vec<Arc<NetworkProblem>>>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
+    pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
 }
 
 /// A machine may not speak for the node of a session, or not yet.
@@ -332,6 +334,8 @@ impl SessionsState {
         self.network_problems
             .retain(|session, _| heard.contains_key(session));
         self.outside
+            .retain(|session, _| heard.contains_key(session));
+        self.unshaped
             .retain(|session, _| heard.contains_key(session));
         self.living.retain(|session, _| heard.contains_key(session));
         let mut due = Vec::new();

@@ -16,7 +16,7 @@ use berth_domain::lending::{LENT_SETS_MAX, LentSet, Pods};
 use berth_domain::row::Allocation;
 use berth_proto::v1::sessions_server::Sessions;
 use berth_proto::v1::*;
-use berthd_allocator::sessions::{Former, MissingEnis};
+use berthd_allocator::sessions::{Former, MissingEnis, Unshaped};
 use berthd_leader::Backend;
 use berthd_leader::registration::Opening;
 use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, Seen};
@@ -93,6 +93,7 @@ impl Sessions for SessionsService {
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
         let scan = request.scan.take().map(scan::decode);
+        let unshaped = unshaped(request.unshaped.take().unwrap_or_default());
         let missing = missing(&request.missing_enis);
         let problems = network::problems(&request.network_problems);
         let outside = request.outside.as_ref().map(network::outside);
@@ -131,6 +132,10 @@ impl Sessions for SessionsService {
         if let Some(scan) = scan {
             self.backend.auditor.report_scan(node.clone(), scan).await;
         }
+        self.backend
+            .sessions
+            .sessions
+            .report_unshaped(epoch, unshaped);
         self.backend.sessions.report_missing_enis(&node, missing);
         self.backend
             .sessions
@@ -143,6 +148,9 @@ impl Sessions for SessionsService {
             ended: renewed.ended.iter().map(|one| one.0).collect(),
             doubted: renewed.doubted.iter().map(|row| doubted(row)).collect(),
             warnings: renewed.warnings,
+            enis: renewed.eni_macs.map(|macs| NodeEnis {
+                macs: macs.iter().map(ToString::to_string).collect(),
+            }),
         }))
     }
 
@@ -158,6 +166,15 @@ impl Sessions for SessionsService {
             generation: allocation.generation.0,
             revision: revision.0,
         }))
+    }
+}
+
+fn unshaped(pods: UnshapedPods) -> Unshaped {
+    let binds = |all: Vec<u64>| all.into_iter().take(OPEN_MAX).map(Generation).collect();
+    Unshaped {
+        ingress: binds(pods.ingress),
+        egress: binds(pods.egress),
+        bypassing: binds(pods.bypassing),
     }
 }
 

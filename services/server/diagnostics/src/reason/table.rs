@@ -140,6 +140,9 @@ reasons! {
         AnnotationIgnored(Pod: Warning) alert "",
             "an annotation had no effect",
             "correct or remove it, and re-create the pod";
+        BandwidthNotLimited(Pod: Warning) alert "",
+            "a bandwidth annotation has no effect",
+            "chain the plugin `bandwidth` and re-create the pod; on an ENI of its own or with ipvlan, remove the annotation";
         NetworkKeysIgnored(Pod: Warning) alert "",
             "the pod's network disagrees with the keys of its definition",
             "make the definition and the vSwitch agree";

@@ -3,8 +3,8 @@
 use super::NodeSessions;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
-use berth_domain::id::{NodeId, NodeName, Principal, SessionEpoch};
-use berth_domain::row::NodeEndpoint;
+use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, SessionEpoch};
+use berth_domain::row::{EniKind, NodeEndpoint};
 use berth_domain::version::{AUDIT, OVERLAY};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_replica::request::proposal;
@@ -25,6 +25,15 @@ pub(super) fn endpoint_change(
     }
     let is_new = ledger.node(node)?.endpoint.as_ref() != Some(&endpoint);
     is_new.then_some(Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }))
+}
+
+/// Of the ENIs that the node's kernel shows, or soon will. None if it is in no pool.
+pub(super) fn eni_macs(ledger: &Ledger, node: NodeId) -> Option<Vec<MacAddress>> {
+    ledger.node(node)?.pool?;
+    let enis = ledger
+        .enis_of(node)
+        .filter(|eni| eni.kind != EniKind::Member);
+    Some(enis.filter_map(|eni| eni.mac.clone()).collect())
 }
 
 impl NodeSessions {

@@ -1,0 +1,53 @@
+//! Tells the servers whose bandwidth is not limited. Only they know for certain which pods ask for a limit.
+
+use std::collections::BTreeMap;
+
+use berth_datapath::{Owner, Shaping};
+use berth_proto::v1::UnshapedPods;
+
+use crate::clock::boot_time_ms;
+use crate::mutex::Mutex;
+use crate::pods::attachments::Attachments;
+
+/// The plugin `bandwidth` runs after Berth's ADD, so a first look says nothing.
+const SETTLES_MS: u64 = 2_000;
+/// See sessions.proto.
+const PODS_MAX: usize = 1_000;
+
+/// As of the last upkeep.
+#[derive(Default)]
+pub struct Observed(Mutex<BTreeMap<Owner, Look>>);
+
+struct Look {
+    first_ms: u64,
+    /// None while the pod is new.
+    shaping: Option<Shaping>,
+}
+
+impl Observed {
+    pub fn update(&self, found: BTreeMap<Owner, Shaping>) {
+        let now_ms = boot_time_ms();
+        let mut known = self.0.lock();
+        let looks = found.into_iter().map(|(owner, shaping)| {
+            let first_ms = known.get(&owner).map_or(now_ms, |look| look.first_ms);
+            let shaping = (now_ms >= first_ms + SETTLES_MS).then_some(shaping);
+            (owner, Look { first_ms, shaping })
+        });
+        *known = looks.collect();
+    }
+
+    pub fn for_renewal(&self, attachments: &Attachments) -> UnshapedPods {
+        let known = self.0.lock();
+        let binds = attachments
+            .iter()
+            .filter_map(|(key, one)| Some((one.generation, known.get(&key.owner())?.shaping?)));
+        let mut pods = UnshapedPods::default();
+        for (bind, shaping) in binds.take(PODS_MAX) {
+            pods.ingress
+                .extend((!shaping.limits_ingress).then_some(bind));
+            pods.egress.extend((!shaping.limits_egress).then_some(bind));
+            pods.bypassing.extend(shaping.bypasses_node.then_some(bind));
+        }
+        pods
+    }
+}
