@@ -19,7 +19,7 @@ use crate::id::{EniNumber, JobId, NodeId, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Eni, EniState, Job, NO_NODE, Step, VSwitch, Work};
-use crate::version::STATIC;
+use crate::version::{LIFE_CYCLE, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -257,6 +257,23 @@ fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, 
     }
 }
 
+/// Before cluster version 8 the node's total was checked beside each ENI's. It counts trunk members too, so unused addresses could keep
+/// a pod out although its ENI had room.
+fn check_total(
+    context: &Context,
+    node: &nodes::Entry,
+    addresses: &[IpAddr],
+) -> Result<(), Refusal> {
+    if node.row.pool.is_some() && context.ledger.version() >= LIFE_CYCLE {
+        return Ok(());
+    }
+    for family in Family::ALL {
+        let come = addresses.iter().filter(|at| Family::of(**at) == family);
+        given::room(node, family, come.count() as u32, 0)?;
+    }
+    Ok(())
+}
+
 /// The addresses, which are free or a claim's, are the job's from now on.
 fn reserve(
     context: &Context,
@@ -264,10 +281,7 @@ fn reserve(
     node: &nodes::Entry,
     job: &Job,
 ) -> Result<Vec<Change>, Refusal> {
-    for family in Family::ALL {
-        let come = job.addresses.iter().filter(|at| Family::of(**at) == family);
-        given::room(node, family, come.count() as u32, 0)?;
-    }
+    check_total(context, node, &job.addresses)?;
     let after = AddressState::Reserved {
         node: node.row.id,
         job: job.id,

@@ -170,3 +170,21 @@ async fn a_static_address_is_parked_on_a_new_eni() {
         })
         .await;
 }
+
+/// Promise: warm addresses that fill all of a node's ENIs do not keep a trunk member out.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_beside_full_enis() {
+    let (world, _facts) = world("ecs.g7.xlarge", "shared+trunk").await;
+    let pool = v1::SetNodePoolRequest {
+        min_idle: 45,
+        max_idle: 45,
+        ..World::pool(&["pods"], "shared+trunk")
+    };
+    world.client.set_node_pool(pool).await.expect("set");
+    world
+        .until("both nodes are full", async || {
+            world.in_cloud().into_values().flatten().count() == 90
+        })
+        .await;
+    assert!(Life::first("db", 1).begin(&world.client).await.vlan_id > 0);
+}

@@ -2,8 +2,7 @@
 //! addresses next has them with the ENI, and nobody else in the cloud can take them meanwhile.
 
 use super::{begun, create_eni, job, take_over};
-use crate::address::Family;
-use crate::apply::{Context, Decided, given, invalid, recovering};
+use crate::apply::{Context, Decided, invalid, recovering};
 use crate::id::{EniNumber, Generation, NodeId};
 use crate::ledger::nodes;
 use crate::outcome::Refusal;
@@ -107,12 +106,7 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
         true => create_eni::check_trunk(context, row)?,
         false => create_eni::check_slot(context, row)?,
     }
-    for family in Family::ALL {
-        let come = context.ledger.addresses_on(eni);
-        let come = come.iter().filter(|at| Family::of(**at) == family).count();
-        given::room(node, family, come as u32, 0)?;
-    }
-    Ok(())
+    super::check_total(context, node, &context.ledger.addresses_on(eni))
 }
 
 /// The ENI as it is on its way, and the job.

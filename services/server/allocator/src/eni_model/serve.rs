@@ -50,7 +50,7 @@ pub enum Shortage {
 impl NodeEnis {
     /// The steps that give one more pod its address, in order. The quickest way comes first, and what disturbs others last.
     pub fn serve(&self, need: &Need) -> Result<Vec<Step>, Shortage> {
-        // The ledger counts trunk members against this limit too.
+        // Trunk members count against a node's limit of pods too.
         let pods: u32 = self.enis.iter().map(|eni| eni.pods).sum();
         if pods
             >= self
