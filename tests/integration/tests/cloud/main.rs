@@ -6,6 +6,7 @@ mod classes;
 mod differences;
 mod drift;
 mod ends;
+mod foreign;
 mod install;
 mod kubernetes;
 mod many;

@@ -123,7 +123,12 @@ impl World {
         replicas: usize,
         periods: &str,
     ) -> Self {
+        let group = cloud.with(|cloud| cloud.setup().resource_groups.keys().next().cloned());
         let setup = Setup::default()
+            .variable(
+                "ALIBABA_CLOUD_RESOURCE_GROUP_ID",
+                group.as_deref().unwrap_or(""),
+            )
             .flag("--cloud", "alibaba")
             .flag("--region", "cn-hangzhou")
             .variable("BERTH_TEST_PERIODS", periods)
