@@ -12,8 +12,12 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteType};
 use netlink_packet_route::rule::RuleMessage;
 
 use super::message::{address, family, ip, protocol, read};
+use super::netlink::HEADER_BYTES;
 use super::{Item, Kernel, MAIN, Message, decode, encode};
 use crate::error::{During, Error};
+
+/// Of `ifa_scope` in an address's message.
+const SCOPE_OFFSET: usize = HEADER_BYTES + 3;
 
 /// Unassigned addresses of IPv4 and IPv6, so only a default route leads there.
 const FAR_AWAY: [IpAddr; 2] = [
@@ -44,7 +48,7 @@ impl Kernel {
         let (own, mut items) = (self.protocol, self.proxies()?);
         let rules = Message::GetRule(RuleMessage::default());
         items.extend(self.dump(rules, |message| read(message, own))?);
-        let addresses = self.all_addresses()?.into_iter();
+        let addresses = self.scoped_addresses(None)?.into_iter();
         items.extend(addresses.map(|(link, network, _)| Item::Address {
             link,
             address: network.addr(),
@@ -91,14 +95,26 @@ impl Kernel {
 
     /// Global ones, each with its link.
     pub fn addresses(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
-        let all = self.all_addresses()?.into_iter();
-        let global = all.filter(|(_, _, scope)| *scope == AddressScope::Universe);
+        let global = self
+            .scoped_addresses(Some(AddressScope::Universe))?
+            .into_iter();
         Ok(global.map(|(link, network, _)| (link, network)).collect())
     }
 
-    fn all_addresses(&mut self) -> Result<Vec<(u32, IpNet, AddressScope)>, Error> {
-        self.dump(Message::GetAddress(AddressMessage::default()), |message| {
-            let Message::NewAddress(message) = message else {
+    /// None = of any scope. Every pod's veth has link-local addresses, and decoding those would make each ADD slower than the last.
+    fn scoped_addresses(
+        &mut self,
+        scope: Option<AddressScope>,
+    ) -> Result<Vec<(u32, IpNet, AddressScope)>, Error> {
+        let request = encode(Message::GetAddress(AddressMessage::default()), NLM_F_DUMP);
+        let scope = scope.map(u8::from);
+        let listed = self.socket.exchange(&request, |bytes| {
+            if let Some(scope) = scope
+                && *bytes.get(SCOPE_OFFSET)? != scope
+            {
+                return None;
+            }
+            let Message::NewAddress(message) = decode(bytes)? else {
                 return None;
             };
             // The local one follows the peer's, if both are there.
@@ -111,7 +127,8 @@ impl Kernel {
             });
             let network = IpNet::new(address?, message.header.prefix_len).ok()?;
             Some((message.header.index, network, message.header.scope))
-        })
+        });
+        listed.during("list the kernel's network state")
     }
 
     /// An address that another program has added.
