@@ -68,6 +68,7 @@ pub struct Admin {
     warm_target: u32,
     /// Nodes are in a pool.
     is_in_cloud: bool,
+    room: Option<berth_domain::row::Room>,
     /// Networks have fencing `lease`.
     fences: bool,
     pool: Option<Step>,
@@ -103,6 +104,7 @@ impl Admin {
             cooling_ms: plan.fleet.cooling_ms,
             warm_target: plan.fleet.warm_target,
             is_in_cloud: plan.cloud.is_some(),
+            room: plan.cloud.as_ref().map(|cloud| cloud.room),
             fences: plan.sessions.is_some(),
             pool: None,
             template: None,
@@ -284,9 +286,9 @@ impl Admin {
     }
 
     fn register(&mut self, number: usize, fleet: &Fleet, oracle: &Oracle) -> CloudRequest {
-        let (zone, (eni_slots, addresses_per_eni)) = match self.is_in_cloud {
-            true => (cloud::ZONE, cloud::ROOM),
-            false => ("", (0, 0)),
+        let (zone, eni_slots, addresses_per_eni) = match self.room {
+            Some(room) => (cloud::ZONE, room.eni_slots, room.addresses_per_eni),
+            None => ("", 0, 0),
         };
         let identity = fleet.identity(number);
         let command = RegisterNode {

@@ -32,8 +32,6 @@ pub const ZONE: &str = "cn-hangzhou-i";
 pub const VSWITCH: (&str, &str) = ("vsw-pods", "10.9.0.0/24");
 /// The pool changes between these.
 pub const SECURITY_GROUPS: [&str; 2] = ["sg-pods", "sg-machines"];
-/// What machines are, as the ledger has it too: ENIs for pods, and addresses of each.
-pub const ROOM: (u32, u32) = (6, 6);
 /// Machines that take one another's names.
 const INCARNATIONS: u64 = 24;
 /// 2026-01-01, as the servers' clocks.
@@ -201,7 +199,8 @@ impl Cloud {
                     status: answer.status,
                     body: answer.body.to_string().into_bytes(),
                 };
-                let after = self.random.below(self.plan.delay_moments_max + 1);
+                let after =
+                    self.plan.answer_moments + self.random.below(self.plan.delay_moments_max + 1);
                 (after, decode(call.action(), &answer))
             }
         };
@@ -254,11 +253,11 @@ fn setup(plan: &plan::Cloud, machines: usize) -> Setup {
         vpc: "vpc-built-in".into(),
     };
     setup.security_groups = SECURITY_GROUPS.map(group).into();
-    let (enis, addresses) = ROOM;
+    let enis = plan.room.eni_slots;
     setup.instance_types = vec![InstanceType {
         name: "ecs.simulated".into(),
         enis: enis as usize + 1,
-        addresses: addresses as usize,
+        addresses: plan.room.addresses_per_eni as usize,
         ipv6: 0,
         total: enis as usize + 1,
         trunk: false,

@@ -128,7 +128,7 @@ impl Cluster {
             now: 0,
             before: 0,
             cluster: server::cluster(),
-            desk: Desk::new(plan.moment_ms),
+            desk: Desk::new(plan.moment_ms, plan.fleet.add_patience_ms),
             wire: Wire::new(plan.wire.clone()),
             owners: BTreeMap::new(),
             admin: Admin::new(&plan),

@@ -30,6 +30,7 @@ pub enum Ended {
 
 pub struct Desk {
     moment_ms: u64,
+    patience_moments: u64,
     calls: BTreeMap<CallId, Standing>,
     last: CallId,
     /// Who answered last, by place.
@@ -40,9 +41,10 @@ pub struct Desk {
 
 impl Desk {
     /// Nobody calls.
-    pub fn new(moment_ms: u64) -> Self {
+    pub fn new(moment_ms: u64, patience_ms: u64) -> Self {
         Self {
             moment_ms,
+            patience_moments: PATIENCE_MOMENTS.max(patience_ms / moment_ms),
             calls: BTreeMap::new(),
             last: 0,
             preferred: BTreeMap::new(),
@@ -139,7 +141,7 @@ impl Desk {
             let body = |delivery| call.body.stamped(delivery, left_ms);
             let delivery = wire.send(now, (call.node, *id, call.target), body, random);
             standing.tries.push((delivery, call.target));
-            call.next_at = now + PATIENCE_MOMENTS;
+            call.next_at = now + self.patience_moments;
         }
         over.into_iter()
             .filter_map(|id| {

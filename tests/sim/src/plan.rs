@@ -2,6 +2,7 @@
 
 use crate::world::plan as replicas;
 use berth_cloud_sim::{Chances, FaultPlan};
+use berth_domain::row::Room;
 use berth_raft::options::Options;
 use berth_testkit_core::random::Random;
 use berthd_allocator::router::Mailboxes;
@@ -43,9 +44,19 @@ pub struct Plan {
     pub has_foreign_container: bool,
 }
 
+/// Small machines, which a few pods fill.
+pub const ROOM: Room = Room {
+    eni_slots: 6,
+    addresses_per_eni: 6,
+};
+
 /// The cloud, and what goes wrong with its calls.
 #[derive(Clone, Debug)]
 pub struct Cloud {
+    /// What each machine has room for.
+    pub room: Room,
+    /// Every answer takes so many moments more.
+    pub answer_moments: u64,
     /// A call, and its answer, take 1 to this many moments.
     pub delay_moments_max: u64,
     /// Of calls, so many are late.
@@ -126,6 +137,8 @@ pub struct Fleet {
     pub static_pods: usize,
     /// The last so many are a Deployment's, whose claim template has one slot less; 0 = there is none.
     pub shared_pods: usize,
+    /// An ADD is neither repeated nor given up before this long.
+    pub add_patience_ms: u64,
     /// There is only one vSwitch, with six addresses, so that a few pods use them all.
     pub has_small_network: bool,
     /// ms of ledger time.
@@ -184,6 +197,7 @@ impl Plan {
                 pods: 16,
                 static_pods: 6,
                 shared_pods: 0,
+                add_patience_ms: 0,
                 has_small_network: false,
                 cooling_ms: 1_000,
                 warm_target: 0,
@@ -293,6 +307,8 @@ impl Plan {
             delay_moments_max: some(random, 20),
             late_per_mille: some(random, 30),
             late_moments_max: 20_000 / self.moment_ms,
+            room: ROOM,
+            answer_moments: 0,
             attach_ms: random.between(100, 3_000),
             stale_ms: 2_000,
             faults,
@@ -387,6 +403,7 @@ impl Plan {
             pods,
             static_pods: random.below(pods as u64 / 2 + 1) as usize,
             shared_pods: 0,
+            add_patience_ms: 0,
             has_small_network: false,
             cooling_ms: [0, 500, 2_000, 5_000][random.below(4) as usize],
             warm_target: random.below(4) as u32,

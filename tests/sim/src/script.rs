@@ -164,6 +164,11 @@ impl Script {
         self.world.cluster.fleet.sandboxes[&id].key.clone()
     }
 
+    /// Calls that have reached the cloud.
+    pub fn cloud_calls(&self) -> u64 {
+        self.world.cluster.cloud_calls()
+    }
+
     /// The state, by the history.
     pub fn ledger(&self) -> &Ledger {
         self.world.cluster.oracle.ledger()

@@ -82,7 +82,7 @@ async fn warm(nodes: usize, periods: &str) -> World {
     world
 }
 
-async fn differences(world: &World) -> Vec<(String, String)> {
+pub async fn differences(world: &World) -> Vec<(String, String)> {
     let compared = world
         .client
         .compare_cloud(Default::default())

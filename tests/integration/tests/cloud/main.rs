@@ -14,6 +14,7 @@ mod mishaps;
 mod modes;
 mod moves;
 mod outages;
+mod own_groups;
 mod periods;
 mod pods;
 mod policies;

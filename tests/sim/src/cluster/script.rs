@@ -84,6 +84,10 @@ impl Cluster {
         self.source.is_heard()
     }
 
+    pub fn cloud_calls(&self) -> u64 {
+        self.cloud.as_ref().map_or(0, |cloud| cloud.calls)
+    }
+
     /// Networks and machines are known.
     pub fn is_furnished(&self) -> bool {
         self.fleet

@@ -171,7 +171,7 @@ impl Fleet {
             plugin: None,
             definition: None,
         };
-        let ms = random.between(1_200, 12_000);
+        let ms = random.between(1_200, 12_000).max(self.plan.add_patience_ms);
         let moments = (ms / self.moment_ms).max(random.between(60, 400));
         Wish {
             body: Body::Add(Box::new(allocate)),

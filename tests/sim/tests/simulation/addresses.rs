@@ -5,16 +5,18 @@ use crate::plans::{ADDRESSES, ALONE, quiet, small, start_all, with_sessions};
 use berth_cloud_sim::FaultPlan;
 use berth_domain::planted::Planted as Ledger;
 use berth_domain::row::AddressState;
-use berth_sim::plan::{Cloud, Plan};
+use berth_sim::plan::{Cloud, Plan, ROOM};
 use berth_sim::planted::Bug;
 use berthd_replica::planted::Planted as Server;
 
 /// One machine, whose ENIs hold six addresses each.
-fn in_cloud() -> Plan {
+pub fn in_cloud() -> Plan {
     let mut plan = quiet(1);
     plan.moment_ms = 100;
     plan.fleet.nodes = 1;
     plan.cloud = Some(Cloud {
+        room: ROOM,
+        answer_moments: 0,
         delay_moments_max: 0,
         late_per_mille: 0,
         late_moments_max: 0,

@@ -1,6 +1,6 @@
 //! Many pods start at once on a node that has no ENI yet.
 
-use std::time::Instant;
+use std::time::{Instant, UNIX_EPOCH};
 
 use berth_testkit_core::measurement::{Row, Section};
 use serde_json::Value;
@@ -16,6 +16,8 @@ const LEAST_MS: u64 = CALL_MS + ATTACH_MS + CALL_MS;
 
 struct ColdStart {
     took_ms: f64,
+    /// Until the cloud has answered the call for the last address. The rest is the node's own work.
+    assigned_ms: f64,
     calls: f64,
 }
 
@@ -30,6 +32,12 @@ pub fn measure() -> Section {
             "ms",
             &cases,
             starts.iter().map(|start| start.took_ms),
+        ),
+        Row::new(
+            "last address assigned",
+            "ms",
+            &cases,
+            starts.iter().map(|start| start.assigned_ms),
         ),
         Row::new("least possible", "ms", &cases, [LEAST_MS as f64; 2]),
         Row::new(
@@ -61,6 +69,7 @@ fn start(count: usize) -> ColdStart {
     let pods: Vec<Pod> = (0..count).map(|n| Pod::new(&format!("pod-{n}"))).collect();
     let calls = || world.cloud(|cloud| cloud.ledger().calls.values().sum::<u64>());
     let (node, before, began) = (&world.nodes[0], calls(), Instant::now());
+    let began_ms = UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as f64;
     let _running: Vec<_> = std::thread::scope(|scope| {
         let adds: Vec<_> = pods
             .into_iter()
@@ -70,7 +79,15 @@ fn start(count: usize) -> ColdStart {
             .map(|add| add.join().expect("the ADD succeeds"))
             .collect()
     });
+    let last_ms = world.cloud(|cloud| {
+        cloud
+            .ledger()
+            .effects
+            .last()
+            .map_or(0, |effect| effect.at_ms)
+    });
     ColdStart {
+        assigned_ms: (last_ms + CALL_MS) as f64 - began_ms,
         took_ms: began.elapsed().as_secs_f64() * 1e3,
         calls: (calls() - before) as f64,
     }
