@@ -118,7 +118,7 @@ async fn warm_addresses_are_there_at_once() {
 /// Promise: two thousand pods on twenty empty nodes cost at most 1.15 times the fewest calls there could be, and no action is
 /// called more often than its budget allows.
 ///
-/// The fewest: a call names ten addresses, an ENI holds thirty, so a hundred pods of a node take 4 ENIs (made, attached) and
+/// The fewest with ten addresses per call: an ENI holds thirty, so a hundred pods of a node take 4 ENIs (made, attached) and
 /// 6 further calls that assign; and one look that shows that all are attached.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_thousand_pods_on_empty_nodes() {
