@@ -8,9 +8,11 @@
 mod ledger;
 mod need;
 mod serve;
+mod shortage;
 
 pub use need::{AddressKind, ClaimRequirements, Need, Requirements, Settings};
-pub use serve::{Shortage, Step};
+pub use serve::Step;
+pub use shortage::Shortage;
 
 use crate::capacity::InstanceTypes;
 use berth_domain::capacity::{NodeMode, Stack};

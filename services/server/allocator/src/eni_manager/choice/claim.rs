@@ -1,10 +1,7 @@
 //! Chooses for a pod that has a claim. The pod gets its address once no other sandbox can use it, and it has reached the pod's
 //! node.
 
-use super::{
-    Allocations, Choice, Decision, FACTS_LAG_MS, Found, OTHER_ZONE_ANNOTATION, REQUESTED, known,
-    other_zone,
-};
+use super::{Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, known, other_zone};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -60,7 +57,7 @@ fn try_decide(
     world: &World<'_>,
 ) -> Result<Decision, Box<Decision>> {
     fits(add, claim, world).map_err(refuse)?;
-    let (need, elsewhere) = match check_zone(&claim.name, claim.vswitch, node, world) {
+    let (need, elsewhere) = match other_zone::check_zone(&claim.name, claim.vswitch, node, world) {
         Ok(()) if is_restart(add, claim, allocations) => (None, None),
         Ok(()) => (need(add, node, claim, world)?, None),
         Err(pinned) => (
@@ -324,36 +321,6 @@ fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<
             retry_after_ms: vswitch.and_then(|vswitch| hand_over::by_itself_ms(vswitch, holder_of)),
         },
     }
-}
-
-/// A static address is pinned to its zone.
-pub(super) fn check_zone(
-    name: &ClaimName,
-    vswitch: VSwitchId,
-    node: &Node,
-    world: &World<'_>,
-) -> Result<(), Refusal> {
-    let Some(vswitch) = world.view.vswitch_by_id(vswitch) else {
-        return Ok(());
-    };
-    // On a routed network, no zone means every zone.
-    let is_anywhere = vswitch.zone.as_str().is_empty() || node.zone.as_str().is_empty();
-    if vswitch.zone == node.zone || node.pool.is_none() && is_anywhere {
-        return Ok(());
-    }
-    let mut reason = format!(
-        "{name} is in zone {}, but node {} is in zone {}, and a static address cannot change zones; schedule the pod in the claim's zone",
-        vswitch.zone, node.name, node.zone
-    );
-    if name.pod().is_some() {
-        reason += &format!(
-            ", or annotate it with {OTHER_ZONE_ANNOTATION}=new-address to get a new address here"
-        );
-    }
-    Err(Refusal::Invalid {
-        field: "claim",
-        reason,
-    })
 }
 
 fn existing_claim(claim: &Claim, eni: Option<EniId>) -> Choice {

@@ -1,15 +1,44 @@
 //! Chooses for a pod that was scheduled outside its claim's zone. If the pod allows it, its claim gets a new address there.
 
-use super::claim::check_zone;
 use super::{Allocations, Decision, Known, OTHER_ZONE_ANNOTATION, Plan, known, places, room};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::ClaimRequirements;
 use berth_domain::command::BindClaim;
-use berth_domain::id::VSwitchId;
+use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node};
 use berthd_replica::failure::Failure;
+
+/// A static address is pinned to its zone.
+pub(super) fn check_zone(
+    name: &ClaimName,
+    vswitch: VSwitchId,
+    node: &Node,
+    world: &World<'_>,
+) -> Result<(), Refusal> {
+    let Some(vswitch) = world.view.vswitch_by_id(vswitch) else {
+        return Ok(());
+    };
+    // On a routed network, no zone means every zone.
+    let is_anywhere = vswitch.zone.as_str().is_empty() || node.zone.as_str().is_empty();
+    if vswitch.zone == node.zone || node.pool.is_none() && is_anywhere {
+        return Ok(());
+    }
+    let mut reason = format!(
+        "{name} is in zone {}, but node {} is in zone {}, and a static address cannot change zones; schedule the pod in the claim's zone",
+        vswitch.zone, node.name, node.zone
+    );
+    if name.pod().is_some() {
+        reason += &format!(
+            ", or annotate it with {OTHER_ZONE_ANNOTATION}=new-address to get a new address here"
+        );
+    }
+    Err(Refusal::Invalid {
+        field: "claim",
+        reason,
+    })
+}
 
 /// Where the new address may come from. The refusal `pinned` stands if the pod does not allow one, asks for this very address, or shares its claim.
 pub(super) fn decide(

@@ -1,6 +1,7 @@
 //! Chooses for a pod whose workload has a claim template: the free slot with the lowest number.
 
-use super::claim::{self, check_zone, doubted, holder, is_silenced, supersedes};
+use super::claim::{self, doubted, holder, is_silenced, supersedes};
+use super::other_zone::check_zone;
 use super::{Allocations, Decision, Known, Move, Plan, placement, room, shared};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;

@@ -29,7 +29,6 @@ impl EniManagerState {
         let mut inventory = Inventory {
             details,
             dry: BTreeSet::new(),
-            empty: BTreeSet::new(),
             tight: BTreeSet::new(),
             bulk: BTreeSet::new(),
             member_creates: self.member_creates(&enis, cloud),
@@ -68,7 +67,6 @@ impl EniManagerState {
             };
             inventory.model.free.insert(id, free);
             inventory.dry.extend(is_dry.then_some(id));
-            inventory.empty.extend((count == Some(0)).then_some(id));
             let is_tight = cloud.troubles.was_refused(Scope::VSwitch(id))
                 || cloud.troubles.was_refused(Scope::Pair(self.node.id, id));
             inventory.tight.extend(is_tight.then_some(id));

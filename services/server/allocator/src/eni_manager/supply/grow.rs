@@ -5,7 +5,7 @@
 use super::{Action, Intent, Inventory, SETS_PER_JOB, shrink};
 use crate::eni_model::{AddressKind, Need, NodeEnis, Shortage, Status, Step};
 use berth_domain::command::Plan;
-use berth_domain::id::{EniNumber, VSwitchId};
+use berth_domain::id::EniNumber;
 use berth_domain::row::EniKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,6 +17,8 @@ pub(in crate::eni_manager) struct Planner<'a> {
     /// By the ENI's index.
     actions: BTreeMap<usize, Action>,
     member_creates: usize,
+    /// A pod's vSwitches are exhausted. The last slot stays free for it, or each retry would delete a new warm ENI.
+    keeps_a_slot: bool,
     /// ENIs whose slots are needed. They must get no new pod while their addresses cool or come back from the agent.
     pub vacating: BTreeSet<EniNumber>,
     /// Whether a pod needs an address that cools or is lent, or its place.
@@ -34,6 +36,7 @@ impl<'a> Planner<'a> {
             member_creates: inventory.member_creates,
             vacating: BTreeSet::new(),
             awaits_pending: false,
+            keeps_a_slot: false,
         }
     }
 
@@ -47,6 +50,7 @@ impl<'a> Planner<'a> {
             steps = self.model.serve(need);
             self.model.free = free;
         }
+        self.keeps_a_slot |= steps == Err(Shortage::Addresses);
         steps.inspect(|steps| self.take(need, steps))
     }
 
@@ -77,10 +81,10 @@ impl<'a> Planner<'a> {
 
     /// For a rule's pod that is scheduled here. It gets its slot before ordinary pods spread over all ENIs.
     pub fn expected(&mut self, need: &Need) {
-        if let Ok(steps) = self.model.serve(need)
-            && !matches!(steps[0], Step::Evict(_))
-        {
-            self.take(need, &steps);
+        match self.model.serve(need).as_deref() {
+            Ok([Step::Evict(_), ..]) => {}
+            Ok(steps) => self.take(need, steps),
+            Err(shortage) => self.keeps_a_slot |= *shortage == Shortage::Addresses,
         }
     }
 
@@ -88,6 +92,7 @@ impl<'a> Planner<'a> {
     pub fn keep_warm(&mut self, need: &Need, count: u32) {
         for _ in 0..count {
             match self.model.serve(need).as_deref() {
+                Ok([Step::Create(..), ..]) if self.keeps_a_slot && self.is_last_slot() => return,
                 Ok(steps @ [Step::Take(_) | Step::Assign(_) | Step::Create(..), ..]) => {
                     self.take(need, steps)
                 }
@@ -113,6 +118,12 @@ impl<'a> Planner<'a> {
         self.actions.into_values()
     }
 
+    fn is_last_slot(&self) -> bool {
+        let enis = self.model.enis.iter();
+        let used = enis.filter(|eni| eni.kind != EniKind::Member && eni.status != Status::Removed);
+        used.count() + 1 >= self.model.spec.eni_slots as usize
+    }
+
     fn take(&mut self, need: &Need, steps: &[Step]) {
         let new_index = self.model.enis.len();
         self.model.apply(need, steps);
@@ -135,7 +146,7 @@ impl<'a> Planner<'a> {
                 }
                 Step::Assign(index) if need.address != AddressKind::Static => self.assign(*index),
                 Step::Unassign(index) | Step::Evict(index) | Step::Remove(index) => {
-                    return self.make_room(need, step, *index);
+                    return self.make_room(step, *index);
                 }
                 Step::Assign(_) | Step::Take(_) | Step::Await(_) | Step::Attach(..) => return,
             }
@@ -176,7 +187,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn make_room(&mut self, need: &Need, step: &Step, index: usize) {
+    fn make_room(&mut self, step: &Step, index: usize) {
         let inventory = self.inventory;
         let Some((usage, eni)) = inventory.enis().nth(index) else {
             return;
@@ -185,20 +196,6 @@ impl<'a> Planner<'a> {
             Step::Unassign(_) => shrink::unassign(eni, 1),
             Step::Evict(_) => shrink::evict(usage, eni),
             _ => {
-                // If the new ENI gets no address, a young one would be deleted and created again and again.
-                let has_address = |id: &VSwitchId| {
-                    *id == usage.class.vswitch
-                        || !inventory.empty.contains(id) && !inventory.dry.contains(id)
-                };
-                let brings_address =
-                    need.address == AddressKind::Static && self.model.spec.is_dedicated(need);
-                if usage.status == Status::Open
-                    && !eni.is_old
-                    && !brings_address
-                    && !need.vswitches.iter().any(has_address)
-                {
-                    return;
-                }
                 self.vacating.insert(eni.row.number);
                 let may_go = usage.pending == 0 && (usage.parked > 0 || !inventory.keeps_all);
                 may_go.then(|| shrink::remove(usage, eni))

@@ -14,8 +14,6 @@ pub(in crate::eni_manager) struct Inventory {
     pub details: Vec<EniDetail>,
     /// vSwitches without free addresses. For waiting pods they reclaim other nodes' warm ones.
     pub dry: BTreeSet<VSwitchId>,
-    /// vSwitches whose count of free addresses is zero.
-    pub empty: BTreeSet<VSwitchId>,
     /// vSwitches of which the cloud has refused a batch. A single address may still succeed.
     pub tight: BTreeSet<VSwitchId>,
     /// vSwitches of which one call can fill an ENI.

@@ -70,7 +70,6 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
         model,
         details,
         dry: [].into(),
-        empty: [].into(),
         tight: [].into(),
         bulk: [].into(),
         member_creates: 0,

@@ -3,7 +3,8 @@
 //! KubeVirt names the target in `migrationState` only when that pod runs, which is after its ADD. Until then the proof is that the
 //! instance lists the pod, and that a migration of it is open. That admits a standby. Only `migrationState` moves the address.
 
-use super::super::claim::{check_zone, holder, is_silenced};
+use super::super::claim::{holder, is_silenced};
+use super::super::other_zone::check_zone;
 use super::{Case, Choice, Decision, Found, Step, refuse, refused};
 use berth_domain::command::BindClaim;
 use berth_domain::id::{PodIdentity, PodName, PodUid};

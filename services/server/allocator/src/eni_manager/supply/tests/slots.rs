@@ -46,7 +46,9 @@ fn an_idle_eni_gives_its_slot() {
     assert_eq!(node.model.room(&ruled()), 10);
     assert_eq!(plan_for(&node, &ruled(), 5), "delete 1");
     assert_eq!(plan_for(&node, &need(&[I]), 1), "delete 1");
-    node.empty.insert(I);
+    node.dry.insert(I);
+    assert_eq!(plan_for(&node, &need(&[I]), 1), "delete 1");
+    node.model.free.insert(I, 0);
     assert_eq!(plan_for(&node, &need(&[I]), 1), "");
     node.model.bad_groups = groups("sg-db");
     assert_eq!(node.model.serve(&ruled()), Err(Shortage::Quota));
@@ -58,6 +60,21 @@ fn an_idle_eni_gives_its_slot() {
     assert_eq!(planner.finish(0), []);
     park(&mut node, 1);
     assert_eq!(node.model.serve(&ruled()), Err(Shortage::Slots));
+}
+
+/// Promise: warm addresses do not take the last slot while a pod waits for an exhausted vSwitch.
+#[test]
+fn a_freed_slot_stays_free() {
+    let mut node = node(2, 1, &[(1, 0)]);
+    node.model.free.insert(I, 0);
+    for (pod_waits, jobs) in [(true, 0), (false, 1)] {
+        let mut planner = Planner::new(&node);
+        if pod_waits {
+            assert_eq!(planner.waiting(&need(&[I])), Err(Shortage::Addresses));
+        }
+        planner.keep_warm(&need(&[H]), 1);
+        assert_eq!(planner.finish(0).len(), jobs);
+    }
 }
 
 /// Promise: on a full ENI a warm address makes room for a static one, and then a parked one of the pool's vSwitches; a pod never does.
