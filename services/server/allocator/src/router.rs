@@ -15,8 +15,9 @@ mod sessions;
 mod start;
 mod vms;
 
+pub use crate::term::CloudLimits;
 pub use actors::Mailboxes;
-pub use cloud_limits::{CloudLimits, GetCloudLimits};
+pub use cloud_limits::GetCloudLimits;
 pub(crate) use message::Observe;
 pub use message::{
     Admin, FactsUsable, NodeError, NodeGone, ObserveCloud, PutBack, Scheduled, Turn,

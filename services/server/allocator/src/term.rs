@@ -3,6 +3,7 @@
 //! The actors stand above it. None of them knows another one: it knows the messages that the other takes.
 
 mod cloud_errors;
+mod cloud_limits;
 mod drift;
 mod ledger_reader;
 mod ledger_view;
@@ -10,6 +11,7 @@ pub mod message;
 
 pub(crate) use cloud_errors::{CloudErrors, Scope};
 pub use cloud_errors::{Holder, Trouble};
+pub use cloud_limits::CloudLimits;
 pub use drift::{Drift, Flaw};
 pub use ledger_reader::{LedgerReader, SpawnBlocking};
 pub(crate) use ledger_view::{LedgerView, Promised, Standing, Uses};

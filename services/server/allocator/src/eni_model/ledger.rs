@@ -2,8 +2,7 @@
 
 use super::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Settings, Status};
 use crate::capacity::InstanceTypes;
-use crate::router::CloudLimits;
-use crate::term::LedgerView;
+use crate::term::{CloudLimits, LedgerView};
 use berth_domain::Ledger;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{AddressState, Eni, EniState, Node, VSwitch};
