@@ -59,11 +59,11 @@ spec:
       type: object
       properties:
         eniType: {type: string, enum: [Default, ENI, Trunk], description: "Where the pods get their addresses. Default uses what their node has, ENI gives each pod its own ENI (only on exclusive nodes), and Trunk gives each a member ENI of its node's trunk."}
-    vSwitchOptions: {type: array, maxItems: 64, items: {type: string, minLength: 1}, description: "The vSwitches (subnets) that the pods' addresses come from, by name or cloudID."}
+    vSwitchOptions: {type: array, maxItems: 64, items: {type: string, minLength: 1}, description: "The vSwitches (subnets) that the pods' addresses come from, by name or cloudID. On a cloud, one that no pool lists is closed to other pods."}
     vSwitchSelectOptions:
       type: object
       properties:
         vSwitchSelectionPolicy: {type: string, enum: [ordered, random, most], description: "How to choose among the vSwitches: in the listed order, at random, or the one with the most free addresses."}
-    securityGroupIDs: {type: array, maxItems: 10, items: {type: string}, description: "Security groups of the pods' ENIs. Defaults to those of the node's pool."}
+    securityGroupIDs: {type: array, maxItems: 10, items: {type: string}, description: "Security groups of the pods' ENIs, on nodes of any mode. Defaults to those of the node's pool. They do not judge traffic between pods on shared ENIs of one node."}
 status:
   pods: {type: integer, description: Number of pods that this rule applies to.}

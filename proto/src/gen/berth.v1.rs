@@ -3456,7 +3456,7 @@ pub struct ModeCapacity {
     /// Of these, pods that can keep it.
     #[prost(uint64, tag = "3")]
     pub static_pods: u64,
-    /// Pods with an ENI, a vSwitch and security groups of their own; of a trunk they come on top. Not set = not known.
+    /// Pods with an ENI of their own; of a trunk they come on top. Not set = not known.
     #[prost(uint64, optional, tag = "4")]
     pub own_eni_pods: ::core::option::Option<u64>,
     /// ENIs kept for eRDMA, and pods with an address of one.
@@ -3478,6 +3478,9 @@ pub struct ModeCapacity {
         serde(flatten, serialize_with = "crate::json::obstacles")
     )]
     pub obstacles: ::prost::alloc::vec::Vec<Obstacle>,
+    /// How many combinations of vSwitch and security groups its pods can have at once, the pool's among them. Not set = not known.
+    #[prost(uint64, optional, tag = "570")]
+    pub eni_classes: ::core::option::Option<u64>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4325,8 +4328,7 @@ pub struct CreateClaimRequest {
     /// Instead of a pod: any pod of the namespace that asks for this key gets the addresses, one at a time.
     #[prost(string, tag = "20")]
     pub key: ::prost::alloc::string::String,
-    /// Of the ENI on which the address is used; empty = as the pod's PodNetworking says, or its node's pool. A pod whose node has no such ENI, and
-    /// no trunk for one, is refused.
+    /// Of the ENI on which the address is used; empty = as the pod's PodNetworking says, or its node's pool.
     #[prost(string, repeated, tag = "21")]
     pub security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Beside `vswitch`: the address comes out of the first of all that has what is asked for.
@@ -4657,6 +4659,9 @@ pub struct ExplainPodResponse {
     /// For each address, sentences that say what hosts outside the cluster see, and who announces it.
     #[prost(string, repeated, tag = "480")]
     pub outside: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of the ENIs that carry its addresses.
+    #[prost(string, repeated, tag = "570")]
+    pub security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListHistoryRequest {
@@ -7788,13 +7793,13 @@ pub struct SetPodNetworkingRequest {
     /// Every pod of every namespace; without it a rule that selects everybody is refused.
     #[prost(bool, tag = "6")]
     pub match_all: bool,
-    /// Names, in order; empty = from where addresses come without the rule.
+    /// Names, in order; empty = from where addresses come without the rule. No pool has to list them.
     #[prost(string, repeated, tag = "7")]
     pub vswitches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// "ordered" (default), "random" or "most-free": which of those in the node's zone is taken first.
     #[prost(string, tag = "8")]
     pub choice: ::prost::alloc::string::String,
-    /// Of the pods' ENIs; empty = those of the node's pool.
+    /// Of the pods' ENIs, on nodes of any mode; empty = those of the node's pool.
     #[prost(string, repeated, tag = "9")]
     pub security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// "default", "eni" (one of the pod's own) or "trunk"; empty = "default".
@@ -7879,6 +7884,9 @@ pub struct PodNetworking {
     /// Absent in lists, and from a replica that does not lead: the leader alone knows the pods.
     #[prost(message, optional, tag = "15")]
     pub reach: ::core::option::Option<PodReach>,
+    /// Why no node can serve its pods, or one that waits; empty = the rule is ready. It is among the warnings too.
+    #[prost(string, tag = "570")]
+    pub unservable: ::prost::alloc::string::String,
 }
 /// Of the pods that the facts know and that need an address.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -9473,6 +9481,29 @@ pub struct ImportEnisRequest {
     /// Cloud ids of vSwitches that will exist before the import. A dry run does not miss them.
     #[prost(string, repeated, tag = "5")]
     pub planned_vswitches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Absent = a dry run does not check that the pods can start again.
+    #[prost(message, optional, tag = "570")]
+    pub context: ::core::option::Option<ImportContextRequest>,
+}
+/// What decides where the imported pods get their next addresses. vSwitches may be named by their cloud ids.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImportContextRequest {
+    /// The planned vSwitches get IPv6 too.
+    #[prost(bool, tag = "1")]
+    pub dual_stack: bool,
+    /// A dry run assumes those that do not exist yet.
+    #[prost(message, repeated, tag = "2")]
+    pub pools: ::prost::alloc::vec::Vec<SetNodePoolRequest>,
+    #[prost(message, repeated, tag = "3")]
+    pub rules: ::prost::alloc::vec::Vec<SetPodNetworkingRequest>,
+    /// Those of the node, or of the detached ENIs.
+    #[prost(message, repeated, tag = "4")]
+    pub pods: ::prost::alloc::vec::Vec<PodFact>,
+    #[prost(message, repeated, tag = "5")]
+    pub namespaces: ::prost::alloc::vec::Vec<NamespaceFact>,
+    /// For detached ENIs: nodes that will be imported before them.
+    #[prost(message, repeated, tag = "6")]
+    pub nodes: ::prost::alloc::vec::Vec<ImportedNode>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -4,14 +4,14 @@
 pub const POD: &str = "berth.io/pod";
 /// The extended resource that counts a node's trunk members.
 pub const MEMBER_ENI: &str = "berth.io/member-eni";
-/// The extended resource that counts the addresses which a node can get for pods that have none yet.
+/// The extended resource that counts the ordinary pods for which a node has an address and room on an ENI.
 pub const NEW_ADDRESS: &str = "berth.io/new-address";
-/// Before a vSwitch's name: like [`NEW_ADDRESS`], but only of that vSwitch.
+/// Before a vSwitch's name: like [`NEW_ADDRESS`], but for pods of that vSwitch. With an ending such as `.static` it counts pods with static addresses.
 pub const OF_VSWITCH: &str = "vswitch.berth.io/";
-/// Before a PodNetworking's name: like [`NEW_ADDRESS`], but only of its vSwitches.
+/// Before a PodNetworking's name: like [`NEW_ADDRESS`], but for its pods.
 pub const OF_POD_NETWORKING: &str = "podnetworking.berth.io/";
 
-/// Whether it counts new addresses.
+/// Whether it counts the pods that need one kind of address.
 pub fn is_address(name: &str) -> bool {
     name == NEW_ADDRESS || name.starts_with(OF_VSWITCH) || name.starts_with(OF_POD_NETWORKING)
 }

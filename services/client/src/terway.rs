@@ -46,7 +46,7 @@ const IGNORED: &[(&str, &str)] = &[
     ),
     (
         "resource_group_id",
-        "ENIs are created in the default resource group",
+        "only the Berth servers create ENIs; set the Helm value cloud.resourceGroupID",
     ),
     ("enable_erdma", "Berth does not give pods eRDMA interfaces"),
     (

@@ -79,9 +79,11 @@ pub struct Capacity {
     pub pods: u64,
     /// Of these, pods that can keep their address: a claim never has the primary address of a shared ENI, which cannot leave it.
     pub static_pods: u64,
-    /// Pods with an ENI, and so a vSwitch and security groups, of their own. In trunk mode they come on top of `pods`.
+    /// Pods with an ENI of their own. In trunk mode they come on top of `pods`.
     /// None = the type's trunk is not known.
     pub own_eni_pods: Option<u64>,
+    /// Combinations of vSwitch and security groups at once: one for each ENI, and each trunk member. None = the type's trunk is not known.
+    pub eni_classes: Option<u64>,
     /// ENIs kept for eRDMA, which `pods` does without.
     pub rdma_enis: u32,
     /// Pods with an address of an eRDMA ENI.
@@ -161,6 +163,12 @@ impl InstanceLimits {
             pods,
             static_pods,
             own_eni_pods: self.own_eni_pods(setup.mode, enis),
+            eni_classes: match setup.mode {
+                NodeMode::SharedTrunk => self
+                    .trunk_members()
+                    .map(|members| u64::from(members) + u64::from(enis)),
+                _ => Some(u64::from(enis)),
+            },
             rdma_enis,
             rdma_pods,
             max_pods,

@@ -53,6 +53,7 @@ fn encode(mode: NodeMode, capacity: Capacity, instance_type: &InstanceType) -> v
         pods: capacity.pods,
         static_pods: capacity.static_pods,
         own_eni_pods: capacity.own_eni_pods,
+        eni_classes: capacity.eni_classes,
         rdma_enis: capacity.rdma_enis,
         rdma_pods: capacity.rdma_pods,
         max_pods: capacity.max_pods,

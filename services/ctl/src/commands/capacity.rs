@@ -17,7 +17,8 @@ Examples:
 
 PODS is the limit set by the instance type. --max-pods only changes how much room is left for host-network pods.
 STATIC is the number of pods that can have a static address: on shared ENIs, all but one address of each ENI.
-OWN ENI is the number of pods that can have their own vSwitch and security groups; with a trunk ENI they are in addition to PODS.
+OWN ENI is the number of pods that can have an ENI of their own; with a trunk ENI they are in addition to PODS.
+ENI CLASSES is how many combinations of vSwitch and security groups a node can serve at once, its pool's among them. Each takes whole ENIs.
 No server is needed, but a server that runs with --cloud also knows instance types that are newer than this release.
 The exit status is 1 if a node of this type cannot join in any of the modes shown.";
 

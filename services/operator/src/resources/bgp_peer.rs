@@ -97,6 +97,7 @@ impl Spec for BgpPeer {
             }),
             is_used: false,
             warnings: Vec::from_iter(warning(nodes.as_deref(), &all.sessions)),
+            unservable: None,
         })
     }
 

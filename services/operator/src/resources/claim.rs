@@ -56,6 +56,7 @@ impl Spec for IpClaim {
             }),
             is_used: !row.holder.is_empty(),
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
+            unservable: None,
         })
     }
 

@@ -58,6 +58,7 @@ impl Spec for IpClaimTemplate {
             status: json!({"used": used, "addresses": addresses}),
             is_used: used > 0,
             warnings: row.warnings,
+            unservable: None,
         })
     }
 

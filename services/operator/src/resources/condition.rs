@@ -3,9 +3,9 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use super::spec::Problem;
+use super::spec::{NO_NODE_CAN_SERVE, Problem};
 
-/// Whether the ledger has what the object declares.
+/// Whether the ledger has what the object declares, and pods can use it.
 #[derive(Clone, Debug)]
 pub enum Ready {
     /// Perhaps with a warning.
@@ -17,6 +17,15 @@ pub enum Ready {
 // === impl Ready ===
 
 impl Ready {
+    /// Whether the ledger has what the object declares.
+    pub fn is_applied(&self) -> bool {
+        match self {
+            Self::True(_) => true,
+            Self::False(problem) => problem.reason == NO_NODE_CAN_SERVE,
+            Self::Unknown(_) => false,
+        }
+    }
+
     pub fn problem(&self) -> Option<&Problem> {
         match self {
             Self::True(warning) => warning.as_ref(),

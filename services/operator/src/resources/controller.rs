@@ -18,7 +18,7 @@ use super::Context;
 use super::api::{Resources, has_finalizer, is_observed};
 use super::condition::Ready;
 use super::outside::is_announced;
-use super::spec::{INPUTS, Problem, Row, Spec, Target, hash};
+use super::spec::{INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, hash};
 use super::tenants::hide_holder;
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
@@ -139,7 +139,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             Err(problem) => (problem.into(), None),
         };
         // Not earlier: deleting an object that Berth has refused must not delete the row that was in its way.
-        if matches!(ready, Ready::True(_)) {
+        if ready.is_applied() {
             self.resources.set_finalizer(object, true).await?;
         }
         self.report(object, &ready, row).await
@@ -234,12 +234,14 @@ impl<'a, S: Spec> Controller<'a, S> {
                 outcome
             }
         };
-        let ready = match outcome {
-            Err(mut problem) => {
+        let unservable = row.as_ref().and_then(|row| row.unservable.as_ref());
+        let ready = match (outcome, unservable) {
+            (Err(mut problem), _) => {
                 problem.message = hide_holder(&problem.message, at.cluster, at.namespace);
                 problem.into()
             }
-            Ok(()) => Ready::True(
+            (Ok(()), Some(why)) => Ready::False(Problem::new(NO_NODE_CAN_SERVE, why)),
+            (Ok(()), None) => Ready::True(
                 self.round
                     .troubles
                     .remove(&spec.name(&at))
@@ -348,7 +350,8 @@ fn is_deleted(object: &DynamicObject) -> bool {
 }
 
 fn was_applied(object: &DynamicObject) -> bool {
-    is_observed(object) && object.data["status"]["conditions"][0]["status"] == "True"
+    let ready = &object.data["status"]["conditions"][0];
+    is_observed(object) && (ready["status"] == "True" || ready["reason"] == NO_NODE_CAN_SERVE)
 }
 
 /// Berth answers in its own spelling, so the row is compared with what it was last time, and not with the spec.

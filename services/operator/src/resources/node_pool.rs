@@ -54,6 +54,7 @@ impl Spec for NodePool {
             status: json!({"nodes": row.nodes, "enis": row.enis}),
             is_used: false,
             warnings: row.warnings,
+            unservable: None,
         })
     }
 

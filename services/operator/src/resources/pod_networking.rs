@@ -75,6 +75,7 @@ impl Spec for PodNetworking {
                 .map_or_else(|| json!({}), |reach| json!({"pods": reach.applies})),
             is_used: false,
             warnings: row.warnings,
+            unservable: Some(row.unservable).filter(|why| !why.is_empty()),
         })
     }
 

@@ -32,6 +32,7 @@ impl Spec for IpQuota {
             // Deleting a quota takes no address from anybody.
             is_used: false,
             warnings: row.warnings,
+            unservable: None,
         })
     }
 

@@ -17,6 +17,9 @@ use crate::failure::{BAD_REQUEST, FORBIDDEN, Failure};
 /// The status field with a hash of what [`Spec::resolve`] has read. When it changes, the object is applied again.
 pub const INPUTS: &str = "inputs";
 
+/// The reason of an object that is applied, but not ready.
+pub const NO_NODE_CAN_SERVE: &str = "NoNodeCanServe";
+
 /// The spec of one kind, and the calls that bring it into the ledger.
 pub(super) trait Spec: DeserializeOwned {
     const KIND: Kind;
@@ -67,6 +70,8 @@ pub struct Row {
     /// The fields of the object's status, except its condition.
     pub status: Value,
     pub warnings: Vec<String>,
+    /// Why no node can serve its pods.
+    pub unservable: Option<String>,
     /// A pod has one of its addresses.
     pub is_used: bool,
 }

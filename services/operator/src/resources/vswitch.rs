@@ -61,6 +61,7 @@ impl Spec for VSwitch {
             status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": counts.bound, "free": free}),
             is_used: counts.bound != "0",
             warnings: Vec::new(),
+            unservable: None,
         };
         Ok(self.outside.describe(row, &outside, at.status))
     }

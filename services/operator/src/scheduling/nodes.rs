@@ -149,6 +149,7 @@ fn status_patch(changes: &Changes, missing_zone: &str) -> Patch<Value> {
 }
 
 /// A tight number is lowered in two rounds, and absent in between: the kubelet would fail a pod that was just placed by the old one.
+/// Meanwhile no other number rises, because that pod may have taken the room that is handed over.
 fn changes(present: &Quantities, wanted: &[NodeResource]) -> Changes {
     let mut changes: Changes = present.0.keys().map(|name| (name.clone(), None)).collect();
     for NodeResource {
@@ -163,12 +164,36 @@ fn changes(present: &Quantities, wanted: &[NodeResource]) -> Changes {
             _ => _ = changes.insert(name.clone(), Some(capacity.to_string())),
         }
     }
+    if changes.values().any(Option::is_none) {
+        let rises = |one: &&NodeResource| present.0.get(&one.name) < Some(&one.capacity);
+        for resource in wanted.iter().filter(rises) {
+            changes.remove(&resource.name);
+        }
+    }
     changes
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Promise: room is offered to another class only after the first has lost it.
+    #[test]
+    fn room_is_handed_over_in_two_rounds() {
+        let [old, new] = ["berth.io/new-address", "podnetworking.berth.io/db"];
+        let wanted = [old, new].map(|name| NodeResource {
+            name: name.into(),
+            capacity: 2,
+            free: 2,
+        });
+        for (present, expected) in [
+            (json!({old: "9999"}), json!({old: null})),
+            (json!({}), json!({old: "2", new: "2"})),
+        ] {
+            let present = serde_json::from_value(present).expect("quantities");
+            assert_eq!(json!(changes(&present, &wanted)), expected);
+        }
+    }
 
     /// Promise: only Berth's resources are patched, only if they differ, and a tight one is never lowered in one step.
     #[test]

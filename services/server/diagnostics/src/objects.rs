@@ -9,7 +9,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
 use berth_domain::row::Node;
 use berthd_facts::{Facts, Lookup, PodFact, Waiting};
-use berthd_leader::{Backend, outside};
+use berthd_leader::{Backend, outside, scheduling};
 use berthd_replica::failure::Failure;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ pub async fn list(
     let mismatches = mismatches::of(backend, None).await?;
     let changed = changed_in_cloud(&ledger, backend).await;
     let of_policies = policies.troubles(cluster).await?;
+    let unschedulable = scheduling::unschedulable(backend).await?;
     let cluster = cluster.cloned();
     let (backend, facts) = (backend.clone(), backend.reads.facts().clone());
     let found = tokio::task::spawn_blocking(move || {
@@ -39,6 +40,10 @@ pub async fn list(
         for waiting in facts.waiting() {
             found.extend(of_waiting(&ledger, &facts, &waiting));
         }
+        found.extend(unschedulable.into_iter().map(|one| {
+            let subject = Subject::pod(&one.pod.cluster, &one.pod.namespace, &one.pod.name);
+            Finding::new(Reason::NoNodeCanServe, subject, one.message)
+        }));
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));
         found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));

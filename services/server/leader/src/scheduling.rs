@@ -1,23 +1,103 @@
 //! Tells Kubernetes' scheduler, through the operator, what each pod needs and what each node can serve. No allocation depends on it.
 
+mod burst;
 mod needs;
 mod node_load;
 mod offers;
 mod placement;
+mod resource;
 mod shares;
+mod troubles;
 
-pub use needs::PodNetwork;
+pub use needs::{Needs, PodNetwork};
+pub use troubles::{Unserved, never_served};
 
 use crate::backend::Backend;
 use berth_domain::Ledger;
 use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_proto::v1;
-use berthd_allocator::router::GetCloudLimits;
-use berthd_facts::{NamedPod, PodFact, annotations};
+use berthd_allocator::capacity::InstanceTypes;
+use berthd_allocator::router::{CloudLimits, GetCloudLimits};
+use berthd_facts::{Facts, Lookup, NamedPod, PodFact, annotations};
 use berthd_replica::failure::Failure;
-use needs::Needs;
+use berthd_replica::history::blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// All that decides what the nodes can serve, at one moment.
+struct Cluster {
+    ledger: Ledger,
+    limits: CloudLimits,
+    instance_types: InstanceTypes,
+    /// The nodes that take no pods, and why.
+    closed: BTreeMap<NodeName, String>,
+    facts: Facts,
+    /// None = the caller does not know it.
+    network: Option<PodNetwork>,
+}
+
+impl Cluster {
+    async fn read(backend: &Backend, network: Option<PodNetwork>) -> Result<Self, Failure> {
+        let ledger = backend.reads.read(|ledger| ledger.clone()).await?;
+        Ok(Self {
+            limits: cloud_limits(backend).await?,
+            instance_types: backend.cloud.instance_types().clone(),
+            closed: closed_nodes(backend, &ledger),
+            facts: backend.reads.facts().clone(),
+            ledger,
+            network,
+        })
+    }
+
+    fn needs(&self, pod: &NamedPod) -> Needs {
+        let network = self
+            .network
+            .clone()
+            .unwrap_or_else(|| PodNetwork::unnamed(&pod.cluster));
+        Needs::of(
+            &self.ledger,
+            &network,
+            pod,
+            needs::ordinal(pod, &self.facts),
+        )
+    }
+}
+
+/// What the cloud does not give at the moment. Only the leader knows.
+pub async fn cloud_limits(backend: &Backend) -> Result<CloudLimits, Failure> {
+    let limits = backend.cloud.router.ask(GetCloudLimits).await;
+    limits.map_err(|_| backend.reads.not_leader())
+}
+
+/// Those of these pods that cannot start.
+pub async fn unserved(
+    backend: &Backend,
+    mut pods: Vec<NamedPod>,
+) -> Result<Vec<Unserved>, Failure> {
+    pods.retain(|pod| !pod.fact.has_address && !pod.fact.no_address && !pod.fact.is_terminating);
+    if pods.is_empty() {
+        return Ok(Vec::new());
+    }
+    let cluster = Cluster::read(backend, None).await?;
+    blocking(move || Ok(troubles::unserved(&cluster, pods))).await
+}
+
+/// The pods without a node that no node can serve.
+pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> {
+    let facts = backend.reads.facts();
+    let mut pods = facts.asking(|fact| fact.node.is_empty());
+    // Those that are known only from their ADDs have a node.
+    pods.retain(|pod| {
+        matches!(
+            facts.pod(&pod.cluster, &pod.namespace, &pod.name),
+            Lookup::Known(..)
+        )
+    });
+    let mut found = unserved(backend, pods).await?;
+    // An ordinary pod without requests may be meant for a virtual node.
+    found.retain(|one| one.is_restricted || !one.pod.fact.requests.is_empty());
+    Ok(found)
+}
 
 /// The resources and the node affinity for a pod that is being created.
 pub async fn placement(
@@ -43,15 +123,14 @@ pub async fn placement(
     let found = backend.reads.read(move |ledger| {
         let needs = Needs::of(ledger, &network, &pod, ordinal);
         // Most pods can run anywhere, and need no look at the nodes.
-        let ledger = needs.is_restricted().then(|| ledger.clone());
-        (needs, ledger)
+        let copy = needs.is_restricted(ledger).then(|| ledger.clone());
+        (placement::anywhere(&needs, ledger), needs, copy)
     });
-    Ok(match found.await? {
-        (needs, Some(ledger)) => {
-            placement::restricted(&needs, &ledger, &facts.scheduling_nodes(&cluster))
-        }
-        (needs, None) => placement::anywhere(&needs),
-    })
+    let (anywhere, needs, ledger) = found.await?;
+    Ok(ledger.map_or(anywhere, |ledger| {
+        let nodes = facts.scheduling_nodes(&cluster);
+        placement::restricted(&needs, &ledger, backend.cloud.instance_types(), &nodes)
+    }))
 }
 
 /// The extended resources that each Node is to have now.
@@ -60,25 +139,15 @@ pub async fn node_resources(
     network: PodNetwork,
     is_switched_off: bool,
 ) -> Result<v1::ListNodeResourcesResponse, Failure> {
-    let ledger = backend.reads.read(|ledger| ledger.clone()).await?;
-    let limits = backend.cloud.router.ask(GetCloudLimits).await;
-    let limits = limits.map_err(|_| backend.reads.not_leader())?;
-    let (backend, cluster) = (backend.clone(), network.cluster.clone());
+    let cluster = Cluster::read(backend, Some(network.clone())).await?;
+    let name = network.cluster.clone();
     let computed = tokio::task::spawn_blocking(move || {
-        let facts = backend.reads.facts();
+        let facts = &cluster.facts;
         let pods = facts.current_pods(&network.cluster)?;
         let nodes = facts.scheduling_nodes(&network.cluster);
         if is_switched_off {
             return Some(offers::for_pending_pods(&nodes, &pods));
         }
-        let closed = closed_nodes(&backend, &ledger);
-        let cluster = node_load::Cluster {
-            ledger: &ledger,
-            limits: &limits,
-            instance_types: backend.cloud.instance_types(),
-            closed: &closed,
-            needs: &|pod| Needs::of(&ledger, &network, pod, needs::ordinal(pod, facts)),
-        };
         Some(offers::of(&cluster, &nodes, &pods, facts.now_ms()))
     });
     computed
@@ -86,7 +155,7 @@ pub async fn node_resources(
         .ok()
         .flatten()
         .ok_or_else(|| Failure::FactsMissing {
-            cluster,
+            cluster: name,
             reason: "are not up to date, so the nodes' free room is unknown".into(),
         })
 }

@@ -66,7 +66,7 @@ async fn terways_rules_are_read() {
     }
     api.apply(&rule("odd", "Sometimes")).expect("valid there");
     assert!(api.event("odd", "NotCopied").await.contains("Sometimes"));
-    api.reason("podnetworkings/log", "Warning").await;
+    api.reason("podnetworkings/log", "NoNodeCanServe").await;
     api.kubectl("delete podnetworkings.network.alibabacloud.com log queues");
     api.gone("podnetworkings/log").await;
     assert_eq!(world.rule("log").await, None);

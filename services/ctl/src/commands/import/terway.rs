@@ -2,12 +2,16 @@
 //!
 //! For each node: check, create Berth's objects, make Terway let go, and only then adopt. The servers read the ENIs, and hear the node's agent.
 
+mod annotations;
 mod config;
+mod context;
 mod hand_over;
 mod node;
 mod survey;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeMap;
 
 use berth_client::Error as CallError;
 use berth_proto::v1::{ImportEnisRequest, ImportEnisResponse};
@@ -39,7 +43,7 @@ pub struct Terway {
     /// Only this node; may be repeated [default: all]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Change nothing, and list every conflict, every setting without an equivalent, and every pod that needs a restart
+    /// Change nothing, and list every conflict, every setting without an equivalent, and every pod that needs a restart or could not start again
     #[arg(long)]
     dry_run: bool,
     /// Stop Terway on each node just before its import, with the label k8s.aliyun.com/ignore-by-terway
@@ -58,6 +62,8 @@ struct Import<'a> {
     hand_over: HandOver<'a>,
     survey: Survey,
     report: TerwayImport,
+    /// In a dry run, one node of each pool, zone and instance type.
+    samples: BTreeMap<[String; 3], ImportEnisRequest>,
 }
 
 impl Terway {
@@ -77,6 +83,7 @@ impl Terway {
             hand_over,
             survey,
             report,
+            samples: BTreeMap::new(),
         };
         let mut is_last = import
             .survey
@@ -106,6 +113,14 @@ impl Import<'_> {
         }
         if !self.options.dry_run {
             self.require_stop(&plan, &mut answer);
+        } else if let Some(imported) = &plan.request.node {
+            let kind = [
+                imported.pool.as_str(),
+                survey::label(node, "topology.kubernetes.io/zone"),
+                survey::label(node, "node.kubernetes.io/instance-type"),
+            ];
+            self.samples
+                .insert(kind.map(str::to_owned), plan.request.clone());
         }
         let mut state = if plan.is_blocked(&answer) {
             State::Blocked
@@ -174,9 +189,12 @@ impl Import<'_> {
 
     /// While Terway has nodes, their pods may come back there.
     async fn detached(&mut self, is_last: bool) -> Result<(), Error> {
-        let plan = Plan::of_detached(&self.survey);
+        let mut plan = Plan::of_detached(&self.survey);
         if plan.pod_enis.is_empty() || !is_last {
             return Ok(());
+        }
+        for node in self.samples.values() {
+            plan.assume(node);
         }
         let mut answer = self.ask(&plan, true).await?;
         if !self.options.dry_run && !plan.is_blocked(&answer) {

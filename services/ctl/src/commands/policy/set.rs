@@ -17,6 +17,7 @@ const EXAMPLES: &str = "\
 Examples:
   berthctl policy set db --pod-labels app=db --namespace shop --fixed ttl=10m --dry-run
   berthctl policy set db --pod-labels 'app=db,tier in (a,b)' --namespace shop --vswitch pods-h --vswitch pods-i --fixed ttl=10m
+  berthctl policy set pay --pod-labels app=pay --vswitch pay-h --security-group sg-0abc --fixed keep
   berthctl policy set batch --namespace-labels team=batch --vswitch pods-big --choice most-free --no-static
   berthctl policy set everybody --match-all --priority -1 --vswitch pods-h --vswitch pods-i
 
@@ -24,6 +25,7 @@ For an existing rule, only the options that you give change. Pass '' to clear a 
 rule affects only new pods: running pods keep their addresses.
 If several rules match a pod, the highest priority wins, and then the first name in alphabetical order; see
 `berthctl policy match`. CNI arguments and the pod annotations berth.io/vswitch and berth.io/static-address override the rule.
+Security groups do not judge traffic between pods on shared ENIs of one node; use a NetworkPolicy for that.
 Rules need the pods' labels, so they apply only if berth-operator or `berthctl facts report` supplies them.";
 
 /// Create or change a PodNetworking rule, which selects pods by label and sets where their addresses come from
@@ -47,15 +49,15 @@ pub struct Set {
     /// If several rules match a pod, the highest priority wins; may be negative [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// A vSwitch to take addresses from; may be repeated. Give at least one for each zone where the pods run [default: any vSwitch in the
-    /// node's zone]
+    /// A vSwitch to take addresses from; may be repeated. Give at least one for each zone where the pods run. On a cloud, one that no
+    /// pool lists is closed to other pods [default: any vSwitch in the node's zone]
     #[arg(long = "vswitch", value_name = "NAME")]
     vswitches: Vec<String>,
     /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the most free addresses [default: ordered]
     #[arg(long, value_parser = ["ordered", "random", "most-free"])]
     choice: Option<String>,
-    /// A security group for the pods' ENIs; may be repeated. A pod is refused if its node cannot provide an ENI with these groups [default:
-    /// those of the node's pool]
+    /// A security group for the pods' ENIs; may be repeated. A pod gets an exclusive ENI or a trunk member with these groups, or
+    /// on a shared node an ENI that only pods with the same vSwitch and groups share [default: those of the node's pool]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     /// The kind of ENI for the pods: "default" follows the node's pool, "eni" is a dedicated ENI on an exclusive node, and "trunk" is a

@@ -42,7 +42,7 @@ fn modes(modes: &[v1::ModeCapacity]) -> String {
     let rdma = modes.iter().any(|mode| mode.rdma_enis > 0);
     let mut header = vec!["MODE", "JOINS", "PODS", "STATIC", "OWN ENI"];
     header.extend(["RDMA ENIS", "RDMA PODS"].iter().filter(|_| rdma));
-    header.extend(["MAX PODS", "HOST NETWORK"]);
+    header.extend(["MAX PODS", "HOST NETWORK", "ENI CLASSES"]);
     let row = |mode: &v1::ModeCapacity| {
         let mut row = vec![
             mode.mode.clone(),
@@ -56,6 +56,7 @@ fn modes(modes: &[v1::ModeCapacity]) -> String {
         row.extend([
             mode.max_pods.to_string(),
             mode.host_network_pods.to_string(),
+            known(mode.eni_classes),
         ]);
         row
     };

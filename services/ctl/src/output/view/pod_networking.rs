@@ -3,7 +3,7 @@
 use berth_proto::v1;
 use serde::Serialize;
 
-use super::Item;
+use super::{Item, yes_or_no};
 use crate::output::Document;
 use crate::output::table;
 
@@ -70,6 +70,7 @@ fn in_full(rule: &v1::PodNetworking, tried: &str) -> String {
     table::fields(&[
         ("dry run", tried.to_owned()),
         ("name", rule.name.clone()),
+        ("ready", yes_or_no(rule.unservable.is_empty())),
         ("priority", rule.priority.to_string()),
         ("pods", selected(rule, &rule.pod_selector)),
         ("namespaces", selected(rule, &rule.namespace_selector)),
@@ -94,6 +95,7 @@ impl Item for v1::PodNetworking {
         "NAMESPACES",
         "VSWITCHES",
         "ADDRESSES",
+        "READY",
     ];
     const NONE: &'static str = "no PodNetworking rules, so pods get addresses according to their node's zone and their annotations; \
         create a rule with `berthctl policy set NAME --pod-labels SELECTOR`";
@@ -106,6 +108,7 @@ impl Item for v1::PodNetworking {
             selected(self, &self.namespace_selector),
             drawn_from(self),
             addresses(self),
+            yes_or_no(self.unservable.is_empty()),
         ]]
     }
 

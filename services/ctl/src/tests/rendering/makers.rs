@@ -536,6 +536,7 @@ pub fn explanation() -> impl Document {
     ];
     let response = v1::ExplainPodResponse {
         outside: vec![word("Hosts outside the cluster see 10.0.3.7.")],
+        security_groups: Vec::new(),
         waits_for: None,
         ingress_policies: vec![word("shop/db")],
         egress_policies: Vec::new(),
@@ -688,12 +689,14 @@ pub fn capacity() -> impl Document {
         pods,
         static_pods,
         own_eni_pods: Some(0),
+        eni_classes: Some(7),
         max_pods: 213,
         host_network_pods: 213 - pods,
         ..Default::default()
     };
     let trunk = v1::ModeCapacity {
         own_eni_pods: None,
+        eni_classes: None,
         ..row("shared+trunk", 210, 203)
     };
     v1::CapacityResponse {
@@ -727,6 +730,7 @@ pub fn capacity_too_small() -> impl Document {
         pods: 8,
         static_pods: 6,
         own_eni_pods: Some(0),
+        eni_classes: Some(2),
         rdma_enis: 1,
         rdma_pods: 4,
         max_pods: 5,

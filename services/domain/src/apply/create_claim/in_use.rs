@@ -8,7 +8,7 @@ use crate::id::{ClaimId, ClaimIdentity, ClaimName};
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, ClaimState};
-use crate::version::{AUDIT, MACHINES};
+use crate::version::{AUDIT, LIFE_CYCLE, MACHINES};
 use std::sync::Arc;
 
 /// The dynamic addresses that a new claim of this name may take over, as they are: those of its own interface. An ENI's first address is none,
@@ -38,6 +38,16 @@ fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
     (version >= AUDIT && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
 }
 
+/// Whether the pod's ENI has the claim's security groups already.
+fn has_groups(ledger: &Ledger, row: &Allocation, command: &CreateClaim) -> bool {
+    let eni = row
+        .eni
+        .as_ref()
+        .and_then(|id| ledger.eni_named(row.node, id));
+    ledger.version() >= LIFE_CYCLE
+        && eni.is_some_and(|eni| eni.security_groups == command.security_groups)
+}
+
 /// None = the claim is not for what its pod has.
 pub(super) fn decide(
     context: &Context,
@@ -48,7 +58,7 @@ pub(super) fn decide(
         taken_over(context.ledger, &command.name).or_else(|| imported(context.ledger, command));
     let is_meant = |row: &Arc<Allocation>| {
         let is_it = row.vswitch == command.vswitch && row.addresses == command.addresses;
-        is_it && command.security_groups.is_empty()
+        is_it && (command.security_groups.is_empty() || has_groups(context.ledger, row, command))
     };
     let Some(holder) = holder.filter(is_meant) else {
         return Ok(None);
@@ -61,6 +71,8 @@ pub(super) fn decide(
     let claim = Claim {
         vswitch: holder.vswitch,
         addresses: holder.addresses.clone(),
+        security_groups: command.security_groups.clone(),
+        is_explicit: holder.eni.is_some() && context.ledger.version() >= LIFE_CYCLE,
         state: ClaimState::Bound {
             key: holder.key.clone(),
             generation: holder.generation,

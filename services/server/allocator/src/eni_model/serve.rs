@@ -74,6 +74,16 @@ impl NodeEnis {
         pods
     }
 
+    /// The instance's slots that are free or can be freed, less the one that is kept for a missing trunk.
+    pub fn spare_slots(&self) -> u32 {
+        let lacks_trunk =
+            self.spec.member_slots.is_some_and(|slots| slots > 0) && self.trunk().is_none();
+        let slots = self.spec.eni_slots.saturating_sub(u32::from(lacks_trunk));
+        (1..=slots)
+            .map(|slots| u32::from(self.slot(false, slots).is_some()))
+            .sum()
+    }
+
     /// Counts a pod whose static address is parked on this ENI. False if the pod may not be there: the address then counts as
     /// leaving, and the need is still to be admitted.
     pub fn unpark(&mut self, need: &Need, number: EniNumber) -> bool {

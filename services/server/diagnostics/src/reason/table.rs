@@ -90,6 +90,9 @@ reasons! {
             "check that it runs and reaches the servers";
     }
     "Pods that wait for an address" {
+        NoNodeCanServe(Pod: Warning) alert "",
+            "the pod has no node, and none can give it its vSwitch, security groups and ENI type",
+            "add a node that can, or change the pod's rule or claim";
         SubnetFull(Pod: Warning, VSwitch: Warning) alert "BerthSubnetNearlyFull",
             "no address is free",
             "widen the subnet, or add a vSwitch to its zone";
@@ -349,6 +352,9 @@ reasons! {
         AddressesExhausted(Node: Warning) alert "",
             "the node's pool has no usable address in its zone",
             "add a vSwitch to the pool";
+        EniSlotsExhausted(Node: Warning) alert "",
+            "all ENI slots are taken, and the ENIs with room cannot serve ordinary pods",
+            "add a node, or move all pods off one ENI";
         StuckOnNode(Pod: Warning) alert "",
             "the pod was placed on a node that cannot serve it",
             "delete the pod, so that it is scheduled again";

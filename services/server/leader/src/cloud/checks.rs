@@ -117,32 +117,49 @@ impl CloudQueries {
             (groups, rows(ledger, &pool.vswitches))
         });
         let (groups, vswitches) = known.await?;
-        let Some(first) = vswitches.first().filter(|_| !groups.is_empty()) else {
-            return Ok(());
-        };
-        let Some(vpc) = self.vpc_of(first).await else {
-            return Ok(());
-        };
+        match self.missing_group(groups, vswitches.first()).await {
+            Some(why) => Err(invalid(
+                "security_groups",
+                why + ", or name no groups to use those of each node's instance",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// What to say if the cloud lacks one of a rule's groups. The rule is not refused, or its pods would start with their pool's.
+    pub async fn check_rule_groups(&self, groups: &[String]) -> Option<String> {
+        let groups = groups
+            .iter()
+            .filter_map(|id| SecurityGroupId::new(id.as_str()))
+            .collect();
+        let any = self
+            .reads
+            .read(|ledger| ledger.vswitches().find(|row| row.cloud.is_some()).cloned());
+        self.missing_group(groups, any.await.ok()?.as_ref()).await
+    }
+
+    async fn missing_group(
+        &self,
+        groups: Vec<SecurityGroupId>,
+        vswitch: Option<&Arc<VSwitch>>,
+    ) -> Option<String> {
+        let vswitch = vswitch.filter(|_| !groups.is_empty())?;
+        let vpc = self.vpc_of(vswitch).await?;
         let call = Call::DescribeSecurityGroups {
             groups: groups.clone(),
             vpc: Some(vpc.clone()),
             page: None,
         };
         let Ok(Body::SecurityGroups(page)) = self.describe(call, Patience::CHECK).await else {
-            return Ok(());
+            return None;
         };
-        let Some(missing) = groups
+        let missing = groups
             .iter()
-            .find(|id| page.items.iter().all(|one| one.id != **id))
-        else {
-            return Ok(());
-        };
-        let reason = format!(
-            "the cloud has no security group {missing} in {vpc}, the VPC of vSwitch {}; check the id, or name no groups to use those of \
-             each node's instance",
-            first.name
-        );
-        Err(invalid("security_groups", reason))
+            .find(|id| page.items.iter().all(|one| one.id != **id))?;
+        Some(format!(
+            "the cloud has no security group {missing} in {vpc}, the VPC of vSwitch {}; check the id",
+            vswitch.name
+        ))
     }
 
     /// For a node that an administrator registers in a pool.

@@ -1,18 +1,21 @@
-//! What a pod's `eth0` will need of its node. It follows the order in which an ADD chooses (`eni_manager/choice`).
+//! Collects what is said about a pod's `eth0`, in the order in which an ADD does (`eni_manager/choice`), for the model of ENIs to judge.
 //!
 //! An annotation that makes no sense restricts nothing: the pod's ADD is refused with the reason.
 
-use berth_client::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
 use berth_domain::Ledger;
-use berth_domain::capacity::NodeMode;
 use berth_domain::id::*;
+use berth_domain::outcome::Refusal;
 use berth_domain::pod_networking::resolve;
 use berth_domain::row::{
-    Claim, ClaimState, ClaimTemplate, EniType, Node, NodePool, Overflow, VSwitch,
+    AddressState, AllocationType, Claim, ClaimState, ClaimTemplate, Eni, EniKind, EniType,
+    Overflow, PodNetworking, VSwitch,
 };
+use berthd_allocator::eni_model::{AddressKind, ClaimRequirements, Need, NodeSpec, Requirements};
+use berthd_allocator::router::CloudLimits;
 use berthd_facts::annotations::addresses::AddressList;
 use berthd_facts::annotations::{
-    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, OTHER_ZONE_ANNOTATION, VSWITCH_ANNOTATION, peers,
+    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, OTHER_ZONE_ANNOTATION, STATIC_ANNOTATION,
+    VSWITCH_ANNOTATION, peers,
 };
 use berthd_facts::{Facts, NamedPod};
 use std::net::IpAddr;
@@ -28,24 +31,21 @@ pub struct PodNetwork {
     pub peer_annotations: bool,
 }
 
+/// The default is an ordinary pod.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Needs {
-    /// Empty = any of its node's pool.
-    pub vswitches: Vec<Arc<VSwitch>>,
-    /// The resource that counts its new address; none = it has an address already.
-    pub address_resource: Option<String>,
+pub struct Needs {
+    /// None also for one that changes nothing about ENIs.
+    pub(super) rule: Option<Arc<PodNetworking>>,
+    /// The one that an annotation names.
+    pub(super) vswitch: Option<VSwitchId>,
+    /// Those of its rule or annotation that are not open to its namespace.
+    pub(super) barred: Vec<VSwitchId>,
+    pub(super) claim: Option<Arc<Claim>>,
+    /// With the name of its first slot, for messages.
+    pub(super) template: Option<(Arc<ClaimTemplate>, ClaimName)>,
+    pub(super) address: AddressKind,
     /// Where it keeps its address, if it may get another elsewhere.
-    pub preferred_zone: Option<Zone>,
-    eni_type: EniType,
-    /// Empty = those of its node.
-    groups: Vec<SecurityGroup>,
-}
-
-/// What a pod takes of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Slot {
-    Pod,
-    Member,
+    pub(super) preferred_zone: Option<Zone>,
 }
 
 /// The pod's place in its StatefulSet.
@@ -55,27 +55,16 @@ pub(super) fn ordinal(pod: &NamedPod, facts: &Facts) -> Option<u32> {
     number.checked_sub(ordinals.map_or(0, |(all, _)| all.start))
 }
 
-/// The vSwitches whose addresses a resource counts; empty = all.
-pub(super) fn counted_by(ledger: &Ledger, resource: &str) -> Vec<VSwitchId> {
-    let vswitches = ledger
-        .vswitches()
-        .filter(|row| resource.strip_prefix(OF_VSWITCH) == Some(row.name.as_str()));
-    let rules = ledger
-        .pod_networkings()
-        .filter(|row| resource.strip_prefix(OF_POD_NETWORKING) == Some(row.name.as_str()));
-    let ruled = rules.flat_map(|rule| rule.spec.vswitches.iter().copied());
-    vswitches.map(|row| row.id).chain(ruled).collect()
-}
-
-/// Kubernetes would refuse the whole pod for a resource with a bad name.
-fn address_resource(prefix: &str, name: &str) -> String {
-    match is_label_value(name) {
-        true => format!("{prefix}{name}"),
-        false => NEW_ADDRESS.to_owned(),
-    }
-}
-
 impl PodNetwork {
+    /// For callers that do not know the conflist. Annotations that name the network, or are another IPAM's, do not count.
+    pub fn unnamed(cluster: &ClusterName) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            name: NetworkName::new("none").expect("a valid name"),
+            peer_annotations: false,
+        }
+    }
+
     fn annotation(&self, pod: &NamedPod, name: &str) -> Option<String> {
         let key = AttachmentKey {
             cluster: self.cluster.clone(),
@@ -149,9 +138,29 @@ fn has_address(ledger: &Ledger, template: &ClaimTemplate) -> bool {
         || template.overflow == Overflow::Wait && slots().all(|claim| claim.is_some())
 }
 
+/// Leaves out the vSwitches with an objection, and refuses with one of those if none is left.
+fn without(
+    need: Need,
+    objection: impl Fn(VSwitchId, &Need) -> Option<String>,
+) -> Result<Need, Refusal> {
+    let mut vswitches = need.vswitches.clone();
+    vswitches.retain(|id| objection(*id, &need).is_none());
+    match need.vswitches.first().and_then(|id| objection(*id, &need)) {
+        Some(reason) if vswitches.is_empty() => Err(Refusal::Invalid {
+            field: "vswitch",
+            reason,
+        }),
+        _ => Ok(Need { vswitches, ..need }),
+    }
+}
+
 impl Needs {
+    /// `ordinal` is the pod's place in its StatefulSet.
     pub fn of(ledger: &Ledger, network: &PodNetwork, pod: &NamedPod, ordinal: Option<u32>) -> Self {
-        let mut needs = Self::by_rule(ledger, pod);
+        let rules = ledger.pod_networkings().map(|rule| &**rule);
+        let rule = resolve(rules, pod.subject()).applies;
+        let rule = rule.and_then(|rule| ledger.pod_networking_named(&rule.name));
+        let mut needs = rule.map(Self::of_rule).unwrap_or_default();
         let address = network.annotated_address(pod, ordinal);
         let claim = network
             .claim(ledger, pod)
@@ -161,84 +170,160 @@ impl Needs {
             let names = ledger.vswitches().map(|row| row.name.as_str());
             ledger.vswitch_named(&VSwitchName::new(annotations::meant(&name, names)).ok()?)
         });
-        if let Some(vswitch) = named.or_else(|| ledger.vswitch_containing(address?)) {
-            needs.restrict(ledger, vswitch.id, &[]);
-        }
+        let named = named.or_else(|| ledger.vswitch_containing(address?));
+        needs.vswitch = named.filter(|row| row.cloud.is_some()).map(|row| row.id);
         if let Some(claim) = claim.filter(|claim| in_cloud(ledger, claim.vswitch).is_some()) {
-            let elsewhere = std::mem::take(&mut needs.vswitches);
-            needs.restrict(ledger, claim.vswitch, &claim.security_groups);
-            needs.address_resource = None;
+            needs.claim = Some(Arc::clone(claim));
+            needs.address = AddressKind::Static;
             let other_zone = pod.fact.annotations.get(OTHER_ZONE_ANNOTATION);
             let may_leave = other_zone.is_some_and(|value| value == "new-address");
             if may_leave && claim.name.pod().is_some() && address.is_none() {
-                needs.preferred_zone = needs.vswitches.first().map(|row| row.zone.clone());
-                needs.vswitches = elsewhere;
+                needs.preferred_zone = ledger.vswitch(claim.vswitch).map(|row| row.zone.clone());
             }
         } else if let Some(template) = template(ledger, pod) {
-            needs.restrict(ledger, template.vswitch, &template.security_groups);
-            needs
-                .address_resource
-                .take_if(|_| has_address(ledger, template));
+            needs.template = Some((Arc::clone(template), template.name.slot(0)));
+            needs.address = if has_address(ledger, template) {
+                AddressKind::Static
+            } else {
+                AddressKind::NewStatic
+            };
+        } else if address.is_some() || network.annotation(pod, STATIC_ANNOTATION).is_some() {
+            needs.address = AddressKind::NewStatic;
         }
-        needs
-    }
-
-    fn by_rule(ledger: &Ledger, pod: &NamedPod) -> Self {
-        let mut needs = Self {
-            address_resource: Some(NEW_ADDRESS.to_owned()),
-            ..Self::default()
-        };
-        let rules = ledger.pod_networkings().map(|rule| &**rule);
-        if let Some(rule) = resolve(rules, pod.subject()).applies {
-            let vswitches = rule.spec.vswitches.iter();
-            needs.vswitches = vswitches
-                .filter_map(|id| in_cloud(ledger, *id).cloned())
+        if needs.requirements().claim.is_none() {
+            let rows = needs.vswitches(ledger).into_iter();
+            needs.barred = rows
+                .filter(|row| row.check_namespace(&pod.namespace).is_err())
+                .map(|row| row.id)
                 .collect();
-            needs.eni_type = rule.spec.eni_type;
-            needs.groups.clone_from(&rule.spec.security_groups);
-            if !needs.vswitches.is_empty() {
-                needs.address_resource =
-                    Some(address_resource(OF_POD_NETWORKING, rule.name.as_str()));
-            }
         }
         needs
     }
 
-    fn restrict(&mut self, ledger: &Ledger, vswitch: VSwitchId, groups: &[SecurityGroup]) {
-        if let Some(row) = in_cloud(ledger, vswitch) {
-            self.vswitches = vec![Arc::clone(row)];
-            self.address_resource = Some(address_resource(OF_VSWITCH, row.name.as_str()));
+    /// Of a new pod about which only this rule says something.
+    pub fn of_rule(rule: &Arc<PodNetworking>) -> Self {
+        let spec = &rule.spec;
+        let matters = !spec.vswitches.is_empty()
+            || !spec.security_groups.is_empty()
+            || spec.eni_type != EniType::Default;
+        Self {
+            rule: matters.then(|| Arc::clone(rule)),
+            address: match spec.allocation {
+                AllocationType::Fixed(_) => AddressKind::NewStatic,
+                _ => AddressKind::Dynamic,
+            },
+            ..Self::default()
         }
-        if !groups.is_empty() {
-            self.groups = groups.to_vec();
+    }
+
+    /// In the zone of its static address, if it has one.
+    pub fn requirements(&self) -> Requirements<'_> {
+        let of_template = self
+            .template
+            .as_ref()
+            .map(|(template, name)| ClaimRequirements {
+                name,
+                vswitch: Some(template.vswitch),
+                groups: &template.security_groups,
+                is_explicit: true,
+            });
+        Requirements {
+            rule: self.rule.as_deref(),
+            vswitch: self.vswitch,
+            claim: self
+                .claim
+                .as_deref()
+                .map(ClaimRequirements::of)
+                .or(of_template),
+            address: self.address,
         }
     }
 
-    /// Whether some zone or pool may be unable to serve it.
-    pub fn is_restricted(&self) -> bool {
-        !self.vswitches.is_empty() || !self.groups.is_empty() || self.eni_type != EniType::Default
+    /// What it needs of this node, or why it can never run there.
+    pub fn on(&self, node: &NodeSpec, ledger: &Ledger) -> Result<Need, Refusal> {
+        let mut pod = self.requirements();
+        if self
+            .preferred_zone
+            .as_ref()
+            .is_some_and(|zone| *zone != node.zone)
+        {
+            pod.claim = pod.claim.map(|claim| ClaimRequirements {
+                vswitch: None,
+                ..claim
+            });
+            pod.address = AddressKind::NewStatic;
+        }
+        let mut need = node.need(&pod, ledger)?;
+        if let Some(own) = self
+            .own_member(ledger)
+            .filter(|_| pod.address == AddressKind::Static)
+        {
+            node.keep_member(&mut need, own, ledger);
+        }
+        without(need, |id, _| {
+            let name = &ledger
+                .vswitch(id)
+                .filter(|_| self.barred.contains(&id))?
+                .name;
+            Some(format!(
+                "vSwitch {name} is not open to the pod's namespace; see `berthctl vswitch show {name}`"
+            ))
+        })
     }
 
-    pub fn allows(&self, vswitch: VSwitchId) -> bool {
-        self.vswitches.is_empty() || self.vswitches.iter().any(|row| row.id == vswitch)
-    }
-
-    /// What it takes of this node of the pool, or of a future one; none = it cannot run there.
-    pub fn slot(&self, pool: &NodePool, node: Option<&Node>) -> Option<Slot> {
-        let is_near = |row: &Arc<VSwitch>| {
-            pool.takes_from(row.id) && node.is_none_or(|node| node.zone == row.zone)
+    /// The same, without the classes that the cloud refuses now.
+    pub(super) fn within(
+        &self,
+        node: &NodeSpec,
+        ledger: &Ledger,
+        limits: &CloudLimits,
+    ) -> Result<Need, Refusal> {
+        let refused = |id, need: &Need| {
+            let class = node.class_for(need, id);
+            let why = limits.bad_class(id, node.groups_or_pools(&class.groups));
+            why.filter(|_| !node.is_ordinary(&class)).map(str::to_owned)
         };
-        if !self.vswitches.is_empty() && !self.vswitches.iter().any(is_near) {
-            return None;
+        without(self.on(node, ledger)?, refused)
+    }
+
+    /// The cloud's vSwitches that it is tied to; empty = any of its node's pool.
+    pub(super) fn vswitches<'a>(&self, ledger: &'a Ledger) -> Vec<&'a Arc<VSwitch>> {
+        let claimed = self.requirements().claim.and_then(|claim| claim.vswitch);
+        let mut ids = match (
+            claimed
+                .filter(|_| self.preferred_zone.is_none())
+                .or(self.vswitch),
+            &self.rule,
+        ) {
+            (Some(id), _) => vec![id],
+            (None, Some(rule)) => rule.spec.vswitches.clone(),
+            (None, None) => Vec::new(),
+        };
+        if !ids.is_empty() && self.preferred_zone.is_some() {
+            ids.extend(claimed);
         }
-        let groups = node.map_or(pool.security_groups.as_slice(), |node| pool.groups_of(node));
-        let is_alike = self.groups.is_empty() || self.groups == groups;
-        match (self.eni_type, pool.mode) {
-            (EniType::Default, _) | (EniType::Eni, NodeMode::Exclusive) if is_alike => {
-                Some(Slot::Pod)
-            }
-            (EniType::Default | EniType::Trunk, NodeMode::SharedTrunk) => Some(Slot::Member),
-            _ => None,
+        ids.into_iter()
+            .filter_map(|id| in_cloud(ledger, id))
+            .collect()
+    }
+
+    /// Whether only a node with ENIs can serve it, and perhaps not each of those.
+    pub(super) fn is_restricted(&self, ledger: &Ledger) -> bool {
+        !self.vswitches(ledger).is_empty() || self.requirements().check_without_enis("").is_err()
+    }
+
+    /// The trunk member that moves with its static address.
+    pub(super) fn own_member<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
+        self.home(ledger).filter(|eni| eni.kind == EniKind::Member)
+    }
+
+    /// The ENI that has its static address now.
+    pub(super) fn home<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
+        let address = *self.claim.as_ref()?.addresses.first()?;
+        if let AddressState::Held { on: Some(on), .. } = ledger.address_state(address)? {
+            return ledger.eni_named(on.node, &on.eni);
         }
+        let holder = ledger.holder(address)?;
+        ledger.eni_named(holder.node, holder.eni.as_ref()?)
     }
 }

@@ -1,260 +1,351 @@
-//! What the pods on one node of a pool take, what is left, and which of them cannot start there. Pure.
+//! One node of a pool, with the pods that are placed on it and have no address yet. Pure.
 
-use super::needs::{Needs, Slot};
-use super::shares::{self, Demand, Stock};
+use super::Cluster;
+use super::burst::{Burst, Order};
+use super::needs::Needs;
+use super::resource;
+use super::shares::{Demand, Stock};
 use berth_client::resources::is_address;
-use berth_domain::Ledger;
-use berth_domain::capacity::NodeMode;
 use berth_domain::id::{NodeName, VSwitchId};
-use berth_domain::row::{AddressState, Allocation, Eni, EniKind, EniState, Node, NodePool};
-use berthd_allocator::capacity::InstanceTypes;
-use berthd_allocator::router::CloudLimits;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{EniKind, Node, VSwitchChoice};
+use berthd_allocator::eni_model::{AddressKind, Need, NodeEnis, Primary, Shortage, Status};
 use berthd_facts::NamedPod;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::cmp::Reverse;
 
-pub(super) struct Cluster<'a> {
-    pub ledger: &'a Ledger,
-    pub limits: &'a CloudLimits,
-    pub instance_types: &'a InstanceTypes,
-    /// The nodes that take no pods, and why.
-    pub closed: &'a BTreeMap<NodeName, String>,
-    pub needs: &'a dyn Fn(&NamedPod) -> Needs,
-}
-
-/// Of one kind of [`Slot`].
-#[derive(Clone, Copy, Debug, Default)]
-struct Count {
-    capacity: u32,
-    allocated: u32,
-    awaited: u32,
-}
+/// More addresses than the scheduler places pods between two updates.
+const PLENTY: u32 = 500;
 
 pub(super) struct NodeLoad<'a> {
-    cluster: &'a Cluster<'a>,
+    cluster: &'a Cluster,
     pub node: &'a Node,
-    pool: &'a NodePool,
-    /// By [`Slot`].
-    counts: [Count; 2],
-    /// Pods that are placed here, and have no allocation.
-    waiting: Vec<(&'a NamedPod, Needs)>,
-    /// Unused addresses that no other node can get.
-    pub own: Stock,
-    /// Why the cloud brings it no more addresses.
-    pub cut_off: Option<&'a str>,
+    pub burst: Burst,
+    pub waiting: Vec<(&'a NamedPod, Needs)>,
+    /// Places on shared or exclusive ENIs, for pods of all classes. Below zero if the node has too many pods.
+    pub free_pods: i64,
+    pub free_members: i64,
+}
+
+/// The addresses that any node of a vSwitch can get, now or once they have cooled or come back from another node.
+pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
+    let ledger = &cluster.ledger;
+    let unused = ledger.vswitches().filter_map(|row| {
+        let counts = ledger.counts(row.id)?;
+        let families = counts
+            .families()
+            .map(|(_, of)| of.free + of.reserved + of.idle + of.cooling + of.releasing);
+        Some((row.id, u32::try_from(families.min()?).unwrap_or(u32::MAX)))
+    });
+    let mut stock: Stock = unused.collect();
+    // A static address counts as reserved or releasing while it moves.
+    let moving = ledger
+        .jobs()
+        .flat_map(|job| &job.addresses)
+        .filter(|address| address.is_ipv4());
+    let moving = moving.filter_map(|address| Some((ledger.claim_with(*address)?.vswitch, 1)));
+    for (vswitch, count) in loads
+        .iter()
+        .flat_map(|load| load.own_addresses(None))
+        .chain(moving)
+    {
+        stock
+            .entry(vswitch)
+            .and_modify(|left| *left = left.saturating_sub(count));
+    }
+    let places = loads
+        .iter()
+        .map(|load| load.free_pods.max(0) + load.free_members.max(0) + load.waiting.len() as i64);
+    let places: i64 = places.sum();
+    stock.retain(|_, left| *left < PLENTY && i64::from(*left) <= places);
+    stock
+}
+
+/// Without the name of the refused field, which means nothing to a pod's owner.
+pub(super) fn reason(refusal: Refusal) -> String {
+    match refusal {
+        Refusal::Invalid { reason, .. } => reason,
+        other => other.to_string(),
+    }
 }
 
 impl<'a> NodeLoad<'a> {
     /// None = it is in no pool.
-    pub fn of(cluster: &'a Cluster<'a>, name: &NodeName, pods: &[&'a NamedPod]) -> Option<Self> {
+    pub fn of(cluster: &'a Cluster, name: &NodeName, pods: &[&'a NamedPod]) -> Option<Self> {
         let node = cluster.ledger.node_named(name)?;
+        let enis = NodeEnis::of(
+            &cluster.ledger,
+            node,
+            &cluster.instance_types,
+            &cluster.limits,
+        )?;
+        let mut free_pods = i64::from(node.pod_capacity());
+        let mut free_members = i64::from(enis.spec.member_slots.unwrap_or(0));
+        for eni in &enis.enis {
+            if eni.kind == EniKind::Member {
+                free_members -= i64::from(eni.pods);
+            } else if eni.status == Status::Stuck || eni.status == Status::Closed && eni.pods > 0 {
+                free_pods -= i64::from(eni.pods.max(enis.spec.addresses_per_eni));
+            } else {
+                free_pods -= i64::from(eni.pods);
+            }
+        }
         let mut load = Self {
             cluster,
             node,
-            pool: cluster.ledger.pool_of(node)?,
-            counts: Default::default(),
+            burst: Burst::new(enis),
             waiting: Vec::new(),
-            own: Stock::new(),
-            cut_off: None,
+            free_pods,
+            free_members,
         };
-        load.counts[Slot::Pod as usize].capacity =
-            node.pod_capacity().saturating_sub(load.closed_room());
-        load.counts[Slot::Member as usize].capacity = load.member_capacity();
         pods.iter().for_each(|pod| load.count(pod));
-        load.cut_off = load.cloud_refusal();
-        load.own = load.own_addresses();
         Some(load)
-    }
-
-    /// The unused room of ENIs that take a slot, but no new pods.
-    fn closed_room(&self) -> u32 {
-        let (ledger, limits, node) = (self.cluster.ledger, self.cluster.limits, self.node);
-        let is_left_alone = |eni: &Eni| limits.left_alone.contains(&eni.number);
-        let is_closed = |eni: &Eni| {
-            limits.closed.contains(&eni.number)
-                || limits.broken.contains(&eni.vswitch)
-                || !self.pool.takes_from(eni.vswitch)
-                || eni
-                    .id
-                    .as_ref()
-                    .is_some_and(|id| self.pool.blocked.contains(id))
-        };
-        let unused = |eni: &Arc<Eni>| {
-            let pods = ledger
-                .node_allocations(node.id)
-                .filter(|row| row.eni == eni.id)
-                .count() as u32; // a few dozen
-            (pods > 0 || is_left_alone(eni))
-                .then(|| node.usable_addresses_per_eni().saturating_sub(pods))
-        };
-        ledger
-            .enis_of(node.id)
-            .filter(|eni| eni.kind != EniKind::Member && (is_closed(eni) || is_left_alone(eni)))
-            .filter_map(unused)
-            .sum()
-    }
-
-    fn member_capacity(&self) -> u32 {
-        let (ledger, node) = (self.cluster.ledger, self.node);
-        let may_have_trunk = ledger
-            .enis_of(node.id)
-            .any(|eni| eni.kind == EniKind::Trunk)
-            || ledger.eni_slots_used(node.id) < node.usable_eni_slots();
-        let limits = self.cluster.instance_types.find(&node.instance_type);
-        let limits = limits.filter(|_| may_have_trunk && self.pool.mode == NodeMode::SharedTrunk);
-        limits
-            .and_then(|limits| limits.trunk_members())
-            .unwrap_or(0)
     }
 
     /// A pod with requests counts for as long as the scheduler counts it, also after its DEL. Otherwise its place would be offered twice.
     fn count(&mut self, pod: &'a NamedPod) {
-        let (ledger, node) = (self.cluster.ledger, self.node);
-        let mut rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
-        rows.retain(|row| row.node == node.id);
-        for eni in rows
-            .iter()
-            .filter_map(|row| ledger.eni_named(node.id, row.eni.as_ref()?))
-        {
-            let slot = if eni.kind == EniKind::Member {
-                Slot::Member
-            } else {
-                Slot::Pod
-            };
-            self.counts[slot as usize].allocated += 1;
-        }
-        let is_of_another_plugin = pod.fact.has_address && pod.fact.requests.is_empty();
-        if rows.is_empty() && !is_of_another_plugin {
-            let needs = (self.cluster.needs)(pod);
-            let slot = needs.slot(self.pool, Some(node)).unwrap_or(Slot::Pod);
-            self.counts[slot as usize].awaited += 1;
-            self.waiting.push((pod, needs));
-        }
-    }
-
-    fn cloud_refusal(&self) -> Option<&'a str> {
-        let (limits, node) = (self.cluster.limits, self.node);
-        let is_usable =
-            |eni: &&Arc<Eni>| eni.kind != EniKind::Member && eni.state == EniState::InUse;
-        let enis = self
+        let rows = self
             .cluster
             .ledger
-            .enis_of(node.id)
-            .filter(is_usable)
-            .count() as u32; // a few dozen
-        let pods = self.counts[Slot::Pod as usize];
-        let needs_an_eni = pods.allocated + pods.awaited >= enis * node.addresses_per_eni;
-        let no_eni = limits.enis.get(&node.id).filter(|_| needs_an_eni);
-        let why = limits
-            .outage
-            .as_ref()
-            .or(limits.nodes.get(&node.id))
-            .or(no_eni);
-        why.map(String::as_str)
+            .pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
+        let is_of_another_plugin = pod.fact.has_address && pod.fact.requests.is_empty();
+        if is_of_another_plugin || rows.iter().any(|row| row.node == self.node.id) {
+            return;
+        }
+        let needs = self.cluster.needs(pod);
+        if self.need(&needs).is_ok_and(|need| need.is_member) {
+            self.free_members -= 1;
+        } else {
+            self.free_pods -= 1;
+        }
+        self.waiting.push((pod, needs));
     }
 
-    /// Warm addresses go back to an exhausted vSwitch, except the primary address of an ENI that pods use.
-    fn own_addresses(&self) -> Stock {
-        let (ledger, id) = (self.cluster.ledger, self.node.id);
-        let mut own = Stock::new();
-        for (address, state) in ledger
-            .node_standing(id)
-            .filter(|(address, _)| address.is_ipv4())
+    /// Needs that fill the same ENIs come out equal.
+    fn need(&self, needs: &Needs) -> Result<Need, Refusal> {
+        let spec = &self.burst.node.spec;
+        let mut need = needs.within(spec, &self.cluster.ledger, &self.cluster.limits)?;
+        need.vswitches.sort();
+        need.choice = VSwitchChoice::Ordered;
+        if need
+            .vswitches
+            .iter()
+            .all(|id| spec.is_ordinary(&spec.class_for(&need, *id)))
         {
-            let (AddressState::Idle { eni, .. }
-            | AddressState::Lent { eni, .. }
-            | AddressState::Cooling { eni, .. }) = state
-            else {
-                continue;
-            };
-            let Some(eni) = eni.and_then(|eni| ledger.eni_named(id, &eni)) else {
-                continue;
-            };
-            let is_on_it = |row: &Arc<Allocation>| row.eni == eni.id;
-            if !self.can_fetch(eni.vswitch)
-                || eni.primary == address && ledger.node_allocations(id).any(is_on_it)
-            {
-                *own.entry(eni.vswitch).or_default() += 1;
-            }
+            need.groups.clear();
         }
-        own
+        Ok(need)
     }
 
     fn can_fetch(&self, vswitch: VSwitchId) -> bool {
-        self.cut_off.is_none() && !self.cluster.limits.vswitches.contains(&vswitch)
+        !self.burst.node.free.contains_key(&vswitch)
     }
 
-    fn vswitches(&self, is_allowed: impl Fn(VSwitchId) -> bool) -> Vec<VSwitchId> {
-        let rows = self
-            .pool
-            .vswitches
-            .iter()
-            .filter_map(|id| self.cluster.ledger.vswitch(*id));
-        let near = rows
-            .filter(|row| row.zone == self.node.zone)
-            .map(|row| row.id);
-        near.filter(|id| self.pool.takes_from(*id) && is_allowed(*id))
-            .filter(|id| !self.cluster.limits.broken.contains(id))
-            .collect()
+    /// Unused addresses that no other node can get, on all ENIs or on those that fit a need. Warm addresses go back to an exhausted
+    /// vSwitch, except the primary address of an ENI that stays.
+    fn own_addresses(&self, need: Option<&Need>) -> Vec<(VSwitchId, u32)> {
+        let node = &self.burst.node;
+        let enis = node.enis.iter().filter(|eni| {
+            need.is_none_or(|need| {
+                eni.status == Status::Open && node.spec.fits(need, eni.kind, &eni.class)
+            })
+        });
+        enis.map(|eni| {
+            let stays = eni.pods + eni.parked > 0 || eni.kind == EniKind::Trunk;
+            let count = if self.can_fetch(eni.class.vswitch) {
+                u32::from(stays && eni.primary != Primary::Taken)
+            } else {
+                eni.warm + eni.pending
+            };
+            (eni.class.vswitch, count)
+        })
+        .collect()
     }
 
-    /// Below zero if the node has too many pods.
-    pub fn free(&self, slot: Slot) -> i64 {
-        let count = self.counts[slot as usize];
-        i64::from(count.capacity) - i64::from(count.allocated + count.awaited)
+    pub fn free(&self, need: &Need) -> u32 {
+        u32::try_from(if need.is_member {
+            self.free_members
+        } else {
+            self.free_pods
+        })
+        .unwrap_or(0)
     }
 
-    pub fn demand(&self, is_allowed: impl Fn(VSwitchId) -> bool) -> Demand {
-        let mut vswitches = self.vswitches(is_allowed);
-        let own = vswitches.iter().filter_map(|id| self.own.get(id)).sum();
-        vswitches.retain(|id| self.can_fetch(*id));
-        let room = self.free(Slot::Pod).max(0) + self.free(Slot::Member).max(0);
-        Demand {
-            room: room as u32,
-            own,
-            vswitches,
-        } // at most its capacity
+    /// Whether the pod's static address is on an ENI here that fits it, so that it needs no room.
+    pub fn is_home(&self, needs: &Needs) -> bool {
+        let home = needs
+            .home(&self.cluster.ledger)
+            .filter(|eni| eni.node == self.node.id);
+        home.is_some_and(|eni| {
+            self.need(needs)
+                .is_ok_and(|need| self.burst.node.clone().unpark(&need, eni.number))
+        })
     }
 
-    /// Sets an address aside for each pod that is placed here and will need one.
-    pub fn reserve(&mut self, stock: &mut Stock) {
-        for (pod, needs) in &self.waiting {
-            let may_return_one = pod.fact.requests.iter().any(|(name, _)| is_address(name));
-            if needs.address_resource.is_some() || may_return_one {
-                let mut vswitches = self.vswitches(|id| needs.allows(id));
-                if !shares::take(&mut self.own, &vswitches) {
-                    vswitches.retain(|id| self.can_fetch(*id));
-                    shares::take(stock, &vswitches);
-                }
+    /// What the node lacks for one such pod, if no other comes first.
+    pub fn shortage(&self, needs: &Needs, stock: &Stock) -> Result<Option<Shortage>, Refusal> {
+        let need = self.need(needs)?;
+        let mut node = self.burst.node.clone();
+        for (id, left) in stock {
+            node.free.entry(*id).or_insert(u64::from(*left));
+        }
+        Ok(node.serve(&need).err().filter(|_| !self.is_home(needs)))
+    }
+
+    /// The same as a sentence with the remedy.
+    pub fn obstacle(&self, needs: &Needs, stock: &Stock) -> Option<String> {
+        let shortage = match self.shortage(needs, stock) {
+            Ok(shortage) => shortage?,
+            Err(refusal) => return Some(reason(refusal)),
+        };
+        let name = &self.node.name;
+        if let Some(why) = self.cloud_refusal(Some(shortage)) {
+            return Some(format!(
+                "node {name} gets nothing from the cloud: {why}; see `berthctl cloud status`"
+            ));
+        }
+        let ids = self.need(needs).ok()?.vswitches;
+        let rows = ids.iter().filter_map(|id| self.cluster.ledger.vswitch(*id));
+        let names = Vec::from_iter(rows.map(|row| row.name.as_str())).join(" or ");
+        Some(format!(
+            "node {name} cannot give an address of vSwitch {names}: {shortage}"
+        ))
+    }
+
+    /// Why the cloud brings it no more addresses.
+    pub fn cloud_refusal(&self, shortage: Option<Shortage>) -> Option<&'a String> {
+        let limits = &self.cluster.limits;
+        let no_eni = limits
+            .enis
+            .get(&self.node.id)
+            .filter(|_| shortage == Some(Shortage::Quota));
+        limits
+            .outage
+            .as_ref()
+            .or(limits.nodes.get(&self.node.id))
+            .or(no_eni)
+    }
+
+    /// Counts on the fullest vSwitch from which the node can serve the pod. None = it can never serve it.
+    pub fn order(&self, needs: &Needs, stock: &Stock) -> Option<Order> {
+        let need = self.need(needs).ok()?;
+        let mut sources = need.vswitches.clone();
+        sources.retain(|id| self.can_fetch(*id));
+        sources.sort_by_key(|id| Reverse(stock.get(id).copied().unwrap_or(u32::MAX)));
+        let order = |source: Option<VSwitchId>| Order {
+            need: need.clone(),
+            source,
+            doubtful: sources
+                .iter()
+                .copied()
+                .filter(|id| Some(*id) != source && stock.contains_key(id))
+                .collect(),
+        };
+        let mut orders = sources.iter().map(|id| order(Some(*id)));
+        let serving = orders.find(|order| self.burst.worst_case(order).serve(&need).is_ok());
+        Some(serving.unwrap_or_else(|| order(sources.first().copied())))
+    }
+
+    /// Promises their room to the pods that are placed here, and takes their addresses from what is `left` of the stock.
+    pub fn reserve(&mut self, stock: &Stock, left: &mut Stock) {
+        let ledger = &self.cluster.ledger;
+        let exhausted = stock.iter().filter(|(_, left)| **left == 0);
+        self.burst
+            .node
+            .free
+            .extend(exhausted.map(|(id, _)| (*id, 0)));
+        for (pod, needs) in std::mem::take(&mut self.waiting) {
+            let Some(order) = self
+                .order(&needs, stock)
+                .filter(|_| self.obstacle(&needs, stock).is_none())
+            else {
+                continue;
+            };
+            let is_home = needs
+                .home(ledger)
+                .is_some_and(|eni| self.burst.node.unpark(&order.need, eni.number));
+            // When it goes, the scheduler gives its request to a pod that needs a new address.
+            let frees_a_request = needs.address == AddressKind::Static
+                && pod
+                    .fact
+                    .requests
+                    .iter()
+                    .any(|(name, _)| is_address(name) && !resource::is_static(name));
+            let demand = self.cost(&order, 1, stock);
+            if frees_a_request || demand.own == 0 && !is_home {
+                demand.take(left);
             }
+            self.burst.promise(&order, u32::from(!is_home));
         }
     }
 
-    /// Whether it has or can get an address of these vSwitches.
-    pub fn has_addresses(&self, stock: &Stock, is_allowed: impl Fn(VSwitchId) -> bool) -> bool {
-        let demand = self.demand(is_allowed);
-        demand.own > 0 || demand.most(stock) > 0
+    /// For up to `limit` more pods.
+    pub fn demand(&self, order: &Order, limit: u32, stock: &Stock) -> Demand {
+        let room = if self.has_equal_places(order) {
+            limit
+        } else {
+            self.burst.room(order, limit)
+        };
+        self.cost(order, room, stock)
     }
 
-    /// The pods that cannot start here, each with the reason.
-    pub fn stuck(&self, stock: &Stock) -> Vec<(&'a NamedPod, &'static str)> {
-        let why = |needs: &Needs| match needs
-            .slot(self.pool, Some(self.node))
-            .map(|slot| self.counts[slot as usize])
-        {
-            None => Some("its zone or pool cannot provide the pod's address or ENI"),
-            Some(count) if count.allocated >= count.capacity => Some("its ENIs are full"),
-            Some(_)
-                if needs.address_resource.is_none()
-                    || self.has_addresses(stock, |id| needs.allows(id)) =>
-            {
-                None
-            }
-            Some(_) => Some("it can get no more addresses"),
+    /// On an exclusive node any free place can get an ENI of any class, so the classes need not divide them.
+    pub fn has_equal_places(&self, order: &Order) -> bool {
+        let node = &self.burst.node;
+        let mut empty = node.clone();
+        empty.enis.clear();
+        !node.spec.pool.mode.shares() && empty.serve(&order.need).is_ok()
+    }
+
+    /// Whether the place that any pod leaves will serve this order.
+    pub fn is_uniform(&self, order: &Order) -> bool {
+        let node = &self.burst.node;
+        let mut used = node
+            .enis
+            .iter()
+            .filter(|eni| eni.pods > 0 && eni.kind != EniKind::Member);
+        let strangers = self
+            .burst
+            .count(|need| !need.is_member)
+            .saturating_sub(self.burst.rivals(&order.need));
+        self.has_equal_places(order)
+            || strangers == 0 && used.all(|eni| node.spec.fits(&order.need, eni.kind, &eni.class))
+    }
+
+    /// What so many pods take from the stock. A new shared ENI for static pods needs a primary address beside theirs.
+    fn cost(&self, order: &Order, room: u32, stock: &Stock) -> Demand {
+        let need = &order.need;
+        let mut demand = Demand {
+            room,
+            own: 0,
+            price: 1,
+            source: order.source,
+            others: order.doubtful.clone(),
         };
-        let waiting = self.waiting.iter().filter(|(pod, _)| !pod.fact.has_address);
-        waiting
-            .filter_map(|(pod, needs)| Some((*pod, why(needs)?)))
-            .collect()
+        let rivals = self.burst.rivals(need);
+        let on_present_enis = || {
+            let mut node = self.burst.worst_case(order);
+            node.can_create = false;
+            node.room(need).saturating_sub(rivals)
+        };
+        let is_scarce = order.source.is_some_and(|id| stock.contains_key(&id));
+        match (need.address, self.burst.node.spec.is_dedicated(need)) {
+            _ if !is_scarce && order.doubtful.is_empty() => demand.own = room,
+            (AddressKind::Static, true) => demand.own = room,
+            (AddressKind::Static, false) => demand.own = on_present_enis(),
+            (AddressKind::NewStatic, false) if is_scarce => match on_present_enis() {
+                0 => demand.price = 2,
+                pods => demand.room = room.min(pods),
+            },
+            (AddressKind::NewStatic, _) => {}
+            (AddressKind::Dynamic, _) => {
+                let own: u32 = self
+                    .own_addresses(Some(need))
+                    .iter()
+                    .map(|(_, count)| count)
+                    .sum();
+                demand.own = own.saturating_sub(rivals);
+            }
+        }
+        demand
     }
 }

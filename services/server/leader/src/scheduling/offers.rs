@@ -4,18 +4,20 @@
 //! whose requests exceed its Node's number, also running ones when it restarts, but it ignores a resource that the Node lacks.
 //! So a node with too little has no number at all.
 
-use super::needs::{self, Slot};
-use super::node_load::{Cluster, NodeLoad};
+use super::burst::Order;
+use super::needs::Needs;
+use super::node_load::{self, NodeLoad};
 use super::shares::{self, Demand, Stock};
+use super::{Cluster, resource, troubles};
 use berth_client::resources::{MEMBER_ENI, NEW_ADDRESS, POD, is_address};
-use berth_domain::Ledger;
-use berth_proto::v1::{ListNodeResourcesResponse, NodeResource, NodeResources, Trouble};
+use berth_proto::v1::{ListNodeResourcesResponse, NodeResource, NodeResources};
+use berthd_allocator::eni_model::AddressKind;
 use berthd_facts::{NamedPod, SchedulingNode};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// More than any node has pods.
 const UNLIMITED: u32 = 9_999;
-/// How long a node keeps its turn for the last addresses.
+/// How long a node or a resource keeps its turn for the last addresses and slots.
 const TURN_MS: u64 = 5_000;
 const TROUBLES_MAX: usize = 1_000;
 
@@ -25,7 +27,24 @@ struct Offer<'a> {
     /// None = Berth knows no limit of it.
     load: Option<NodeLoad<'a>>,
     is_open: bool,
+    /// By resource; absent = the node can never serve its pods.
+    shares: BTreeMap<&'a str, Share>,
     resources: Vec<NodeResource>,
+}
+
+struct Share {
+    order: Order,
+    pods: u32,
+}
+
+/// A resource that counts one kind of need.
+struct Wanted<'a> {
+    name: &'a str,
+    needs: Needs,
+    /// Of the pods that request it, and have no node.
+    pending: Vec<Needs>,
+    /// All its pods request a trunk member too.
+    is_for_members: bool,
 }
 
 /// After scheduling was switched off. A pod keeps its requests for life, and would never be placed without this.
@@ -46,7 +65,7 @@ pub(super) fn for_pending_pods(
 }
 
 pub(super) fn of<'a>(
-    cluster: &'a Cluster<'a>,
+    cluster: &'a Cluster,
     nodes: &'a [SchedulingNode],
     pods: &'a [NamedPod],
     now_ms: u64,
@@ -63,24 +82,36 @@ pub(super) fn of<'a>(
         )
     });
     let mut offers: Vec<Offer<'_>> = offers.collect();
-    let mut stock = stock(cluster.ledger, &offers);
-    let troubles = offers
-        .iter()
-        .flat_map(|offer| offer.troubles(cluster, &stock));
+    let loads = Vec::from_iter(offers.iter().filter_map(|offer| offer.load.as_ref()));
+    let stock = node_load::stock(cluster, &loads);
+    let troubles = offers.iter().flat_map(|offer| {
+        troubles::of_node(cluster, &offer.node.name, offer.load.as_ref(), &stock)
+    });
     let troubles = troubles.take(TROUBLES_MAX).collect();
-    for load in offers.iter_mut().filter_map(|offer| offer.load.as_mut()) {
-        load.reserve(&mut stock);
+    let all = wanted(cluster, pods);
+    let mut left = stock.clone();
+    for offer in &mut offers {
+        offer.prepare(&all, &stock, &mut left);
     }
-    let pending = requested(by_node.remove("").into_iter().flatten());
-    let mut names = requested(pods.iter());
-    names.insert(NEW_ADDRESS);
-    for name in names.into_iter().filter(|name| is_address(name)) {
-        let turn = if pending.contains(name) {
-            now_ms / TURN_MS
-        } else {
-            0
-        };
-        offer_addresses(&mut offers, cluster.ledger, &stock, name, turn as usize);
+    // Pending pods come first, in turns: one that waits for another reason must not keep the room from the rest.
+    let mut urgent = Vec::from_iter(all.iter().filter(|one| !one.pending.is_empty()));
+    let turn = (now_ms / TURN_MS) as usize;
+    let count = urgent.len().max(1);
+    urgent.rotate_left(turn % count);
+    let rounds = urgent.into_iter().map(|one| (one, Some(turn / count)));
+    for (wanted, turn) in rounds.chain(all.iter().map(|one| (one, None))) {
+        let demands = offers.iter().map(|offer| {
+            offer
+                .demand(wanted, turn.is_some(), &stock)
+                .unwrap_or_default()
+        });
+        let shares = shares::divide(&mut left, &Vec::from_iter(demands), turn);
+        for (offer, pods) in offers.iter_mut().zip(shares) {
+            offer.promise(wanted.name, pods);
+        }
+    }
+    for offer in &mut offers {
+        all.iter().for_each(|wanted| offer.publish(wanted, &stock));
     }
     let nodes = offers.into_iter().map(|offer| NodeResources {
         node: offer.node.name.to_string(),
@@ -93,7 +124,7 @@ pub(super) fn of<'a>(
     }
 }
 
-fn missing_zone(cluster: &Cluster<'_>, node: &SchedulingNode) -> Option<String> {
+fn missing_zone(cluster: &Cluster, node: &SchedulingNode) -> Option<String> {
     let row = cluster.ledger.node_named(&node.name)?;
     (row.pool.is_some() && !node.has_zone_label).then(|| row.zone.to_string())
 }
@@ -112,61 +143,43 @@ fn unlimited(name: &str) -> NodeResource {
     }
 }
 
-/// The addresses that any node of a vSwitch can get, now or once they have cooled or come back from another node.
-fn stock(ledger: &Ledger, offers: &[Offer<'_>]) -> Stock {
-    let unused = ledger.vswitches().filter_map(|row| {
-        let counts = ledger.counts(row.id)?;
-        let families = counts
-            .families()
-            .map(|(_, of)| of.free + of.reserved + of.idle + of.cooling + of.releasing);
-        Some((row.id, u32::try_from(families.min()?).unwrap_or(u32::MAX)))
-    });
-    let mut stock: Stock = unused.collect();
-    let loads = offers.iter().filter_map(|offer| offer.load.as_ref());
-    let own = loads.flat_map(|load| load.own.clone());
-    // A static address counts as reserved or releasing while it moves.
-    let moving = ledger
-        .jobs()
-        .flat_map(|job| &job.addresses)
-        .filter(|address| address.is_ipv4());
-    let moving = moving.filter_map(|address| Some((ledger.claim_with(*address)?.vswitch, 1)));
-    for (vswitch, count) in own.chain(moving) {
-        stock
-            .entry(vswitch)
-            .and_modify(|left| *left = left.saturating_sub(count));
-    }
-    stock
-}
-
-fn offer_addresses(
-    offers: &mut [Offer<'_>],
-    ledger: &Ledger,
-    stock: &Stock,
-    name: &str,
-    turn: usize,
-) {
-    let vswitches = needs::counted_by(ledger, name);
-    let demand = |offer: &Offer<'_>| {
-        let load = offer.load.as_ref().filter(|_| offer.is_open)?;
-        let demand = load.demand(|id| vswitches.is_empty() || vswitches.contains(&id));
-        let room = if offer.node.is_ready { demand.room } else { 0 };
-        Some(Demand { room, ..demand })
-    };
-    let demands: Vec<Demand> = offers
-        .iter()
-        .map(|offer| demand(offer).unwrap_or_default())
-        .collect();
-    for (offer, share) in offers.iter_mut().zip(shares::divide(stock, &demands, turn)) {
-        match share.filter(|_| offer.load.is_some()) {
-            // With a number, a pod that ends would make room for another, even if it keeps its address.
-            Some(0) => {}
-            share => offer.add(name, share.map(i64::from)),
+/// By name, so that of ordinary pods comes first, and gets all spare slots.
+fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
+    let mut by_name = BTreeMap::from([(NEW_ADDRESS, Vec::new())]);
+    for pod in pods {
+        for (name, _) in pod
+            .fact
+            .requests
+            .iter()
+            .filter(|(name, _)| is_address(name))
+        {
+            by_name.entry(name.as_str()).or_default().push(pod);
         }
     }
+    let ledger = &cluster.ledger;
+    let all = by_name.into_iter().filter_map(|(name, pods)| {
+        let pending = pods.iter().filter(|pod| pod.fact.node.is_empty());
+        let pending = Vec::from_iter(pending.map(|pod| cluster.needs(pod)));
+        // A pod's needs may have changed since it was created.
+        let mut of_pods = pods.iter().map(|pod| cluster.needs(pod));
+        let needs = resource::needs(name, ledger)
+            .or_else(|| of_pods.find(|needs| resource::name(needs, ledger, false) == name))
+            .or_else(|| pending.first().cloned())?;
+        let is_for_members = pods
+            .iter()
+            .all(|pod| pod.fact.requests.iter().any(|(name, _)| name == MEMBER_ENI));
+        Some(Wanted {
+            name,
+            needs,
+            pending,
+            is_for_members,
+        })
+    });
+    all.collect()
 }
 
 impl<'a> Offer<'a> {
-    fn new(cluster: &'a Cluster<'a>, node: &'a SchedulingNode, pods: Vec<&'a NamedPod>) -> Self {
+    fn new(cluster: &'a Cluster, node: &'a SchedulingNode, pods: Vec<&'a NamedPod>) -> Self {
         let is_registered = cluster.ledger.node_named(&node.name).is_some();
         let mut offer = Self {
             node,
@@ -174,13 +187,85 @@ impl<'a> Offer<'a> {
             pods,
             // A node that is ready without Berth has another plugin. One that is not may be about to join a pool.
             is_open: (is_registered || node.is_ready) && !cluster.closed.contains_key(&node.name),
+            shares: BTreeMap::new(),
             resources: Vec::new(),
         };
-        let free = |slot| offer.load.as_ref().map(|load| load.free(slot));
-        let (pods, members) = (free(Slot::Pod), free(Slot::Member));
-        offer.add(POD, pods);
+        let members = offer.load.as_ref().map(|load| load.free_members);
+        offer.add(POD, offer.load.as_ref().map(|load| load.free_pods));
         offer.add(MEMBER_ENI, members.or(is_registered.then_some(0)));
         offer
+    }
+
+    fn prepare(&mut self, all: &[Wanted<'a>], stock: &Stock, left: &mut Stock) {
+        let Some(load) = &mut self.load else { return };
+        load.reserve(stock, left);
+        for wanted in all {
+            if let Some(order) = load.order(&wanted.needs, stock) {
+                self.shares.insert(wanted.name, Share { order, pods: 0 });
+            }
+        }
+    }
+
+    fn demand(&self, wanted: &Wanted<'_>, is_for_pending: bool, stock: &Stock) -> Option<Demand> {
+        let load = self.load.as_ref().filter(|_| self.is_open)?;
+        let share = self.shares.get(wanted.name)?;
+        let need = &share.order.need;
+        let mut limit = load.free(need).saturating_sub(share.pods);
+        if is_for_pending {
+            limit = limit.min(u32::try_from(wanted.pending.len()).unwrap_or(u32::MAX));
+            // Every node sets this room aside, so it is one shared ENI at a time.
+            let spec = &load.burst.node.spec;
+            if !spec.is_dedicated(need) {
+                limit = limit.min(spec.addresses_per_eni);
+            }
+        }
+        (self.node.is_ready || share.has_plenty(stock))
+            .then(|| load.demand(&share.order, limit, stock))
+    }
+
+    fn promise(&mut self, name: &str, pods: u32) {
+        if let (Some(load), Some(share)) = (&mut self.load, self.shares.get_mut(name)) {
+            share.pods += pods;
+            load.burst.promise(&share.order, pods);
+        }
+    }
+
+    fn publish(&mut self, wanted: &Wanted<'_>, stock: &Stock) {
+        let Some(load) = &self.load else {
+            return self.add(wanted.name, None);
+        };
+        let Some(share) = self.shares.get(wanted.name) else {
+            return;
+        };
+        let need = &share.order.need;
+        let is_static = need.address == AddressKind::Static;
+        let has_plenty = share.has_plenty(stock);
+        let alike = self
+            .shares
+            .values()
+            .filter(|other| other.order == share.order);
+        let covered = if has_plenty {
+            alike.map(|other| other.pods).sum()
+        } else {
+            share.pods
+        };
+        let is_counted = if need.is_member {
+            wanted.is_for_members
+        } else {
+            load.is_uniform(&share.order)
+        };
+        // Where the count of pods or members is limit enough, there is no second one: an autoscaler takes a full node as the model of a new one.
+        if is_counted && covered >= load.free(need) && (is_static || share.order.source.is_some()) {
+            return self.add(wanted.name, None);
+        }
+        let mut pods = i64::from(share.pods);
+        if wanted.pending.iter().all(|needs| load.is_home(needs)) {
+            pods = pods.max(wanted.pending.len() as i64);
+        }
+        // With a number, a pod that ends would make room for another, even if it keeps its address.
+        if pods > 0 || has_plenty && (need.is_member || need.address == AddressKind::Dynamic) {
+            self.add(wanted.name, Some(pods));
+        }
     }
 
     /// `free`: none = no limit.
@@ -202,63 +287,10 @@ impl<'a> Offer<'a> {
             self.resources.push(resource);
         }
     }
-
-    fn troubles(&self, cluster: &Cluster<'_>, stock: &Stock) -> Vec<Trouble> {
-        let name = &self.node.name;
-        let of_node = self.limit(cluster, stock).map(|(reason, rest)| Trouble {
-            kind: "Node".into(),
-            name: name.to_string(),
-            reason: reason.into(),
-            message: format!("node {name} {rest}"),
-            ..Trouble::default()
-        });
-        let pods = self.load.iter().flat_map(|load| load.stuck(stock));
-        of_node
-            .into_iter()
-            .chain(pods.map(|(pod, why)| stuck(pod, why)))
-            .collect()
-    }
-
-    /// Why it offers less than its ENIs carry.
-    fn limit(&self, cluster: &Cluster<'_>, stock: &Stock) -> Option<(&'static str, String)> {
-        if let Some(why) = cluster.closed.get(&self.node.name) {
-            return Some(("NoNewPods", format!("takes no new pods: {why}")));
-        }
-        let load = self.load.as_ref()?;
-        if let Some(why) = load.cut_off {
-            return Some((
-                "CloudUnavailable",
-                format!(
-                    "takes new pods only for its warm addresses: {why}; see `berthctl cloud status`"
-                ),
-            ));
-        }
-        let zone = &load.node.zone;
-        let rest = || {
-            format!(
-                "takes only pods that have a static address: its pool has no usable address in zone {zone}; add a vSwitch to the pool, or see `berthctl check --cloud`"
-            )
-        };
-        (!load.has_addresses(stock, |_| true)).then(|| ("AddressesExhausted", rest()))
-    }
 }
 
-fn stuck(pod: &NamedPod, why: &str) -> Trouble {
-    let (namespace, name, node) = (&pod.namespace, &pod.name, &pod.fact.node);
-    let cause = match pod.fact.requests.is_empty() {
-        true => "was created while Berth's admission webhook was unavailable, or with a nodeName",
-        false => "was placed before Berth could tell the scheduler",
-    };
-    Trouble {
-        cluster: pod.cluster.to_string(),
-        kind: "Pod".into(),
-        namespace: namespace.to_string(),
-        name: name.to_string(),
-        reason: "StuckOnNode".into(),
-        message: format!(
-            "pod {namespace}/{name} cannot start on node {node}: {why}. The pod {cause}. To have it scheduled again, run `kubectl \
-             --namespace {namespace} delete pod {name}`"
-        ),
-        ..Trouble::default()
+impl Share {
+    fn has_plenty(&self, stock: &Stock) -> bool {
+        self.order.source.is_some_and(|id| !stock.contains_key(&id))
     }
 }

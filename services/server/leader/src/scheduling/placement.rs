@@ -1,23 +1,23 @@
 //! Turns a pod's needs into resources, zones and pools. Pure.
 
-use super::needs::{Needs, Slot};
+use super::needs::Needs;
+use super::resource;
 use berth_client::resources::{MEMBER_ENI, POD};
 use berth_domain::Ledger;
+use berth_domain::capacity::NodeMode;
+use berth_domain::id::NodeName;
 use berth_domain::row::NodePool;
 use berth_proto::v1::GetPodPlacementResponse;
+use berthd_allocator::capacity::InstanceTypes;
+use berthd_allocator::eni_model::{Need, NodeEnis, NodeSpec};
+use berthd_allocator::router::CloudLimits;
 use berthd_facts::SchedulingNode;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-pub(super) fn anywhere(needs: &Needs) -> GetPodPlacementResponse {
-    with_slot(needs, POD)
-}
-
-fn with_slot(needs: &Needs, slot: &str) -> GetPodPlacementResponse {
+pub(super) fn anywhere(needs: &Needs, ledger: &Ledger) -> GetPodPlacementResponse {
     GetPodPlacementResponse {
-        resources: [slot.to_owned()]
-            .into_iter()
-            .chain(needs.address_resource.clone())
-            .collect(),
+        resources: vec![POD.to_owned(), resource::name(needs, ledger, false)],
         preferred_zone: needs
             .preferred_zone
             .as_ref()
@@ -31,13 +31,15 @@ fn with_slot(needs: &Needs, slot: &str) -> GetPodPlacementResponse {
 pub(super) fn restricted(
     needs: &Needs,
     ledger: &Ledger,
+    types: &InstanceTypes,
     nodes: &[SchedulingNode],
 ) -> GetPodPlacementResponse {
-    let (mut slots, mut excluded_pools) = (Vec::new(), Vec::new());
+    let mut possible = Vec::new();
+    let mut excluded_pools = Vec::new();
     for pool in ledger.node_pools() {
-        let offered = slots_in(needs, ledger, pool);
+        let offered = needs_in(needs, ledger, types, pool);
         excluded_pools.extend(offered.is_empty().then(|| pool.name.to_string()));
-        slots.extend(offered);
+        possible.extend(offered);
     }
     let (mut serving, mut others) = (Vec::new(), Vec::new());
     for node in nodes {
@@ -53,26 +55,58 @@ pub(super) fn restricted(
     }
     // Without a cloud controller, a new node lacks the label until the operator has set it.
     let has_zones = serving.iter().all(|node| node.has_zone_label);
-    let zones = needs.vswitches.iter().filter(|_| has_zones);
+    let zones = needs.vswitches(ledger).into_iter().filter(|_| has_zones);
     let zones: BTreeSet<String> = zones.map(|row| row.zone.to_string()).collect();
     let are_labelled = |nodes: &[&SchedulingNode]| nodes.iter().all(|node| node.has_pool_label);
     // A pod cannot request one resource or another.
-    let slot = if slots.contains(&Slot::Member) && !slots.contains(&Slot::Pod) {
+    let slot = if !possible.is_empty() && possible.iter().all(|need| need.is_member) {
         MEMBER_ENI
     } else {
         POD
     };
+    // Its address may hold a place there that no other pod can take.
+    let by_home = is_home_full(needs, ledger, types).unwrap_or(false);
     GetPodPlacementResponse {
+        resources: vec![slot.to_owned(), resource::name(needs, ledger, by_home)],
         zones: zones.into_iter().collect(),
         excluded_pools,
         needs_pool_label: are_labelled(&serving) && !are_labelled(&others),
-        ..with_slot(needs, slot)
+        ..anywhere(needs, ledger)
     }
 }
 
-/// A pool without security groups has those of each node's instance, so its nodes may differ.
-fn slots_in(needs: &Needs, ledger: &Ledger, pool: &NodePool) -> Vec<Slot> {
-    let nodes = ledger.nodes_of(pool.id);
-    let present = nodes.filter_map(|node| needs.slot(pool, Some(node)));
-    present.chain(needs.slot(pool, None)).collect()
+/// Whether the node that has the pod's static address on a shared ENI has no room for another such pod.
+fn is_home_full(needs: &Needs, ledger: &Ledger, types: &InstanceTypes) -> Option<bool> {
+    let node = ledger.node(needs.home(ledger)?.node)?;
+    let enis = NodeEnis::of(ledger, node, types, &CloudLimits::default())?;
+    let need = needs.on(&enis.spec, ledger).ok()?;
+    Some(!enis.spec.is_dedicated(&need) && enis.serve(&need).is_err())
+}
+
+/// On the pool's nodes, which may differ in their types and security groups, and on a future one in each of its zones.
+fn needs_in(
+    needs: &Needs,
+    ledger: &Ledger,
+    types: &InstanceTypes,
+    pool: &Arc<NodePool>,
+) -> Vec<Need> {
+    let present = ledger
+        .nodes_of(pool.id)
+        .map(|node| NodeSpec::of(node, pool, types));
+    let future = pool.vswitches.iter().filter_map(|id| {
+        Some(NodeSpec {
+            name: NodeName::said("new").ok()?,
+            zone: ledger.vswitch(*id)?.zone.clone(),
+            pool: Arc::clone(pool),
+            pool_groups: pool.security_groups.clone(),
+            eni_slots: 1,
+            addresses_per_eni: 1,
+            member_slots: (pool.mode != NodeMode::SharedTrunk).then_some(0),
+            supports_ipv6: true,
+        })
+    });
+    present
+        .chain(future)
+        .filter_map(|spec| needs.on(&spec, ledger).ok())
+        .collect()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use berth_client::terway::why_ignored;
 use serde_json::{Value, json};
 
+use super::context::texts;
 use super::survey::{ENI_CONFIG, Survey, label};
 use crate::kubernetes::json::{items, name, text};
 use crate::output::view::terway::{Finding, Kind};
@@ -12,6 +13,8 @@ use crate::output::view::terway::{Finding, Kind};
 /// Names a ConfigMap whose `eni_conf` changes the cluster's for this node.
 const CONFIG_LABEL: &str = "terway-config";
 const EXCLUSIVE_LABEL: &str = "k8s.aliyun.com/exclusive-mode-eni-type";
+/// Berth's pods reach it through their node by default.
+const NODE_LOCAL_DNS: &str = "169.254.20.10/32";
 /// (Terway's key, the NodePool's field that takes its value)
 const FIELDS: [(&str, &str); 6] = [
     ("max_pool_size", "maxIdle"),
@@ -29,7 +32,7 @@ const CARRIED_OVER: &str = "vswitches security_group security_groups eni_tags en
 pub struct Config {
     /// "terway", with an ending for each kind of node that differs.
     pool: String,
-    is_exclusive: bool,
+    pub is_exclusive: bool,
     data: Value,
     daemon: Value,
     plugins: Vec<Value>,
@@ -174,7 +177,7 @@ impl Config {
         }
     }
 
-    /// They never show a value, because some are secret.
+    /// They show only the values that the chart needs, because some others are secret.
     pub fn findings(&self) -> Vec<Finding> {
         let (own, chained): (Vec<_>, Vec<_>) = self
             .plugins
@@ -187,7 +190,9 @@ impl Config {
             .chain(outer);
         let settings = keys
             .filter(|(_, value)| **value != false)
-            .filter_map(|(key, _)| Some(format!("{key}: {}", remark(&key.to_lowercase())?)));
+            .filter_map(|(key, value)| {
+                Some(format!("{key}: {}", advice(&key.to_lowercase(), value)?))
+            });
         let chained = chained.into_iter().map(|plugin| {
             let kind = text(&plugin["type"]);
             format!("chained plugin {kind}: Berth does not remove what it has set up for running pods; for new pods, see the Helm value network.chained")
@@ -211,6 +216,26 @@ impl Config {
 }
 
 /// None = Berth does the same.
+fn advice(key: &str, value: &Value) -> Option<String> {
+    match key {
+        "resource_group_id" => Some(format!(
+            "set the Helm value cloud.resourceGroupID={}",
+            text(value).trim()
+        )),
+        "host_stack_cidrs" => {
+            let mut cidrs = texts(value);
+            cidrs.retain(|cidr| cidr != NODE_LOCAL_DNS);
+            (!cidrs.is_empty()).then(|| {
+                format!(
+                    "add {} to the Helm value network.plugin.node_cidrs",
+                    cidrs.join(", ")
+                )
+            })
+        }
+        _ => remark(key).map(str::to_owned),
+    }
+}
+
 fn remark(key: &str) -> Option<&'static str> {
     Some(match key {
         _ if CARRIED_OVER
@@ -220,7 +245,7 @@ fn remark(key: &str) -> Option<&'static str> {
         {
             return None;
         }
-        "host_stack_cidrs" | "extra_routes" | "mtu" => {
+        "extra_routes" | "mtu" => {
             "to apply it, copy eni-config into Berth's namespace, and set the Helm value agent.eniConfig"
         }
         "eniip_virtual_type" => {

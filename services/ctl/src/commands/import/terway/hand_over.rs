@@ -1,9 +1,9 @@
-//! Everything that the import changes in Kubernetes.
+//! Everything that the import changes before and after it adopts ENIs.
 
 use std::time::{Duration, Instant};
 
 use berth_client::Error as CallError;
-use berth_proto::v1::GetNodePoolRequest;
+use berth_proto::v1::{Change, GetNodePoolRequest};
 use serde_json::{Value, json};
 
 use super::config::Pool;
@@ -42,7 +42,7 @@ impl Wait {
 }
 
 impl HandOver<'_> {
-    /// Creates the VSwitches and the NodePool that Berth lacks. Those that it has stay as they are.
+    /// Creates the VSwitches, the rules and the NodePool that Berth lacks. Those that it has stay as they are.
     pub async fn create_objects(&self, plan: &Plan, pool: Option<&Pool>) -> Result<(), Error> {
         for id in &plan.request.planned_vswitches {
             let mut spec = json!({"cloudID": id});
@@ -54,6 +54,7 @@ impl HandOver<'_> {
             })
             .await?;
         }
+        self.create_rules(plan).await?;
         let Some(Pool { name, spec }) = pool else {
             return Ok(());
         };
@@ -63,6 +64,32 @@ impl HandOver<'_> {
         }
         self.create("NodePool", name, spec, async || self.has_pool(name).await)
             .await
+    }
+
+    /// The operator would apply its copies only at its next try, and a pod that starts before that would get the pool's vSwitch and groups.
+    async fn create_rules(&self, plan: &Plan) -> Result<(), Error> {
+        let client = self.session.client();
+        let known = client
+            .list_pod_networkings(Default::default())
+            .await?
+            .pod_networkings;
+        let rules = plan.request.context.iter().flat_map(|one| &one.rules);
+        for mut rule in rules
+            .filter(|rule| known.iter().all(|one| one.name != rule.name))
+            .cloned()
+        {
+            for id in &mut rule.vswitches {
+                if let Some(name) = self.vswitch_name(id).await? {
+                    *id = name;
+                }
+            }
+            rule.change = Some(Change {
+                reason: "berthctl import terway".into(),
+                ..Change::default()
+            });
+            client.set_pod_networking(rule).await?;
+        }
+        Ok(())
     }
 
     async fn create(

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use berth_client::annotations::TERWAY_RESERVATION;
-use berth_proto::v1::{FixedAddress, ImportEnisRequest, ImportEnisResponse, ImportedNode};
+use berth_proto::v1::{
+    FixedAddress, ImportEnisRequest, ImportEnisResponse, ImportedNode, SetNodePoolRequest,
+};
 use serde_json::Value;
 
 use super::config::{Config, Pool};
 use super::survey::{Survey, annotation, label, namespace, path};
+use super::{annotations, context};
 use crate::kubernetes::json::{items, name, text};
 use crate::output::view::terway::{Finding, Kind};
 
@@ -66,6 +69,18 @@ impl Plan {
             plan.pool = Some(pool);
             if config.vswitches().is_empty() {
                 plan.conflict(format!("eni-config names no vSwitch; choose a pool with `kubectl label node {} {POOL_LABEL}=default`", plan.name));
+            } else {
+                plan.request
+                    .context
+                    .get_or_insert_default()
+                    .pools
+                    .push(SetNodePoolRequest {
+                        name: imported.pool.clone(),
+                        mode: imported.planned_mode.clone(),
+                        vswitches: config.vswitches(),
+                        security_groups: config.security_groups(),
+                        ..Default::default()
+                    });
             }
         }
         let is_here = |one: &&Value| {
@@ -86,6 +101,13 @@ impl Plan {
                     .map(|address| (address, path(pod))),
             );
             plan.add_pod(pod, &config);
+        }
+        for pod in survey.pods_on(name(node)) {
+            context::add_pod(plan.request.context.get_or_insert_default(), survey, pod);
+            let has_eni = plan.pod_enis.iter().any(|one| path(one) == path(pod));
+            let unshaped = annotations::bandwidth(survey, pod, has_eni || config.is_exclusive);
+            plan.findings
+                .extend(unshaped.map(|why| Finding::new(Kind::Setting, name(node), why)));
         }
         if !imported.pods.is_empty()
             && text(&node["status"]["nodeInfo"]["containerRuntimeVersion"]).starts_with("cri-o")
@@ -114,7 +136,23 @@ impl Plan {
             .iter()
             .filter(|one| one["status"]["phase"] == "Unbind" && is_fixed(one));
         detached.for_each(|one| plan.add_pod_eni(survey, one));
+        let paths = BTreeSet::from_iter(plan.pod_enis.iter().map(path));
+        for pod in survey.pods.iter().filter(|pod| paths.contains(&path(pod))) {
+            context::add_pod(plan.request.context.get_or_insert_default(), survey, pod);
+        }
         plan
+    }
+
+    /// Lets a dry run count on a node that it has not imported.
+    pub fn assume(&mut self, node: &ImportEnisRequest) {
+        let context = self.request.context.get_or_insert_default();
+        context.nodes.extend(node.node.clone());
+        context
+            .pools
+            .extend(node.context.iter().flat_map(|one| one.pools.clone()));
+        self.request
+            .planned_vswitches
+            .extend_from_slice(&node.planned_vswitches);
     }
 
     fn configure(&mut self, survey: &Survey, node: &Value) -> Config {
@@ -131,10 +169,13 @@ impl Plan {
             .flat_map(|one| items(&one["spec"]["allocations"]));
         let ids = of_rules
             .chain(allocations.map(|one| &one["eni"]["vSwitchID"]))
-            .map(|id| text(id).to_owned());
+            .map(|id| text(id).trim().to_owned());
         let ids = BTreeSet::from_iter(ids.chain(config.vswitches()).filter(|id| !id.is_empty()));
         self.request.planned_vswitches = ids.into_iter().collect();
         (self.is_dual_stack, self.has_ebpf) = (config.is_dual_stack(), config.has_ebpf());
+        let context = self.request.context.get_or_insert_default();
+        context.dual_stack = self.is_dual_stack;
+        context.rules = context::rules(survey);
         config
     }
 

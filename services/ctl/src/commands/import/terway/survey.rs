@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use berth_client::annotations::{TERWAY_NETWORKS, TERWAY_REQUEST, TERWAY_RESERVATION};
+use berth_client::nodes::UNSUPPORTED;
 use serde_json::Value;
 
+use super::annotations;
+use super::config::Config;
 use crate::error::Error;
 use crate::kubernetes::json::{items, name, text};
 use crate::kubernetes::kubectl::Kubectl;
@@ -17,8 +19,6 @@ pub const IGNORE_LABEL: &str = "k8s.aliyun.com/ignore-by-terway";
 pub const ENI_CONFIG: &str = "eni-config";
 const API: &str = "/apis/network.alibabacloud.com/v1beta1";
 const CONTROLLER: &str = "terway-controlplane";
-/// Terway's webhook writes it, together with the annotation of the pod's networks.
-const MATCHED_RULE: &str = "k8s.aliyun.com/pod-networking";
 const LEASE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -26,12 +26,16 @@ pub struct Survey {
     pub namespace: String,
     pub config_maps: Vec<Value>,
     pub nodes: Vec<Value>,
+    pub namespaces: Vec<Value>,
     pub pods: Vec<Value>,
     pub pod_enis: Vec<Value>,
     pub pod_networkings: Vec<Value>,
     /// The operator's copies of those.
     pub copies: Vec<Value>,
     pub leases: Vec<Value>,
+    pub has_windows: bool,
+    /// Berth's conflist is known to have a plugin for the bandwidth annotations.
+    pub shapes_bandwidth: bool,
 }
 
 pub fn label<'a>(object: &'a Value, key: &str) -> &'a str {
@@ -59,6 +63,15 @@ fn all(kubectl: &Kubectl, path: &str) -> Result<Vec<Value>, Error> {
     Ok(list(kubectl, path)?.unwrap_or_default())
 }
 
+/// By the operator's record; none = that cannot be read.
+fn shapes_bandwidth(kubectl: &Kubectl) -> Option<bool> {
+    let url = "/api/v1/configmaps?fieldSelector=metadata.name=berth-node";
+    let list: Value = serde_json::from_slice(&kubectl.run(&["get", "--raw", url]).ok()?).ok()?;
+    let conflist = items(&list["items"]).find_map(|one| one["data"]["conflist"].as_str())?;
+    let conflist: Value = serde_json::from_str(conflist).ok()?;
+    Some(items(&conflist["plugins"]).any(|one| one["capabilities"]["bandwidth"] == true))
+}
+
 impl Survey {
     pub fn read(kubectl: &Kubectl, namespace: &str) -> Result<Self, Error> {
         let config_maps = all(
@@ -75,14 +88,33 @@ impl Survey {
             namespace: namespace.to_owned(),
             config_maps,
             nodes: all(kubectl, "/api/v1/nodes")?,
+            namespaces: all(kubectl, "/api/v1/namespaces")?,
+            shapes_bandwidth: shapes_bandwidth(kubectl).unwrap_or(false),
             pods: all(kubectl, "/api/v1/pods")?,
             pod_networkings: all(kubectl, &format!("{API}/podnetworkings"))?,
             copies: all(kubectl, "/apis/berth.io/v1beta1/podnetworkings")?,
             ..Self::default()
         };
+        let is_foreign = |node: &Value| {
+            UNSUPPORTED
+                .iter()
+                .any(|(key, value)| label(node, key) == *value)
+        };
+        let foreign = BTreeSet::from_iter(
+            survey
+                .nodes
+                .iter()
+                .filter(|node| is_foreign(node))
+                .map(name),
+        );
         survey
+            .pods
+            .retain(|pod| !foreign.contains(text(&pod["spec"]["nodeName"])));
+        survey.has_windows = survey
             .nodes
-            .retain(|node| label(node, "type") != "virtual-kubelet");
+            .iter()
+            .any(|node| label(node, "kubernetes.io/os") == "windows");
+        survey.nodes.retain(|node| !is_foreign(node));
         survey.read_controller(kubectl)?;
         Ok(survey)
     }
@@ -171,31 +203,22 @@ impl Survey {
                 found.push(format!("PodNetworking {rule} has no copy in Berth; see `kubectl describe podnetworkings.network.alibabacloud.com {rule}`"));
             }
         }
-        for pod in self.running() {
-            let has = |key| !annotation(pod, key).is_empty();
-            let (key, effect) = if has(TERWAY_REQUEST) {
-                (
-                    TERWAY_REQUEST,
-                    "is not honoured; give the PodNetworking a selector that matches the pod",
-                )
-            } else if has(TERWAY_NETWORKS) && !has(MATCHED_RULE) {
-                (
-                    TERWAY_NETWORKS,
-                    "does not choose vSwitches or security groups in Berth; select the pod with a PodNetworking",
-                )
-            } else if has(TERWAY_RESERVATION) {
-                (
-                    TERWAY_RESERVATION,
-                    "needs the Helm value network.peerAnnotations=true",
-                )
-            } else {
-                continue;
-            };
-            found.push(format!("pod {}: the annotation {key} {effect}", path(pod)));
+        if self.has_windows {
+            found.push("Berth does not serve Windows nodes; keep Terway for them".to_owned());
         }
+        let unplaced = self
+            .running()
+            .filter(|pod| pod["spec"]["nodeName"].is_null());
+        found.extend(unplaced.filter_map(|pod| annotations::bandwidth(self, pod, false)));
+        found.extend(self.running().filter_map(annotations::not_honoured));
+        // Its conflicts count only for the nodes that they block.
+        let config = Config::of(self, &Value::Null)
+            .unwrap_or_default()
+            .findings();
         found
             .into_iter()
             .map(|message| Finding::new(Kind::Setting, "", message))
+            .chain(config.into_iter().filter(|one| one.kind == Kind::Setting))
             .collect()
     }
 }

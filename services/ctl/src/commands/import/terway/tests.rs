@@ -102,3 +102,45 @@ fn what_terway_still_manages_is_a_conflict() {
     assert!(blocked.pod_eni_conflicts[0].contains("--replicas 0"));
     assert!(messages(&blocked, Kind::Conflict).contains("disable_network_policy"));
 }
+
+/// Promise: a rule keeps its selector, vSwitches and groups. What needs a Helm value or a rule is listed with its values, and a bandwidth
+/// limit only while it would have no effect.
+#[test]
+fn rules_are_carried_over_and_the_rest_is_listed() {
+    let mut survey = survey();
+    let selector = json!({"matchLabels": {"app": "db"}, "matchExpressions": [{"key": "tier", "operator": "NotIn", "values": ["a", "b"]}]});
+    let spec = json!({"selector": {"podSelector": selector}, "vSwitchOptions": ["vsw-b"], "securityGroupIDs": ["sg-db"]});
+    survey.pod_networkings = vec![json!({"metadata": {"name": "db"}, "spec": spec})];
+    survey.config_maps[0]["data"]["10-terway.conf"] =
+        r#"{"host_stack_cidrs": ["10.9.0.0/16"], "resource_group_id": "rg-1"}"#.into();
+    survey.pods[0]["metadata"]["annotations"] = json!({
+        "kubernetes.io/egress-bandwidth": "10M",
+        "k8s.aliyun.com/pod-networks": r#"{"podNetworks": [{"interface": "eth0", "securityGroupIDs": ["sg-web"]}]}"#,
+    });
+    let planned = plan(&survey, json!({}));
+    let listed = messages(&planned, Kind::Setting);
+    for words in [
+        "10.9.0.0/16",
+        "cloud.resourceGroupID=rg-1",
+        "network.chained",
+    ] {
+        assert!(listed.contains(words), "{listed}");
+    }
+    assert!(
+        survey
+            .findings()
+            .iter()
+            .any(|one| one.message.contains("sg-web"))
+    );
+    let rule = &planned.request.context.expect("a context").rules[0];
+    assert_eq!(
+        rule.pod_selector.as_deref(),
+        Some("app=db,tier notin (a,b)")
+    );
+    assert_eq!(
+        [&rule.vswitches[0], &rule.security_groups[0]],
+        ["vsw-b", "sg-db"]
+    );
+    survey.shapes_bandwidth = true;
+    assert!(!messages(&plan(&survey, json!({})), Kind::Setting).contains("bandwidth"));
+}

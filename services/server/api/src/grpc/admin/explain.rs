@@ -7,9 +7,11 @@ use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, SessionEpoch}
 use berth_proto::v1;
 use berthd_diagnostics::mismatches;
 use berthd_diagnostics::outside::OutsideView;
-use berthd_facts::Lookup;
+use berthd_facts::{Lookup, NamedPod};
+use berthd_leader::scheduling;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
+use std::sync::Arc;
 
 /// A kubelet tries again within this time.
 const WAITED_LATELY_MS: u64 = 300_000;
@@ -63,6 +65,27 @@ pub(super) async fn pod(
     explained.findings.extend(heard(service, &explained));
     explained.findings.extend(waits(service, &pod, &explained));
     explained.waits_for = waits_for(service, &pod, &explained);
+    if let Some(Lookup::Known(fact, _)) =
+        facts.filter(|_| explained.allocations.is_empty() && !request.stale)
+    {
+        let (labels, _) = backend
+            .reads
+            .facts()
+            .namespace(&pod.cluster, &pod.namespace);
+        let waiting = NamedPod {
+            cluster: pod.cluster.clone(),
+            namespace: pod.namespace.clone(),
+            name: named.clone(),
+            fact,
+            namespace_labels: Arc::new(labels),
+        };
+        for one in scheduling::unserved(backend, vec![waiting]).await? {
+            explained
+                .findings
+                .push(format!("At present {}.", one.message));
+            explained.waits_for.get_or_insert(one.message);
+        }
+    }
     explained.findings.extend(refusals(service, &pod, &named));
     let key = (pod.namespace.clone(), named);
     service

@@ -1,6 +1,7 @@
 //! PodNetworkings: set, delete, show, list; and which pods they reach.
 
 mod pods;
+mod readiness;
 
 use super::mask::fill_up;
 use super::pool::{choice, groups, ids, names};
@@ -87,13 +88,17 @@ pub(super) async fn set(
             let answers = copy.apply(&now, vec![proposal]).answers;
             let refused = answers.into_iter().find_map(|answer| answer.result.err());
             let known = ledger.pod_networking_named(&name).map(|row| row.id.0);
-            (refused, known, ledger.revision(), found(&copy, name))
+            (refused, known, ledger.revision(), found(&copy, name), copy)
         });
-        let (refused, known, revision, found) = look.await?;
+        let (refused, known, revision, found, copy) = look.await?;
         if let Some(refusal) = refused {
             return Err(Failure::Refused(refusal));
         }
-        let mut shown = with_reach(service, found?).await;
+        let shown = with_reach(service, found?).await;
+        let mut shown = readiness::judge(service, copy, vec![shown], false)
+            .await?
+            .remove(0);
+        readiness::check_groups(service, &mut shown).await;
         if is_everybody {
             shown.warnings.push(EVERYBODY.into());
         }
@@ -105,7 +110,9 @@ pub(super) async fn set(
     }
     service.propose(caller, change, command).await?;
     let made = find(service, name, false).await;
-    made.map_err(Failure::after_it_was_done)
+    let mut made = made.map_err(Failure::after_it_was_done)?;
+    readiness::check_groups(service, &mut made).await;
+    Ok(made)
 }
 
 pub(super) async fn delete(
@@ -135,12 +142,13 @@ pub(super) async fn list(
 ) -> Result<v1::ListPodNetworkingsResponse, Failure> {
     let look = service.look(request.stale, |ledger| {
         let all = pod_networkings(ledger).into_iter();
-        v1::ListPodNetworkingsResponse {
-            pod_networkings: all.map(|(_, shown)| shown).collect(),
-            revision: ledger.revision().0,
-        }
+        (all.map(|(_, shown)| shown).collect(), ledger.clone())
     });
-    look.await
+    let (all, ledger) = look.await?;
+    Ok(v1::ListPodNetworkingsResponse {
+        revision: ledger.revision().0,
+        pod_networkings: readiness::judge(service, ledger, all, !request.stale).await?,
+    })
 }
 
 async fn find(
@@ -148,9 +156,12 @@ async fn find(
     name: PodNetworkingName,
     stale: bool,
 ) -> Result<v1::PodNetworking, Failure> {
-    let look = service.look(stale, move |ledger| found(ledger, name));
-    let found = look.await??;
-    Ok(with_reach(service, found).await)
+    let look = service.look(stale, move |ledger| (found(ledger, name), ledger.clone()));
+    let (found, ledger) = look.await?;
+    let shown = with_reach(service, found?).await;
+    Ok(readiness::judge(service, ledger, vec![shown], !stale)
+        .await?
+        .remove(0))
 }
 
 /// One, and all beside which it stands.
@@ -188,7 +199,7 @@ async fn with_reach(
 }
 
 /// All but the vSwitches, whose names are looked up.
-fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNetworking> {
+pub(super) fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNetworking> {
     let pods = selector("pod_selector", request.pod_selector.as_deref())?;
     let namespaces = selector("namespace_selector", request.namespace_selector.as_deref())?;
     Ok(SetPodNetworking {

@@ -182,7 +182,7 @@ pub(super) fn ids(ledger: &Ledger, names: &[VSwitchName]) -> Decoded<Vec<VSwitch
 }
 
 /// All but the vSwitches, whose names are looked up.
-fn command(request: &v1::SetNodePoolRequest) -> Decoded<SetNodePool> {
+pub(super) fn command(request: &v1::SetNodePoolRequest) -> Decoded<SetNodePool> {
     let blocked = request.blocked_enis.iter();
     Ok(SetNodePool {
         name: name("name", &request.name, NodePoolName::new)?,

@@ -1,7 +1,10 @@
 //! Takes a node over from Terway: reads its ENIs from the cloud, tries the import on a copy of the ledger, commits it, and tags the ENIs.
 
 mod cloud;
+mod input;
 mod plan;
+mod rehearsal;
+mod restart;
 
 use super::AdminService;
 use super::rows::Trial;
@@ -46,25 +49,30 @@ pub(super) async fn import(
         reason: "berthctl import terway".into(),
         request_id: String::new(),
     }))?;
-    let ledger = backend.reads.read(Ledger::clone).await?;
-    // The agent's report comes first: what the cloud shows after Terway has stopped is final.
-    let target = match &request.node {
-        Some(node) => Some(target(service, &ledger, node, request.dry_run).await?),
-        None => None,
-    };
-    let enis = cloud::enis(backend, &request).await?;
-    let ledger = backend.reads.read(Ledger::clone).await?;
     let template = change
         .clone()
         .proposal(caller, Command::Import(Import { steps: Vec::new() }));
     let is_dry = request.dry_run;
+    let mut trial = Trial::new(backend.reads.read(Ledger::clone).await?, template)?;
+    let conflicts = rehearsal::prepare(service, &mut trial, &request).await?;
+    // The agent's report comes first: what the cloud shows after Terway has stopped is final.
+    let target = match &request.node {
+        Some(node) => Some(target(service, &trial.ledger, node, is_dry).await?),
+        None => None,
+    };
+    let enis = cloud::enis(backend, &request).await?;
+    if !is_dry {
+        trial.ledger = backend.reads.read(Ledger::clone).await?;
+    }
+    let types = backend.cloud.instance_types().clone();
     let plan = blocking(move || {
-        Ok(Plan::make(
-            Trial::new(ledger, template)?,
-            &request,
-            target.as_ref(),
-            &enis,
-        ))
+        let mut plan = Plan::make(trial, &request, target.as_ref(), &enis);
+        plan.response.conflicts.extend(conflicts);
+        // Later Terway has stopped, and a conflict would leave the node to nobody.
+        if is_dry && request.context.is_some() {
+            restart::check(&mut plan, &request, &enis, &types);
+        }
+        Ok(plan)
     });
     let Plan {
         trial,

@@ -1,6 +1,6 @@
 //! vSwitches: create, set, delete, show, list.
 
-mod cloud;
+pub(super) mod cloud;
 mod outside;
 mod set;
 

@@ -63,7 +63,8 @@ impl Trial {
         Ok(is_changed)
     }
 
-    fn apply(&mut self, command: Command) -> Decoded<bool> {
+    /// Changes only the copy.
+    pub fn apply(&mut self, command: Command) -> Decoded<bool> {
         let header = Header {
             ledger_time_ms: self.ledger.ledger_time_ms(),
             wall_time_ms: berthd_leader::wall_clock::now_wall_ms(),

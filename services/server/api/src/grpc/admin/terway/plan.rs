@@ -1,21 +1,17 @@
 //! Turns what the cloud, the agent and Kubernetes say of a node into the steps of an import, and lists what is in their way.
 
 use super::cloud::tags_against_terway;
-use crate::grpc::admin::pool::groups;
+use super::input::{Input, has};
 use crate::grpc::admin::rows::Trial;
-use crate::grpc::decode::{self, Decoded, invalid, name};
+use crate::grpc::decode::{Decoded, invalid, name};
 use berth_cloud::conductor::{TAG_CLUSTER, tags_of_cluster};
-use berth_cloud::eni::{Eni, EniKind as CloudKind, EniStatus, Tags};
+use berth_cloud::eni::{Eni, EniKind as CloudKind, Tags};
 use berth_domain::capacity::NodeMode;
-use berth_domain::command::{Adopt, AdoptEni, CreateClaim, ImportStep, NoteForeign, RegisterNode};
-use berth_domain::id::{BootId, CloudVSwitchId, EniId, MacAddress, NodeName, VSwitchId};
-use berth_domain::row::{AddressState, EniKind, NodePool};
+use berth_domain::command::{ImportStep, NoteForeign, RegisterNode};
+use berth_domain::id::{CloudVSwitchId, NodeName, VSwitchId};
+use berth_domain::row::{AddressState, NodePool};
 use berth_proto::v1;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// With local IPAM, Terway's ENIs have no tag.
-const DESCRIPTION: &str = "interface create by terway";
 
 /// The node that is imported.
 pub(super) struct Target {
@@ -37,17 +33,6 @@ pub(super) struct Plan {
     pub tags: Tags,
 }
 
-struct Input<'a> {
-    request: &'a v1::ImportEnisRequest,
-    target: Option<&'a Target>,
-    /// Empty without a node.
-    node: v1::ImportedNode,
-    /// Empty without an agent.
-    report: Arc<v1::TerwayReport>,
-    /// What Berth will set on the node's ENIs.
-    groups: BTreeSet<String>,
-}
-
 impl Plan {
     pub fn make(
         trial: Trial,
@@ -55,7 +40,7 @@ impl Plan {
         target: Option<&Target>,
         enis: &[Eni],
     ) -> Self {
-        let input = Input::new(request, target, enis);
+        let input = Input::new(&trial.ledger, request, target, enis);
         let mut tags = tags_of_cluster(&trial.ledger.cloud_owner());
         let of_pool = target
             .iter()
@@ -195,10 +180,7 @@ impl Plan {
     }
 
     fn claim(&mut self, input: &Input, eni: &Eni, vswitch: VSwitchId, all: &[&v1::FixedAddress]) {
-        let is_shared = eni.kind != CloudKind::Member
-            && input
-                .target
-                .is_some_and(|one| one.mode != NodeMode::Exclusive);
+        let is_shared = input.is_shared(eni);
         for fixed in all {
             let pod = format!("{}/{}", fixed.namespace, fixed.pod);
             if is_shared && fixed.addresses.contains(&eni.primary.to_string()) {
@@ -219,7 +201,7 @@ impl Plan {
                 continue;
             }
             match input
-                .create_claim(fixed, vswitch)
+                .create_claim(&self.trial.ledger, fixed, eni, vswitch)
                 .and_then(|step| self.trial.step(step))
             {
                 Ok(_) => self.response.claims += 1,
@@ -292,157 +274,6 @@ impl Target {
     fn has_veths(&self) -> bool {
         self.mode != NodeMode::Exclusive && self.pool.as_ref().is_none_or(|pool| !pool.acceleration)
     }
-}
-
-impl<'a> Input<'a> {
-    fn new(request: &'a v1::ImportEnisRequest, target: Option<&'a Target>, enis: &[Eni]) -> Self {
-        let node = request.node.clone().unwrap_or_default();
-        let mut groups: BTreeSet<String> = match target.and_then(|one| one.pool.as_ref()) {
-            Some(pool) => pool
-                .security_groups
-                .iter()
-                .map(ToString::to_string)
-                .collect(),
-            None => node.planned_security_groups.iter().cloned().collect(),
-        };
-        if groups.is_empty() {
-            groups.extend(
-                enis.iter()
-                    .filter(|eni| eni.kind == CloudKind::Primary)
-                    .flat_map(groups_of),
-            );
-        }
-        let report = target
-            .and_then(|one| one.report.clone())
-            .unwrap_or_default();
-        Self {
-            request,
-            target,
-            node,
-            report,
-            groups,
-        }
-    }
-
-    fn sandboxes(&self, eni: &Eni) -> impl Iterator<Item = &v1::TerwaySandbox> {
-        self.report
-            .sandboxes
-            .iter()
-            .filter(move |one| has(eni, &one.addresses))
-    }
-
-    fn fixed(&self, eni: &Eni) -> impl Iterator<Item = &v1::FixedAddress> {
-        self.request
-            .fixed
-            .iter()
-            .filter(move |one| has(eni, &one.addresses))
-    }
-
-    /// Terway also puts pods on ENIs that it has not created.
-    fn is_terways(&self, eni: &Eni) -> bool {
-        eni.description == DESCRIPTION
-            || eni
-                .tags
-                .get("creator")
-                .is_some_and(|creator| creator.starts_with("terway"))
-            || self.sandboxes(eni).next().is_some()
-            || self.fixed(eni).next().is_some()
-    }
-
-    fn obstacles(&self, eni: &Eni) -> Vec<String> {
-        let (id, mut found) = (&eni.id, Vec::new());
-        let is_here = eni
-            .attachment
-            .as_ref()
-            .is_some_and(|on| on.instance.as_str() == self.node.instance);
-        let is_settled = match self.target {
-            Some(_) => eni.status == EniStatus::InUse && is_here,
-            None => eni.status == EniStatus::Available,
-        };
-        if !is_settled {
-            found.push(format!("ENI {id} is {}, and not where Terway expects it; let Terway finish, and import again", eni.status.name()));
-        }
-        let own = groups_of(eni);
-        if eni.kind != CloudKind::Member && !self.groups.is_empty() && own != self.groups {
-            let [own, wanted] =
-                [own, self.groups.clone()].map(|all| Vec::from_iter(all).join(", "));
-            found.push(format!(
-                "ENI {id} has the security groups {own}, which Berth would replace by the pool's {wanted}; change them in the cloud's console, \
-                 or label the node berth.io/pool with a pool that has them"
-            ));
-        }
-        found
-    }
-
-    fn adopt_eni(&self, eni: &Eni, vswitch: VSwitchId) -> Decoded<AdoptEni> {
-        let kind = match eni.kind {
-            CloudKind::Secondary => EniKind::Secondary,
-            CloudKind::Trunk => EniKind::Trunk,
-            CloudKind::Member => EniKind::Member,
-            _ => {
-                return Err(invalid(
-                    "type",
-                    "Berth cannot use this type of ENI; drain the node, and delete the ENI",
-                ));
-            }
-        };
-        let on_trunk = eni
-            .attachment
-            .as_ref()
-            .filter(|_| kind == EniKind::Member && self.target.is_some());
-        Ok(AdoptEni {
-            has_own_groups: false,
-            id: name("eni", eni.id.as_str(), EniId::new)?,
-            mac: name("mac", &eni.mac, MacAddress::new)?,
-            node: self.target.map(|one| one.name.clone()),
-            vswitch,
-            kind,
-            security_groups: groups(&Vec::from_iter(groups_of(eni)))?,
-            addresses: eni.addresses().collect(),
-            vlan: on_trunk.and_then(|on| on.vlan),
-        })
-    }
-
-    fn adopt_pod(&self, sandbox: &v1::TerwaySandbox) -> Decoded<ImportStep> {
-        let cluster = self.request.cluster.clone();
-        let key = sandbox
-            .attachment
-            .clone()
-            .map(|key| v1::AttachmentKey { cluster, ..key });
-        Ok(ImportStep::Adopt(Adopt {
-            key: decode::attachment(key)?.into(),
-            node: name("node", &self.node.name, NodeName::said)?,
-            pod: decode::pod(sandbox.pod.clone())?,
-            addresses: decode::addresses("addresses", &sandbox.addresses)?,
-            boot: Some(name("boot_id", &self.report.boot_id, BootId::new)?),
-        }))
-    }
-
-    fn create_claim(&self, fixed: &v1::FixedAddress, vswitch: VSwitchId) -> Decoded<ImportStep> {
-        Ok(ImportStep::CreateClaim(CreateClaim {
-            name: decode::claim_name_of(
-                "pod",
-                [&self.request.cluster, &fixed.namespace, &fixed.pod],
-            )?,
-            vswitch,
-            addresses: decode::addresses("addresses", &fixed.addresses)?,
-            policy: decode::policy(&fixed.policy)?,
-            security_groups: Vec::new(),
-        }))
-    }
-}
-
-/// Whether the first address is on the ENI.
-fn has(eni: &Eni, addresses: &[String]) -> bool {
-    let first = addresses.first().and_then(|text| text.parse().ok());
-    eni.addresses().any(|at| Some(at) == first)
-}
-
-fn groups_of(eni: &Eni) -> BTreeSet<String> {
-    eni.security_groups
-        .iter()
-        .map(ToString::to_string)
-        .collect()
 }
 
 fn pod_name(sandbox: &v1::TerwaySandbox) -> String {

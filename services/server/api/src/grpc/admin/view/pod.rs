@@ -5,8 +5,9 @@ use super::claim::{awaited, claim as of};
 use crate::grpc::encode;
 use berth_domain::Ledger;
 use berth_domain::id::ClaimName;
-use berth_domain::row::{Allocation, Claim, ClaimState};
+use berth_domain::row::{Allocation, Claim, ClaimState, EniKind};
 use berth_proto::v1;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::ExplainPodResponse {
@@ -50,7 +51,13 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
         .iter()
         .filter(|other| Some(other.id) != claim.map(|claim| claim.id));
     findings.extend(others.map(|other| format!("{}: {}", other.name, kept(ledger, other))));
+    findings.extend(rows.iter().filter_map(|row| on_eni(ledger, row)));
+    let enis = rows
+        .iter()
+        .filter_map(|row| ledger.eni_named(row.node, row.eni.as_ref()?));
+    let groups = BTreeSet::from_iter(enis.flat_map(|eni| &eni.security_groups));
     v1::ExplainPodResponse {
+        security_groups: groups.into_iter().map(ToString::to_string).collect(),
         allocations: rows.iter().map(|row| allocation(ledger, row)).collect(),
         claim: claim.map(|row| of(ledger, row)),
         findings,
@@ -62,6 +69,28 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
         revision: ledger.revision().0,
         holder_session: claim.map_or(0, |claim| holder_session(ledger, claim)),
     }
+}
+
+fn on_eni(ledger: &Ledger, row: &Allocation) -> Option<String> {
+    let id = row.eni.as_ref()?;
+    let eni = ledger.eni_named(row.node, id)?;
+    let (kind, limit) = if eni.kind == EniKind::Member {
+        ("trunk member", "")
+    } else if ledger.pool_of(ledger.node(row.node)?)?.mode.shares() {
+        (
+            "shared",
+            " Security groups do not judge traffic between shared pods of one node; use a NetworkPolicy for that.",
+        )
+    } else {
+        ("exclusive", "")
+    };
+    let groups = Vec::from_iter(eni.security_groups.iter().map(|group| group.as_str()));
+    Some(format!(
+        "The pod's {} is on the {kind} ENI {id} in vSwitch {}, with the security groups {}.{limit}",
+        row.key.interface,
+        ledger.vswitch(eni.vswitch)?.name,
+        groups.join(", ")
+    ))
 }
 
 fn holder_session(ledger: &Ledger, claim: &Claim) -> u64 {

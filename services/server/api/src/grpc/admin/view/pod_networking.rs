@@ -1,9 +1,8 @@
 //! PodNetworkings.
 
 use berth_domain::Ledger;
-use berth_domain::capacity::NodeMode;
 use berth_domain::pod_networking::ranked;
-use berth_domain::row::{AllocationType, EniType, PodNetworking, VSwitch};
+use berth_domain::row::{AllocationType, PodNetworking, VSwitch};
 use berth_proto::v1;
 use std::collections::BTreeSet;
 
@@ -38,6 +37,7 @@ pub(in crate::grpc::admin) fn pod_networking(
         revision: ledger.revision().0,
         warnings: warnings(ledger, row),
         reach: None,
+        unservable: String::new(),
     }
 }
 
@@ -74,32 +74,6 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
         said.push(format!(
             "no node is in zone {}, so the rule's vSwitches there are not used; no action is needed if nodes will join there later",
             empty.join(", ")
-        ));
-    }
-    let groups = &spec.security_groups;
-    let mut pools = ledger.node_pools();
-    let has_trunks = { ledger.node_pools() }.any(|pool| pool.mode == NodeMode::SharedTrunk);
-    let has_groups = pools.any(|pool| {
-        pool.security_groups == *groups
-            || ledger
-                .nodes_of(pool.id)
-                .any(|node| pool.groups_of(node) == groups)
-    });
-    if !groups.is_empty() && !has_trunks && !has_groups {
-        said.push("no node pool has the rule's security groups, so the pods that it selects cannot get an address; change the rule's \
-            groups, or add a pool with these groups or with trunk ENIs".into());
-    }
-    let mut pools = ledger.node_pools();
-    let has_type = match spec.eni_type {
-        EniType::Default => true,
-        EniType::Eni => pools.any(|pool| pool.mode == NodeMode::Exclusive),
-        EniType::Trunk => has_trunks,
-    };
-    if !has_type {
-        let kind = spec.eni_type.name();
-        said.push(format!(
-            "no node pool provides ENIs of type {kind}, so the pods that the rule selects cannot get an address; change the rule's ENI \
-             type, or add such a pool"
         ));
     }
     said

@@ -16,7 +16,7 @@ fn is_auto(ipv6_cidr: &str) -> bool {
     ipv6_cidr.trim().eq_ignore_ascii_case("auto")
 }
 
-pub(super) async fn completed(
+pub(in crate::grpc::admin) async fn completed(
     service: &AdminService,
     mut request: CreateVSwitchRequest,
 ) -> Result<CreateVSwitch, Failure> {

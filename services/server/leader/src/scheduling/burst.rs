@@ -1,0 +1,258 @@
+//! How many more pods a node can be promised, so that all of them start in whichever order they come. Pure.
+//!
+//! Classes compete for ENI slots. The model says how many each takes if it comes first, and together they must not exceed the spare ones.
+
+use berth_domain::id::VSwitchId;
+use berth_domain::row::EniKind;
+use berthd_allocator::eni_model::{Need, NodeEnis, Primary};
+
+/// A need, and the addresses that it counts on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Order {
+    pub need: Need,
+    /// The vSwitch in which addresses are set aside for it; none = it gets no new ones.
+    pub source: Option<VSwitchId>,
+    /// Its other vSwitches that have a few addresses. They may run out at any moment, also just after they have taken a slot.
+    pub doubtful: Vec<VSwitchId>,
+}
+
+/// A node's ENIs, and the pods that may come.
+#[derive(Clone, Debug)]
+pub(super) struct Burst {
+    pub node: NodeEnis,
+    promised: Vec<(Order, u32)>,
+}
+
+impl Burst {
+    pub fn new(node: NodeEnis) -> Self {
+        Self {
+            node,
+            promised: Vec::new(),
+        }
+    }
+
+    pub fn promise(&mut self, order: &Order, pods: u32) {
+        match self.promised.iter_mut().find(|(known, _)| known == order) {
+            Some((_, count)) => *count += pods,
+            None if pods > 0 => self.promised.push((order.clone(), pods)),
+            None => {}
+        }
+    }
+
+    /// How many pods with such a need may come.
+    pub fn count(&self, is_meant: impl Fn(&Need) -> bool) -> u32 {
+        let meant = self
+            .promised
+            .iter()
+            .filter(|(order, _)| is_meant(&order.need));
+        meant.map(|(_, pods)| pods).sum()
+    }
+
+    /// How many pods may come that can take a place from this need, its own among them.
+    pub fn rivals(&self, need: &Need) -> u32 {
+        let spec = &self.node.spec;
+        self.count(|other| {
+            other.is_member == need.is_member
+                && spec.groups_or_pools(&other.groups) == spec.groups_or_pools(&need.groups)
+                && other.vswitches.iter().any(|id| need.vswitches.contains(id))
+        })
+    }
+
+    /// For how many more pods, up to `limit`.
+    pub fn room(&self, order: &Order, limit: u32) -> u32 {
+        let fits = |pods| {
+            let mut burst = self.clone();
+            burst.promise(order, pods);
+            burst.is_safe()
+        };
+        if limit == 0 || fits(limit) {
+            return limit;
+        }
+        if !fits(1) {
+            return 0;
+        }
+        let counts = Vec::from_iter(2..limit);
+        1 + counts.partition_point(|pods| fits(*pods)) as u32 // below the limit
+    }
+
+    /// The node without the addresses that the order does not count on.
+    pub fn worst_case(&self, order: &Order) -> NodeEnis {
+        let mut node = self.node.clone();
+        node.free.extend(order.doubtful.iter().map(|id| (*id, 0)));
+        for eni in &mut node.enis {
+            // Other nodes can get all but the primary address.
+            if order.doubtful.contains(&eni.class.vswitch) {
+                eni.warm = u32::from(eni.primary == Primary::Warm);
+                eni.pending = u32::from(eni.primary == Primary::Pending);
+            }
+        }
+        node
+    }
+
+    fn is_safe(&self) -> bool {
+        let spec = &self.node.spec;
+        let pods: u32 = self.node.enis.iter().map(|eni| eni.pods).sum();
+        if pods + self.count(|_| true) > spec.eni_slots * spec.addresses_per_eni {
+            return false;
+        }
+        let members = self
+            .node
+            .enis
+            .iter()
+            .filter(|eni| eni.kind == EniKind::Member);
+        let members: u32 = members.map(|eni| eni.pods).sum();
+        if self.count(|need| need.is_member)
+            > spec.member_slots.unwrap_or(0).saturating_sub(members)
+        {
+            return false;
+        }
+        // Static and dynamic pods of one class fill the same ENIs, so the worse of the two counts.
+        let mut classes: Vec<(&Need, u32)> = Vec::new();
+        let mut creates_trunk = false;
+        for (order, _) in &self.promised {
+            let mut node = self.worst_case(order);
+            let Some(slots) = self.slots_taken(order, &mut node) else {
+                return false;
+            };
+            creates_trunk |= trunks(&node) > trunks(&self.node);
+            match classes
+                .iter_mut()
+                .find(|(need, _)| share_slots(need, &order.need))
+            {
+                Some((_, most)) => *most = slots.max(*most),
+                None => classes.push((&order.need, slots)),
+            }
+        }
+        let slots: u32 = classes.iter().map(|(_, slots)| slots).sum();
+        slots <= self.node.spare_slots() + u32::from(creates_trunk)
+    }
+
+    /// At most, if its rivals take as much of its room as they can. None = one of its pods may not fit.
+    fn slots_taken(&self, order: &Order, node: &mut NodeEnis) -> Option<u32> {
+        let spare = self.node.spare_slots();
+        let used = |node: &NodeEnis| {
+            (spare + trunks(node)).saturating_sub(node.spare_slots() + trunks(&self.node))
+        };
+        let mut late_pods = 0;
+        for _ in 0..self.rivals(&order.need) {
+            node.admit(&order.need).ok()?;
+            late_pods += u32::from(late_pods > 0 || used(node) > 0);
+        }
+        // A pod takes one slot at most, and those that fit before the first new ENI take none.
+        let own_pods = self.count(|need| share_slots(need, &order.need));
+        let wasted = if node.spec.is_dedicated(&order.need) {
+            0
+        } else {
+            order.doubtful.len() as u32
+        };
+        Some((used(node) + wasted).min(late_pods).min(own_pods))
+    }
+}
+
+/// All members share the trunk's slot.
+fn share_slots(one: &Need, other: &Need) -> bool {
+    one.is_member == other.is_member
+        && (one.is_member || one.vswitches == other.vswitches && one.groups == other.groups)
+}
+
+fn trunks(node: &NodeEnis) -> u32 {
+    u32::from(node.enis.iter().any(|eni| eni.kind == EniKind::Trunk))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use berth_domain::capacity::{NodeMode, NodeSetup, catalogue};
+    use berth_domain::id::{NodeName, NodePoolId, NodePoolName, Zone};
+    use berth_domain::row::NodePool;
+    use berthd_allocator::eni_model::{AddressKind, NodeSpec};
+
+    /// An ecs.g7.xlarge: three slots, for 15 addresses each.
+    fn node(mode: NodeMode) -> NodeEnis {
+        let limits = catalogue::find("ecs.g7.xlarge").expect("known");
+        let pool = NodePool {
+            id: NodePoolId(1),
+            name: NodePoolName::new("web").expect("a name"),
+            mode,
+            vswitches: vec![VSwitchId(0)],
+            draining: Vec::new(),
+            choice: Default::default(),
+            security_groups: Vec::new(),
+            idle: Default::default(),
+            blocked: Vec::new(),
+            eni_tags: Vec::new(),
+            acceleration: false,
+            network_policy: false,
+            network_policy_exempt: false,
+        };
+        NodeEnis::new(NodeSpec {
+            name: NodeName::said("one").expect("a name"),
+            zone: Zone::new("a").expect("a name"),
+            pool: pool.into(),
+            pool_groups: Vec::new(),
+            eni_slots: limits.pod_enis(),
+            addresses_per_eni: if mode.shares() {
+                limits.addresses_per_eni
+            } else {
+                1
+            },
+            member_slots: if mode == NodeMode::SharedTrunk {
+                limits.trunk_members()
+            } else {
+                Some(0)
+            },
+            supports_ipv6: true,
+        })
+    }
+
+    fn order(vswitch: u64) -> Order {
+        Order {
+            need: Need {
+                vswitches: vec![VSwitchId(vswitch)],
+                ..Need::default()
+            },
+            source: Some(VSwitchId(vswitch)),
+            doubtful: Vec::new(),
+        }
+    }
+
+    /// Promise: one pod of another class costs a whole ENI, and the last slot is promised once.
+    #[test]
+    fn classes_divide_the_slots() {
+        let mut burst = Burst::new(node(NodeMode::Shared));
+        assert_eq!(burst.room(&order(0), 99), 45);
+        burst.promise(&order(1), 1);
+        assert_eq!(burst.room(&order(0), 99), 30);
+        burst.promise(&order(0), 16);
+        assert_eq!([0, 1, 2].map(|id| burst.room(&order(id), 99)), [14, 14, 0]);
+    }
+
+    /// Promise: `berthctl capacity`, which works without a server, prints what the model gives an empty node.
+    #[test]
+    fn capacity_agrees_with_the_model() {
+        let limits = catalogue::find("ecs.g7.xlarge").expect("known");
+        for mode in NodeMode::ALL {
+            let printed = limits.capacity(&NodeSetup {
+                mode,
+                ..NodeSetup::default()
+            });
+            let mut node = node(mode);
+            let room = |address| {
+                u64::from(node.room(&Need {
+                    address,
+                    ..order(0).need
+                }))
+            };
+            assert_eq!(printed.pods, room(AddressKind::Dynamic));
+            assert_eq!(printed.static_pods, room(AddressKind::Static));
+            let classes = (0..99).map(|id| Need {
+                is_member: id % 2 == 1,
+                ..order(id).need
+            });
+            let served = classes.filter(|need| {
+                (!need.is_member || mode == NodeMode::SharedTrunk) && node.admit(need).is_ok()
+            });
+            assert_eq!(printed.eni_classes, Some(served.count() as u64));
+        }
+    }
+}

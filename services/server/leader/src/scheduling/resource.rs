@@ -1,0 +1,112 @@
+//! Names the extended resource that counts a pod's kind of need. Pods that request the same one can take each other's place. Pure.
+
+use super::needs::Needs;
+use berth_client::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
+use berth_domain::Ledger;
+use berthd_allocator::eni_model::{AddressKind, Settings};
+
+/// Leaves room for both endings within the 63 characters of a resource's name.
+const STEM_MAX: usize = 40;
+
+/// With `by_home`, only pods whose static addresses are on the same ENI share the name.
+pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
+    if let Some(name) = plain_name(needs, ledger) {
+        return name;
+    }
+    let claim = needs.requirements().claim;
+    let vswitch = claim.and_then(|claim| claim.vswitch).or(needs.vswitch);
+    let vswitch = vswitch.and_then(|id| ledger.vswitch(id));
+    let mut stem = vswitch.map_or("any", |row| row.name.as_str());
+    let mut details = Vec::from_iter(needs.rule.iter().map(|rule| format!("rule {}", rule.name)));
+    // Kubernetes would refuse the whole pod for a resource with a bad name.
+    if stem.len() > STEM_MAX || !is_label_value(stem) {
+        details.push(format!("vswitch {stem}"));
+        stem = "any";
+    }
+    if let Some(claim) = claim {
+        details.extend(claim.groups.iter().map(ToString::to_string));
+    }
+    // What lets a pod use a vSwitch outside its node's pool.
+    if vswitch.is_some_and(|row| ledger.is_in_a_rule(row.id) || !ledger.is_in_a_pool(row.id))
+        && !claim.is_some_and(|claim| claim.is_explicit)
+    {
+        details.push("unvouched".into());
+    }
+    if needs.preferred_zone.is_some() {
+        details.push(format!("elsewhere {}", needs.vswitch.map_or(0, |id| id.0)));
+    }
+    details.extend(needs.barred.iter().map(|id| format!("barred {}", id.0)));
+    // With groups of its own it is a member on every trunk anyway.
+    if needs.requirements().check_without_enis("").is_ok() && needs.own_member(ledger).is_some() {
+        details.push("member".into());
+    }
+    if by_home {
+        details.extend(
+            needs
+                .home(ledger)
+                .map(|eni| format!("eni {}", eni.number.0)),
+        );
+    }
+    let kind = match needs.address {
+        AddressKind::Static => "static",
+        AddressKind::NewStatic => "new-static",
+        AddressKind::Dynamic => "dynamic",
+    };
+    if details.is_empty() {
+        format!("{OF_VSWITCH}{stem}.{kind}")
+    } else {
+        format!(
+            "{OF_VSWITCH}{stem}.{kind}-{:08x}",
+            fnv1a(&details.join(","))
+        )
+    }
+}
+
+/// For a pod about which at most one rule or one annotation says something.
+fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
+    if needs.requirements().claim.is_some() || !needs.barred.is_empty() {
+        return None;
+    }
+    let is_dynamic = needs.address == AddressKind::Dynamic;
+    let (prefix, name) = match (&needs.rule, needs.vswitch) {
+        (None, None) if is_dynamic => return Some(NEW_ADDRESS.to_owned()),
+        (None, Some(id)) if is_dynamic => (OF_VSWITCH, ledger.vswitch(id)?.name.as_str()),
+        (Some(rule), None) if Needs::of_rule(rule).address == needs.address => {
+            (OF_POD_NETWORKING, rule.name.as_str())
+        }
+        _ => return None,
+    };
+    is_label_value(name).then(|| format!("{prefix}{name}"))
+}
+
+/// The reverse of [`plain_name`]; none = only the pods that request it can tell.
+pub(super) fn needs(name: &str, ledger: &Ledger) -> Option<Needs> {
+    if let Some(name) = name.strip_prefix(OF_POD_NETWORKING) {
+        return ledger
+            .pod_networkings()
+            .find(|row| row.name.as_str() == name)
+            .map(Needs::of_rule);
+    }
+    let vswitch = match name.strip_prefix(OF_VSWITCH) {
+        Some(name) => Some(ledger.vswitches().find(|row| row.name.as_str() == name)?.id),
+        None => None,
+    };
+    Some(Needs {
+        vswitch,
+        ..Needs::default()
+    })
+}
+
+/// Whether it counts pods that have their addresses already.
+pub(super) fn is_static(name: &str) -> bool {
+    name.rsplit('.')
+        .next()
+        .is_some_and(|kind| kind.starts_with("static"))
+}
+
+/// Pods keep their requests for life, so the hash must be the same in every release.
+fn fnv1a(text: &str) -> u32 {
+    text.bytes().fold(0x811c_9dc5, |hash, byte| {
+        (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)
+    })
+}
