@@ -11,7 +11,7 @@ cd "$HARNESS/../.."
 
 # What the guide leaves to its reader.
 export ALIBABA_CLOUD_ACCESS_KEY_ID=sim-key ALIBABA_CLOUD_ACCESS_KEY_SECRET=sim-secret
-export VSWITCHES=vsw-i REPOSITORY=localhost/berth APP=localhost/busybox:1 NODE=n2
+export VSWITCHES=vsw-i REPOSITORY=localhost/berth APP=localhost/busybox:1 NODE=n2 PAY_VSWITCH="vsw-j, ipv6Cidr: auto" PAY_GROUP=sg-pay
 
 # An install also gets the simulator's endpoints, what this machine's shared cgroup tree needs, and a webhook that outlasts its stalls.
 helm() {
@@ -39,16 +39,38 @@ guide() { # HEADING [PATTERN]: runs the section's commands, or those from the li
 
 end_pods() { kubectl delete pods --selector paths >/dev/null; }
 has_no_pods() { berthctl allocation list --output json | jq --exit-status '.items == []'; }
-db_addresses() { kubectl get pod db-0 --output 'jsonpath={.status.podIPs[*].ip}'; }
-db_runs_on() { [ "$(kubectl get pod db-0 --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$1 Running" ]; }
+addresses_of() { kubectl get pod "$1" --output 'jsonpath={.status.podIPs[*].ip}'; }
+runs_on() { [ "$(kubectl get pod "$1" --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$2 Running" ]; }
 move_db() { # NODE
   local before address
-  before=$(db_addresses)
+  before=$(addresses_of db-0)
   kubectl patch statefulset db --patch "spec: {template: {spec: {nodeSelector: {kubernetes.io/hostname: $1}}}}" >/dev/null
   kubectl rollout status statefulset/db --timeout=300s >/dev/null
-  retry "$PATIENCE" db_runs_on "$1"
-  [ "$(db_addresses)" = "$before" ] || { echo "its addresses were $before, and are $(db_addresses)"; exit 1; }
+  retry "$PATIENCE" runs_on db-0 "$1"
+  [ "$(addresses_of db-0)" = "$before" ] || { echo "its addresses were $before, and are $(addresses_of db-0)"; exit 1; }
   for address in $before; do retry "$PATIENCE" outside busybox ping -c 1 -W 2 "$address"; done
+}
+schedule_only_on() { # NODE
+  kubectl cordon --selector "kubernetes.io/hostname!=$1" >/dev/null
+  kubectl uncordon "$1" >/dev/null
+}
+# The pod itself gives the verdict, so that a kubectl that fails does not look like a denial.
+ping_is() { # answered|dropped POD ADDRESS
+  [ "$(kubectl exec "$2" -- sh -c "ping -c 1 -W 2 $3 >/dev/null && echo answered || echo dropped")" = "$1" ]
+}
+host_answers_only_pay() { # NODE: where pay-0 and db-0 run
+  local host
+  retry "$PATIENCE" runs_on pay-0 "$1"
+  runs_on db-0 "$1"
+  [ "$(addresses_of pay-0)" = "$pay" ] || fail "pay-0 had $pay, and has $(addresses_of pay-0)"
+  host=$(ip -netns "$NAME-i-host" -json address show eth0 scope global | jq -r '[.[].addr_info[].local | values] | join(" ")')
+  [[ $host = *.*\ *:* ]] || fail "the host lacks a family: $host"
+  in_parallel "$host" retry "$PATIENCE" ping_is answered pay-0
+  in_parallel "$host" ping_is dropped db-0 || fail "the host answers an ordinary pod"
+}
+drain_pay() { # FROM TO
+  schedule_only_on "$2"
+  kubectl drain "$1" --pod-selector app=pay --timeout=2m >/dev/null
 }
 is_in_pool() { [[ $(berthctl node show "$1") =~ pool:\ +$2 ]]; }
 fill_is() { # RUNNING UNSCHEDULABLE
@@ -85,13 +107,31 @@ end_pods
 step "every path from shared pods to an exclusive one"
 "$HARNESS/paths.sh"
 
-step "the static pod moves into the exclusive pool"
-move_db n2
+step "the guide's pod with its own address, vSwitch and security group, on a shared node"
+schedule_only_on n1
+guide "7. A pod's own vSwitch and security group" >/dev/null
+pay=$(addresses_of pay-0)
+[[ $pay = 10.2.* ]] || fail "pay-0 has $pay, which is not of its vSwitch"
+host_answers_only_pay n1
 
-step "of six more pods, n2's seven ENIs have room for five"
+step "both static pods move into the exclusive pool"
+drain_pay n1 n2
+move_db n2
+host_answers_only_pay n2
+if is_long_run; then
+  drain_pay n2 n1
+  move_db n1
+  host_answers_only_pay n1
+  drain_pay n1 n2
+  move_db n2
+  host_answers_only_pay n2
+fi
+kubectl uncordon --selector kubernetes.io/hostname >/dev/null
+
+step "of five more pods, n2's seven ENIs have room for four"
 kubectl create deployment fill --image "$APP" --replicas 0 >/dev/null
-kubectl patch deployment fill --patch 'spec: {replicas: 6, template: {spec: {nodeSelector: {berth.io/pool: databases}}}}' >/dev/null
-retry 180 fill_is 5 1
+kubectl patch deployment fill --patch 'spec: {replicas: 5, template: {spec: {nodeSelector: {berth.io/pool: databases}}}}' >/dev/null
+retry 180 fill_is 4 1
 kubectl delete deployment fill --cascade=foreground >/dev/null
 
 step "berthctl check --cloud"
@@ -105,7 +145,7 @@ if is_long_run; then
 fi
 
 step "helm uninstall warns of the ENIs"
-kubectl delete statefulset db --cascade=foreground >/dev/null
+kubectl delete statefulset db pay --cascade=foreground >/dev/null
 end_pods
 helm uninstall berth --namespace berth --wait >"$STATE/uninstall.log" 2>&1
 grep "ENIs are left" "$STATE/uninstall.log"

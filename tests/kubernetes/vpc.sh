@@ -2,8 +2,9 @@
 # vpc.sh up|down: puts a running cluster with TOPOLOGY=routed into a simulated VPC, with cloud-sim of BERTH_BIN_DIR.
 #
 # The node X is the instance i-X, with 7 ENIs of 30 addresses in each family for pods. They can use vsw-i (10.1.0.0/20 and
-# 2408:4005:300:1::/64) and sg-built-in. The router drops a packet whose source is not its ENI's, or whose two ENIs share no
-# security group. The key is sim-key with sim-secret, and $STATE/cloud-values.yaml points the chart's servers at the simulator.
+# 2408:4005:300:1::/64) and sg-built-in. The router drops a packet whose source is not its ENI's, or that the security groups
+# refuse. For some pods there are also vsw-j (10.2.0.0/20) and sg-pay, and the host in the network namespace $NAME-i-host admits only that group.
+# The key is sim-key with sim-secret, and $STATE/cloud-values.yaml points the chart's servers at the simulator.
 set -euo pipefail
 . "$(dirname "$0")/env.sh"
 simulator=${BERTH_BIN_DIR:-$HARNESS/../../target/debug}/cloud-sim
@@ -16,10 +17,15 @@ has_ended() { ! is_running; }
 start() {
   "$simulator" --print-setup | jq --arg type $type --arg nodes "$(all_nodes)" '
     .instance_types += [{name: $type, enis: 8, addresses: 30, ipv6: 30, total: 8, trunk: false}] |
-    .instances = [.instances[0] + {id: "i-\($nodes | splits("\n"))", instance_type: $type}]' >"$STATE/cloud.json"
+    .instances = [.instances[0] + {id: "i-\($nodes | splits("\n"))", instance_type: $type}] |
+    .instances += [.instances[0] + {id: "i-host", security_group: "sg-host"}] |
+    .vswitches[].zone = "cn-hangzhou-i" |
+    .security_groups += [{id: ("sg-pay", "sg-host"), vpc: "vpc-built-in"}] |
+    .inbound_rules = [{group: ("sg-host", "sg-built-in"), source: {group: "sg-pay"}}]' >"$STATE/cloud.json"
   [ -e "$STATE/router.nft" ] || outside nft list ruleset >"$STATE/router.nft"
   : >"$STATE/vpc.log"
-  setsid "$simulator" --setup "$STATE/cloud.json" --listen "$address" --links "$NAME" --existing >>"$STATE/vpc.log" 2>&1 </dev/null &
+  setsid "$simulator" --setup "$STATE/cloud.json" --listen "$address" --links "$NAME" --existing --host i-host \
+    >>"$STATE/vpc.log" 2>&1 </dev/null &
   echo $! >"$STATE/vpc.pid"
   retry 60 grep -q "listens at" "$STATE/vpc.log" || { cat "$STATE/vpc.log" >&2; exit 1; }
 }
