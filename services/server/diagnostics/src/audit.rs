@@ -48,7 +48,10 @@ fn of_audit(found: audit::Finding) -> Finding {
         Object::VSwitch(name) => Subject::named("VSwitch", name),
         Object::Pod(pod) => Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
     };
-    Finding::new(Reason::named(found.reason.name()), subject, found.message)
+    Finding {
+        detail: found.contested.map(|address| address.to_string()),
+        ..Finding::new(Reason::named(found.reason.name()), subject, found.message)
+    }
 }
 
 fn sentence(gap: &Gap) -> String {

@@ -208,7 +208,9 @@ impl Health {
         }
         for event in lists::events(of_objects) {
             self.findings.with(&[event.reason.name()]).add(1.0);
-            if event.subject.kind == "Pod" {
+            let has_its_address =
+                matches!(event.reason, Reason::ClaimUnusable | Reason::ExtraAddress);
+            if event.subject.kind == "Pod" && !has_its_address {
                 self.troubles.with(&[event.reason.name()]).add(1.0);
             }
         }

@@ -19,6 +19,8 @@ pub struct Finding {
     pub reason: Reason,
     /// What gets the event.
     pub object: Object,
+    /// The address that several users want.
+    pub contested: Option<IpAddr>,
     /// The cause, and what to do.
     pub message: String,
 }
@@ -116,6 +118,7 @@ fn about(user: &Source, reason: Reason, message: String) -> Finding {
     Finding {
         reason,
         object: Object::of(user),
+        contested: None,
         message,
     }
 }
@@ -132,6 +135,7 @@ fn about_each(
         reason,
         message: message(&object),
         object,
+        contested: Some(address),
     };
     let mut all: Vec<Finding> = objects.into_iter().map(&finding).collect();
     all.dedup();
@@ -252,6 +256,7 @@ pub(super) fn withheld(vswitch: &VSwitch, address: IpAddr, user: &Source, count:
     Finding {
         reason: Reason::AddressesWithheld,
         object: Object::VSwitch(vswitch.name.clone()),
+        contested: None,
         message: format!(
             "{address} is withheld, because {user} uses it without an allocation{others}. It is free again when its user is gone. To keep \
              the user, run `berthctl import pods` or `berthctl import host-local`, or exclude the address"
@@ -267,6 +272,7 @@ pub(super) fn awaits_node(address: IpAddr, node: NodeName) -> Finding {
     Finding {
         reason: Reason::AddressesWithheld,
         object: Object::Node(node),
+        contested: None,
         message,
     }
 }
