@@ -3,9 +3,9 @@
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, create_claim, extend_claim, migration};
 use crate::command::TransferClaim;
-use crate::id::AttachmentKey;
+use crate::id::{AttachmentKey, ClaimIdentity};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, Claim, ClaimState};
+use crate::row::{Change, Claim, ClaimState, LifeCycle};
 use crate::version::LIFE_CYCLE;
 use std::sync::Arc;
 
@@ -20,6 +20,8 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
         ClaimState::Bound { key, .. } if command.override_holder => end_holder(context, key),
         ClaimState::Bound { key, .. } => return Err(held(claim, key)),
     };
+    let keeps_its_owner = matches!(claim.name.identity, ClaimIdentity::Vm(_))
+        && matches!(command.to.identity, ClaimIdentity::IpamClaim(_));
     for change in &mut changes {
         if let Change::Claim {
             after: Some(after), ..
@@ -29,10 +31,14 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
             (after.name, after.last_use) = (command.to.clone(), None);
             // It waits for its new owner, whose pod may not exist yet.
             if context.ledger.version() >= LIFE_CYCLE
+                && !keeps_its_owner
                 && let ClaimState::Held { release_at_ms, .. } = &mut after.state
             {
                 *release_at_ms = None;
-                after.life_cycle = Some(Arc::default());
+                after.life_cycle = Some(Arc::new(LifeCycle {
+                    had_former_owner: claim.was_ever_used(),
+                    ..LifeCycle::default()
+                }));
             }
         }
     }

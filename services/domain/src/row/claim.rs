@@ -99,6 +99,8 @@ stored! {
         pub renaming_workload: Option<WorkloadName> = 3,
         /// A recovery made the claim again, and no facts have said yet which policy its pod asks for.
         pub is_policy_assumed: bool = 4,
+        /// It had a holder before it was transferred.
+        pub had_former_owner: bool = 5,
     }
 }
 
@@ -193,6 +195,15 @@ impl Claim {
             // An older row shows a holder only if it has settled after a DEL, or was bound again. An agent's DEL needs no settling.
             _ => settled_at_ms > since_ms || self.generation.0 != self.id.revision().0,
         }
+    }
+
+    /// Also before a transfer. Others know such an address, so it must stay taken in the VPC.
+    pub fn was_ever_used(&self) -> bool {
+        self.had_a_holder()
+            || self
+                .life_cycle
+                .as_ref()
+                .is_some_and(|row| row.had_former_owner)
     }
 
     /// Whether it certainly waits for its first holder.

@@ -7,7 +7,7 @@ use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, WorkloadName};
 use berth_domain::row::{Allocation, AllocationType, Change, Claim, ClaimState, Policy};
-use berthd_facts::annotations::{self, STATIC_ANNOTATION, peers};
+use berthd_facts::annotations::{self, STATIC_ANNOTATION};
 use berthd_facts::{Lookup, PodFact};
 
 /// Kubernetes' controllers that give every pod a new name. Others, such as a database's operator, may keep names.
@@ -47,7 +47,7 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
         return None;
     };
     let (found, reason) = if claim.is_policy_assumed() {
-        let policy = asked_policy(claim, holder, &fact, inputs).unwrap_or(claim.policy);
+        let policy = asked_policy(claim, holder, &fact, inputs)?;
         (
             ClaimNote::Policy(policy),
             "a recovered claim gets the release policy that its pod asks for",
@@ -67,7 +67,7 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     })
 }
 
-/// The policy that the holder's ADD would give a new claim.
+/// The policy that the holder's ADD would give a new claim. Peers' annotations say nothing here: only an ADD shows whether its network heeds them.
 fn asked_policy(
     claim: &Claim,
     holder: &Allocation,
@@ -75,9 +75,7 @@ fn asked_policy(
     inputs: &Inputs<'_>,
 ) -> Option<Policy> {
     let key = &*holder.key;
-    let annotated = annotations::of_interface(&fact.annotations, STATIC_ANNOTATION, key)
-        .or_else(|| peers::of_interface(&fact.annotations, STATIC_ANNOTATION, (key, &fact.owner)));
-    if let Some(said) = annotated {
+    if let Some(said) = annotations::of_interface(&fact.annotations, STATIC_ANNOTATION, key) {
         return release_policy::parse(&said.value).ok();
     }
     let rule = applying_rule(

@@ -230,8 +230,9 @@ impl TermActors {
         }
         let view = self.term.view.borrow();
         let mut nowhere = view.standing_nowhere(ClaimId(0), CLAIMS_PER_LOOK);
-        nowhere
-            .retain(|claim| claim.had_a_holder() && matches!(claim.state, ClaimState::Held { .. }));
+        nowhere.retain(|claim| {
+            claim.was_ever_used() && matches!(claim.state, ClaimState::Held { .. })
+        });
         let before = std::mem::take(&mut self.housekeeping.nowhere);
         for claim in nowhere {
             let (since_ms, mut attempt) = before.get(&claim.id).copied().unwrap_or((now_ms, 0));

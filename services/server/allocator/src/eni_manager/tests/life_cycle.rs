@@ -260,6 +260,7 @@ fn unused_claims_wait() {
             to: claim_name("db-7"),
             override_holder: false,
         }));
+        assert!(story.claim().was_ever_used(), "it stays taken in the VPC");
         assert!(story.pass(LONG_MS), "{policy:?}");
         set_policy(&mut story, TTL);
         assert!(story.pass(LONG_MS), "{policy:?}");

@@ -134,6 +134,7 @@ pub fn life_cycle(seed: u64) -> Option<Arc<LifeCycle>> {
             bound_at_ms: seed,
             renaming_workload: WorkloadName::new("Job/report").ok(),
             is_policy_assumed: seed.is_multiple_of(2),
+            had_former_owner: seed.is_multiple_of(3),
         })),
     }
 }
