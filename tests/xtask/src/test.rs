@@ -205,7 +205,12 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
     let programs = workspace::target()?.join("debug");
     let script = |name| Command::new(tests.join("kubernetes").join(name));
     let mut command = match stage {
-        Name::Build | Name::Tests | Name::Simulation | Name::Cluster | Name::PathsV2 | Name::Ipvs => {
+        Name::Build
+        | Name::Tests
+        | Name::Simulation
+        | Name::Cluster
+        | Name::PathsV2
+        | Name::Ipvs => {
             return Ok(None);
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
@@ -241,7 +246,9 @@ fn with_tests(programs: &[Program], is_wanted: impl Fn(&str) -> bool) -> Vec<Pro
 fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
     // These choose their data path themselves.
     let unaffected = ["with_v2::", "fast_path::", "services::", "debian_kernel::"];
-    let mut programs = with_tests(programs, |test| !unaffected.iter().any(|name| test.starts_with(name)));
+    let mut programs = with_tests(programs, |test| {
+        !unaffected.iter().any(|name| test.starts_with(name))
+    });
     programs.retain(|program| program.name == "tests/cni paths");
     side_by_side::run(Name::PathsV2, &programs, &[("BERTH_TEST_DATA_PATH", "v2")])
 }

@@ -6,6 +6,7 @@ use super::{
 use crate::command::MoveClaim;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::ClaimState;
+use crate::version::LIFE_CYCLE;
 
 pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     let claim = extend_claim::found(context, command.claim)?;
@@ -29,6 +30,7 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     (after.vswitch, after.addresses) = (vswitch.id, addresses.clone());
     // Of one that it has no more.
     after.lost = None;
+    after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE;
     changes.push(ending::changed(claim, after));
     let id = claim.id;
     Ok(Decision {

@@ -7,6 +7,7 @@
 
 mod ledger;
 mod need;
+mod parking;
 mod serve;
 mod shortage;
 

@@ -111,6 +111,11 @@ impl EniManagerState {
         };
         let steps = self.plan_incoming(&mut Planner::new(&inventory), Some(claim.id));
         let steps = steps.map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
+        let is_dry = self.supply.why_dry(&need.vswitches, world.now_ms).is_some();
+        if is_dry && matches!(steps.first(), Some(Step::Create(..))) {
+            // The new ENI lacks its primary address.
+            return Err(self.why_waiting(need, &Err(Shortage::Addresses), world));
+        }
         let plan = arrival(claim, &steps, &inventory);
         // The ENI may be busy with another job, which will have ended when the address is free.
         let has_room = plan.is_some()
@@ -212,7 +217,7 @@ impl EniManagerState {
         self.begin_move(claim.id, node, plan, world, out);
     }
 
-    /// Parks a claim's address that is on no ENI, if that displaces nothing. Ordinary ENIs are everywhere, so only others are created for it.
+    /// Parks a claim's address that is on no ENI, if that displaces no pod and no other claim.
     pub(crate) fn park_claim(&mut self, id: ClaimId, world: World<'_>, out: &mut Vec<Effect>) {
         let is_exposed = |claim: &&Arc<Claim>| {
             matches!(
@@ -238,21 +243,18 @@ impl EniManagerState {
         ) else {
             return;
         };
-        let is_quiet = self.supply.incoming.is_empty() && !self.supply.rests(world.now_ms);
+        let is_quiet = self.supply.incoming.values().all(|one| one.claim.id == id)
+            && !self.supply.rests(world.now_ms);
         let Some(inventory) = self.inventory_for(claim, world).filter(|_| is_quiet) else {
+            return;
+        };
+        let Some(need) = inventory.model.parking_need(need, claim.lost.is_none()) else {
             return;
         };
         let mut planner = Planner::new(&inventory);
         let steps = planner
             .incoming(&need, &claim.addresses)
             .unwrap_or_default();
-        let may_create =
-            claim.lost.is_none() && !spec.is_ordinary(&spec.class_for(&need, claim.vswitch));
-        match steps.first() {
-            Some(Step::Assign(_)) => {}
-            Some(Step::Create(..) | Step::Attach(..)) if may_create => {}
-            _ => return,
-        }
         if let Some(plan) = arrival(claim, &steps, &inventory) {
             return self.begin_move(id, self.node.id, plan, world, out);
         }
