@@ -9,7 +9,7 @@ use berth_client::resources::is_address;
 use berth_domain::id::{NodeName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{EniKind, Node, VSwitchChoice};
-use berthd_allocator::eni_model::{AddressKind, Need, NodeEnis, Primary, Shortage, Status};
+use berthd_allocator::eni_model::{AddressKind, Need, NodeEnis, Primary, Shortage, Status, Step};
 use berthd_facts::NamedPod;
 use std::cmp::Reverse;
 
@@ -170,14 +170,19 @@ impl<'a> NodeLoad<'a> {
         .unwrap_or(0)
     }
 
-    /// Whether the pod's static address is on an ENI here that fits it, so that it needs no room.
+    /// Whether the pod's static address is on an ENI here that fits it or that its new one replaces, so that it needs no room.
     pub fn is_home(&self, needs: &Needs) -> bool {
         let home = needs
             .home(&self.cluster.ledger)
             .filter(|eni| eni.node == self.node.id);
         home.is_some_and(|eni| {
             self.need(needs)
-                .is_ok_and(|need| self.burst.node.clone().unpark(&need, eni.number))
+                .is_ok_and(|need| {
+                let mut node = self.burst.node.clone();
+                node.unpark(&need, eni.number)
+                    || matches!(node.serve(&need).as_deref(),
+                        Ok([Step::Remove(index), ..]) if node.enis[*index].number == Some(eni.number))
+            })
         })
     }
 

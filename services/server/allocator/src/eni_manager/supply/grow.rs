@@ -17,7 +17,8 @@ pub(in crate::eni_manager) struct Planner<'a> {
     /// By the ENI's index.
     actions: BTreeMap<usize, Action>,
     member_creates: usize,
-    /// A pod's vSwitches are exhausted. The last slot stays free for it, or each retry would delete a new warm ENI.
+    /// A pod's vSwitches are exhausted, or the cloud refuses its class. The last slot stays free for it, or each retry would delete
+    /// a new warm ENI.
     keeps_a_slot: bool,
     /// ENIs whose slots are needed. They must get no new pod while their addresses cool or come back from the agent.
     pub vacating: BTreeSet<EniNumber>,
@@ -50,7 +51,7 @@ impl<'a> Planner<'a> {
             steps = self.model.serve(need);
             self.model.free = free;
         }
-        self.keeps_a_slot |= steps == Err(Shortage::Addresses);
+        self.keeps_a_slot |= matches!(steps, Err(Shortage::Addresses | Shortage::Quota));
         steps.inspect(|steps| self.take(need, steps))
     }
 
@@ -84,7 +85,9 @@ impl<'a> Planner<'a> {
         match self.model.serve(need).as_deref() {
             Ok([Step::Evict(_), ..]) => {}
             Ok(steps) => self.take(need, steps),
-            Err(shortage) => self.keeps_a_slot |= *shortage == Shortage::Addresses,
+            Err(shortage) => {
+                self.keeps_a_slot |= matches!(shortage, Shortage::Addresses | Shortage::Quota)
+            }
         }
     }
 

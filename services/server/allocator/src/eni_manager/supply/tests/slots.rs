@@ -147,3 +147,16 @@ fn members_of_a_trunk() {
     node.details[1].is_old = false;
     assert_eq!(trim(&node, 0), "");
 }
+
+/// Promise: a static address is parked on any ENI of its vSwitch. It gets a new one of a rule's class only if a slot is left for pods.
+#[test]
+fn parking_leaves_a_slot() {
+    let own = Need {
+        address: AddressKind::Static,
+        ..ruled()
+    };
+    let parking = |node: Inventory| node.model.parking_need(own.clone(), true);
+    assert_eq!(parking(node(3, 10, &[(1, 0)])), Some(fixed()));
+    assert_eq!(parking(node(3, 10, &[(10, 0)])), Some(own.clone()));
+    assert_eq!(parking(node(2, 10, &[(10, 0)])), None);
+}
