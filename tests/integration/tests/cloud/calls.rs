@@ -11,6 +11,9 @@ use berth_proto::v1;
 const TYPE: &str = "ecs.g7.4xlarge";
 /// One of which it is known that it can have a trunk.
 const TRUNK_TYPE: &str = "ecs.g7.xlarge";
+/// Berth looks three seconds after its call, and two after the answer at the earliest. So this attach has ended by then, however late a
+/// busy machine delivers the call. The simulation's `cold` counts the calls for an attach of three seconds, on virtual time.
+const ATTACH_MS: u64 = 2_000;
 
 /// One row: what for, what Berth called, the fewest that Terway calls.
 struct Row(&'static str, u64, u64);
@@ -75,7 +78,9 @@ async fn third(world: &World, instance_type: &str, mode: &str) {
 /// Promise: no kind of pod costs more calls than Terway makes at least for it, looks included.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_for_each_kind_of_pod() {
-    let world = World::start_with(region(3, TYPE), 1, &periods::for_bursts()).await;
+    let mut setup = region(3, TYPE);
+    setup.times.attach_ms = ATTACH_MS;
+    let world = World::start_with(setup, 1, &periods::for_bursts()).await;
     world.furnish(2, TYPE, "shared").await;
     third(&world, TYPE, "exclusive").await;
     let new = counted(&world, come(&world, 1, "first", 1)).await;
@@ -127,6 +132,7 @@ async fn calls_for_each_kind_of_pod() {
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_on_trunks_and_for_moves() {
     let mut setup = region(3, TYPE);
+    setup.times.attach_ms = ATTACH_MS;
     setup.instances[2].instance_type = TRUNK_TYPE.into();
     let world = World::start_with(setup, 1, periods::NO_ROUNDS).await;
     world.furnish(2, TYPE, "exclusive").await;
