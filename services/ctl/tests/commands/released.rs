@@ -43,8 +43,10 @@ fn changes(at: &str, old: &Value, new: &Value) -> Vec<String> {
             });
             fields.collect()
         }
-        // Preflight has a row for each cloud call, and a release may add calls.
-        (Value::Array(old), Value::Array(new)) if at.ends_with(".rights") => {
+        // Preflight has a row for each cloud call, and `cloud verify` one for each behaviour. A release may add both.
+        (Value::Array(old), Value::Array(new))
+            if at.ends_with(".rights") || at.ends_with(".behaviours") =>
+        {
             let gone = old.iter().filter(|right| !new.contains(right));
             gone.map(|right| format!("{at} lacks {right}")).collect()
         }

@@ -111,7 +111,7 @@ fn the_table_has_the_words_of_other_crates() {
         ("agent/src/health/diagnose.rs", "  \""),
         ("datapath/src", "Problem::new(\""),
         ("server/facts/src/audit/findings.rs", "=> \""),
-        ("server/leader/src/scheduling/offers.rs", "\""),
+        ("server/leader/src/scheduling/troubles.rs", "\""),
         ("server/replica/src/failure.rs", "\""),
         ("server/watch/src/network_policy/enforcement.rs", "\""),
         ("server/watch/src/network_policy/troubles.rs", "\""),
