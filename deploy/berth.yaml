@@ -958,8 +958,9 @@ spec:
                   format: int32
                   type: integer
                 securityGroupIDs:
-                  description: Security groups of the pods' ENIs. Defaults to those of the node's
-                    pool.
+                  description: Security groups of the pods' ENIs, on nodes of any mode. Defaults
+                    to those of the node's pool. They do not judge traffic between pods on shared
+                    ENIs of one node.
                   items:
                     type: string
                   maxItems: 10
@@ -1073,7 +1074,7 @@ spec:
                     rule: '!self.?matchAll.orValue(false) || !(has(self.podSelector) || has(self.namespaceSelector))'
                 vSwitchOptions:
                   description: The vSwitches (subnets) that the pods' addresses come from, by name
-                    or cloudID.
+                    or cloudID. On a cloud, one that no pool lists is closed to other pods.
                   items:
                     minLength: 1
                     type: string
