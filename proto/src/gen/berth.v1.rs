@@ -9031,6 +9031,44 @@ pub struct Consumer {
     #[prost(double, tag = "4")]
     pub percent: f64,
 }
+/// The parts of the question that found nothing; empty = it had no such part.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHintsRequest {
+    /// An address, a CIDR or a range.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub namespace: ::prost::alloc::string::String,
+    /// "name" or "namespace/name".
+    #[prost(string, tag = "4")]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub claim: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub eni: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970; 0 = no bound.
+    #[prost(uint64, tag = "10")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "11")]
+    pub until_wall_ms: u64,
+    #[prost(bool, tag = "12")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListHintsResponse {
+    /// A sentence each, with what to do. Empty = no mistake was found.
+    #[prost(string, repeated, tag = "1")]
+    pub hints: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListMatchesRequest {
     /// An address, a CIDR, a MAC, or parts of a name, in any letter case.
@@ -9687,6 +9725,21 @@ pub mod usage_client {
                     .await?,
             )
         }
+        /// Why ListHistory or ListHoldings may have found nothing: a name that nothing has, an address outside all subnets, an impossible period.
+        /// Ask once all pages were empty.
+        pub async fn list_hints(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHintsRequest>,
+        ) -> rpc::Reply<super::ListHintsResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Usage/ListHints",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
         /// What needs an administrator's attention.
         pub async fn list_warnings(
             &mut self,
@@ -9975,6 +10028,10 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::ListMatchesRequest>,
         ) -> rpc::Reply<super::ListMatchesResponse>;
+        async fn list_hints(
+            &self,
+            request: tonic::Request<super::ListHintsRequest>,
+        ) -> rpc::Reply<super::ListHintsResponse>;
         async fn list_warnings(
             &self,
             request: tonic::Request<super::ListWarningsRequest>,
@@ -10153,6 +10210,25 @@ pub mod usage_server {
                                     Ok(
                                         service
                                             .list_matches(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListHints" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_hints(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

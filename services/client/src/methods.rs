@@ -311,6 +311,8 @@ calls! { Usage:
     list_consumers = ListConsumers(ListConsumersRequest) -> ListConsumersResponse, REPEATABLE;
     /// Searches what exists now.
     list_matches = ListMatches(ListMatchesRequest) -> ListMatchesResponse, REPEATABLE;
+    /// Why a question about the past may have found nothing.
+    list_hints = ListHints(ListHintsRequest) -> ListHintsResponse, REPEATABLE;
     /// What needs attention.
     list_warnings = ListWarnings(ListWarningsRequest) -> ListWarningsResponse, REPEATABLE;
     /// Accepts a finding for a while.

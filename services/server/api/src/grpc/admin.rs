@@ -11,6 +11,7 @@ mod description;
 mod eni;
 mod explain;
 mod findings;
+mod hints;
 mod history;
 mod history_filter;
 mod history_imports;
@@ -509,6 +510,9 @@ impl Usage for AdminService {
         request: Request<ListMatchesRequest>,
     ) -> Answered<ListMatchesResponse> {
         answered!(self, request, usage::matches)
+    }
+    async fn list_hints(&self, request: Request<ListHintsRequest>) -> Answered<ListHintsResponse> {
+        answered!(self, request, hints::list)
     }
     async fn list_warnings(
         &self,

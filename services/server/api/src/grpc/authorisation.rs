@@ -151,6 +151,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Usage/ListForecasts", READERS, USUAL),
     row("/berth.v1.Usage/ListConsumers", READERS, USUAL),
     row("/berth.v1.Usage/ListMatches", READERS, USUAL),
+    row("/berth.v1.Usage/ListHints", READERS, USUAL),
     row("/berth.v1.Usage/ListWarnings", READERS, USUAL),
     row("/berth.v1.Usage/AcknowledgeFinding", ADMINS, USUAL),
     row("/berth.v1.Usage/UnacknowledgeFinding", ADMINS, USUAL),

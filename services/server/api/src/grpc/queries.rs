@@ -55,6 +55,7 @@ impl Queries {
             "ListForecasts",
             "ListConsumers",
             "ListMatches",
+            "ListHints",
             "ListHolders",
             "ListRefusedPods",
         ];
