@@ -3395,6 +3395,173 @@ pub struct RowChange {
     #[prost(enumeration = "AddressState", tag = "6")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::state"))]
     pub state_after: i32,
+    /// What the row is about, as in a Holding: after the change, or else before it. Empty where the event does not say.
+    /// Of an allocation or a claim with both families `address` is the IPv4 one. Each address also has a row of its own.
+    #[prost(string, tag = "7")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "10")]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub pod_uid: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "13")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "14")]
+    pub interface: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub vswitch: ::prost::alloc::string::String,
+    #[prost(string, tag = "16")]
+    pub claim: ::prost::alloc::string::String,
+}
+/// One address with one holder, from a time to a time. A field that does not apply is empty.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Holding {
+    /// Of a reservation its whole range: "FIRST-LAST".
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// "pod" | "claim" (kept for a claim while no pod has it) | "reservation" | "node". Later releases may add kinds.
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970, included. Not cut to the period that was asked for.
+    #[prost(uint64, tag = "3")]
+    pub from_wall_ms: u64,
+    /// The first moment at which it was over; 0 = it is still held.
+    #[prost(uint64, tag = "4")]
+    pub until_wall_ms: u64,
+    /// Its beginning is not known, and `from_wall_ms` is that of the kept history.
+    #[prost(bool, tag = "5")]
+    pub began_earlier: bool,
+    #[prost(string, tag = "6")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Without the namespace. Of a claim: the pod that it is kept for.
+    #[prost(string, tag = "8")]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub pod_uid: ::prost::alloc::string::String,
+    /// The pod's name without the suffixes that Kubernetes' controllers add: "web" for web-0 and for web-7d4b9c8f6d-x2x9z.
+    #[prost(string, tag = "10")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub interface: ::prost::alloc::string::String,
+    #[prost(string, tag = "13")]
+    pub container_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "14")]
+    pub vswitch: ::prost::alloc::string::String,
+    /// "cluster/namespace/name"
+    #[prost(string, tag = "15")]
+    pub claim: ::prost::alloc::string::String,
+    /// Of a reservation.
+    #[prost(string, tag = "16")]
+    pub owner: ::prost::alloc::string::String,
+    /// The cause, reason, caller and revision of the event that ended it.
+    #[prost(string, tag = "17")]
+    pub end_cause: ::prost::alloc::string::String,
+    #[prost(string, tag = "18")]
+    pub end_reason: ::prost::alloc::string::String,
+    #[prost(string, tag = "19")]
+    pub ended_by: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "20")]
+    pub end_revision: u64,
+}
+/// A holding must meet all fields that are set. Names match in any letter case. In them `*` stands for any text, and `?` for one character.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListHoldingsRequest {
+    /// Wall clock, ms since 1970, both included; 0 = no bound. The same time twice asks for a moment.
+    #[prost(uint64, tag = "1")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_wall_ms: u64,
+    /// An address, a CIDR or a range ("10.0.3.10-20"), or several with commas.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    /// In place of the three fields above: up to 10,000 addresses, each with its own period. One call for many is much faster than many calls.
+    #[prost(message, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<AddressPeriod>,
+    #[prost(string, tag = "5")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub namespace: ::prost::alloc::string::String,
+    /// "name" in any namespace, or "namespace/name".
+    #[prost(string, tag = "7")]
+    pub pod: ::prost::alloc::string::String,
+    /// "web", "shop/web", "Deployment/web" or "shop/Deployment/web". The kind is not compared.
+    #[prost(string, tag = "8")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub node: ::prost::alloc::string::String,
+    /// "name", "namespace/name" or "cluster/namespace/name".
+    #[prost(string, tag = "10")]
+    pub claim: ::prost::alloc::string::String,
+    #[prost(string, tag = "11")]
+    pub vswitch: ::prost::alloc::string::String,
+    /// Also the nodes' own addresses, as their agents reported them.
+    #[prost(bool, tag = "12")]
+    pub with_nodes: bool,
+    /// 0 = 1,000; at most 10,000. The holdings that one event ended stay on one page, which may be longer for it.
+    #[prost(uint32, tag = "13")]
+    pub page_size: u32,
+    /// Repeat the other fields with it.
+    #[prost(string, tag = "14")]
+    pub page_token: ::prost::alloc::string::String,
+    #[prost(bool, tag = "15")]
+    pub stale: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressPeriod {
+    /// If it is listed twice, its period spans both.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// As in ListHoldingsRequest.
+    #[prost(uint64, tag = "2")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub until_wall_ms: u64,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListHoldingsResponse {
+    /// Not sorted by time. All pages together have each holding once. A page may be empty although more follow.
+    #[prost(message, repeated, tag = "1")]
+    pub holdings: ::prost::alloc::vec::Vec<Holding>,
+    /// Empty = there are no more.
+    #[prost(string, tag = "2")]
+    pub next_page_token: ::prost::alloc::string::String,
+    /// Holdings that began after it are left out. The same on all pages.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    /// Holdings that ended before are not kept any more, ms since 1970; 0 = all are.
+    #[prost(uint64, tag = "4")]
+    pub kept_since_wall_ms: u64,
+    /// Where the history does not cover the period, oldest first. On every page.
+    #[prost(message, repeated, tag = "5")]
+    pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
+}
+/// A time of which events are missing.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HistoryGap {
+    /// Wall clock, ms since 1970; 0 = all time before.
+    #[prost(uint64, tag = "1")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_wall_ms: u64,
+    /// "retention" (old events were deleted) | "recovery" (events were lost, as after a backup) | "creation" (the cluster did not exist yet)
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+    /// A sentence for people, with times in UTC.
+    #[prost(string, tag = "4")]
+    pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CapacityRequest {
@@ -4809,6 +4976,9 @@ pub struct WhoHasResponse {
     /// Set if that is why it is excluded.
     #[prost(message, optional, tag = "170")]
     pub reservation: ::core::option::Option<Reservation>,
+    /// Of a cooling or held address: the holding that ended when this state began, if that event is kept.
+    #[prost(message, optional, tag = "580")]
+    pub last_holding: ::core::option::Option<Holding>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {
@@ -9796,6 +9966,20 @@ pub mod usage_client {
                     .await?,
             )
         }
+        /// Who held which address from when to when: every holding that overlaps a period, in pages.
+        pub async fn list_holdings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListHoldingsRequest>,
+        ) -> rpc::Reply<super::ListHoldingsResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Usage/ListHoldings",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
         /// The pods that this replica has refused an address while it led, newest first. Ask every member for all of them.
         pub async fn list_refused_pods(
             &mut self,
@@ -10048,6 +10232,10 @@ pub mod usage_server {
             &self,
             request: tonic::Request<super::ListHoldersRequest>,
         ) -> rpc::Reply<super::ListHoldersResponse>;
+        async fn list_holdings(
+            &self,
+            request: tonic::Request<super::ListHoldingsRequest>,
+        ) -> rpc::Reply<super::ListHoldingsResponse>;
         async fn list_refused_pods(
             &self,
             request: tonic::Request<super::ListRefusedPodsRequest>,
@@ -10305,6 +10493,25 @@ pub mod usage_server {
                                     Ok(
                                         service
                                             .list_holders(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Usage/ListHoldings" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_holdings(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

@@ -20,6 +20,10 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
     ("ClusterStatusResponse", "leader_id version_waits_for"),
     ("Eni", "id mac node vlan_id"),
     ("EventGroup", "request_id trace_id reason"),
+    (
+        "Holding",
+        "cluster namespace pod pod_uid workload node interface vswitch claim container_id owner end_cause end_reason ended_by end_revision",
+    ),
     ("Job", "node eni trouble"),
     ("Member", "sync_micros history_revision"),
     (
@@ -31,7 +35,10 @@ const NULL_IF_EMPTY: &[(&str, &str)] = &[
     ("PodIdentity", "namespace name uid"),
     ("PodNetworking", "release"),
     ("RecoveryState", "reason"),
-    ("RowChange", "before after"),
+    (
+        "RowChange",
+        "before after address cluster namespace pod pod_uid workload node interface vswitch claim",
+    ),
     (
         "VSwitch",
         "ipv4_cidr ipv6_cidr ipv4_gateway ipv6_gateway cloud_id",
@@ -48,6 +55,11 @@ const RENAMED: &[(&str, &str)] = &[
     ("CallerIdentity.expires_wall_ms", "expires"),
     ("CallerIdentity.revoked_before_wall_ms", "revoked_before"),
     ("EventGroup.wall_time_ms", "time"),
+    ("HistoryGap.from_wall_ms", "from"),
+    ("HistoryGap.until_wall_ms", "until"),
+    ("Holding.from_wall_ms", "from"),
+    ("Holding.until_wall_ms", "until"),
+    ("ListHoldingsResponse.kept_since_wall_ms", "kept_since"),
     ("ListHistoryResponse.groups", "events"),
     ("ListHistoryResponse.more", "older_exist"),
     ("ListHistoryResponse.kept_since_wall_ms", "kept_since"),
@@ -72,6 +84,11 @@ const WRITTEN_BY: &[(&str, &str)] = &[
     ("CallerIdentity.revoked_before_wall_ms", "time"),
     ("CapacityResponse.limits", "never_null"),
     ("EventGroup.wall_time_ms", "time_always"),
+    ("HistoryGap.from_wall_ms", "time"),
+    ("HistoryGap.until_wall_ms", "time"),
+    ("Holding.from_wall_ms", "time"),
+    ("Holding.until_wall_ms", "time"),
+    ("ListHoldingsResponse.kept_since_wall_ms", "time"),
     ("ListHistoryResponse.kept_since_wall_ms", "time"),
     ("RecoveryState.began_wall_ms", "time"),
     ("Forecast.family", "family"),
@@ -107,6 +124,7 @@ const NOT_PRINTED: &[&str] = &[
     "ListHistoryResponse.filtered",
     "ListHistoryResponse.hidden_events",
     "ListHistoryResponse.next_page_token",
+    "ListHoldingsResponse.next_page_token",
 ];
 
 /// Messages with raw bytes, which no command prints.

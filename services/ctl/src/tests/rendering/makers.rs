@@ -432,8 +432,7 @@ pub fn history() -> impl Document {
         key: word(key),
         before: word(before),
         after: word(after),
-        state_before: 0,
-        state_after: 0,
+        ..Default::default()
     };
     let address = v1::RowChange {
         state_before: v1::AddressState::Free.into(),
@@ -478,6 +477,7 @@ pub fn history() -> impl Document {
 pub fn holder_then() -> impl Document {
     let response = v1::WhoHasResponse {
         reservation: None,
+        last_holding: None,
         vswitch_description: word("pods of the shop"),
         claim_description: word("orders database"),
         address: word("10.0.3.7"),

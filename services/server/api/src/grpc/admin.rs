@@ -16,6 +16,7 @@ mod history;
 mod history_filter;
 mod history_imports;
 mod holders;
+mod holdings;
 mod identity;
 mod import;
 mod job;
@@ -537,6 +538,12 @@ impl Usage for AdminService {
         request: Request<ListHoldersRequest>,
     ) -> Answered<ListHoldersResponse> {
         answered!(self, request, holders::list)
+    }
+    async fn list_holdings(
+        &self,
+        request: Request<ListHoldingsRequest>,
+    ) -> Answered<ListHoldingsResponse> {
+        answered!(self, request, holdings::list)
     }
     async fn list_refused_pods(
         &self,

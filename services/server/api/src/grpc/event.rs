@@ -83,6 +83,7 @@ pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::Row
         after,
         state_before: state_before.into(),
         state_after: state_after.into(),
+        ..Default::default()
     })
 }
 
@@ -176,6 +177,7 @@ impl Writer<'_> {
             after: sides.after.unwrap_or_default(),
             state_before,
             state_after,
+            ..Default::default()
         }
     }
 

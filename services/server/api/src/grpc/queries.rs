@@ -57,6 +57,7 @@ impl Queries {
             "ListMatches",
             "ListHints",
             "ListHolders",
+            "ListHoldings",
             "ListRefusedPods",
         ];
         match method.rsplit_once('/') {
@@ -126,7 +127,7 @@ mod tests {
     #[test]
     fn only_reads_give_way() {
         let queries = || TABLE.iter().filter(|row| Queries::is_query(row.method));
-        assert_eq!(queries().count(), 11);
+        assert_eq!(queries().count(), 13);
         assert!(queries().all(|row| row.allows(Role::Observer) && !row.allows(Role::Node)));
     }
 }

@@ -223,6 +223,7 @@ pub(super) async fn who_has(
         since_revision,
         revision,
         host,
+        last_holding: None,
         reservation: vswitch
             .reservation_of(address)
             .map(|one| view::reservation(&vswitch, one)),
