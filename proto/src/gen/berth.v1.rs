@@ -3398,24 +3398,34 @@ pub struct RowChange {
     /// What the row is about, as in a Holding: after the change, or else before it. Empty where the event does not say.
     /// Of an allocation or a claim with both families `address` is the IPv4 one. Each address also has a row of its own.
     #[prost(string, tag = "7")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub address: ::prost::alloc::string::String,
     #[prost(string, tag = "8")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, tag = "9")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "10")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub pod: ::prost::alloc::string::String,
     #[prost(string, tag = "11")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub pod_uid: ::prost::alloc::string::String,
     #[prost(string, tag = "12")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub workload: ::prost::alloc::string::String,
     #[prost(string, tag = "13")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub node: ::prost::alloc::string::String,
     #[prost(string, tag = "14")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub interface: ::prost::alloc::string::String,
     #[prost(string, tag = "15")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub vswitch: ::prost::alloc::string::String,
     #[prost(string, tag = "16")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub claim: ::prost::alloc::string::String,
 }
 /// One address with one holder, from a time to a time. A field that does not apply is empty.
@@ -3430,47 +3440,66 @@ pub struct Holding {
     pub kind: ::prost::alloc::string::String,
     /// Wall clock, ms since 1970, included. Not cut to the period that was asked for.
     #[prost(uint64, tag = "3")]
+    #[cfg_attr(feature = "json", serde(rename = "from"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub from_wall_ms: u64,
     /// The first moment at which it was over; 0 = it is still held.
     #[prost(uint64, tag = "4")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
     /// Its beginning is not known, and `from_wall_ms` is that of the kept history.
     #[prost(bool, tag = "5")]
     pub began_earlier: bool,
     #[prost(string, tag = "6")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, tag = "7")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub namespace: ::prost::alloc::string::String,
     /// Without the namespace. Of a claim: the pod that it is kept for.
     #[prost(string, tag = "8")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub pod: ::prost::alloc::string::String,
     #[prost(string, tag = "9")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub pod_uid: ::prost::alloc::string::String,
     /// The pod's name without the suffixes that Kubernetes' controllers add: "web" for web-0 and for web-7d4b9c8f6d-x2x9z.
     #[prost(string, tag = "10")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub workload: ::prost::alloc::string::String,
     #[prost(string, tag = "11")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub node: ::prost::alloc::string::String,
     #[prost(string, tag = "12")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub interface: ::prost::alloc::string::String,
     #[prost(string, tag = "13")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub container_id: ::prost::alloc::string::String,
     #[prost(string, tag = "14")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub vswitch: ::prost::alloc::string::String,
     /// "cluster/namespace/name"
     #[prost(string, tag = "15")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub claim: ::prost::alloc::string::String,
     /// Of a reservation.
     #[prost(string, tag = "16")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub owner: ::prost::alloc::string::String,
     /// The cause, reason, caller and revision of the event that ended it.
     #[prost(string, tag = "17")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub end_cause: ::prost::alloc::string::String,
     #[prost(string, tag = "18")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub end_reason: ::prost::alloc::string::String,
     #[prost(string, tag = "19")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub ended_by: ::prost::alloc::string::String,
     #[prost(uint64, tag = "20")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub end_revision: u64,
 }
 /// A holding must meet all fields that are set. Names match in any letter case. In them `*` stands for any text, and `?` for one character.
@@ -3536,12 +3565,15 @@ pub struct ListHoldingsResponse {
     pub holdings: ::prost::alloc::vec::Vec<Holding>,
     /// Empty = there are no more.
     #[prost(string, tag = "2")]
+    #[cfg_attr(feature = "json", serde(skip))]
     pub next_page_token: ::prost::alloc::string::String,
     /// Holdings that began after it are left out. The same on all pages.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
     /// Holdings that ended before are not kept any more, ms since 1970; 0 = all are.
     #[prost(uint64, tag = "4")]
+    #[cfg_attr(feature = "json", serde(rename = "kept_since"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub kept_since_wall_ms: u64,
     /// Where the history does not cover the period, oldest first. On every page.
     #[prost(message, repeated, tag = "5")]
@@ -3553,8 +3585,12 @@ pub struct ListHoldingsResponse {
 pub struct HistoryGap {
     /// Wall clock, ms since 1970; 0 = all time before.
     #[prost(uint64, tag = "1")]
+    #[cfg_attr(feature = "json", serde(rename = "from"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub from_wall_ms: u64,
     #[prost(uint64, tag = "2")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
     /// "retention" (old events were deleted) | "recovery" (events were lost, as after a backup) | "creation" (the cluster did not exist yet)
     #[prost(string, tag = "3")]
