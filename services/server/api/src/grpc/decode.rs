@@ -153,6 +153,18 @@ pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
         gateway,
         ipv4,
     } = *fields;
+    let other = if ipv4 { "ipv6" } else { "ipv4" };
+    // A network definition has one list for both families.
+    let has_other = cidr_field.starts_with("ipv");
+    if has_other && address(gateway_field, gateway).is_ok_and(|one| one.is_ipv4() != ipv4) {
+        let reason = format!("{gateway} is of the wrong IP family; use {other}_gateway for it");
+        return Err(invalid(gateway_field, reason));
+    }
+    if has_other && cidr.split(',').filter(|part| part.contains('/')).count() > 1 {
+        let reason =
+            format!("takes only one CIDR; for dual stack, put the other into {other}_cidr");
+        return Err(invalid(cidr_field, reason));
+    }
     if cidr.is_empty() {
         return match gateway {
             "" => Ok(None),
@@ -167,7 +179,9 @@ pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     if network.addr().is_ipv4() != ipv4 {
         return Err(invalid(
             cidr_field,
-            format_args!("{cidr} is of the wrong IP family; expected a CIDR like {example}"),
+            format_args!(
+                "{cidr} is of the wrong IP family; use {other}_cidr for it, or write a CIDR like {example}"
+            ),
         ));
     }
     let trunc = network.trunc();

@@ -44,12 +44,15 @@ pub(super) async fn import(
         let import = Import {
             steps: std::mem::take(&mut trial.steps),
         };
-        if import.size_bytes() > IMPORT_BYTES_MAX {
-            return Err(invalid(
-                "rows",
-                "the import is too large; split the file into smaller ones",
-            )
-            .into());
+        let size_bytes = import.size_bytes();
+        if size_bytes > IMPORT_BYTES_MAX {
+            let rows = request.subnets.len() + request.reservations.len() + request.claims.len();
+            let reason = format!(
+                "the import is too large: its {rows} rows need {} KiB, and the limit is {} KiB; split the file into smaller ones",
+                size_bytes.div_ceil(1024),
+                IMPORT_BYTES_MAX / 1024
+            );
+            return Err(invalid("rows", reason).into());
         }
         let mut response = trial.response();
         response.applied = !request.dry_run && !trial.is_refused();
