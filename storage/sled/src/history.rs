@@ -12,6 +12,7 @@ mod legacy;
 mod open;
 mod reader;
 mod retention;
+mod scan;
 mod source;
 mod state;
 mod volume;
@@ -24,6 +25,7 @@ use uuid::Uuid;
 
 pub(crate) use open::{create_for, open_for};
 pub use reader::HistoryReader;
+pub use scan::{Scan, Term};
 pub use source::HistorySource;
 pub use writer::HistoryWriter;
 

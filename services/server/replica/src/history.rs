@@ -4,6 +4,8 @@
 //! through a [`Reader`], complete up to the revision asked for. Knows nothing of who asks and what for.
 
 mod feeder;
+pub mod holdings;
+mod lookup;
 mod posting;
 mod progress;
 mod pruned;
@@ -18,6 +20,7 @@ mod writer;
 mod tests;
 
 pub use feeder::{Feeder, Message};
+pub use lookup::address_keys;
 pub(crate) use progress::Place;
 pub use progress::{BEHIND_MAX, Progress};
 pub use pruned::Now;

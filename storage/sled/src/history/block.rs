@@ -8,7 +8,7 @@ use super::files::{BLOCKS, Files, Position};
 use crate::Error;
 use crate::encoding::{Input, put_sized, put_varint};
 use bytes::Bytes;
-use lz4_flex::block::decompress_size_prepended_with_dict;
+use lz4_flex::block::{decompress_size_prepended, decompress_size_prepended_with_dict};
 
 /// The frame that begins a block.
 pub(super) const KIND_FIRST: u8 = b'b';
@@ -16,6 +16,9 @@ pub(super) const KIND_FIRST: u8 = b'b';
 pub(super) const KIND_MORE: u8 = b'm';
 /// Before compression. A query that needs one record reads one block, and LZ4 looks no further back.
 pub(super) const BLOCK_BYTES: usize = 64 * 1024;
+
+/// Which keys make a record wanted; none = all records are.
+type KeyFilter<'a> = Option<&'a dyn Fn(&[u8]) -> bool>;
 
 /// What is known of a block without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +39,8 @@ pub(super) struct Previous([u64; 3]);
 #[derive(Default)]
 pub(super) struct Decoder {
     plain: Vec<u8>,
+    /// The last frame. It joins `plain` only if another follows.
+    last: Bytes,
     previous: Previous,
     /// Also of the records that were left out.
     revisions: Vec<u64>,
@@ -60,14 +65,18 @@ impl Block {
         self.wall_max_ms = self.wall_max_ms.max(record.wall_ms);
     }
 
-    /// All its records, or only those with a key.
-    pub(super) fn read(&self, files: &Files, key: Option<&[u8]>) -> Result<Vec<Record>, Error> {
+    /// All its records, or only those with a wanted key.
+    pub(super) fn read(&self, files: &Files, filter: KeyFilter<'_>) -> Result<Vec<Record>, Error> {
         let unreadable = || files.unreadable(self.start.volume, BLOCKS);
         let bytes = files.read(BLOCKS, self.start, self.end)?;
         let (mut decoder, mut records) = (Decoder::default(), Vec::new());
         for frame in files.frames(&bytes, self.start) {
             if matches!(frame.kind, KIND_FIRST | KIND_MORE) {
-                records.extend(decoder.decode(frame.payload, key).ok_or_else(unreadable)?);
+                records.extend(
+                    decoder
+                        .decode(frame.payload, filter)
+                        .ok_or_else(unreadable)?,
+                );
             }
         }
         let is_whole = decoder.revisions.into_iter().eq(self.first..=self.last);
@@ -120,21 +129,22 @@ impl Previous {
         }
     }
 
-    /// The inner none: it lacks the key, and is not worth allocating.
+    /// The inner none: it has no wanted key, and is not worth allocating.
     fn decode(
         &mut self,
         input: &mut Input<'_>,
         plain: &Bytes,
-        key: Option<&[u8]>,
+        filter: KeyFilter<'_>,
     ) -> Option<Option<Record>> {
         for number in &mut self.0 {
             *number = number.wrapping_add(input.varint()?);
         }
         let [revision, index, wall_ms] = self.0;
-        let (count, mut is_wanted) = (input.length()?, key.is_none());
+        let (count, mut is_wanted) = (input.length()?, filter.is_none());
         let mut keys = input.clone();
         for _ in 0..count {
-            is_wanted |= Some(input.sized()?) == key;
+            let key = input.sized()?;
+            is_wanted = is_wanted || filter.is_some_and(|wants| wants(key));
         }
         let is_apart = input.u8()? != 0;
         let body = input.sized()?;
@@ -152,7 +162,8 @@ impl Previous {
                     .filter_map(|_| keys.sized().map(<[u8]>::to_vec))
                     .collect(),
                 // A slice would keep a whole block in memory for each record of a page.
-                body: key.map_or_else(|| plain.slice_ref(body), |_| Bytes::copy_from_slice(body)),
+                body: filter
+                    .map_or_else(|| plain.slice_ref(body), |_| Bytes::copy_from_slice(body)),
             }
         }))
     }
@@ -160,12 +171,17 @@ impl Previous {
 
 impl Decoder {
     /// The records of the block's next frame.
-    pub(super) fn decode(&mut self, payload: &[u8], key: Option<&[u8]>) -> Option<Vec<Record>> {
-        let plain = Bytes::from(decompress_size_prepended_with_dict(payload, &self.plain).ok()?);
-        self.plain.extend_from_slice(&plain);
+    pub(super) fn decode(&mut self, payload: &[u8], filter: KeyFilter<'_>) -> Option<Vec<Record>> {
+        self.plain.extend_from_slice(&self.last);
+        let plain = match &self.plain[..] {
+            [] => decompress_size_prepended(payload),
+            earlier => decompress_size_prepended_with_dict(payload, earlier),
+        };
+        let plain = Bytes::from(plain.ok()?);
+        self.last = plain.clone();
         let (mut input, mut records) = (Input::new(&plain), Vec::new());
         while !input.is_empty() {
-            records.extend(self.previous.decode(&mut input, &plain, key)?);
+            records.extend(self.previous.decode(&mut input, &plain, filter)?);
             self.revisions.push(self.previous.0[0]);
         }
         Some(records)

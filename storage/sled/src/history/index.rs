@@ -13,6 +13,8 @@ const KIND_PAGE: u8 = b'p';
 const KIND_SUMMARY: u8 = b's';
 /// About 1 KiB. A lookup reads one page of each volume.
 const PAGE_POSTINGS: usize = 256;
+/// Reading so many pages in vain is cheaper than opening the file again.
+const SKIPPED_PAGES_MAX: usize = 16;
 const RECENT_LOOKUPS: usize = 16;
 const TRAILER_BYTES: u64 = 8;
 
@@ -133,39 +135,62 @@ impl Index {
         let known = recent.iter().position(|(asked, _)| *asked == hash);
         let found = match known.and_then(|at| recent.remove(at)) {
             Some((_, found)) => found,
-            None => self.read(files, hash)?,
+            None => self
+                .find_all(files, &[hash])?
+                .into_iter()
+                .map(|(_, first)| first)
+                .collect(),
         };
         recent.truncate(RECENT_LOOKUPS - 1);
         recent.push_front((hash, found.clone()));
         Ok(found)
     }
 
-    fn read(&self, files: &Files, hash: u64) -> Result<Vec<u64>, Error> {
+    /// As [`Index::find`] for sorted hashes: pairs of a hash and a first revision.
+    pub(super) fn find_all(&self, files: &Files, hashes: &[u64]) -> Result<Vec<(u64, u64)>, Error> {
+        let mut pages: Vec<usize> = Vec::new();
+        for hash in hashes {
+            let next = pages.last().map_or(0, |last| last + 1);
+            if self.fences.get(next).is_some_and(|fence| fence <= hash) {
+                let first = self
+                    .fences
+                    .partition_point(|fence| fence < hash)
+                    .saturating_sub(1);
+                pages.extend(first.max(next)..self.fences.partition_point(|fence| fence <= hash));
+            }
+        }
+        let start = |page: usize| Position {
+            volume: self.volume,
+            offset: self.offsets[page],
+        };
         let mut found = Vec::new();
-        let first = self
-            .fences
-            .partition_point(|fence| *fence < hash)
-            .saturating_sub(1);
-        for page in first..self.fences.partition_point(|fence| *fence <= hash) {
-            let start = Position {
-                volume: self.volume,
-                offset: self.offsets[page],
-            };
-            let bytes = files.read(INDEX, start, self.offsets[page + 1])?;
-            let frame = files.frames(&bytes, start).next();
-            let searched = frame.and_then(|frame| self.search(frame.payload, hash, &mut found));
-            searched.ok_or_else(|| files.unreadable(self.volume, INDEX))?;
+        for run in pages.chunk_by(|one, next| next - one <= SKIPPED_PAGES_MAX) {
+            let bytes = files.read(INDEX, start(run[0]), self.offsets[run[run.len() - 1] + 1])?;
+            for &page in run {
+                let bytes = &bytes[(self.offsets[page] - self.offsets[run[0]]) as usize..];
+                let wanted = &hashes[hashes.partition_point(|hash| *hash < self.fences[page])..];
+                let frame = files.frames(bytes, start(page)).next();
+                let searched =
+                    frame.and_then(|frame| self.search(frame.payload, wanted, &mut found));
+                searched.ok_or_else(|| files.unreadable(self.volume, INDEX))?;
+            }
         }
         Ok(found)
     }
 
-    fn search(&self, page: &[u8], wanted: u64, found: &mut Vec<u64>) -> Option<()> {
-        let (mut input, mut hash) = (Input::new(page), 0_u64);
-        while !input.is_empty() && hash <= wanted {
+    fn search(&self, page: &[u8], mut wanted: &[u64], found: &mut Vec<(u64, u64)>) -> Option<()> {
+        let mut input = Input::new(page);
+        let mut hash = 0_u64;
+        while !input.is_empty() && !wanted.is_empty() {
             hash = hash.checked_add(input.varint()?)?;
             let block = input.length()?;
-            if hash == wanted {
-                found.push(*self.firsts.get(block)?);
+            while let [lowest, rest @ ..] = wanted
+                && *lowest < hash
+            {
+                wanted = rest;
+            }
+            if wanted.first() == Some(&hash) {
+                found.push((hash, *self.firsts.get(block)?));
             }
         }
         Some(())

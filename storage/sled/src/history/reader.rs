@@ -15,7 +15,7 @@ const BLOCKS_PER_LOOK: usize = 64;
 /// Reads committed records. Cheap to clone; never waits for the writer's disk work. Blocks its thread while it reads the disk.
 #[derive(Clone, Debug)]
 pub struct HistoryReader {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 // === impl HistoryReader ===
@@ -158,7 +158,7 @@ impl HistoryReader {
     }
 
     /// The next blocks within bounds, in the query's order.
-    fn next_blocks(&self, query: &Query) -> Vec<Block> {
+    pub(super) fn next_blocks(&self, query: &Query) -> Vec<Block> {
         let state = self.shared.state();
         let first = query.first_revision.max(state.head.floor);
         if first > query.last_revision {
@@ -188,9 +188,11 @@ impl HistoryReader {
         for block in blocks {
             let records = match key {
                 None => self.shared.records(block)?,
-                Some(_) => self
+                Some(key) => self
                     .shared
-                    .read_kept(block.last, |files| block.read(files, key))?
+                    .read_kept(block.last, |files| {
+                        block.read(files, Some(&|other| other == key))
+                    })?
                     .into(),
             };
             let count = records.len();

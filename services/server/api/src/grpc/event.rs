@@ -1,5 +1,6 @@
 //! Event groups on the wire: rows become sentences that people read, states stay for programs.
 
+pub(crate) mod facts;
 mod rows;
 mod settings;
 #[cfg(test)]
@@ -24,7 +25,7 @@ use std::sync::Arc;
 pub struct Names {
     /// Also of nodes that are gone, if the history still has them.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Of those that there are.
+    /// Likewise.
     pub vswitches: BTreeMap<VSwitchId, String>,
     /// Of those that there are.
     pub pools: BTreeMap<NodePoolId, String>,
@@ -83,6 +84,7 @@ pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::Row
         after,
         state_before: state_before.into(),
         state_after: state_after.into(),
+        address: address.to_string(),
         ..Default::default()
     })
 }
@@ -177,7 +179,7 @@ impl Writer<'_> {
             after: sides.after.unwrap_or_default(),
             state_before,
             state_after,
-            ..Default::default()
+            ..facts::of_change(self.group, change, self.names)
         }
     }
 

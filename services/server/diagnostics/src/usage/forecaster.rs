@@ -28,6 +28,8 @@ pub struct Forecaster {
     index: Arc<Mutex<Index>>,
     /// Held while `last` is made anew.
     refreshing: Arc<Mutex<()>>,
+    /// Held while the index is extended for maps.
+    extending: Arc<Mutex<()>>,
     last: Arc<Mutex<Option<Made>>>,
 }
 
@@ -44,6 +46,7 @@ impl Forecaster {
             queries,
             index: Arc::default(),
             refreshing: Arc::default(),
+            extending: Arc::default(),
             last: Arc::default(),
         }
     }
@@ -51,6 +54,28 @@ impl Forecaster {
     /// Waits for its turn at the index. Take it before reading the ledger, so that the index is not ahead of what was read.
     pub async fn index(&self) -> OwnedMutexGuard<Index> {
         Arc::clone(&self.index).lock_owned().await
+    }
+
+    /// Has the index cover these revisions in the background, unless it is being extended already.
+    pub(crate) fn extend_index(&self, after: u64, until: u64) {
+        let Ok(turn) = Arc::clone(&self.extending).try_lock_owned() else {
+            return;
+        };
+        let forecaster = self.clone();
+        self.queries.spawn(async move {
+            loop {
+                let mut index = forecaster.index().await;
+                let store = forecaster.reads.history().store.clone();
+                // The next query meets the same failure, and reports it.
+                if blocking(move || index.cover(&store, after, until))
+                    .await
+                    .unwrap_or(true)
+                {
+                    break;
+                }
+            }
+            drop(turn);
+        });
     }
 
     /// Of these subnets, after one slice of work on the index.

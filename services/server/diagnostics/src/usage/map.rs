@@ -1,6 +1,7 @@
 //! The state of each address in a part of a subnet. The past is the present with all later changes undone, so it needs
 //! nothing from before the retained history.
 
+use super::forecaster::Forecaster;
 use super::index::{Index, state};
 use berth_domain::address::{AddressRange, Subnet, address, number};
 use berth_domain::id::Revision;
@@ -8,14 +9,17 @@ use berth_domain::ledger::Phases;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, Phase, VSwitch};
 use berth_proto::v1;
+use berth_store::history::{HistoryReader, Scan, Term};
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
-use berthd_replica::history::{Query, Reader, Subject, blocking, unreadable};
+use berthd_replica::history::{Query, Reader, Subject, address_keys, blocking, unreadable};
 use ipnet::IpNet;
 use std::sync::Arc;
-use tokio::sync::OwnedMutexGuard;
+use std::time::{Duration, Instant};
 
 const BLOCK_BITS: u8 = 16;
+/// Below the call's deadline.
+const LOOKUP_TIME: Duration = Duration::from_secs(6);
 const BLOCKS_MAX: usize = 256;
 /// A caller's clock may be so far ahead of ours.
 const CLOCKS_DIFFER_MS: u64 = 60_000;
@@ -67,26 +71,34 @@ impl Map {
     pub async fn rewind(
         mut self,
         history: &Reader,
-        mut index: OwnedMutexGuard<Index>,
+        forecaster: &Forecaster,
         wall_ms: u64,
     ) -> Result<Self, Failure> {
         history.whole_from(self.revision).await?;
         check_moment(wall_ms, self.earliest_wall_ms(history).await?)?;
         let store = history.store.clone();
+        let deadline = Instant::now() + LOOKUP_TIME;
+        let forecaster = forecaster.clone();
+        let mut index = forecaster.index().await;
         let mut map = blocking(move || {
             let then = store
                 .revision_at(wall_ms)
                 .map_err(unreadable)?
                 .unwrap_or(0)
                 .min(self.revision.0);
-            if !index.cover(&store, then, self.revision.0)? {
+            if index.cover(&store, then, self.revision.0)? {
+                self.undo(&index, then);
+                return Ok(self);
+            }
+            // It begins once this query has let go of the index.
+            forecaster.extend_index(then, self.revision.0);
+            if !self.look_up(&store, then, deadline)? {
                 let reason = format!(
                     "the history is still being indexed ({} events so far); try again shortly",
                     index.groups()
                 );
                 return Err(Failure::Unavailable { reason });
             }
-            self.undo(&index, then);
             Ok(self)
         })
         .await?;
@@ -110,6 +122,48 @@ impl Map {
             },
         );
         self.revision = Revision(revision);
+    }
+
+    /// As [`Map::undo`], but reads each address' first change from the disk. False: the time was up first.
+    fn look_up(
+        &mut self,
+        store: &HistoryReader,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, Failure> {
+        let (first, last) = self.part.span();
+        let terms = (first..=last).map(|at| Term {
+            keys: address_keys(address(at)).collect(),
+            wall_ms: 0..=u64::MAX,
+        });
+        let mut scan = store.index_scan(revision + 1..=self.revision.0, terms.collect());
+        let mut undone = vec![false; self.states.len()];
+        while scan.position().is_some() {
+            if Instant::now() > deadline {
+                return Ok(false);
+            }
+            for record in scan.step().map_err(unreadable)? {
+                for change in Reader::decoded(record.revision, &record.body)?.changes {
+                    if let Change::Address {
+                        vswitch,
+                        address,
+                        before,
+                        ..
+                    } = change
+                        && vswitch == self.row.id
+                        && (first..=last).contains(&number(address))
+                    {
+                        let place = (number(address) - first) as usize;
+                        if !std::mem::replace(&mut undone[place], true) {
+                            self.states[place] = state(Phase::of(before.as_ref()));
+                            scan.set_last_wall_ms(place, 0);
+                        }
+                    }
+                }
+            }
+        }
+        self.revision = Revision(revision);
+        Ok(true)
     }
 
     /// None = the row has not changed since.

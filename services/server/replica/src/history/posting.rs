@@ -8,6 +8,40 @@ use berth_store::history::KEY_BYTES_MAX;
 
 use std::net::IpAddr;
 
+/// What a stored key says, as far as a scan without the index needs it.
+pub(super) enum Key<'a> {
+    Address(IpAddr),
+    Pod {
+        namespace: &'a str,
+        name: &'a str,
+    },
+    Claim,
+    /// Of a pod whose name was too long.
+    Digest,
+    Other,
+}
+
+impl<'a> Key<'a> {
+    pub(super) fn of(key: &'a [u8]) -> Self {
+        match key {
+            [b'a', octets @ ..] => <[u8; 4]>::try_from(octets)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from))
+                .map_or(Self::Other, Self::Address),
+            [b'p', b'#', ..] => Self::Digest,
+            [b'p', text @ ..] => str::from_utf8(text)
+                .ok()
+                .and_then(|text| text.split_once('/'))
+                .map_or(Self::Other, |(namespace, name)| Self::Pod {
+                    namespace,
+                    name,
+                }),
+            [b'c', ..] => Self::Claim,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// All keys of a group: its addresses, pods, nodes, claims and vSwitches.
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
@@ -45,6 +79,11 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                 );
             }
             Change::Node { id, before, after } => {
+                let [old, new] =
+                    [before, after].map(|row| Some(&row.as_ref()?.endpoint.as_ref()?.addresses));
+                if old != new || after.is_none() {
+                    keys.push(node_addresses());
+                }
                 keys.push(node(*id));
                 keys.extend(
                     [before, after]
@@ -167,7 +206,7 @@ fn address(address: IpAddr) -> Vec<u8> {
     }
 }
 
-fn pod(namespace: &Namespace, name: &PodName) -> Vec<u8> {
+pub(super) fn pod(namespace: &Namespace, name: &PodName) -> Vec<u8> {
     text(b'p', &[namespace.as_str(), name.as_str()])
 }
 
@@ -183,8 +222,13 @@ fn claim(name: &ClaimName) -> Vec<u8> {
 }
 
 /// Of every vSwitch's own rows: where an address lay is found without a name.
-fn vswitches() -> Vec<u8> {
+pub(super) fn vswitches() -> Vec<u8> {
     b"V".to_vec()
+}
+
+/// Of the events that change a node's own addresses, or remove it. Releases up to 0.4.0 did not write it.
+pub(super) fn node_addresses() -> Vec<u8> {
+    b"E".to_vec()
 }
 
 fn vswitch(name: &VSwitchName) -> Vec<u8> {

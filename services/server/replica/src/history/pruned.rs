@@ -6,9 +6,10 @@ use crate::failure::Failure;
 use berth_domain::id::{NodeId, NodeName, Revision};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, Change, VSwitch};
+use berth_store::history::{self, Order};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// How an address stands now: so it has been since before the history's beginning, if no change of it is kept.
@@ -63,17 +64,13 @@ impl Reader {
         if since_ms.is_none() || then.since_revision > Revision(0) {
             return Ok((vswitch, then));
         }
-        let oldest = Query {
-            subject: Subject::Address(address),
-            from_wall_ms: None,
-            until_wall_ms: None,
-            after: Revision(0),
-            limit: 1,
-            newest_first: false,
+        let oldest = history::Query {
+            order: Order::OldestFirst,
+            ..history::Query::default()
         };
-        let page = self.list(oldest, at_least).await?;
-        let then = match page.groups.first() {
-            Some(group) => WhoHas::before(group, address),
+        let revision = then.revision;
+        let then = match self.first_change(address, oldest).await? {
+            Some(group) => WhoHas::before(&group, address),
             None => WhoHas {
                 vswitch: now.vswitch.map(|row| row.id),
                 state: now.state,
@@ -84,7 +81,7 @@ impl Reader {
         let then = WhoHas {
             since_wall_ms: since_ms.unwrap_or(0),
             since_revision: self.floor(),
-            revision: page.revision,
+            revision,
             ..then
         };
         Ok((vswitch, then))
@@ -131,6 +128,13 @@ impl Reader {
         }
     }
 
+    /// The names of removed nodes that have been read so far.
+    pub(super) fn removed_nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeName>> {
+        self.removed_nodes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// What these nodes were called, as far as it is kept: also of those that are gone.
     pub async fn node_names(
         &self,
@@ -138,6 +142,10 @@ impl Reader {
     ) -> Result<BTreeMap<NodeId, NodeName>, Failure> {
         let mut names = BTreeMap::new();
         for id in ids {
+            if let Some(name) = self.removed_nodes().get(&id) {
+                names.insert(id, name.clone());
+                continue;
+            }
             // Its first group is its registration. If that was dropped, its removal is among the last.
             for (newest_first, limit) in [(false, 1), (true, LAST_GROUPS)] {
                 let query = Query {
@@ -152,6 +160,7 @@ impl Reader {
                 let changes = page.groups.iter().flat_map(|group| &group.changes);
                 let name = changes.filter_map(|change| name_in(change, id)).next();
                 if let Some(name) = name {
+                    self.removed_nodes().insert(id, name.clone());
                     names.insert(id, name);
                     break;
                 }

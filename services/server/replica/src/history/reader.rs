@@ -1,8 +1,9 @@
 //! Queries this replica's history. Every answer is complete up to the requested revision.
 
-use super::posting;
+use super::holdings::Timeline;
+use super::lookup::{find, find_first};
 use super::progress::Progress;
-use super::who_has::WhoHas;
+use super::who_has::{WhoHas, changes_address};
 use crate::codec::decode_group;
 use crate::failure::Failure;
 use berth_domain::event::{Chain, EventGroup};
@@ -11,9 +12,9 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::{Change, VSwitch};
 use berth_store::history::{self, HistoryReader, Order, Record};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 /// What event groups are asked about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,6 +74,8 @@ pub struct Reader {
     /// The size above which the writer deletes the oldest events.
     pub limit_bytes: Option<u64>,
     progress: Arc<Progress>,
+    pub(super) timeline: Arc<Mutex<Timeline>>,
+    pub(super) removed_nodes: Arc<Mutex<BTreeMap<NodeId, NodeName>>>,
 }
 
 // === impl Query ===
@@ -110,6 +113,8 @@ impl Reader {
             store,
             limit_bytes: None,
             progress,
+            timeline: Arc::default(),
+            removed_nodes: Arc::default(),
         }
     }
 
@@ -179,22 +184,29 @@ impl Reader {
         at_wall_ms: u64,
         at_least: Revision,
     ) -> Result<WhoHas, Failure> {
-        let query = Query {
-            subject: Subject::Address(address),
-            from_wall_ms: None,
-            until_wall_ms: Some(at_wall_ms),
-            after: Revision(0),
-            limit: 1,
-            newest_first: true,
+        let revision = self.complete(at_least, Revision(0)).await?;
+        let bounds = history::Query {
+            last_wall_ms: at_wall_ms,
+            ..history::Query::default()
         };
-        let page = self.list(query, at_least).await?;
-        Ok(match page.groups.first() {
-            Some(group) => WhoHas::after(group, address, page.revision),
+        Ok(match self.first_change(address, bounds).await? {
+            Some(group) => WhoHas::after(&group, address, revision.max(group.revision)),
             None => WhoHas {
-                revision: page.revision,
+                revision,
                 ..WhoHas::default()
             },
         })
+    }
+
+    /// The first event within bounds, in their order, that changed an address.
+    pub(super) async fn first_change(
+        &self,
+        address: IpAddr,
+        bounds: history::Query,
+    ) -> Result<Option<EventGroup>, Failure> {
+        let store = self.store.clone();
+        let is_wanted = move |group: &EventGroup| changes_address(group, address);
+        blocking(move || find_first(&store, &Subject::Address(address), bounds, is_wanted)).await
     }
 
     /// In which vSwitch's CIDR an address lay at that wall time (ms since 1970), also one that is gone by now.
@@ -314,103 +326,7 @@ pub(super) fn lay_in(change: &Change, address: IpAddr) -> Option<(Place, Place)>
     }
 }
 
-/// Records about a subject, and whether there are more.
-pub(super) fn find(
-    store: &HistoryReader,
-    subject: &Subject,
-    bounds: &history::Query,
-) -> Result<(Vec<Record>, bool), Failure> {
-    let page = match (posting::of_subject(subject), subject) {
-        (_, Subject::Address(at @ IpAddr::V4(_))) => {
-            return find_under(store, address_keys(*at), bounds);
-        }
-        (_, Subject::AddressAndReservation(at)) => {
-            let keys = address_keys(*at).chain(posting::of_subject(&Subject::VSwitches));
-            return find_under(store, keys, bounds);
-        }
-        (Some(key), _) => store.by_key(&key, bounds),
-        (None, Subject::Node(name, now)) => return find_node(store, (name, *now), bounds),
-        (None, _) => store.range(bounds),
-    };
-    let page = page.map_err(unreadable)?;
-    Ok((page.records, page.next.is_some()))
-}
-
-/// Cluster versions 1 to 4 knew some IPv4 addresses under their IPv6 spelling.
-pub(super) fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
-    let mapped = match address {
-        IpAddr::V4(four) => Some(four.to_ipv6_mapped().into()),
-        IpAddr::V6(_) => None,
-    };
-    let spellings = std::iter::once(address).chain(mapped);
-    spellings.filter_map(|at| posting::of_subject(&Subject::Address(at)))
-}
-
-/// A name leads to the ids of all nodes that ever had it, and those to their groups. As it was typed, for older releases registered names with
-/// capitals; else as nodes are called.
-fn find_node(
-    store: &HistoryReader,
-    (name, now): (&NodeName, Option<NodeId>),
-    bounds: &history::Query,
-) -> Result<(Vec<Record>, bool), Failure> {
-    let everything = history::Query {
-        limit: Query::LIMIT_MAX,
-        ..history::Query::default()
-    };
-    let called = |name: &NodeName| store.by_key(&posting::node_name(name), &everything);
-    let (mut name, mut named) = (name.clone(), called(name).map_err(unreadable)?);
-    if named.records.is_empty() {
-        name = name.small();
-        named = called(&name).map_err(unreadable)?;
-    }
-    // Its registration may not be kept any more.
-    let mut ids = BTreeSet::from_iter(now);
-    for group in decode(&named.records)? {
-        ids.extend(group.changes.iter().filter_map(|change| match change {
-            Change::Node { id, before, after } => {
-                let rows = [before, after].into_iter().flatten();
-                rows.into_iter().any(|row| row.name == name).then_some(*id)
-            }
-            _ => None,
-        }));
-    }
-    find_under(store, ids.into_iter().map(posting::node), bounds)
-}
-
-/// What stands under any of these keys, each record once.
-fn find_under(
-    store: &HistoryReader,
-    keys: impl Iterator<Item = Vec<u8>>,
-    bounds: &history::Query,
-) -> Result<(Vec<Record>, bool), Failure> {
-    let mut found: BTreeMap<u64, Record> = BTreeMap::new();
-    let (mut more, mut bounds) = (false, *bounds);
-    for key in keys {
-        let page = store.by_key(&key, &bounds).map_err(unreadable)?;
-        // Nothing beyond a full page counts, so the other keys need fewer volumes.
-        match (page.next, bounds.order) {
-            (Some(next), Order::OldestFirst) => bounds.last_revision = next - 1,
-            (Some(next), Order::NewestFirst) => bounds.first_revision = next + 1,
-            (None, _) => {}
-        }
-        more |= page.next.is_some();
-        found.extend(
-            page.records
-                .into_iter()
-                .map(|record| (record.revision, record)),
-        );
-    }
-    found.retain(|revision, _| (bounds.first_revision..=bounds.last_revision).contains(revision));
-    let mut records: Vec<Record> = found.into_values().collect();
-    if bounds.order == Order::NewestFirst {
-        records.reverse();
-    }
-    more |= records.len() > bounds.limit;
-    records.truncate(bounds.limit);
-    Ok((records, more))
-}
-
-fn decode(records: &[Record]) -> Result<Vec<EventGroup>, Failure> {
+pub(super) fn decode(records: &[Record]) -> Result<Vec<EventGroup>, Failure> {
     records
         .iter()
         .map(|record| group(record.revision, &record.body))

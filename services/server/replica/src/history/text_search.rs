@@ -1,7 +1,8 @@
 //! Searches the history for words. No index helps, so each page reads for a bounded time and says where it stopped.
 
+use super::lookup::{address_keys, find};
 use super::posting;
-use super::reader::{Page, Query, Reader, Subject, address_keys, blocking, find};
+use super::reader::{Page, Query, Reader, Subject, blocking};
 use crate::failure::Failure;
 use berth_domain::event::EventGroup;
 use berth_domain::id::Revision;

@@ -24,6 +24,12 @@ pub struct WhoHas {
     pub revision: Revision,
 }
 
+/// Not every event under an address' key does: a stray sandbox only names it.
+pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
+    let is_its = |change: &Change| matches!(change, Change::Address { address: at, .. } if lists(&[*at], address));
+    group.changes.iter().any(is_its)
+}
+
 // === impl WhoHas ===
 
 impl WhoHas {

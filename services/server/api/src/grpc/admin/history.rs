@@ -1,7 +1,7 @@
 //! The history: pages of event groups, who held an address, and a watch.
 
 use super::history_filter::{Conditions, Selection, is_bookkeeping};
-use super::{AdminService, history_imports, view};
+use super::{AdminService, history_imports, holdings, view};
 use crate::grpc::decode::{self, Decoded, name};
 use crate::grpc::event;
 use crate::grpc::principal::Caller;
@@ -186,6 +186,12 @@ pub(super) async fn who_has(
             .as_ref()
             .map_or(v1::AddressState::Free, event::state),
     };
+    let last_holding = match state {
+        v1::AddressState::Cooling | v1::AddressState::Held => {
+            holdings::ended_by(service, then.since_revision, address).await?
+        }
+        _ => None,
+    };
     let host = match &then.state {
         Some(AddressState::Answered { by, .. }) => by.to_string(),
         _ => String::new(),
@@ -223,7 +229,7 @@ pub(super) async fn who_has(
         since_revision,
         revision,
         host,
-        last_holding: None,
+        last_holding,
         reservation: vswitch
             .reservation_of(address)
             .map(|one| view::reservation(&vswitch, one)),
@@ -255,23 +261,36 @@ pub(super) async fn watch(
     Ok(groups.try_flatten().boxed())
 }
 
+/// From the ledger, and from the history for what is gone.
+pub(super) async fn names(
+    service: &AdminService,
+    nodes: BTreeSet<NodeId>,
+    vswitches: BTreeSet<VSwitchId>,
+) -> Result<event::Names, Failure> {
+    let read = move |ledger: &Ledger| (view::names(ledger, &nodes), nodes, ledger.revision());
+    let (mut names, mut gone, revision) = service.look(true, read).await?;
+    let history = service.backend.reads.history();
+    gone.retain(|id| !names.nodes.contains_key(id));
+    for (id, name) in history.node_names(gone).await? {
+        names.nodes.insert(id, name.to_string());
+    }
+    if vswitches.iter().any(|id| !names.vswitches.contains_key(id)) {
+        for (id, name) in history.deleted_vswitches(revision).await? {
+            names.vswitches.insert(id, name.to_string());
+        }
+    }
+    Ok(names)
+}
+
 async fn written(
     service: &AdminService,
     groups: Vec<EventGroup>,
     subject: Subject,
 ) -> Result<Vec<v1::EventGroup>, Failure> {
-    let asked: BTreeSet<NodeId> = groups.iter().flat_map(event::Names::asked).collect();
-    let ids = asked.clone();
-    let mut names = service
-        .backend
-        .reads
-        .read_stale(move |ledger, _| view::names(ledger, &ids))
-        .await?;
-    let is_gone = |id: &NodeId| !names.nodes.contains_key(id);
-    let gone = asked.into_iter().filter(is_gone).collect();
-    let gone = service.backend.reads.history().node_names(gone).await?;
-    let gone = gone.into_iter().map(|(id, name)| (id, name.to_string()));
-    names.nodes.extend(gone);
+    let nodes = groups.iter().flat_map(event::Names::asked).collect();
+    let changes = groups.iter().flat_map(|group| &group.changes);
+    let vswitches = changes.filter_map(event::facts::vswitch).collect();
+    let names = names(service, nodes, vswitches).await?;
     // A page takes milliseconds to put into words, and this thread serves all queries.
     blocking(move || {
         let write = |group| {

@@ -1,17 +1,250 @@
 //! Who held which address from when to when.
 
-use super::AdminService;
+use super::{AdminService, history};
+use crate::grpc::decode::{self, Decoded, invalid};
+use crate::grpc::event::{Names, facts};
 use crate::grpc::principal::Caller;
+use berth_domain::Ledger;
+use berth_domain::address::parse;
+use berth_domain::id::Revision;
 use berth_proto::v1;
+use berthd_leader::wall_clock::date;
 use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use berthd_replica::history::holdings::*;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PAGE_SIZE: usize = 1_000;
+const PAGE_SIZE_MAX: usize = 10_000;
+/// Queries run at a low priority. A busy server returns a shorter page, so that the call does not time out.
+const PAGE_TIME: Duration = Duration::from_secs(1);
+const PATTERN_BYTES_MAX: usize = 512;
 
 pub(super) async fn list(
     service: &AdminService,
     _caller: &Caller,
     request: v1::ListHoldingsRequest,
 ) -> Result<v1::ListHoldingsResponse, Failure> {
-    service.look(request.stale, |_| ()).await?;
-    Err(Failure::Unavailable {
-        reason: "this server does not list holdings yet".into(),
+    let query = Arc::new(query(&request)?);
+    let cursor = cursor(&request.page_token)?;
+    let read = {
+        let query = Arc::clone(&query);
+        move |ledger: &Ledger| Present::of(ledger, &query, cursor)
+    };
+    let present = if query.is_small() {
+        service.look(request.stale, read).await??
+    } else {
+        let _turn = service.walking.lock().await;
+        let ledger = service.look(request.stale, Ledger::clone).await?;
+        blocking(move || Ok(read(&ledger)?)).await?
+    };
+    let reader = service.backend.reads.history();
+    let page = reader.holdings(Arc::clone(&query), present).await?;
+    let kept_since_wall_ms = reader.kept_since().await?.unwrap_or(0);
+    let names = names(service, &page.holdings).await?;
+    blocking(move || {
+        let holdings = page.holdings.iter().map(|one| holding(one, &names));
+        Ok(v1::ListHoldingsResponse {
+            holdings: holdings
+                .filter(|one| query.node.admits(&one.node) && query.vswitch.admits(&one.vswitch))
+                .collect(),
+            next_page_token: page.next.as_ref().map(Cursor::token).unwrap_or_default(),
+            revision: page.revision.0,
+            kept_since_wall_ms,
+            gaps: page.gaps.iter().map(gap).collect(),
+        })
     })
+    .await
+}
+
+/// The holding of an address that one event ended.
+pub(super) async fn ended_by(
+    service: &AdminService,
+    revision: Revision,
+    address: IpAddr,
+) -> Result<Option<v1::Holding>, Failure> {
+    let reader = service.backend.reads.history();
+    let ended = reader.holding_ended_by(revision, address).await?;
+    let names = names(service, ended.as_slice()).await?;
+    Ok(ended.map(|one| holding(&one, &names)))
+}
+
+async fn names(service: &AdminService, holdings: &[Holding]) -> Result<Names, Failure> {
+    let nodes = holdings
+        .iter()
+        .filter_map(|one| one.holder.node())
+        .collect();
+    let vswitches = holdings
+        .iter()
+        .filter_map(|one| one.holder.vswitch())
+        .collect();
+    history::names(service, nodes, vswitches).await
+}
+
+fn holding(holding: &Holding, names: &Names) -> v1::Holding {
+    let mut shown = facts::of_holder(&holding.holder, names);
+    shown.address = holding.range.to_string();
+    shown.from_wall_ms = holding.from_wall_ms;
+    shown.began_earlier = holding.began_earlier;
+    if let Some(end) = &holding.end {
+        shown.until_wall_ms = end.wall_ms;
+        shown.end_cause = end.cause.into();
+        shown.end_reason = end.reason.to_string();
+        shown.ended_by = end.principal.to_string();
+        shown.end_revision = end.revision.0;
+    }
+    shown
+}
+
+fn gap(gap: &Gap) -> v1::HistoryGap {
+    let from = date(gap.from_wall_ms);
+    let until = date(gap.until_wall_ms);
+    let (cause, message) = match gap.cause {
+        GapCause::Creation => (
+            "creation",
+            format!(
+                "the history begins with this cluster, at {until}; Berth knows no earlier holders"
+            ),
+        ),
+        GapCause::Retention => (
+            "retention",
+            format!(
+                "the history is kept since {until}, so holdings that ended earlier are missing; look for them in an older backup"
+            ),
+        ),
+        GapCause::Recovery => (
+            "recovery",
+            format!(
+                "the cluster was recovered, and events between {from} and {until} are lost; pods that came and went in that time \
+                 are missing, and other changes of that time are dated after it"
+            ),
+        ),
+    };
+    v1::HistoryGap {
+        from_wall_ms: gap.from_wall_ms,
+        until_wall_ms: gap.until_wall_ms,
+        cause: cause.into(),
+        message,
+    }
+}
+
+fn cursor(token: &str) -> Decoded<Option<Cursor>> {
+    match Cursor::parse(token) {
+        None if !token.is_empty() => Err(invalid(
+            "page_token",
+            "is not a valid page token; restart the listing without it",
+        )),
+        cursor => Ok(cursor),
+    }
+}
+
+fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
+    let [cluster] = patterns("cluster", &request.cluster, "NAME")?;
+    let [namespace] = patterns("namespace", &request.namespace, "NAME")?;
+    let [node] = patterns("node", request.node.trim().trim_end_matches('.'), "NAME")?;
+    let [vswitch] = patterns("vswitch", &request.vswitch, "NAME")?;
+    let [pod_namespace, pod] = patterns("pod", &request.pod, "[NAMESPACE/]NAME")?;
+    let [claim_cluster, claim_namespace, claim] =
+        patterns("claim", &request.claim, "[[CLUSTER/]NAMESPACE/]NAME")?;
+    let [workload_namespace, workload] = patterns(
+        "workload",
+        &without_kind(&request.workload),
+        "[NAMESPACE/][KIND/]NAME",
+    )?;
+    let given = |all: Vec<Pattern>| all.into_iter().filter(|one| !one.is_empty()).collect();
+    Ok(Query {
+        addresses: addresses(request)?,
+        clusters: given(vec![cluster, claim_cluster]),
+        namespaces: given(vec![
+            namespace,
+            pod_namespace,
+            claim_namespace,
+            workload_namespace,
+        ]),
+        pod,
+        workload,
+        claim,
+        node,
+        vswitch,
+        with_nodes: request.with_nodes,
+        page_size: match request.page_size {
+            0 => PAGE_SIZE,
+            size => decode::number("page_size", size as usize, 1..=PAGE_SIZE_MAX)?,
+        },
+        page_time: PAGE_TIME,
+    })
+}
+
+/// The parts between slashes. The first ones may be left out.
+fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Decoded<[Pattern; N]> {
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(invalid(
+            field,
+            format_args!("is too long; use at most {PATTERN_BYTES_MAX} bytes"),
+        ));
+    }
+    let mut parts = text.rsplit('/').map(Pattern::new);
+    let mut patterns: [Pattern; N] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+    if parts.next().is_some() {
+        return Err(invalid(
+            field,
+            format_args!("has too many slashes; write it as {form}"),
+        ));
+    }
+    patterns.reverse();
+    Ok(patterns)
+}
+
+/// Of two parts the first is a namespace, unless kubectl takes it for a controller. Plurals stay namespaces: "jobs" is a common one.
+fn without_kind(workload: &str) -> String {
+    const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts";
+    let is_kind = |text: &str| {
+        text.contains('.')
+            || KINDS
+                .split(' ')
+                .any(|kind| kind.eq_ignore_ascii_case(text.trim()))
+    };
+    match workload.split('/').collect::<Vec<_>>()[..] {
+        [namespace, _, name] => format!("{namespace}/{name}"),
+        [kind, name] if is_kind(kind) => name.to_owned(),
+        _ => workload.to_owned(),
+    }
+}
+
+fn addresses(request: &v1::ListHoldingsRequest) -> Decoded<Addresses> {
+    let whole = period(request.from_wall_ms, request.until_wall_ms)?;
+    let text = request.address.trim();
+    if request.addresses.is_empty() {
+        if text.is_empty() {
+            return Ok(Addresses::all(whole));
+        }
+        let ranges = parse::ranges(text).map_err(|error| invalid("address", error))?;
+        return Ok(Addresses::ranges(ranges, whole));
+    }
+    if !text.is_empty() || whole != Period::ALWAYS {
+        let why = "cannot be combined with address, from_wall_ms or until_wall_ms; give each entry its own period";
+        return Err(invalid("addresses", why));
+    }
+    let listed = request.addresses.iter().map(|one| {
+        let address = decode::address("addresses", &one.address)?;
+        Ok((address, period(one.from_wall_ms, one.until_wall_ms)?))
+    });
+    listed.collect::<Decoded<_>>().map(Addresses::listed)
+}
+
+fn period(from_wall_ms: u64, until_wall_ms: u64) -> Decoded<Period> {
+    let period = Period {
+        from_wall_ms: decode::moment("from_wall_ms", from_wall_ms)?.unwrap_or(0),
+        until_wall_ms: decode::moment("until_wall_ms", until_wall_ms)?.unwrap_or(u64::MAX),
+    };
+    if period.until_wall_ms < period.from_wall_ms {
+        let why = format!(
+            "is before the period's start, {}; swap the two times",
+            date(from_wall_ms)
+        );
+        return Err(invalid("until_wall_ms", why));
+    }
+    Ok(period)
 }

@@ -47,9 +47,7 @@ pub(super) async fn map(
     // While the rows are shared, the ledger copies each one that it changes.
     drop(phases);
     if let Some(at) = at {
-        map = map
-            .rewind(history, service.forecaster.index().await, at)
-            .await?;
+        map = map.rewind(history, &service.forecaster, at).await?;
     }
     map.shown(history).await
 }

@@ -1,0 +1,67 @@
+//! Who held which address from when to when. A holding either stands in the ledger, or is in the event that ended it.
+
+mod coverage;
+mod cursor;
+mod holder;
+mod listing;
+mod names;
+mod present;
+mod query;
+mod timeline;
+
+pub use coverage::{Gap, GapCause};
+pub use cursor::Cursor;
+pub use holder::{End, Holder, Holding};
+pub use names::{Pattern, workload};
+pub use present::Present;
+pub use query::{Addresses, Period, Query};
+pub(super) use timeline::Timeline;
+
+use super::{Reader, blocking, unreadable};
+use crate::failure::Failure;
+use berth_domain::id::Revision;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub struct Page {
+    /// Nodes and vSwitches that are gone are not filtered by name yet.
+    pub holdings: Vec<Holding>,
+    pub next: Option<Cursor>,
+    /// The first page's.
+    pub revision: Revision,
+    pub gaps: Vec<Gap>,
+}
+
+impl Reader {
+    /// The page that `present` was taken for.
+    pub async fn holdings(&self, query: Arc<Query>, present: Present) -> Result<Page, Failure> {
+        self.whole_from(present.revision).await?;
+        let reader = self.clone();
+        blocking(move || listing::page(&reader, &query, &present)).await
+    }
+
+    /// The holding of an address that one event ended.
+    pub async fn holding_ended_by(
+        &self,
+        revision: Revision,
+        address: IpAddr,
+    ) -> Result<Option<Holding>, Failure> {
+        let store = self.store.clone();
+        blocking(move || {
+            let Some(record) = store.record(revision.0).map_err(unreadable)? else {
+                return Ok(None);
+            };
+            let group = Self::decoded(record.revision, &record.body)?;
+            let handover = holder::handovers(&group).remove(&address);
+            let Some(holder) = handover.and_then(|handover| handover.before) else {
+                return Ok(None);
+            };
+            let began = holder.beginning(&store, address, revision.0 - 1)?;
+            let mut holding = Holding::new(address, holder, coverage::oldest_wall_ms(&store)?);
+            holding.set_times(began.map(|group| group.wall_time_ms), Some(End::of(&group)));
+            Ok(Some(holding))
+        })
+        .await
+    }
+}

@@ -1,0 +1,61 @@
+//! The times that the history does not cover.
+
+use super::Period;
+use crate::failure::Failure;
+use crate::history::unreadable;
+use berth_store::history::{HistoryReader, Order, Query};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// 0 = all time before.
+    pub from_wall_ms: u64,
+    pub until_wall_ms: u64,
+    pub cause: GapCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapCause {
+    Creation,
+    Retention,
+    Recovery,
+}
+
+/// Of the oldest event that is kept; 0 if there is none.
+pub(super) fn oldest_wall_ms(store: &HistoryReader) -> Result<u64, Failure> {
+    let oldest = Query {
+        order: Order::OldestFirst,
+        limit: 1,
+        ..Query::default()
+    };
+    let records = store.range(&oldest).map_err(unreadable)?.records;
+    Ok(records.first().map_or(0, |record| record.wall_ms))
+}
+
+/// Those that overlap a period.
+pub(super) fn gaps(store: &HistoryReader, period: Period) -> Result<Vec<Gap>, Failure> {
+    let mut gaps = Vec::new();
+    let oldest_wall_ms = oldest_wall_ms(store)?;
+    let before_all = |cause| Gap {
+        from_wall_ms: 0,
+        until_wall_ms: oldest_wall_ms,
+        cause,
+    };
+    if store.floor() > 1 {
+        gaps.push(before_all(GapCause::Retention));
+    } else if period.from_wall_ms > 0 || period.until_wall_ms < oldest_wall_ms {
+        gaps.push(before_all(GapCause::Creation));
+    }
+    for void in store.voids() {
+        let before = store.record(void.first - 1).map_err(unreadable)?;
+        let after = store.record(void.last + 1).map_err(unreadable)?;
+        gaps.extend(before.zip(after).map(|(before, after)| Gap {
+            from_wall_ms: before.wall_ms,
+            until_wall_ms: after.wall_ms,
+            cause: GapCause::Recovery,
+        }));
+    }
+    gaps.retain(|gap| {
+        gap.from_wall_ms <= period.until_wall_ms && gap.until_wall_ms > period.from_wall_ms
+    });
+    Ok(gaps)
+}

@@ -1,0 +1,333 @@
+//! Fills one page: reservations and nodes, then the pods and claims that still hold, then those that have ended.
+
+use super::cursor::{Cursor, Stage};
+use super::holder::handovers;
+use super::{End, Holder, Holding, Page, Present, Query, coverage};
+use crate::failure::Failure;
+use crate::history::lookup::{address_keys, node_ids};
+use crate::history::who_has::changes_address;
+use crate::history::{Reader, posting, unreadable};
+use berth_domain::address::{address, number};
+use berth_domain::event::EventGroup;
+use berth_domain::id::{Namespace, NodeName, PodName};
+use berth_store::history::{Scan, Term};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// With room below the 4 MiB that gRPC clients accept.
+const PAGE_BYTES_MAX: usize = 3 << 20;
+/// For a holding's numbers, address, ids, node and vSwitch.
+const FIXED_BYTES: usize = 300;
+
+struct Listing<'a> {
+    reader: &'a Reader,
+    query: &'a Query,
+    present: &'a Present,
+    deadline: Instant,
+    oldest_wall_ms: u64,
+    holdings: Vec<Holding>,
+    bytes: usize,
+}
+
+pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<Page, Failure> {
+    let mut listing = Listing {
+        reader,
+        query,
+        present,
+        deadline: Instant::now() + query.page_time,
+        oldest_wall_ms: coverage::oldest_wall_ms(&reader.store)?,
+        holdings: Vec::new(),
+        bytes: 0,
+    };
+    let revision = present.cursor.revision;
+    Ok(Page {
+        next: listing.fill()?.map(|stage| Cursor { revision, stage }),
+        holdings: listing.holdings,
+        revision,
+        // Last, because retention goes on meanwhile.
+        gaps: coverage::gaps(&reader.store, query.addresses.whole_period())?,
+    })
+}
+
+impl<'a> Listing<'a> {
+    /// Returns where the next page begins.
+    fn fill(&mut self) -> Result<Option<Stage>, Failure> {
+        let store = &self.reader.store;
+        let until_wall_ms = self.query.addresses.whole_period().until_wall_ms;
+        if store.floor() <= 1
+            && until_wall_ms < self.oldest_wall_ms
+            && store
+                .revision_at(until_wall_ms)
+                .map_err(unreadable)?
+                .is_none()
+        {
+            return Ok(None);
+        }
+        let mut stage = self.present.cursor.stage.clone();
+        if let Stage::Timeline(count) = stage {
+            stage = self.timeline(count)?;
+        }
+        if let Stage::Standing(first) = stage {
+            stage = self.standing(first)?;
+        }
+        match stage {
+            Stage::Ended {
+                first_revision,
+                passed,
+            } => self.ended(first_revision, passed),
+            stage => Ok(Some(stage)),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.holdings.len() >= self.query.page_size.max(1) || self.bytes >= PAGE_BYTES_MAX
+    }
+
+    fn is_late(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    fn timeline(&mut self, count: usize) -> Result<Stage, Failure> {
+        let all = match self
+            .reader
+            .timeline(self.present.revision, Some(self.deadline))?
+        {
+            Some(timeline) => {
+                timeline.holdings(&self.query.addresses, self.present, self.oldest_wall_ms)
+            }
+            None => return Ok(Stage::Timeline(count)),
+        };
+        // Filtered before counting: without `with_nodes`, later changes could add nodes and shift the count.
+        let query = self.query;
+        let all = all.into_iter().filter(|one| query.admits(&one.holder));
+        for (count, holding) in all.enumerate().skip(count) {
+            if self.is_full() {
+                return Ok(Stage::Timeline(count));
+            }
+            self.push(holding);
+        }
+        Ok(Stage::Standing(0))
+    }
+
+    fn standing(&mut self, first: u128) -> Result<Stage, Failure> {
+        let present = self.present;
+        let mut holders = self.changed_since_first_page(first)?;
+        for (at, holder) in &present.standing {
+            let unchanged = || (Some(holder.clone()), present.revision.0);
+            holders.entry(*at).or_insert_with(unchanged);
+        }
+        for (at, (holder, revision)) in holders {
+            let Some(holder) = holder else { continue };
+            let reads_disk = holder.dated_by().is_some();
+            if self.is_full() || reads_disk && at > first && self.is_late() {
+                return Ok(Stage::Standing(at));
+            }
+            self.add(address(at), holder, revision, None)?;
+        }
+        let ended = Stage::Ended {
+            first_revision: 1,
+            passed: Vec::new(),
+        };
+        Ok(present.rest.map_or(ended, Stage::Standing))
+    }
+
+    /// For those of this page's addresses that have changed hands since: the holder before, and its last revision.
+    fn changed_since_first_page(
+        &self,
+        first: u128,
+    ) -> Result<BTreeMap<u128, (Option<Holder>, u64)>, Failure> {
+        let present = self.present;
+        let mut holders = BTreeMap::new();
+        if present.cursor.revision == present.revision {
+            return Ok(holders);
+        }
+        let mut scan = self.scan(present.cursor.revision.0 + 1..=present.revision.0, 0)?;
+        while scan.position().is_some() {
+            for record in scan.step().map_err(unreadable)? {
+                for (at, handover) in handovers(&Reader::decoded(record.revision, &record.body)?) {
+                    let at = number(at);
+                    if at >= first && present.rest.is_none_or(|rest| at < rest) {
+                        holders
+                            .entry(at)
+                            .or_insert((handover.before, record.revision - 1));
+                    }
+                }
+            }
+        }
+        Ok(holders)
+    }
+
+    fn ended(&mut self, first: u64, mut passed: Vec<u8>) -> Result<Option<Stage>, Failure> {
+        let addresses = &self.query.addresses;
+        let mut scan = self.scan(first..=self.present.cursor.revision.0, u64::MAX)?;
+        if addresses.is_indexed {
+            passed.resize(addresses.spans.len().div_ceil(8), 0);
+            for (place, span) in addresses.spans.iter().enumerate() {
+                if passed[place / 8] & 1 << (place % 8) != 0 {
+                    scan.set_last_wall_ms(place, span.period.until_wall_ms);
+                }
+            }
+        }
+        let resume = |first_revision, passed| {
+            Ok(Some(Stage::Ended {
+                first_revision,
+                passed,
+            }))
+        };
+        while let Some(position) = scan.position() {
+            if position > first && self.is_late() {
+                return resume(position, passed);
+            }
+            for record in scan.step().map_err(unreadable)? {
+                if self.is_full() {
+                    return resume(record.revision, passed);
+                }
+                let group = Reader::decoded(record.revision, &record.body)?;
+                for (at, handover) in handovers(&group) {
+                    let Some(place) = addresses.position(at) else {
+                        continue;
+                    };
+                    let period = addresses.spans[place].period;
+                    if addresses.is_indexed {
+                        if !changes_address(&group, at) {
+                            // `add` finds it from the holding after it.
+                            continue;
+                        }
+                        // A pod that got a lent address during an outage began before its event.
+                        let bound = handover.after.as_ref().and_then(Holder::bound_wall_ms);
+                        if bound.unwrap_or(group.wall_time_ms) > period.until_wall_ms {
+                            // The period comes again only if the clock is set back.
+                            scan.set_last_wall_ms(place, period.until_wall_ms);
+                            passed[place / 8] |= 1 << (place % 8);
+                        } else {
+                            scan.set_last_wall_ms(place, u64::MAX);
+                            passed[place / 8] &= !(1 << (place % 8));
+                        }
+                    }
+                    if let Some(holder) = handover.before
+                        && group.wall_time_ms > period.from_wall_ms
+                    {
+                        self.add(at, holder, group.revision.0 - 1, Some(End::of(&group)))?;
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds the holding that an address was in at a revision.
+    fn add(
+        &mut self,
+        at: IpAddr,
+        mut holder: Holder,
+        mut revision: u64,
+        mut end: Option<Arc<End>>,
+    ) -> Result<(), Failure> {
+        while self.present.is_relevant(self.query, &holder) {
+            let began = holder.beginning(&self.reader.store, at, revision)?;
+            let first_page = self.present.cursor.revision;
+            let is_listed = began
+                .as_ref()
+                .is_none_or(|group| group.revision <= first_page);
+            if is_listed {
+                let mut holding = Holding::new(at, holder, self.oldest_wall_ms);
+                holding.set_times(began.as_ref().map(|group| group.wall_time_ms), end);
+                self.push(holding);
+            }
+            // The transfer of a held claim changes no address, so a scan by address does not meet the holding that it ended.
+            let is_missed =
+                |group: &EventGroup| self.query.addresses.is_indexed && !changes_address(group, at);
+            let Some(transfer) = began.filter(is_missed) else {
+                break;
+            };
+            let Some(former) = handovers(&transfer).remove(&at).and_then(|one| one.before) else {
+                break;
+            };
+            holder = former;
+            revision = transfer.revision.0 - 1;
+            end = is_listed.then(|| End::of(&transfer));
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, holding: Holding) {
+        let mut periods = self.query.addresses.periods_in(holding.range);
+        if periods.any(|period| period.overlaps(&holding))
+            && self.present.admits(self.query, &holding.holder)
+        {
+            self.bytes += estimated_bytes(&holding);
+            self.holdings.push(holding);
+        }
+    }
+
+    /// Finds the events that may begin or end a wanted holding: from its period's start on, or from `from_wall_ms` if that is earlier.
+    fn scan(
+        &self,
+        revisions: RangeInclusive<u64>,
+        from_wall_ms: u64,
+    ) -> Result<Box<dyn Scan + 'a>, Failure> {
+        let query = self.query;
+        let store = &self.reader.store;
+        if query.addresses.is_indexed {
+            let terms = query.addresses.spans.iter().map(|span| Term {
+                keys: address_keys(address(span.first)).collect(),
+                wall_ms: from_wall_ms.min(span.period.from_wall_ms)..=u64::MAX,
+            });
+            return Ok(Box::new(store.index_scan(revisions, terms.collect())));
+        }
+        let from_wall_ms = from_wall_ms.min(query.addresses.whole_period().from_wall_ms);
+        let wall_ms = from_wall_ms..=u64::MAX;
+        Ok(match self.keys()? {
+            Some(keys) => Box::new(store.index_scan(revisions, vec![Term { keys, wall_ms }])),
+            None => Box::new(store.full_scan(revisions, from_wall_ms, |key| query.wants_key(key))),
+        })
+    }
+
+    /// The posting keys of the one pod or node that the query names.
+    fn keys(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+        let query = self.query;
+        let namespace = query.namespaces.iter().find_map(|one| one.literal());
+        if let Some((namespace, pod)) = namespace.zip(query.pod.literal()) {
+            let key = |namespace: &str, pod: &str| {
+                Some(posting::pod(
+                    &Namespace::new(namespace).ok()?,
+                    &PodName::new(pod).ok()?,
+                ))
+            };
+            let small = key(&namespace.to_lowercase(), &pod.to_lowercase());
+            return Ok(Some(key(namespace, pod).into_iter().chain(small).collect()));
+        }
+        let Some(name) = query
+            .node
+            .literal()
+            .and_then(|name| NodeName::new(name).ok())
+        else {
+            return Ok(None);
+        };
+        let mut ids = node_ids(&self.reader.store, &name)?;
+        let nodes = self.present.nodes.values();
+        ids.extend(
+            nodes
+                .filter(|row| query.node.admits(row.name.as_str()))
+                .map(|row| row.id),
+        );
+        Ok(Some(ids.into_iter().map(posting::node).collect()))
+    }
+}
+
+fn estimated_bytes(holding: &Holding) -> usize {
+    // Workload and claim repeat the names.
+    let names = match &holding.holder {
+        Holder::Reservation { owner, .. } => owner.as_str().len(),
+        holder => holder.names().iter().map(|name| 3 * name.len()).sum(),
+    };
+    let end = holding.end.as_ref();
+    FIXED_BYTES
+        + names
+        + end.map_or(0, |end| {
+            end.reason.as_str().len() + end.principal.as_str().len()
+        })
+}

@@ -1,0 +1,197 @@
+//! The changes of reservations and of nodes' addresses, kept in memory. No address leads to them in the index, and a
+//! vSwitch with thousands of reservations is too slow to decode for each query.
+
+use super::holder::{Handover, single};
+use super::{Addresses, End, Holder, Holding, Present};
+use crate::failure::Failure;
+use crate::history::{Reader, blocking, posting, unreadable};
+use berth_domain::address::AddressRange;
+use berth_domain::event::EventGroup;
+use berth_domain::id::{Revision, VSwitchId, VSwitchName};
+use berth_domain::row::{Change, Node, Reservation, VSwitch};
+use berth_store::history::{Scan, Term};
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Instant;
+
+/// A range, and the id of its vSwitch or node.
+type Place = (AddressRange, u64);
+
+#[derive(Debug, Default)]
+pub struct Timeline {
+    floor: u64,
+    through: u64,
+    /// Oldest first.
+    changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
+    deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
+}
+
+impl Reader {
+    /// What the deleted vSwitches were called.
+    pub async fn deleted_vswitches(
+        &self,
+        at_least: Revision,
+    ) -> Result<BTreeMap<VSwitchId, VSwitchName>, Failure> {
+        // A watch also runs while older events are still being fetched.
+        if self.whole_from(at_least).await.is_err() {
+            return Ok(BTreeMap::new());
+        }
+        let reader = self.clone();
+        blocking(move || {
+            let timeline = reader.timeline(at_least, None)?;
+            Ok(timeline
+                .map(|all| all.deleted_vswitches.clone())
+                .unwrap_or_default())
+        })
+        .await
+    }
+
+    /// Brings it up to a durable revision. None if the time was up first; the next call gets further.
+    pub(super) fn timeline(
+        &self,
+        revision: Revision,
+        deadline: Option<Instant>,
+    ) -> Result<Option<MutexGuard<'_, Timeline>>, Failure> {
+        let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
+        timeline.trim(self.store.floor());
+        if timeline.through >= revision.0 {
+            return Ok(Some(timeline));
+        }
+        let term = Term {
+            keys: vec![posting::vswitches(), posting::node_addresses()],
+            wall_ms: 0..=u64::MAX,
+        };
+        let mut scan = self
+            .store
+            .index_scan(timeline.through + 1..=revision.0, vec![term]);
+        while scan.position().is_some() {
+            for record in scan.step().map_err(unreadable)? {
+                timeline.follow(self, &Self::decoded(record.revision, &record.body)?);
+                if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                    return Ok(None);
+                }
+            }
+        }
+        timeline.through = revision.0;
+        Ok(Some(timeline))
+    }
+}
+
+impl Timeline {
+    fn trim(&mut self, floor: u64) {
+        if std::mem::replace(&mut self.floor, floor) != floor {
+            self.changes.retain(|_, changes| {
+                changes.retain(|(event, _)| event.revision.0 >= floor);
+                !changes.is_empty()
+            });
+        }
+    }
+
+    fn follow(&mut self, reader: &Reader, group: &EventGroup) {
+        let event = End::of(group);
+        for change in &group.changes {
+            let [before, after]: [Vec<_>; 2] = match change {
+                Change::VSwitch { id, before, after } => {
+                    if let (Some(row), None) = (before, after) {
+                        self.deleted_vswitches.insert(*id, row.name.clone());
+                    }
+                    [
+                        reserved_only_in(before, after),
+                        reserved_only_in(after, before),
+                    ]
+                }
+                Change::Node { id, before, after } => {
+                    if let (Some(row), None) = (before, after) {
+                        reader.removed_nodes().insert(*id, row.name.clone());
+                    }
+                    [before, after].map(|side| side.iter().flat_map(|row| of_node(row)).collect())
+                }
+                _ => continue,
+            };
+            let mut handovers = BTreeMap::<Place, Handover>::new();
+            for (place, holder) in before {
+                handovers.entry(place).or_default().before = Some(holder);
+            }
+            for (place, holder) in after {
+                handovers.entry(place).or_default().after = Some(holder);
+            }
+            for (place, handover) in handovers.into_iter().filter(|one| one.1.is_change()) {
+                let changes = self.changes.entry(place).or_default();
+                changes.push((Arc::clone(&event), handover));
+            }
+        }
+        self.through = group.revision.0;
+    }
+
+    /// Of these addresses, as of the cursor's revision, in an order that later changes leave alone.
+    pub(super) fn holdings(
+        &self,
+        addresses: &Addresses,
+        present: &Present,
+        oldest_wall_ms: u64,
+    ) -> Vec<Holding> {
+        let is_asked = |range| addresses.periods_in(range).next().is_some();
+        let mut all = Vec::new();
+        let mut add = |place: Place, holder, from_wall_ms, end| {
+            let mut holding = Holding::new(place.0.first, holder, oldest_wall_ms);
+            holding.range = place.0;
+            holding.set_times(from_wall_ms, end);
+            all.push((place, holding));
+        };
+        for (place, changes) in self.changes.iter().filter(|(place, _)| is_asked(place.0)) {
+            let mut holder = changes.first().and_then(|(_, first)| first.before.clone());
+            let mut from_wall_ms = None;
+            for (event, handover) in changes {
+                if event.revision > present.cursor.revision {
+                    break;
+                }
+                if let Some(ended) = std::mem::replace(&mut holder, handover.after.clone()) {
+                    add(*place, ended, from_wall_ms, Some(Arc::clone(event)));
+                }
+                from_wall_ms = Some(event.wall_ms);
+            }
+            if let Some(holder) = holder {
+                add(*place, holder, from_wall_ms, None);
+            }
+        }
+        let reserved = present.vswitches.values().flat_map(|row| {
+            let asked = row.reservations().iter().filter(|one| is_asked(one.range));
+            asked.map(|one| of_reservation(row, one))
+        });
+        for (place, holder) in reserved.chain(present.nodes.values().flat_map(|row| of_node(row))) {
+            if is_asked(place.0) && !self.changes.contains_key(&place) {
+                add(place, holder, None, None);
+            }
+        }
+        all.sort_by_key(|(place, _)| *place);
+        all.into_iter().map(|(_, holding)| holding).collect()
+    }
+}
+
+fn reserved_only_in(
+    side: &Option<Arc<VSwitch>>,
+    other: &Option<Arc<VSwitch>>,
+) -> Vec<(Place, Holder)> {
+    let Some(row) = side else {
+        return Vec::new();
+    };
+    let in_other = |one: &Reservation| other.as_ref()?.reservation_of(one.range.first);
+    let own = row
+        .reservations()
+        .iter()
+        .filter(|one| in_other(one) != Some(*one));
+    own.map(|one| of_reservation(row, one)).collect()
+}
+
+fn of_reservation(row: &VSwitch, one: &Reservation) -> (Place, Holder) {
+    let holder = Holder::Reservation {
+        vswitch: row.id,
+        owner: one.owner.clone(),
+    };
+    ((one.range, row.id.0), holder)
+}
+
+fn of_node(row: &Node) -> impl Iterator<Item = (Place, Holder)> {
+    let addresses = row.endpoint.iter().flat_map(|endpoint| &endpoint.addresses);
+    addresses.map(|address| ((single(*address), row.id.0), Holder::Node(row.id)))
+}

@@ -1,0 +1,132 @@
+//! Finds the records of a subject through its posting keys.
+
+use super::posting;
+use super::reader::{Query, Subject, decode, unreadable};
+use crate::failure::Failure;
+use berth_domain::event::EventGroup;
+use berth_domain::id::{NodeId, NodeName};
+use berth_domain::row::Change;
+use berth_store::history::{self, HistoryReader, Order, Record};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// Records about a subject, and whether there are more.
+pub(super) fn find(
+    store: &HistoryReader,
+    subject: &Subject,
+    bounds: &history::Query,
+) -> Result<(Vec<Record>, bool), Failure> {
+    let page = match (posting::of_subject(subject), subject) {
+        (_, Subject::Address(at @ IpAddr::V4(_))) => {
+            return find_under(store, address_keys(*at), bounds);
+        }
+        (_, Subject::AddressAndReservation(at)) => {
+            let keys = address_keys(*at).chain(posting::of_subject(&Subject::VSwitches));
+            return find_under(store, keys, bounds);
+        }
+        (Some(key), _) => store.by_key(&key, bounds),
+        (None, Subject::Node(name, now)) => {
+            let mut ids = node_ids(store, name)?;
+            // Its registration may not be kept any more.
+            ids.extend(*now);
+            return find_under(store, ids.into_iter().map(posting::node), bounds);
+        }
+        (None, _) => store.range(bounds),
+    };
+    let page = page.map_err(unreadable)?;
+    Ok((page.records, page.next.is_some()))
+}
+
+/// Cluster versions 1 to 4 knew some IPv4 addresses under their IPv6 spelling.
+pub fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
+    let mapped = match address {
+        IpAddr::V4(four) => Some(four.to_ipv6_mapped().into()),
+        IpAddr::V6(_) => None,
+    };
+    let spellings = std::iter::once(address).chain(mapped);
+    spellings.filter_map(|at| posting::of_subject(&Subject::Address(at)))
+}
+
+/// The ids of all nodes that ever had a name. As it was typed, for older releases registered names with
+/// capitals; else as nodes are called.
+pub(super) fn node_ids(
+    store: &HistoryReader,
+    name: &NodeName,
+) -> Result<BTreeSet<NodeId>, Failure> {
+    let everything = history::Query {
+        limit: Query::LIMIT_MAX,
+        ..history::Query::default()
+    };
+    let called = |name: &NodeName| store.by_key(&posting::node_name(name), &everything);
+    let (mut name, mut named) = (name.clone(), called(name).map_err(unreadable)?);
+    if named.records.is_empty() {
+        name = name.small();
+        named = called(&name).map_err(unreadable)?;
+    }
+    let mut ids = BTreeSet::new();
+    for group in decode(&named.records)? {
+        ids.extend(group.changes.iter().filter_map(|change| match change {
+            Change::Node { id, before, after } => {
+                let rows = [before, after].into_iter().flatten();
+                rows.into_iter().any(|row| row.name == name).then_some(*id)
+            }
+            _ => None,
+        }));
+    }
+    Ok(ids)
+}
+
+/// The first wanted event about a subject, in the order of the bounds.
+pub(super) fn find_first(
+    store: &HistoryReader,
+    subject: &Subject,
+    mut bounds: history::Query,
+    is_wanted: impl Fn(&EventGroup) -> bool,
+) -> Result<Option<EventGroup>, Failure> {
+    bounds.limit = 1;
+    loop {
+        let (records, more) = find(store, subject, &bounds)?;
+        let found = decode(&records)?.into_iter().find(&is_wanted);
+        let Some(last) = records.last().filter(|_| more && found.is_none()) else {
+            return Ok(found);
+        };
+        match bounds.order {
+            Order::OldestFirst => bounds.first_revision = last.revision + 1,
+            Order::NewestFirst => bounds.last_revision = last.revision - 1,
+        }
+        bounds.limit = (bounds.limit * 2).min(Query::LIMIT_MAX);
+    }
+}
+
+/// What stands under any of these keys, each record once.
+fn find_under(
+    store: &HistoryReader,
+    keys: impl Iterator<Item = Vec<u8>>,
+    bounds: &history::Query,
+) -> Result<(Vec<Record>, bool), Failure> {
+    let mut found: BTreeMap<u64, Record> = BTreeMap::new();
+    let (mut more, mut bounds) = (false, *bounds);
+    for key in keys {
+        let page = store.by_key(&key, &bounds).map_err(unreadable)?;
+        // Nothing beyond a full page counts, so the other keys need fewer volumes.
+        match (page.next, bounds.order) {
+            (Some(next), Order::OldestFirst) => bounds.last_revision = next - 1,
+            (Some(next), Order::NewestFirst) => bounds.first_revision = next + 1,
+            (None, _) => {}
+        }
+        more |= page.next.is_some();
+        found.extend(
+            page.records
+                .into_iter()
+                .map(|record| (record.revision, record)),
+        );
+    }
+    found.retain(|revision, _| (bounds.first_revision..=bounds.last_revision).contains(revision));
+    let mut records: Vec<Record> = found.into_values().collect();
+    if bounds.order == Order::NewestFirst {
+        records.reverse();
+    }
+    more |= records.len() > bounds.limit;
+    records.truncate(bounds.limit);
+    Ok((records, more))
+}

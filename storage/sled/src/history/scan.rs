@@ -1,0 +1,230 @@
+//! Reads the records of many keys in one pass, oldest first, so that keys share index pages and blocks.
+
+use super::block::Block;
+use super::index::{Index, hash};
+use super::{HistoryReader, Order, Query, Record};
+use crate::Error;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// A pass over a range of revisions in short steps, between which its caller may stop.
+pub trait Scan {
+    /// The next records, possibly none although more follow.
+    ///
+    /// # Errors
+    /// `Damaged`, or the disk's own.
+    fn step(&mut self) -> Result<Vec<Record>, Error>;
+
+    /// The lowest revision that a later step may return; none = the pass is over.
+    fn position(&self) -> Option<u64>;
+
+    /// Changes up to which wall time a [`Term`], by its place in the list, is looked for.
+    fn set_last_wall_ms(&mut self, _term: usize, _last_wall_ms: u64) {}
+}
+
+/// Something to look for in the index.
+#[derive(Clone, Debug)]
+pub struct Term {
+    /// A record needs one of them.
+    pub keys: Vec<Vec<u8>>,
+    /// Only saves work: a block that is read gives its records of other times too.
+    pub wall_ms: RangeInclusive<u64>,
+}
+
+impl Term {
+    fn overlaps(&self, first_wall_ms: u64, last_wall_ms: u64) -> bool {
+        first_wall_ms <= *self.wall_ms.end() && last_wall_ms >= *self.wall_ms.start()
+    }
+}
+
+impl HistoryReader {
+    /// Finds the records of all terms through the index.
+    pub fn index_scan(&self, revisions: RangeInclusive<u64>, terms: Vec<Term>) -> impl Scan {
+        let mut hashes = Vec::new();
+        for (number, term) in terms.iter().enumerate() {
+            hashes.extend(term.keys.iter().map(|key| (hash(key), number)));
+        }
+        hashes.sort_unstable();
+        let mut scan = IndexScan {
+            reader: self,
+            revisions,
+            terms,
+            hashes,
+            volumes: Vec::new(),
+            due: BTreeMap::new(),
+        };
+        scan.begin();
+        scan
+    }
+
+    /// Reads every block from a wall time on, and gives the records with a wanted key.
+    pub fn full_scan(
+        &self,
+        revisions: RangeInclusive<u64>,
+        first_wall_ms: u64,
+        is_wanted: impl Fn(&[u8]) -> bool,
+    ) -> impl Scan {
+        let rest = Query {
+            first_revision: *revisions.start(),
+            last_revision: *revisions.end(),
+            first_wall_ms,
+            order: Order::OldestFirst,
+            ..Query::default()
+        };
+        FullScan {
+            reader: self,
+            due: self.next_blocks(&rest).into(),
+            rest,
+            is_wanted,
+        }
+    }
+
+    fn read_wanted(
+        &self,
+        block: &Block,
+        revisions: &RangeInclusive<u64>,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<Record>, Error> {
+        let mut records = self
+            .shared
+            .read_kept(block.last, |files| block.read(files, Some(is_wanted)))?;
+        let floor = self.floor();
+        records.retain(|record| record.revision >= floor && revisions.contains(&record.revision));
+        Ok(records)
+    }
+}
+
+struct FullScan<'a, F> {
+    reader: &'a HistoryReader,
+    rest: Query,
+    due: VecDeque<Block>,
+    is_wanted: F,
+}
+
+impl<F: Fn(&[u8]) -> bool> Scan for FullScan<'_, F> {
+    fn step(&mut self) -> Result<Vec<Record>, Error> {
+        let Some(block) = self.due.pop_front() else {
+            return Ok(Vec::new());
+        };
+        let revisions = self.rest.first_revision..=self.rest.last_revision;
+        self.rest.first_revision = block.last.saturating_add(1);
+        if self.due.is_empty() {
+            self.due = self.reader.next_blocks(&self.rest).into();
+        }
+        self.reader.read_wanted(&block, &revisions, &self.is_wanted)
+    }
+
+    fn position(&self) -> Option<u64> {
+        self.due.front().map(|_| self.rest.first_revision)
+    }
+}
+
+struct IndexScan<'a> {
+    reader: &'a HistoryReader,
+    revisions: RangeInclusive<u64>,
+    terms: Vec<Term>,
+    /// Each key's hash with its term's number, sorted.
+    hashes: Vec<(u64, usize)>,
+    /// Those not searched yet, the oldest last.
+    volumes: Vec<Arc<Index>>,
+    /// The terms that a block may have, by its first revision.
+    due: BTreeMap<u64, Vec<usize>>,
+}
+
+impl IndexScan<'_> {
+    fn begin(&mut self) {
+        // A sieve on the hashes' lowest bits keeps the time under the writer's lock short.
+        let mut sieve = vec![false; (self.hashes.len() * 16).next_power_of_two().max(4_096)];
+        let mask = sieve.len() - 1;
+        for (hash, _) in &self.hashes {
+            sieve[*hash as usize & mask] = true;
+        }
+        // Both under one lock, because a volume may get its index at any moment.
+        let state = self.reader.shared.state();
+        let newest: Vec<_> = state
+            .postings
+            .iter()
+            .filter(|posting| sieve[posting.hash() as usize & mask])
+            .map(|posting| (posting.hash(), state.firsts[posting.block()]))
+            .collect();
+        self.volumes.clone_from(&state.indexes);
+        drop(state);
+        self.volumes
+            .retain(|index| index.revisions.1 >= *self.revisions.start());
+        self.volumes
+            .sort_by_key(|index| std::cmp::Reverse(index.revisions.0));
+        self.add_due(newest);
+    }
+
+    /// Takes pairs of a hash and a block's first revision.
+    fn add_due(&mut self, postings: Vec<(u64, u64)>) {
+        for (hash, first) in postings {
+            let from = self.hashes.partition_point(|(other, _)| *other < hash);
+            let same = self.hashes[from..].iter().take_while(|one| one.0 == hash);
+            for (_, term) in same {
+                self.due.entry(first).or_default().push(*term);
+            }
+        }
+    }
+
+    fn search(&mut self, index: &Index) -> Result<(), Error> {
+        let hashes: Vec<u64> = self
+            .hashes
+            .iter()
+            .filter(|(_, term)| self.terms[*term].overlaps(index.wall_ms.0, index.wall_ms.1))
+            .map(|(hash, _)| *hash)
+            .collect();
+        let shared = &self.reader.shared;
+        let found = shared.read_kept(index.revisions.1, |files| index.find_all(files, &hashes))?;
+        self.add_due(found);
+        Ok(())
+    }
+
+    fn read(&self, first: u64, terms: &[usize]) -> Result<Vec<Record>, Error> {
+        let block = self.reader.shared.state().blocks.get(&first).copied();
+        let Some(block) = block.filter(|block| block.last >= *self.revisions.start()) else {
+            return Ok(Vec::new());
+        };
+        let mut keys: Vec<&[u8]> = terms
+            .iter()
+            .map(|term| &self.terms[*term])
+            .filter(|term| term.overlaps(block.wall_min_ms, block.wall_max_ms))
+            .flat_map(|term| term.keys.iter().map(Vec::as_slice))
+            .collect();
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Most keys of a block differ from the wanted ones in length already.
+        keys.sort_unstable_by_key(|key| (key.len(), *key));
+        let is_wanted = |key: &[u8]| {
+            keys.binary_search_by(|other| (other.len(), *other).cmp(&(key.len(), key)))
+                .is_ok()
+        };
+        self.reader.read_wanted(&block, &self.revisions, &is_wanted)
+    }
+}
+
+impl Scan for IndexScan<'_> {
+    fn step(&mut self) -> Result<Vec<Record>, Error> {
+        let next_block = self.due.keys().next().copied().unwrap_or(u64::MAX);
+        if let Some(index) = self.volumes.pop_if(|index| index.revisions.0 <= next_block) {
+            self.search(&index)?;
+        } else if let Some((first, terms)) = self.due.pop_first() {
+            return self.read(first, &terms);
+        }
+        Ok(Vec::new())
+    }
+
+    fn position(&self) -> Option<u64> {
+        let volume = self.volumes.last().map(|index| index.revisions.0);
+        let block = self.due.keys().next().copied();
+        let next = volume.into_iter().chain(block).min()?;
+        Some(next.max(*self.revisions.start())).filter(|next| next <= self.revisions.end())
+    }
+
+    fn set_last_wall_ms(&mut self, term: usize, last_wall_ms: u64) {
+        let period = &mut self.terms[term].wall_ms;
+        *period = *period.start()..=last_wall_ms;
+    }
+}
