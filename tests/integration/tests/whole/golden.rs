@@ -10,6 +10,7 @@
 mod backup;
 mod directory;
 mod forms;
+mod holdings;
 mod log;
 mod script;
 

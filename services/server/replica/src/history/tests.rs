@@ -1,5 +1,7 @@
 //! The history's thread over a real store, fed with what a real ledger did.
 
+mod holdings;
+mod random;
 mod retention;
 
 use super::*;

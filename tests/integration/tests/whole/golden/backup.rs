@@ -29,7 +29,7 @@ fn succeeded(command: &mut Command) -> Output {
     output
 }
 
-/// Promise: a release's backup has what the release said it has, and a server restored from it has every allocation.
+/// Promise: a release's backup has what the release said it has, and a server restored from it has every allocation and holding.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_backup_of_every_release_is_restored() {
     for release in releases_with(BACKUP) {
@@ -52,7 +52,9 @@ async fn the_backup_of_every_release_is_restored() {
         let start = move || Cluster::start_with(1, &Setup::default().made(&data));
         let cluster = tokio::task::spawn_blocking(start).await.expect("no panic");
         let cluster = cluster.expect("it starts");
-        assert_eq!(held(&client(&cluster.endpoints())).await, held_in(&release));
+        let client = client(&cluster.endpoints());
+        assert_eq!(held(&client).await, held_in(&release));
+        super::holdings::assert_agree_with_who_has(&client).await;
     }
 }
 

@@ -200,7 +200,7 @@ fn new_pod() -> AllocateRequest {
     }
 }
 
-/// Promise: this server starts on what a release left, has all of its allocations, and gives a new pod an address that
+/// Promise: this server starts on what a release left, has all of its allocations and holdings, and gives a new pod an address that
 /// nobody has. Once the cluster version has risen, it removes the release's own history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
@@ -217,6 +217,7 @@ async fn a_server_goes_on_with_the_directory_of_every_release() {
         let client = client(&cluster.endpoints());
         let before = held(&client).await;
         assert_eq!(before, held_in(&release));
+        super::holdings::assert_agree_with_who_has(&client).await;
         // Without facts nobody knows whether a rule is for a new pod, so it would wait.
         let rules = client.list_pod_networkings(ListPodNetworkingsRequest::default());
         for rule in rules.await.expect("read").pod_networkings {

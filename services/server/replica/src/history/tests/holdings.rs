@@ -1,0 +1,262 @@
+//! Holdings against `WhoHas`, and against the ledger as it was, on random histories.
+
+use super::random::{HOSTS, command, host, node_address};
+use super::*;
+use crate::history::holdings::{
+    Addresses, Cursor, GapCause, Holder, Holding, Pattern, Period, Present, Query,
+};
+use berth_domain::command::SetClusterVersion;
+use berth_store::history::HistoryWriter;
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+const STEP_MS: u64 = 3_000;
+
+struct Past {
+    /// After each step that changed something.
+    ledgers: Vec<Ledger>,
+    writer: HistoryWriter,
+    reader: Reader,
+    _directory: tempfile::TempDir,
+}
+
+impl Past {
+    fn of(steps: &[[u8; 3]]) -> Self {
+        let (_directory, path) = store();
+        let options = DatabaseOptions::default().with_volume_blocks(1);
+        let (mut writer, store) = berth_store::history::open(&path, options).expect("opened");
+        let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
+        let to = berth_domain::version::applies().highest;
+        let raise = proposal(Command::SetClusterVersion(SetClusterVersion { to }));
+        let mut due = vec![raise, create_vswitch("a", "10.0.0.0/28", 1_000)];
+        let mut ledgers = Vec::new();
+        for (step, bytes) in (1..).zip(steps) {
+            due.extend(command(&ledger, step, *bytes).map(proposal));
+            let header = Header {
+                ledger_time_ms: step * STEP_MS,
+                wall_time_ms: step * STEP_MS,
+            };
+            let groups = ledger.apply(&header, std::mem::take(&mut due)).groups;
+            for group in &groups {
+                if group.skipped_after().is_some() {
+                    writer.commit().expect("stored");
+                    writer.skip_to(group.revision.0).expect("skipped");
+                }
+                writer.append(vec![record(step, group)]).expect("stored");
+            }
+            if writer.buffered() >= 10 {
+                writer.commit().expect("stored");
+            }
+            ledgers.extend(groups.first().map(|_| ledger.clone()));
+        }
+        writer.commit().expect("stored");
+        let reader = Reader::new(store, Arc::new(Progress::new(ledger.revision())));
+        Self {
+            ledgers,
+            writer,
+            reader,
+            _directory,
+        }
+    }
+
+    /// Each page meets the next of these ledgers, as if the cluster went on meanwhile.
+    async fn list(&self, query: Query, ledgers: &[Ledger]) -> Vec<Holding> {
+        let query = Arc::new(query);
+        let mut all = Vec::new();
+        let mut cursor = None;
+        for ledger in ledgers.iter().chain(ledgers.last().into_iter().cycle()) {
+            let present = Present::of(ledger, &query, cursor).expect("its own token");
+            let page = self
+                .reader
+                .holdings(query.clone(), present)
+                .await
+                .expect("read");
+            all.extend(page.holdings);
+            let Some(next) = page.next else { break };
+            cursor = Some(Cursor::parse(&next.token()).expect("a token"));
+        }
+        all
+    }
+
+    /// Who had an address by `WhoHas`. A claim's name is from the ledger of that time.
+    async fn who_had(&self, address: IpAddr, then: &Ledger) -> Option<String> {
+        let ledger = self.ledgers.last()?;
+        let now = Now {
+            vswitch: ledger.vswitch_containing(address).cloned(),
+            state: ledger.address_state(address),
+            allocation: ledger.holder(address).cloned(),
+        };
+        let answer = self
+            .reader
+            .at((address, then.wall_time_ms()), ledger.revision(), now);
+        let (vswitch, who) = answer.await.expect("read");
+        assert_eq!(who.state, then.address_state(address));
+        Some(match who.state {
+            Some(AddressState::Bound { .. }) => who.allocation?.key.to_string(),
+            Some(AddressState::Held { claim, .. } | AddressState::Disputed { claim }) => {
+                then.claim(claim)?.name.to_string()
+            }
+            _ => vswitch?.reservation_of(address)?.owner.to_string(),
+        })
+    }
+
+    /// The first moment from a ledger on at which holdings are wrong.
+    async fn difference(&self, all: &[Holding], first: usize) -> Option<String> {
+        for then in &self.ledgers[first..] {
+            let at = then.wall_time_ms();
+            for address in addresses() {
+                let mut expected = Vec::new();
+                if then.vswitch_containing(address).is_some() {
+                    expected.extend(self.who_had(address, then).await);
+                }
+                let nodes = then
+                    .nodes()
+                    .filter(|row| row.endpoint.iter().any(|one| one.addresses == [address]));
+                expected.extend(nodes.map(|row| row.id.to_string()));
+                let found = all
+                    .iter()
+                    .filter(|one| one.range.contains(address) && overlaps(one, at, at));
+                let found: Vec<String> = found.map(name).collect();
+                if found != expected {
+                    return Some(format!("{address} at {at}: {found:?} for {expected:?}"));
+                }
+            }
+        }
+        None
+    }
+
+    /// Narrow queries in the shortest pages give their part of the whole list.
+    async fn check_parts(&self, from_wall_ms: u64, ledgers: &[Ledger]) {
+        let all = self.list(everything(), &ledgers[..1]).await;
+        let until_wall_ms = from_wall_ms + 20 * STEP_MS;
+        let period = Period {
+            from_wall_ms,
+            until_wall_ms,
+        };
+        let check = async |narrow: &dyn Fn(&mut Query), is_wanted: &dyn Fn(&Holding) -> bool| {
+            let mut query = Query {
+                addresses: Addresses::all(period),
+                page_size: 1,
+                with_nodes: true,
+                ..Query::default()
+            };
+            narrow(&mut query);
+            let found = self.list(query.clone(), ledgers).await;
+            let expected = all
+                .iter()
+                .filter(|one| overlaps(one, from_wall_ms, until_wall_ms) && is_wanted(one));
+            assert_eq!(lines(found.iter()), lines(expected), "{query:?}");
+        };
+        check(&|_| (), &|_| true).await;
+        let listed = Addresses::listed(addresses().map(|at| (at, period)).collect());
+        check(&|query| query.addresses = listed.clone(), &|_| true).await;
+        for text in ["10.0.0.3", "10.0.0.4/30", "10.0.0.5-10.9.0.0"] {
+            let ranges = berth_domain::address::parse::ranges(text).expect("a range");
+            let narrow =
+                |query: &mut Query| query.addresses = Addresses::ranges(ranges.clone(), period);
+            check(&narrow, &|one| one.range.overlaps(&ranges[0])).await;
+        }
+        let one_pod = |query: &mut Query| {
+            query.namespaces = vec![Pattern::new("Web")];
+            query.pod = Pattern::new("DB-1");
+        };
+        check(&one_pod, &|one| one.holder.names()[2] == "db-1").await;
+        let is_db = |one: &Holding| one.holder.names()[2].starts_with("db-");
+        check(&|query| query.workload = Pattern::new("db"), &is_db).await;
+        let is_static = |one: &Holding| one.holder.claim().is_some();
+        check(&|query| query.claim = Pattern::new("*"), &is_static).await;
+    }
+}
+
+fn addresses() -> impl Iterator<Item = IpAddr> {
+    (0..HOSTS).map(host).chain((0..4).map(node_address))
+}
+
+fn everything() -> Query {
+    Query {
+        with_nodes: true,
+        page_size: 1_000,
+        page_time: Duration::from_secs(60),
+        ..Query::default()
+    }
+}
+
+fn overlaps(one: &Holding, from_ms: u64, until_ms: u64) -> bool {
+    one.from_wall_ms <= until_ms && one.end.as_ref().is_none_or(|end| end.wall_ms > from_ms)
+}
+
+fn name(one: &Holding) -> String {
+    match &one.holder {
+        Holder::Pod(row, _) => row.key.to_string(),
+        Holder::Claim(row) => row.name.to_string(),
+        Holder::Reservation { owner, .. } => owner.to_string(),
+        Holder::Node(id) => id.to_string(),
+    }
+}
+
+fn lines<'a>(all: impl Iterator<Item = &'a Holding>) -> Vec<String> {
+    let line = |one: &Holding| {
+        let until = one.end.as_ref().map(|end| end.wall_ms);
+        format!("{} {} {} {until:?}", one.range, name(one), one.from_wall_ms)
+    };
+    let mut lines: Vec<_> = all.map(line).collect();
+    lines.sort();
+    lines
+}
+
+/// Promise: at every kept moment holdings name whom `WhoHas` names, also after restores and trimming. Every filter
+/// gives each of its holdings once, while the ledger changes between pages.
+#[tokio::test]
+async fn holdings_agree_with_who_has() {
+    let mut runner = TestRunner::deterministic();
+    let histories = proptest::collection::vec(any::<[u8; 3]>(), 200);
+    let cases = std::env::var_os("BERTH_LONG").map_or(6, |_| 100);
+    let mut ends = BTreeSet::new();
+    for case in 0..cases {
+        println!("history {case}");
+        let mut past = Past::of(&histories.new_tree(&mut runner).expect("drawn").current());
+        let count = past.ledgers.len();
+        for first in [0, count / 2] {
+            if first > 0 {
+                let floor = past.ledgers[first].revision().0;
+                past.writer.drop_before(floor).expect("trimmed");
+            }
+            let all = past.list(everything(), &past.ledgers[count - 1..]).await;
+            assert_eq!(past.difference(&all, first).await, None);
+            assert!(past.difference(&[], first).await.is_some(), "the control");
+            ends.extend(all.iter().filter_map(|one| Some(one.end.as_ref()?.cause)));
+            let later = count * 2 / 3;
+            for from in [first + 5, later] {
+                let from_wall_ms = past.ledgers[from].wall_time_ms();
+                past.check_parts(from_wall_ms, &past.ledgers[later..]).await;
+            }
+
+            let present = Present::of(&past.ledgers[count - 1], &everything(), None);
+            let page = past
+                .reader
+                .holdings(everything().into(), present.expect("read"));
+            let gaps = page.await.expect("read").gaps;
+            let of = |cause| gaps.iter().filter(|gap| gap.cause == cause).count() as u64;
+            let restores = |at: usize| past.ledgers[at].recovery().map_or(0, |row| row.number);
+            assert_eq!(of(GapCause::Retention), u64::from(first > 0));
+            assert_eq!(
+                of(GapCause::Recovery),
+                restores(count - 1) - restores(first)
+            );
+        }
+    }
+    for cause in [
+        "release",
+        "bind",
+        "transfer-claim",
+        "switch-sandbox",
+        "remove-node",
+        "confirm-node",
+        "note-vswitch",
+    ] {
+        assert!(ends.contains(cause), "no {cause} among {ends:?}");
+    }
+}
