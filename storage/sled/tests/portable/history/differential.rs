@@ -1,7 +1,9 @@
 //! Random appends, commits, restarts, retention, jumps and imports: every query answers as a plain list would.
 
 use super::{fresh, open_at, record};
-use berth_store::history::{HistoryReader, HistoryWriter, Order, Page, Query, Record, Through};
+use berth_store::history::{
+    HistoryReader, HistoryWriter, Order, Page, Query, Record, Scan, Term, Through,
+};
 use berth_testkit_core::repetitions;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -240,6 +242,7 @@ impl Pair {
         self.assert_pages(query, has_key, |query| {
             reader.by_key(key.as_bytes(), query).unwrap()
         });
+        self.assert_scans(query, vec![key.into_bytes(), b"ip/1".to_vec()]);
         assert_eq!(reader.floor(), self.floor);
         let at = 1000 + query.limit as u64 * 15;
         let newest = self.kept.values().rfind(|record| record.wall_ms <= at);
@@ -247,6 +250,28 @@ impl Pair {
             reader.revision_at(at).unwrap(),
             newest.map(|record| record.revision)
         );
+    }
+
+    fn assert_scans(&self, query: Query, keys: Vec<Vec<u8>>) {
+        let revisions = query.first_revision..=query.last_revision;
+        let is_wanted = |key: &[u8]| keys.iter().any(|wanted| wanted == key);
+        let mut expected: Vec<Record> = self.kept.values().cloned().collect();
+        expected.retain(|one| {
+            revisions.contains(&one.revision) && one.keys.iter().any(|key| is_wanted(key))
+        });
+        let check = |scan: &mut dyn Scan| {
+            let mut found = Vec::new();
+            while scan.position().is_some() {
+                found.extend(scan.step().unwrap());
+            }
+            assert_eq!(found, expected);
+        };
+        let terms = keys.iter().map(|key| Term {
+            keys: vec![key.clone()],
+            wall_ms: 0..=u64::MAX,
+        });
+        check(&mut self.reader().index_scan(revisions.clone(), terms.collect()));
+        check(&mut self.reader().full_scan(revisions, 0, is_wanted));
     }
 
     /// Pages through a query and compares all pages together with the list.

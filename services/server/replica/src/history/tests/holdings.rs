@@ -93,7 +93,12 @@ impl Past {
             .reader
             .at((address, then.wall_time_ms()), ledger.revision(), now);
         let (vswitch, who) = answer.await.expect("read");
-        assert_eq!(who.state, then.address_state(address));
+        // A reservation drops the rows of free addresses.
+        if let Some(state) = then.address_state(address)
+            && !matches!(state, AddressState::Free { .. })
+        {
+            assert_eq!(who.state, Some(state));
+        }
         Some(match who.state {
             Some(AddressState::Bound { .. }) => who.allocation?.key.to_string(),
             Some(AddressState::Held { claim, .. } | AddressState::Disputed { claim }) => {
