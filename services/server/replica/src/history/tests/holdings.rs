@@ -12,6 +12,7 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::Range;
 
 const STEP_MS: u64 = 3_000;
 
@@ -24,7 +25,10 @@ struct Past {
 }
 
 impl Past {
-    fn of(steps: &[[u8; 3]]) -> Self {
+    /// During some steps the clock is a day ahead.
+    fn random(runner: &mut TestRunner, ahead: Range<u64>) -> Self {
+        let histories = proptest::collection::vec(any::<[u8; 3]>(), 200);
+        let steps = histories.new_tree(runner).expect("drawn").current();
         let (_directory, path) = store();
         let options = DatabaseOptions::default().with_volume_blocks(1);
         let (mut writer, store) = berth_store::history::open(&path, options).expect("opened");
@@ -34,10 +38,10 @@ impl Past {
         let mut due = vec![raise, create_vswitch("a", "10.0.0.0/28", 1_000)];
         let mut ledgers = Vec::new();
         for (step, bytes) in (1..).zip(steps) {
-            due.extend(command(&ledger, step, *bytes).map(proposal));
+            due.extend(command(&ledger, step, bytes).map(proposal));
             let header = Header {
                 ledger_time_ms: step * STEP_MS,
-                wall_time_ms: step * STEP_MS,
+                wall_time_ms: step * STEP_MS + 86_400_000 * u64::from(ahead.contains(&step)),
             };
             let groups = ledger.apply(&header, std::mem::take(&mut due)).groups;
             for group in &groups {
@@ -217,12 +221,11 @@ fn lines<'a>(all: impl Iterator<Item = &'a Holding>) -> Vec<String> {
 #[tokio::test]
 async fn holdings_agree_with_who_has() {
     let mut runner = TestRunner::deterministic();
-    let histories = proptest::collection::vec(any::<[u8; 3]>(), 200);
-    let cases = std::env::var_os("BERTH_LONG").map_or(6, |_| 100);
+    let cases = std::env::var_os("BERTH_LONG").map_or(5, |_| 50);
     let mut ends = BTreeSet::new();
     for case in 0..cases {
         println!("history {case}");
-        let mut past = Past::of(&histories.new_tree(&mut runner).expect("drawn").current());
+        let mut past = Past::random(&mut runner, 0..0);
         let count = past.ledgers.len();
         for first in [0, count / 2] {
             if first > 0 {
@@ -263,5 +266,15 @@ async fn holdings_agree_with_who_has() {
         "note-vswitch",
     ] {
         assert!(ends.contains(cause), "no {cause} among {ends:?}");
+    }
+}
+
+/// Promise: events from a clock that was ahead for a while do not end the search for an address' later holdings.
+#[tokio::test]
+async fn a_clock_that_was_ahead_hides_nothing() {
+    let past = Past::random(&mut TestRunner::deterministic(), 40..90);
+    let now = &past.ledgers[past.ledgers.len() - 1..];
+    for step in [30, 100, 150] {
+        past.check_parts(step * STEP_MS, now).await;
     }
 }

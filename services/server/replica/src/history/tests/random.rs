@@ -25,7 +25,7 @@ fn pick<T>(all: impl Iterator<Item = T>, byte: u8) -> Option<T> {
 }
 
 fn claim_name(byte: u8) -> ClaimName {
-    let identity = ["db-0", "db-1", "db-2", "vm=one"][usize::from(byte % 4)];
+    let identity = ["db-0", "db-1", "vm=one", "vm=two"][usize::from(byte % 4)];
     ClaimName {
         cluster: key("any").cluster,
         namespace: Namespace::new("web").expect("a name"),
@@ -79,8 +79,12 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
     };
     Some(match kind % 32 {
         2..=6 => Command::Bind(bind),
-        7..=11 => {
-            let claim = claim?;
+        7..=11 | 29 => {
+            // A migration takes three steps in a row.
+            let running = ledger
+                .claims()
+                .find(|row| row.name.has_owner() && ledger.holder(row.addresses[0]).is_some());
+            let claim = running.filter(|_| first < 192).or(claim)?;
             bind.addresses.clone_from(&claim.addresses);
             bind.claim = BindClaim::Existing(claim.id);
             if let Some(pod) = claim.name.pod() {
@@ -92,6 +96,7 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
                     to,
                 }));
             } else if let Some(source) = ledger.holder(claim.addresses[0]) {
+                bind.node = ledger.nodes().find(|row| row.id != source.node)?.id;
                 bind.claim = BindClaim::Standby {
                     claim: claim.id,
                     vm: PodName::new("one").ok()?,
