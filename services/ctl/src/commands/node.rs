@@ -1,6 +1,6 @@
 //! Machines that pods run on.
 
-mod list;
+pub mod list;
 mod register;
 mod remove;
 mod show;

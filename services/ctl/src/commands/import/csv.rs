@@ -5,15 +5,19 @@ mod collected;
 mod columns;
 mod differences;
 mod entry;
+mod files;
 mod infoblox;
 mod prefixes;
 mod sheet;
 mod text;
+mod titles;
+mod users;
+mod within;
+mod workbook;
 
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use berth_address::{AddressRange, parse};
 use berth_proto::v1;
 use clap::Args;
 use encoding_rs::Encoding;
@@ -21,20 +25,20 @@ use prost::Message;
 
 use crate::commands::options::change::{self, Change};
 use crate::commands::options::freshness::Freshness;
-use crate::commands::vswitch;
+use crate::commands::{node, vswitch};
 use crate::error::Error;
 use crate::output::Document;
 use crate::output::view::csv_import::Report;
 use crate::session::Session;
-use collected::{Collected, REQUEST_BYTES_MAX, SPLIT};
+use collected::{REQUEST_BYTES_MAX, SPLIT};
 use columns::Mapping;
-use sheet::Sheet;
 
 const EXAMPLES: &str = "\
 Examples:
   berthctl import csv addresses.csv --dry-run
   berthctl import csv netbox_prefixes.csv netbox_addresses.csv --zone a --owner network-team
   berthctl import csv hosts.csv --column 'Mgmt IP=address' --column Department=owner
+  berthctl import csv plan.xlsx --sheet Frankfurt --within 10.1.0.0/16
 
 The header row names the columns. A row with a pod becomes a claim, a row with an address or a range becomes a reservation, and a row with
 only a CIDR becomes a subnet:
@@ -46,11 +50,14 @@ only a CIDR becomes a subnet:
 Exports from NetBox, Infoblox, phpIPAM and AWS work too, as does the -o csv output of `vswitch list`, `reservation list` and `claim list`.
 Either all rows of all files are imported, or none. Nothing is deleted, and a second run changes nothing.";
 
-/// Import subnets, reservations and fixed addresses from spreadsheets
+/// One value of a flag; clap would take `Vec<Vec<_>>` for groups of values.
+type Ranges = Vec<AddressRange>;
+
+/// Import subnets, reservations and fixed addresses from CSV files and Excel workbooks
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+#[command(visible_alias = "xlsx", after_help = EXAMPLES)]
 pub struct Csv {
-    /// CSV files, separated by commas, semicolons, tabs or bars; - is the standard input
+    /// Workbooks (.xlsx, .xls), or CSV files separated by commas, semicolons, tabs or bars; - is the standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Change nothing; show what would happen, and which rows would be refused and why
@@ -59,6 +66,12 @@ pub struct Csv {
     /// Read the column with this header as a field, such as cidr, address, owner, pod, description, tags.KEY or ignore; may be repeated
     #[arg(long = "column", value_name = "HEADER=FIELD", value_parser = Mapping::parse)]
     columns: Vec<Mapping>,
+    /// Read only this sheet of a workbook; may be repeated [default: all visible sheets]
+    #[arg(long = "sheet", value_name = "NAME")]
+    sheets: Vec<String>,
+    /// Import only the subnets and addresses in this CIDR or range; may be repeated
+    #[arg(long, value_name = "CIDR", value_parser = parse::ranges)]
+    within: Vec<Ranges>,
     /// The zone for new subnets whose CSV row names no zone; "default" spans all zones
     #[arg(long, default_value = "default")]
     zone: String,
@@ -84,41 +97,16 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(unknown)
 }
 
-fn open(path: &Path) -> Result<Box<dyn Read>, Error> {
-    if path == Path::new("-") {
-        return Ok(Box::new(std::io::stdin()));
+/// The servers limit the log's entry, which can be larger than the request.
+fn with_filter_hint(error: berth_client::Error) -> Error {
+    let refusal = error.refusal().filter(|one| one.field == "rows");
+    match refusal.and_then(|one| one.message.split_once("; split ")) {
+        Some((cause, _)) => Error::with_remedy(cause.trim_start_matches("rows: "), SPLIT),
+        None => error.into(),
     }
-    let path = path.to_owned();
-    Ok(Box::new(
-        File::open(&path).map_err(|source| Error::Unreadable { path, source })?,
-    ))
 }
 
 impl Csv {
-    fn collect(&self) -> Result<Collected, Error> {
-        let mut all = Collected::default();
-        for path in &self.files {
-            let file = path.display().to_string();
-            Sheet::open(open(path)?, self.encoding, &self.columns)
-                .and_then(|sheet| all.add(&file, sheet, &self.cluster, &self.columns))
-                .map_err(|why| Error::with_remedy(format!("{file} {why}"), why.remedy))?;
-        }
-        match self
-            .columns
-            .iter()
-            .find(|one| !all.headers.contains(&columns::comparable(&one.header)))
-        {
-            None => Ok(all),
-            Some(unused) => Err(Error::with_remedy(
-                format!(
-                    "--column names the header {:?}, which no file has",
-                    unused.header
-                ),
-                "write --column 'HEADER=FIELD', with the header as the file spells it",
-            )),
-        }
-    }
-
     /// Reads all files, and sends their rows in one request.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let collected = self.collect()?;
@@ -135,14 +123,28 @@ impl Csv {
             ..all.request
         };
         if request.encoded_len() > REQUEST_BYTES_MAX {
-            let what = format!("{} rows are too many for one import", all.rows.len());
+            let what = format!(
+                "the import is too large: its {} rows need {} KiB, and the limit is {} KiB",
+                all.rows.len(),
+                request.encoded_len().div_ceil(1024),
+                REQUEST_BYTES_MAX / 1024
+            );
             return Err(Error::with_remedy(what, SPLIT));
         }
         let mut settings = request.subnets.iter().flat_map(|one| &one.settings);
         if settings.any(|one| one.outside.is_some()) {
             session.check_outside().await?;
         }
-        let response = session.patient_client().import_rows(request).await?;
+        let nodes = if request.subnets.is_empty() {
+            Vec::new()
+        } else {
+            node::list::List { freshness }.all(session).await?.items
+        };
+        let response = session
+            .patient_client()
+            .import_rows(request.clone())
+            .await
+            .map_err(with_filter_hint)?;
         for result in response.results {
             if let Some(row) = all.rows.get_mut(result.row as usize) {
                 (row.action, row.cause) = (result.action, result.cause);
@@ -153,6 +155,7 @@ impl Csv {
             applied: response.applied,
             revision: response.revision,
             notes: all.notes,
+            new_subnets: users::new_subnets(&request, &all.rows, &nodes),
             rows: all.rows,
             format: session.format(),
         }))

@@ -14,13 +14,17 @@ use crate::session::{PAGE_SIZE, Session};
 #[command(after_help = "Example:\n  berthctl node list -o json | jq '.items[].name'")]
 pub struct List {
     #[command(flatten)]
-    freshness: Freshness,
+    pub freshness: Freshness,
 }
 
 // === impl List ===
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        Ok(Box::new(self.all(session).await?))
+    }
+
+    pub async fn all(self, session: &Session) -> Result<Page<v1::Node>, Error> {
         let mut page: Page<v1::Node> = Page::default();
         let mut page_token = String::new();
         loop {
@@ -33,7 +37,7 @@ impl List {
             page.extend(response.nodes, response.revision);
             page_token = response.next_page_token;
             if page_token.is_empty() {
-                return Ok(Box::new(page));
+                return Ok(page);
             }
         }
     }

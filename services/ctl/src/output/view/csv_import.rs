@@ -20,6 +20,8 @@ pub struct Report {
     pub revision: u64,
     /// How the files were read: columns that are not used, a guessed encoding.
     pub notes: Vec<String>,
+    /// Which pods will use each subnet that is created.
+    pub new_subnets: Vec<NewSubnet>,
     /// In the files' order.
     pub rows: Vec<Row>,
     /// Decides which warnings go to stderr.
@@ -27,10 +29,25 @@ pub struct Report {
     pub format: Format,
 }
 
+/// A subnet that the import creates.
+#[derive(Debug, Serialize)]
+pub struct NewSubnet {
+    /// As in its row.
+    pub name: String,
+    /// One for each IP family.
+    pub cidrs: Vec<String>,
+    /// From its row, or from --zone.
+    pub zone: String,
+    /// How many of today's nodes can take addresses from it.
+    pub nodes: usize,
+    /// Which of their pods, in words.
+    pub used_by: String,
+}
+
 /// One row of a file.
 #[derive(Debug, Serialize)]
 pub struct Row {
-    /// As it was named.
+    /// As it was named; a sheet follows in brackets.
     pub file: String,
     /// As a spreadsheet numbers it.
     pub row: usize,
@@ -69,6 +86,43 @@ impl Report {
         };
         let header = ["KIND", "NEW", "CHANGED", "UNCHANGED", "SKIPPED"];
         table::columns(&header, ["subnet", "reservation", "claim"].map(line))
+    }
+
+    /// Empty without new subnets. Those that pods will use come first.
+    fn users(&self) -> String {
+        if self.new_subnets.is_empty() || !self.holds() {
+            return String::new();
+        }
+        let (used, unused): (Vec<_>, Vec<_>) =
+            self.new_subnets.iter().partition(|one| one.nodes > 0);
+        let line = |one: &&NewSubnet| {
+            let cidrs = one.cidrs.join(", ");
+            let name = if cidrs.starts_with(&one.name) {
+                cidrs
+            } else {
+                format!("{} ({cidrs})", one.name)
+            };
+            vec![
+                name,
+                one.zone.clone(),
+                one.nodes.to_string(),
+                one.used_by.clone(),
+            ]
+        };
+        let lines = used.iter().chain(&unused).take(NAMED_MAX).map(line);
+        let count = self.new_subnets.len();
+        let mut text = format!(
+            "New subnets that pods will use: {} of {count}\n",
+            used.len()
+        );
+        text += &table::columns(&["SUBNET", "ZONE", "NODES", "USED BY"], lines);
+        if count > NAMED_MAX {
+            text += &format!(
+                "\nand {} more; -o json shows every subnet",
+                count - NAMED_MAX
+            );
+        }
+        text
     }
 
     fn causes(&self, action: &str, word: &str) -> Vec<String> {
@@ -118,7 +172,7 @@ impl Document for Report {
         } else {
             String::new()
         };
-        let mut parts = vec![lines.join("\n"), counts, self.verdict()];
+        let mut parts = vec![lines.join("\n"), self.users(), counts, self.verdict()];
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }
@@ -152,7 +206,8 @@ impl Document for Report {
             ]
             .concat(),
         };
-        [self.notes.clone(), causes, vec![self.verdict()]].concat()
+        let users = self.users().lines().map(str::to_owned).collect();
+        [self.notes.clone(), causes, users, vec![self.verdict()]].concat()
     }
 
     fn holds(&self) -> bool {

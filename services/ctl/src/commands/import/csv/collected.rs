@@ -7,11 +7,12 @@ use berth_proto::v1;
 
 use super::columns::{self, Mapping};
 use super::differences::{self, ImpliedValues};
-use super::entry::{Entry, Reader};
+use super::entry::{Entry, Reader, implied, skipped};
 use super::infoblox::{self, Object};
 use super::prefixes;
-use super::sheet::Sheet;
+use super::sheet::{COUNTED_MAX, Sheet};
 use super::text::Unreadable;
+use super::within::Within;
 use crate::output::view::csv_import::Row;
 
 /// What the servers take at once.
@@ -20,13 +21,17 @@ pub(super) const REQUEST_BYTES_MAX: usize = 896 * 1024;
 const REPORT_BYTES_MAX: usize = 32 << 20;
 /// Of a reservation's owner, and of its comment.
 const TEXT_BYTES_MAX: usize = 256;
-pub(super) const SPLIT: &str = "nothing was imported; export only the subnets that pods use, or split the rows into files of 5,000 and import each file separately, subnets first";
+pub(super) const SPLIT: &str = "nothing was imported; filter the rows with --within CIDR to the subnets that pods use, or import them in several parts that way";
 
 #[derive(Default)]
 pub(super) struct Collected {
     /// Without an entry if the row is refused, or merged into another.
     rows: Vec<(Row, Option<Entry>)>,
-    notes: Vec<String>,
+    pub notes: Vec<String>,
+    within: Within,
+    /// Of all files, without headers.
+    rows_read: usize,
+    rows_outside: usize,
     /// The place of the first row of each subnet, range and claim.
     firsts: HashMap<String, usize>,
     /// The names of all columns, in the form in which they are compared.
@@ -45,6 +50,17 @@ pub(super) struct Prepared {
 }
 
 impl Collected {
+    pub fn new(within: Within) -> Self {
+        Self {
+            within,
+            ..Self::default()
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     pub fn add(
         &mut self,
         file: &str,
@@ -55,6 +71,7 @@ impl Collected {
         // By Infoblox' object type. Any other file has one header.
         let mut readers: BTreeMap<String, Reader> = BTreeMap::new();
         let (mut unused, mut other_types) = (Vec::new(), BTreeMap::<String, usize>::new());
+        let rows_before = self.rows_read;
         while let Some((number, cells)) = sheet.next_row()? {
             let (is_header, kind) = match (sheet.is_infoblox, infoblox::header_type(&cells)) {
                 (false, _) => (readers.is_empty(), String::new()),
@@ -62,6 +79,7 @@ impl Collected {
                 (true, None) => (false, cells[0].to_lowercase()),
             };
             let object = Object::named(&kind);
+            self.rows_read += usize::from(!is_header);
             if is_header {
                 self.report_bytes += cells
                     .iter()
@@ -69,8 +87,9 @@ impl Collected {
                     .sum::<usize>();
                 self.headers
                     .extend(cells.iter().map(|cell| columns::comparable(cell)));
-                let reader =
+                let mut reader =
                     Reader::new(columns::header(&cells, object, mappings), object, cluster);
+                reader.detect_subnets(&std::mem::take(&mut sheet.sample), &sheet.titles);
                 unused.extend(
                     readers
                         .insert(kind, reader)
@@ -78,9 +97,11 @@ impl Collected {
                         .flat_map(Reader::unused_columns),
                 );
             } else if let Some(reader) = readers.get_mut(&kind) {
-                match sheet.is_infoblox && object.is_none() {
-                    true => *other_types.entry(kind).or_default() += 1,
-                    false => self.add_row(file, number, reader.read(&cells)),
+                if sheet.is_infoblox && object.is_none() {
+                    *other_types.entry(kind).or_default() += 1;
+                } else {
+                    let entries = read_row(&mut sheet, reader, &cells)?;
+                    self.add_row(file, number, self.within.select(entries, &cells));
                 }
             } else {
                 let cause = format!(
@@ -88,7 +109,12 @@ impl Collected {
                 );
                 self.add_row(file, number, Err(cause));
             }
-            self.check_size(number)?;
+            self.check_size(number, &mut sheet)?;
+        }
+        if self.rows_read == rows_before
+            && let Some(subnet) = implied::of_title(&sheet.titles)
+        {
+            self.add_row(file, 1, self.within.select(Ok(vec![subnet]), &[]));
         }
         unused.extend(readers.values().flat_map(Reader::unused_columns));
         self.notes
@@ -97,7 +123,7 @@ impl Collected {
         Ok(())
     }
 
-    fn check_size(&self, number: usize) -> Result<(), Unreadable> {
+    fn check_size(&self, number: usize, sheet: &mut Sheet<impl Read>) -> Result<(), Unreadable> {
         let limit = if self.request_bytes > REQUEST_BYTES_MAX {
             "896 KiB"
         } else if self.report_bytes > REPORT_BYTES_MAX {
@@ -105,8 +131,19 @@ impl Collected {
         } else {
             return Ok(());
         };
-        let mut what =
-            format!("has too many rows for one import: row {number} exceeds the limit of {limit}");
+        let rest = sheet.count_rest();
+        let rows = self.rows_read + rest;
+        let size = if rest == COUNTED_MAX {
+            format!("more than {rows} rows")
+        } else if self.request_bytes > REQUEST_BYTES_MAX && self.rows_outside == 0 {
+            let size_kib = (self.request_bytes * rows / self.rows_read).div_ceil(1024);
+            format!("{rows} rows of about {size_kib} KiB")
+        } else {
+            format!("{rows} rows")
+        };
+        let mut what = format!(
+            "has too many rows for one import: it comes to {size}, and row {number} exceeds the limit of {limit}"
+        );
         if let Some((row, _)) = self.rows.iter().find(|(row, _)| row.action == "refuse") {
             what += &format!(" ({} row {} is refused: {})", row.file, row.row, row.cause);
         }
@@ -143,6 +180,7 @@ impl Collected {
             cause: String::new(),
         };
         match entries {
+            Ok(entries) if entries.is_empty() => self.rows_outside += 1,
             Ok(entries) => entries
                 .into_iter()
                 .for_each(|entry| self.add_entry(row(entry.label()), entry)),
@@ -159,14 +197,17 @@ impl Collected {
             row.decide("skip", cause.clone());
             return self.push(row, Some(entry));
         }
-        if let Entry::Implied(settings) = &entry {
+        if let Entry::Implied(settings, _) = &entry {
             self.report_bytes += self.implied.add(&row, settings);
         }
-        let is_implied = matches!(entry, Entry::Implied(_));
+        let is_implied = matches!(entry, Entry::Implied(..));
         let key = format!("{} {is_implied} {}", row.kind, row.name);
         let place = *self.firsts.entry(key).or_insert(self.rows.len());
         let Some((first_row, Some(first))) = self.rows.get_mut(place) else {
-            self.request_bytes += entry.size_bytes();
+            // An implied subnet may never be sent.
+            if !is_implied {
+                self.request_bytes += entry.size_bytes();
+            }
             return self.push(row, Some(entry));
         };
         // `vswitch list` has a line for each address family.
@@ -199,6 +240,12 @@ impl Collected {
     }
 
     pub fn finish(mut self, existing: &[v1::VSwitch]) -> Prepared {
+        if self.rows_outside > 0 {
+            self.notes.push(format!(
+                "--within leaves out {} of {} rows",
+                self.rows_outside, self.rows_read
+            ));
+        }
         self.notes
             .extend(differences::keep_existing(&mut self.rows, existing));
         self.notes
@@ -219,10 +266,29 @@ impl Collected {
     }
 }
 
+/// The inner error refuses only this row.
+fn read_row(
+    sheet: &mut Sheet<impl Read>,
+    reader: &mut Reader,
+    cells: &[String],
+) -> Result<Result<Vec<Entry>, String>, Unreadable> {
+    if sheet.is_ragged {
+        reader.widen(cells.len());
+    }
+    let entries = reader.read(cells, &sheet.titles);
+    let is_subnet = matches!(entries.as_deref(), Ok([Entry::Subnet { .. }]));
+    if !is_subnet && sheet.take_title(cells, entries.is_ok())? {
+        let cause = "it is a title, which names the subnet of the rows below it";
+        return Ok(Ok(vec![skipped("", String::new(), cause.into())]));
+    }
+    Ok(entries)
+}
+
 /// False if the two contradict each other.
 fn merge(first: &mut Entry, second: Entry) -> bool {
     match (first, second) {
-        (Entry::Implied(first), Entry::Implied(second)) => {
+        (Entry::Implied(first, origin), Entry::Implied(second, other)) => {
+            *origin = other.min(*origin);
             prefixes::fill_gateways(first, &second);
             if first.zone.is_empty() {
                 first.zone = second.zone;

@@ -117,6 +117,10 @@ const OTHER_NAMES: &[(Column, &str)] = &[
     (Column::Ipv6Associations, "ipv6cidrblockassociationset"),
     (Column::Zone, "availabilityzone"),
     (Column::Host, "fqdn"),
+    (
+        Column::Mask,
+        "length prefixlen masklength maskbits networkmask",
+    ),
 ];
 
 /// A column of a file.

@@ -1,5 +1,8 @@
 //! One row as a subnet, a reservation or a claim.
 
+mod cells;
+mod date;
+pub(super) mod implied;
 mod subnet;
 
 use std::collections::BTreeSet;
@@ -11,8 +14,11 @@ use prost::Message;
 use super::columns::{Column, Heading, letters};
 use super::infoblox::Object;
 use super::prefixes::spans;
-use crate::time;
-use subnet::{implied, label, subnet, valid_name};
+use super::titles::Titles;
+use cells::Cells;
+use date::until;
+use implied::{Around, Origin};
+use subnet::{label, subnet};
 
 /// Each gets a copy of the row's texts.
 const ADDRESSES_PER_ROW_MAX: usize = 256;
@@ -25,8 +31,8 @@ pub(super) enum Entry {
         /// Of a row from AWS: the same without AWS' own columns and exclusions.
         without_aws: Option<Box<v1::ImportSubnetRequest>>,
     },
-    /// The subnet that an address row names, as in phpIPAM's lists.
-    Implied(Box<v1::CreateVSwitchRequest>),
+    /// The subnet around an address row.
+    Implied(Box<v1::CreateVSwitchRequest>, Origin),
     Reservation(Reservation),
     Claim(v1::ImportClaimRequest),
     Skipped {
@@ -45,12 +51,8 @@ pub(super) struct Reservation {
     /// It names an owner, and no role, VRF or section that would explain a second one.
     pub is_exclusive: bool,
     pub is_dns_record: bool,
-}
-
-/// A row's cells. Reading one takes it, so what is left in the end was not imported.
-struct Cells<'a> {
-    source: Source,
-    left: Vec<(&'a Heading, &'a str)>,
+    /// Its mask is that of a loopback or a point-to-point link.
+    pub is_link: bool,
 }
 
 /// The program that wrote a file, where that matters.
@@ -91,16 +93,37 @@ impl Reader {
         }
     }
 
-    pub fn read(&mut self, cells: &[String]) -> Result<Vec<Entry>, String> {
+    /// Reads the column of addresses as subnets, if each of these rows has a network's first address and its mask.
+    pub fn detect_subnets(&mut self, sample: &[Vec<String>], titles: &Titles) {
+        let rows = sample
+            .iter()
+            .filter_map(|row| Cells::new(&self.header, row, self.source, titles).ok());
+        let networks: Vec<bool> = rows
+            .filter_map(|cells| implied::is_network(&cells))
+            .collect();
+        if self.source == Source::Other && !networks.is_empty() && !networks.contains(&false) {
+            for heading in self
+                .header
+                .iter_mut()
+                .filter(|one| one.column == Column::Address)
+            {
+                heading.column = Column::Cidr;
+            }
+        }
+    }
+
+    /// Adds unnamed columns up to this width.
+    pub fn widen(&mut self, width: usize) {
+        let width = width.max(self.header.len());
+        self.header.resize(width, Heading::of(Column::Unknown, ""));
+    }
+
+    pub fn read(&mut self, cells: &[String], titles: &Titles) -> Result<Vec<Entry>, String> {
         let mut extra = cells.iter().skip(self.header.len());
         if extra.any(|cell| !cell.is_empty()) {
             return Err("the row has more cells than the header; put quotes around any text that contains the separator".into());
         }
-        let filled = self.header.iter().zip(cells.iter().map(String::as_str));
-        let mut cells = Cells {
-            source: self.source,
-            left: filled.filter(|(_, cell)| !is_blank(cell)).collect(),
-        };
+        let mut cells = Cells::new(&self.header, cells, self.source, titles)?;
         let entries = if cells.one(Column::ImportAction)?.eq_ignore_ascii_case("d") {
             vec![skipped(
                 "",
@@ -108,7 +131,13 @@ impl Reader {
                 "it is marked for deletion, and an import deletes nothing".into(),
             )]
         } else if self.is_claim_export || cells.has(Column::Pod) {
-            vec![claim(&mut cells, &self.cluster, self.is_claim_export)?]
+            claim(&mut cells, &self.cluster, self.is_claim_export)?
+        } else if cells
+            .peek(Column::Address)
+            .is_some_and(|text| letters(text) == "dhcp")
+        {
+            let cause = "its address comes from DHCP; reserve that server's range";
+            vec![skipped("reservation", String::new(), cause.into())]
         } else if cells.has(Column::Address) {
             reservations(&mut cells)?
         } else if self.source == Source::Infoblox(Object::DnsRecord) {
@@ -147,19 +176,13 @@ impl Reader {
     }
 }
 
-/// What people and programs write for "nothing".
-fn is_blank(cell: &str) -> bool {
-    ["", "-", "–", "—", "n/a", "#n/a", "null", "[]"]
-        .iter()
-        .any(|blank| cell.eq_ignore_ascii_case(blank))
-}
-
 fn listed(text: &str) -> Vec<String> {
     let items = text.split([',', ';', ' ']).filter(|item| !item.is_empty());
     items.map(str::to_owned).collect()
 }
 
-fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Entry, String> {
+/// The claim, after the subnet around its address.
+fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>, String> {
     let (pod, namespace) = (cells.one(Column::Pod)?, cells.one(Column::Namespace)?);
     // Only its name says whether an exported claim is for a key or a further interface.
     let pod = if is_export {
@@ -185,10 +208,22 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Entry, Str
             "pod {pod} is not in namespace {namespace}; correct the row's pod or its namespace"
         ));
     }
-    let addresses = listed(&cells.all(Column::Address).join(","));
+    let written = listed(&cells.all(Column::Address).join(","));
     let addresses =
-        parse::addresses(addresses.iter().map(String::as_str)).map_err(|why| why.to_string())?;
-    Ok(Entry::Claim(v1::ImportClaimRequest {
+        parse::addresses(written.iter().map(String::as_str)).map_err(|why| why.to_string())?;
+    let mut entries = Vec::new();
+    // Two addresses need one dual-stack subnet, which only its own row can describe.
+    if let [first] = addresses[..]
+        && let Around::Subnet(subnet) = implied::around(
+            cells,
+            AddressRange { first, last: first },
+            &written[0],
+            Origin::Context,
+        )
+    {
+        entries.push(subnet);
+    }
+    entries.push(Entry::Claim(v1::ImportClaimRequest {
         row: 0,
         name,
         vswitch: cells.vswitch()?,
@@ -196,12 +231,14 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Entry, Str
         policy: cells.one(Column::Policy)?.to_lowercase(),
         security_groups: listed(cells.one(Column::SecurityGroups)?),
         description: cells.all(Column::Description).join("; "),
-    }))
+    }));
+    Ok(entries)
 }
 
 /// One for each of the row's addresses, after the subnet that it names.
 fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     let is_dns_record = cells.source == Source::Infoblox(Object::DnsRecord);
+    let written = cells.peek(Column::Address).unwrap_or_default();
     let ranges = match is_dns_record {
         true => {
             parse::ranges(&cells.all(Column::Address).join(",")).map_err(|why| why.to_string())?
@@ -216,7 +253,16 @@ fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
             "the row has more than {ADDRESSES_PER_ROW_MAX} addresses; split it"
         ));
     }
-    let mut entries = Vec::from_iter(implied(cells, ranges[0]));
+    let best = if ranges[0].size() == 1 {
+        Origin::Column
+    } else {
+        Origin::Context
+    };
+    let (mut entries, is_link) = match implied::around(cells, ranges[0], written, best) {
+        Around::Subnet(subnet) => (vec![subnet], false),
+        Around::Link => (Vec::new(), true),
+        Around::Unknown => (Vec::new(), false),
+    };
     let status = cells.one(Column::Status)?.to_lowercase();
     if ["free", "available", "unused"].contains(&status.as_str()) {
         entries.push(skipped(
@@ -238,6 +284,7 @@ fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
             range,
             is_exclusive,
             is_dns_record,
+            is_link,
         })
     }));
     Ok(entries)
@@ -283,35 +330,7 @@ fn range(first: &str, last: &str) -> Result<AddressRange, String> {
     }
 }
 
-/// Spreadsheets write a date as their country does. It is taken if day and month cannot be confused.
-fn until(text: &str) -> Result<Option<u64>, String> {
-    let (date, clock) = text.split_once(' ').unwrap_or((text, ""));
-    let parts: Result<Vec<u16>, _> = date.split(['.', '/', '-']).map(str::parse).collect();
-    let iso = |year, month, day| format!("{year}-{month}-{day} {clock}");
-    let text = match parts.as_deref() {
-        _ if text.is_empty() => return Ok(None),
-        _ if text.eq_ignore_ascii_case("never") => return Ok(Some(0)),
-        Ok(&[day, month, year @ 1000..=9999]) if date.contains('.') || day > 12 || day == month => {
-            iso(year, month, day)
-        }
-        Ok(&[month, day @ 13..=31, year @ 1000..=9999]) => iso(year, month, day),
-        Ok(&[0..=31, _, _]) => {
-            return Err(format!(
-                "the date {text:?} is ambiguous; write it like 2031-03-31"
-            ));
-        }
-        _ => text.to_owned(),
-    };
-    let end = time::parse(&text).map_err(|_| {
-        format!(
-            "{:?} is not a valid date; write it like 2031-03-31, or never",
-            text.trim()
-        )
-    })?;
-    Ok(Some(end.0))
-}
-
-fn skipped(kind: &'static str, name: String, cause: String) -> Entry {
+pub(super) fn skipped(kind: &'static str, name: String, cause: String) -> Entry {
     Entry::Skipped {
         kind,
         name,
@@ -320,69 +339,11 @@ fn skipped(kind: &'static str, name: String, cause: String) -> Entry {
     }
 }
 
-impl<'a> Cells<'a> {
-    fn has(&self, column: Column) -> bool {
-        self.left
-            .iter()
-            .any(|(heading, _)| heading.column == column)
-    }
-
-    /// The first value, which is not taken.
-    fn peek(&self, column: Column) -> Option<&'a str> {
-        let found = self
-            .left
-            .iter()
-            .find(|(heading, _)| heading.column == column);
-        found.map(|(_, cell)| *cell)
-    }
-
-    fn all(&mut self, column: Column) -> Vec<&'a str> {
-        let taken = self
-            .left
-            .extract_if(.., |(heading, _)| heading.column == column);
-        taken.map(|(_, cell)| cell).collect()
-    }
-
-    fn first(&mut self, column: Column) -> Option<&'a str> {
-        let place = self
-            .left
-            .iter()
-            .position(|(heading, _)| heading.column == column)?;
-        Some(self.left.remove(place).1)
-    }
-
-    /// Empty if there is none.
-    fn one(&mut self, column: Column) -> Result<&'a str, String> {
-        let mut all = self.all(column);
-        all.dedup();
-        match all[..] {
-            [] => Ok(""),
-            [one] => Ok(one),
-            [one, other, ..] => Err(format!(
-                "the row has two different values for one field, {one:?} and {other:?}, in two columns; move one to its own row, or leave a column out with --column 'HEADER=ignore'"
-            )),
-        }
-    }
-
-    /// Beside an address, the column "subnet" is its vSwitch's name, or a CIDR, which the address implies.
-    fn vswitch(&mut self) -> Result<String, String> {
-        let subnets = self.all(Column::Cidr).into_iter();
-        let names = [self.one(Column::VSwitch)?]
-            .into_iter()
-            .chain(subnets.filter(|text| !text.contains(['.', ':'])));
-        Ok(names
-            .into_iter()
-            .find(|name| !name.is_empty())
-            .map(valid_name)
-            .unwrap_or_default())
-    }
-}
-
 impl Entry {
     /// Its kind and name.
     pub fn label(&self) -> (&'static str, String) {
         match self {
-            Self::Subnet { .. } | Self::Implied(_) => {
+            Self::Subnet { .. } | Self::Implied(..) => {
                 ("subnet", self.settings().map(label).unwrap_or_default())
             }
             Self::Reservation(one) => ("reservation", one.request.range.clone()),
@@ -395,7 +356,7 @@ impl Entry {
     pub fn settings(&self) -> Option<&v1::CreateVSwitchRequest> {
         match self {
             Self::Subnet { request: one, .. } => one.settings.as_ref(),
-            Self::Implied(settings) => Some(settings),
+            Self::Implied(settings, _) => Some(settings),
             _ => None,
         }
     }
@@ -420,7 +381,7 @@ impl Entry {
             Self::Subnet { request: one, .. } => request
                 .subnets
                 .push(v1::ImportSubnetRequest { row, ..*one }),
-            Self::Implied(settings) => request.subnets.push(v1::ImportSubnetRequest {
+            Self::Implied(settings, _) => request.subnets.push(v1::ImportSubnetRequest {
                 row,
                 settings: Some(*settings),
                 ..Default::default()

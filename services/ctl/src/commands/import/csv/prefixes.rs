@@ -8,6 +8,7 @@ use berth_proto::v1;
 
 use super::columns::comparable;
 use super::entry::Entry;
+use super::entry::implied::Origin;
 use crate::output::view::csv_import::Row;
 
 pub(super) type Rows = Vec<(Row, Option<Entry>)>;
@@ -45,14 +46,15 @@ pub(super) fn fill_gateways(to: &mut v1::CreateVSwitchRequest, from: &v1::Create
 /// Decides which prefixes become subnets, and skips the addresses that are then in none. Returns a warning about implied subnets.
 pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String> {
     let existing = Prefixes::new(subnets.iter().flat_map(existing_spans).collect());
+    drop_unneeded(rows, &existing);
     drop_implied(rows, &existing);
     skip_parents(rows, &existing, subnets);
     skip_outside(rows, &existing);
     let count = rows
         .iter()
-        .filter(|(_, entry)| matches!(entry, Some(Entry::Implied(_))))
+        .filter(|(_, entry)| matches!(entry, Some(Entry::Implied(..))))
         .count();
-    (count > 0).then(|| format!("new subnets that only address rows name: {count}; pods can get all their other addresses, so check that the list is complete"))
+    (count > 0).then(|| format!("new subnets that only address rows or titles name: {count}; pods can get all their other addresses, so check that the list is complete"))
 }
 
 struct Prefixes {
@@ -111,7 +113,7 @@ impl Prefixes {
 }
 
 fn is_subnet(entry: &Entry) -> bool {
-    matches!(entry, Entry::Subnet { .. } | Entry::Implied(_))
+    matches!(entry, Entry::Subnet { .. } | Entry::Implied(..))
 }
 
 fn is_skipped(entry: &Entry) -> bool {
@@ -207,12 +209,41 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
     }
 }
 
+/// Masks and titles are often imprecise, so they never compete with a subnet that Berth has or that a file names as a CIDR.
+fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
+    let named = Prefixes::of(rows, |entry| {
+        !matches!(entry, Entry::Implied(_, Origin::Context | Origin::Suffix))
+    });
+    let is_known = |range: &AddressRange| {
+        named
+            .overlapping(range)
+            .or(existing.overlapping(range))
+            .is_some()
+    };
+    let strays = rows.iter().filter_map(|(_, entry)| match entry {
+        Some(Entry::Reservation(one)) if !is_known(&one.range) => Some(one.range),
+        _ => None,
+    });
+    let strays = Prefixes::new(strays.collect());
+    let lists_subnets = rows
+        .iter()
+        .any(|(_, entry)| matches!(entry, Some(Entry::Subnet { .. })));
+    rows.retain(|(_, entry)| match entry {
+        // Every address from NetBox has a length. That must not bring back the prefixes that were filtered out of their own list.
+        Some(Entry::Implied(_, Origin::Suffix)) if lists_subnets => false,
+        Some(Entry::Implied(settings, Origin::Context | Origin::Suffix)) => spans(settings)
+            .iter()
+            .all(|prefix| !is_known(prefix) || strays.overlapping(prefix).is_some()),
+        _ => true,
+    });
+}
+
 /// Removes the implied subnets that Berth or another row has. A new subnet's own row gets their gateway.
 fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
-    let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(_)));
+    let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(..)));
     let mut implied = HashMap::new();
     rows.retain(|(_, entry)| {
-        let Some(Entry::Implied(settings)) = entry else {
+        let Some(Entry::Implied(settings, _)) = entry else {
             return true;
         };
         let Some(prefix) = spans(settings)
@@ -257,6 +288,9 @@ fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
                 let cause = match (skipped.covers(&one.range), one.is_dns_record) {
                     (true, _) => "its prefix is skipped, so no pod can get it",
                     (_, true) => "it is a DNS record outside all subnets, so no pod can get it",
+                    _ if one.is_link => {
+                        "it is a loopback or a point-to-point link outside all subnets, so no pod can get it"
+                    }
                     _ => continue,
                 };
                 row.decide("skip", cause.into());

@@ -9,10 +9,13 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 use super::columns::{self, Column, Heading, Mapping};
 use super::infoblox::{self, Object};
 use super::text::{Text, Unreadable};
+use super::titles::Titles;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// The header is among so many rows.
 const HEADER_WITHIN: usize = 50;
+/// A pipe may never end.
+pub(super) const COUNTED_MAX: usize = 5_000_000;
 
 /// With its number in a spreadsheet.
 type Record = (usize, Vec<String>);
@@ -22,7 +25,14 @@ pub(super) struct Sheet<R> {
     /// Of the last row that was read.
     number: usize,
     header: Option<Vec<String>>,
+    /// Read, but not returned yet.
+    ahead: Option<Record>,
     pub is_infoblox: bool,
+    /// A workbook's rows may be longer than its header. In CSV that is a sign of missing quotes.
+    pub is_ragged: bool,
+    pub titles: Titles,
+    /// The first rows below the header.
+    pub sample: Vec<Vec<String>>,
 }
 
 impl<R: Read> Sheet<R> {
@@ -57,15 +67,29 @@ impl<R: Read> Sheet<R> {
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
         let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
+        let head = heads.into_iter().filter(|(one, _)| *one == separator);
         let mut sheet = Self {
             reader: reader(text, separator),
             number: 0,
             header: None,
+            ahead: None,
             is_infoblox: infoblox.is_some(),
+            is_ragged: false,
+            titles: Titles::default(),
+            sample: head.flat_map(|(_, rows)| rows).skip(place + 1).collect(),
         };
+        let mut is_in_table = false;
         for _ in 0..place {
+            let Some((number, cells)) = sheet.record()? else {
+                break;
+            };
+            let is_title = sheet.titles.read(&cells.join(" ")) && !is_in_table;
+            is_in_table |= match cells.iter().position(|cell| is_address(cell)) {
+                Some(column) => column == 0 && is_data(&cells),
+                None => known(&cells, mappings) > Some(1),
+            };
             // A header that the search missed would lose its rows without a word.
-            if let Some((number, _)) = sheet.record()?.filter(|(_, cells)| is_data(cells)) {
+            if is_data(&cells) && !is_title {
                 return Err(Unreadable::new(
                     format!("has addresses in row {number}, above its header"),
                     "put each table into a file of its own, with the header first; if it is first, map its columns with --column 'HEADER=FIELD'",
@@ -80,13 +104,51 @@ impl<R: Read> Sheet<R> {
         while let Some((number, cells)) = self.record()? {
             let is_blank = cells.iter().all(String::is_empty) || cells[0].starts_with('#');
             match &self.header {
-                None => self.header = Some(cells.clone()),
+                None => {
+                    self.titles.read(&cells.join(" "));
+                    self.header = Some(cells.clone());
+                }
                 Some(header) if is_blank || *header == cells && !self.is_infoblox => continue,
                 Some(_) => {}
             }
             return Ok(Some((number, cells)));
         }
         Ok(None)
+    }
+
+    /// Whether the row that was just returned is the title of a further subnet. If so, it is added to the titles.
+    pub fn take_title(&mut self, cells: &[String], is_valid_row: bool) -> Result<bool, Unreadable> {
+        let mut filled = cells.iter().filter(|cell| !cell.is_empty());
+        let (Some(text), None) = (filled.next(), filled.next()) else {
+            return Ok(false);
+        };
+        // A plain CIDR is a range to reserve, unless it stands above a header as the first title does.
+        if is_valid_row && (self.titles.latest().is_none() || !self.is_above_header()?) {
+            return Ok(false);
+        }
+        Ok(text.contains('/') && self.titles.read(text))
+    }
+
+    fn is_above_header(&mut self) -> Result<bool, Unreadable> {
+        while let Some((number, cells)) = self.record()? {
+            if cells.iter().any(|cell| !cell.is_empty()) {
+                let is_header = self.header.as_ref() == Some(&cells);
+                self.ahead = Some((number, cells));
+                return Ok(is_header);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Counts the remaining rows without keeping them.
+    pub fn count_rest(&mut self) -> usize {
+        let mut record = csv::ByteRecord::new();
+        let mut count = usize::from(self.ahead.is_some());
+        while count < COUNTED_MAX && self.reader.read_byte_record(&mut record).unwrap_or(false) {
+            self.reader.get_mut().row_bytes = 0;
+            count += 1;
+        }
+        count
     }
 
     /// What had to be guessed.
@@ -97,6 +159,9 @@ impl<R: Read> Sheet<R> {
     }
 
     fn record(&mut self) -> Result<Option<Record>, Unreadable> {
+        if self.ahead.is_some() {
+            return Ok(self.ahead.take());
+        }
         let (mut record, line) = (csv::StringRecord::new(), self.reader.position().line());
         self.reader.get_mut().row_bytes = 0;
         match self
@@ -176,12 +241,16 @@ fn suggestion(rows: &[Vec<String>]) -> Option<(usize, String)> {
     })
 }
 
+/// Or a range, or a CIDR.
+pub(super) fn is_address(cell: &str) -> bool {
+    cell.contains(['.', ':']) && (parse::ranges(cell).is_ok() || parse::address(cell).is_ok())
+}
+
 /// A title may be just a CIDR.
 fn is_data(cells: &[String]) -> bool {
-    let is_address = |cell: &String| parse::ranges(cell).is_ok();
+    let is_range = |cell: &String| parse::ranges(cell).is_ok();
     let filled = cells.iter().filter(|cell| !cell.is_empty()).count();
-    filled > 1 && cells.first().is_some_and(is_address)
-        || filled > 2 && cells.iter().any(is_address)
+    filled > 1 && cells.first().is_some_and(is_range) || filled > 2 && cells.iter().any(is_range)
 }
 
 /// How many of these are names of columns; none if they are no header.
@@ -191,7 +260,12 @@ fn known(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
         .iter()
         .filter(|one| one.column != Column::Unknown)
         .count();
-    header.iter().any(Heading::is_key).then_some(known)
+    // In a title such as "Subnet,10.1.0.0/24", the name labels the cell beside it.
+    let labels = || cells.iter().filter(|cell| is_address(cell)).count();
+    header
+        .iter()
+        .any(Heading::is_key)
+        .then(|| known.saturating_sub(labels()))
 }
 
 /// On one line, without padding, and without the marks that keep a spreadsheet from taking it for a formula or a number.

@@ -1,13 +1,16 @@
 mod exports;
 mod fuzz;
+mod layouts;
+mod workbooks;
 
 use std::io::Read;
 
 use encoding_rs::Encoding;
 
-use super::collected::Prepared;
+use super::collected::{Collected, Prepared};
+use super::columns::Mapping;
+use super::sheet::Sheet;
 use super::text::{PIECE_BYTES, Unreadable};
-use super::{Collected, Mapping, Sheet};
 
 fn collect(
     input: impl Read,
@@ -30,19 +33,15 @@ fn read(bytes: impl AsRef<[u8]>) -> Prepared {
         .finish(&[])
 }
 
-/// Promise: reading stops at the limit, long before the end of the file.
+/// Promise: no row is kept beyond the limit, and the refusal names the whole file's size.
 #[test]
 fn reading_stops_at_the_limit() {
     let comment = "x".repeat(200);
     let rows = String::from_iter((0..20_000).map(|row| format!("fd00::{row:x},{comment}\n")));
-    for (quote, cause) in [("", "limit of 896 KiB"), ("\"", "more than 1 MiB")] {
+    for (quote, cause) in [("", "20050 rows of about 4"), ("\"", "more than 1 MiB")] {
         let file = format!("ip,comment\n{}{quote}{rows}", "10.0.0.2\n".repeat(50));
-        let mut rest = file.as_bytes();
-        let why = collect(&mut rest, None, &[]).err().expect(cause);
-        assert!(
-            why.what.contains(cause) && rest.len() > PIECE_BYTES,
-            "{why}"
-        );
+        let why = collect(file.as_bytes(), None, &[]).err().expect(cause);
+        assert!(why.what.contains(cause), "{why}");
     }
 }
 
@@ -94,7 +93,10 @@ fn saved_forms_give_the_same_rows() {
     ];
     for form in forms {
         assert_eq!(
-            read(&form).request,
+            collect(&form[..], None, &[])
+                .expect("readable")
+                .finish(&[exports::existing("10.0.3.0/24")])
+                .request,
             expected,
             "{}",
             String::from_utf8_lossy(&form)
@@ -130,7 +132,6 @@ fn causes_name_their_rows() {
             "above its header",
         ),
         ("10.0.3.1,x\n", "no header"),
-        ("PK\x03\x04", "workbook"),
     ] {
         let what = collect(text.as_bytes(), None, &[]).err().expect(cause).what;
         assert!(what.contains(cause), "{what}");

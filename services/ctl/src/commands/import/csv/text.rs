@@ -68,12 +68,6 @@ impl<R: Read> Text<R> {
             row_bytes: 0,
         };
         let bytes = text.next_bytes()?;
-        if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
-            return Err(Unreadable::new(
-                "is a workbook, not CSV",
-                "open the file in a spreadsheet program, and save the sheet as \"CSV UTF-8\"",
-            ));
-        }
         text.decoder = match (Encoding::for_bom(&bytes), &bytes[..]) {
             (Some((encoding, _)), _) => Some(encoding.new_decoder()),
             (_, [_, 0, ..]) => Some(UTF_16LE.new_decoder()),

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use berth_address::{AddressRange, parse};
+use berth_address::parse;
 use berth_proto::v1;
 
 use super::super::aws;
@@ -25,6 +25,7 @@ pub(super) fn subnet(cells: &mut Cells) -> Result<Entry, String> {
         read(&mut Cells {
             source: Source::Other,
             left,
+            ..*cells
         })
     });
     let mut entry = read(cells)?;
@@ -103,7 +104,9 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
 /// The CIDRs, their gateways and the kind of network.
 fn networks(cells: &mut Cells) -> Result<v1::CreateVSwitchRequest, String> {
     let mut settings = v1::CreateVSwitchRequest::default();
-    let (mut cidrs, mask) = (Vec::new(), cells.one(Column::Mask)?.trim_start_matches('/'));
+    let mut cidrs = Vec::new();
+    let mask = cells.mask();
+    cells.one(Column::Mask)?;
     match cells.one(Column::Network)? {
         text if text.contains(['.', ':']) => cidrs.push(text),
         kind => settings.network_kind = kind.to_lowercase(),
@@ -252,43 +255,4 @@ pub(super) fn valid_name(name: &str) -> String {
         .filter(|word| !word.is_empty())
         .collect::<Vec<_>>()
         .join("-")
-}
-
-/// The subnet that a row names beside a single address. A range beside a CIDR may just describe that CIDR.
-pub(super) fn implied(cells: &mut Cells, range: AddressRange) -> Option<Entry> {
-    let (column, cidr) = [Column::Cidr, Column::Network]
-        .into_iter()
-        .find_map(|column| {
-            let text = cells.peek(column)?;
-            let mask = cells
-                .peek(Column::Mask)
-                .unwrap_or_default()
-                .trim_start_matches('/');
-            let cidr = parse::network(text)
-                .or_else(|_| parse::network(&format!("{text}/{mask}")))
-                .ok()?;
-            (range.size() == 1 && cidr.trunc() == cidr && cidr.contains(&range.first))
-                .then_some((column, cidr))
-        })?;
-    cells.first(column);
-    cells.first(Column::Mask);
-    // phpIPAM marks the address that is the gateway.
-    let gateway = cells
-        .first(Column::Gateway)
-        .unwrap_or_default()
-        .to_lowercase();
-    let gateway = match gateway.as_str() {
-        "yes" | "true" | "1" => range.first.to_string(),
-        "no" | "false" | "0" => String::new(),
-        _ => gateway,
-    };
-    let mut settings = v1::CreateVSwitchRequest {
-        zone: aws::zone_name(cells.first(Column::Zone).unwrap_or_default()).into(),
-        ..Default::default()
-    };
-    match range.first.is_ipv4() {
-        true => (settings.ipv4_cidr, settings.ipv4_gateway) = (cidr.to_string(), gateway),
-        false => (settings.ipv6_cidr, settings.ipv6_gateway) = (cidr.to_string(), gateway),
-    }
-    Some(Entry::Implied(Box::new(settings)))
 }

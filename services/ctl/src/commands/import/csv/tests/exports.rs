@@ -5,7 +5,7 @@ use berth_proto::v1;
 use super::{Mapping, Prepared, collect, read};
 
 /// A line for each subnet and reservation of the request.
-fn sent(all: &Prepared) -> Vec<String> {
+pub(super) fn sent(all: &Prepared) -> Vec<String> {
     let subnets = all
         .request
         .subnets
@@ -34,7 +34,7 @@ fn sent(all: &Prepared) -> Vec<String> {
         .collect()
 }
 
-fn existing(cidr: &str) -> v1::VSwitch {
+pub(super) fn existing(cidr: &str) -> v1::VSwitch {
     v1::VSwitch {
         name: "pods".into(),
         zone: "a".into(),
@@ -43,13 +43,13 @@ fn existing(cidr: &str) -> v1::VSwitch {
     }
 }
 
-fn read_beside(file: &str, subnet: &v1::VSwitch) -> Prepared {
+pub(super) fn read_beside(file: &str, subnet: &v1::VSwitch) -> Prepared {
     collect(file.as_bytes(), None, &[])
         .expect("readable")
         .finish(std::slice::from_ref(subnet))
 }
 
-fn rows(all: &Prepared, action: &str) -> Vec<usize> {
+pub(super) fn rows(all: &Prepared, action: &str) -> Vec<usize> {
     all.rows
         .iter()
         .filter(|row| row.action == action)

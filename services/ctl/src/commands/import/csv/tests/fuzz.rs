@@ -12,6 +12,7 @@ use super::{collect, read};
 use crate::tests::fuzz::{mutated, seeded};
 
 const FILES: &[&str] = &[
+    "Net: 10.0.3.0/24,gw 10.0.3.1\nip,cidr,until\n10.0.3.7,24,3 März 2031 9:00\n::/0\nip,cidr,until\n::1-ff\n",
     "header-network,address*,netmask*\nheader-hostrecord,addresses\nnetwork,10.0.0.0,8\nnetwork,10.0.3.0,24\nhostrecord,\"10.0.3.7,::1\"\n",
     "ip,subnet,gateway,AvailabilityZone\n10.0.3.7,10.0.3.0/24,Yes\n,::/0\n,ffff::/16,,a\n10.0.3.7,0.0.0.0/0\n",
     "name,cidr,zone,address,owner,pod\npods,10.0.3.0/24,a,,,\n,,,10.0.3.200-220,team,\n,,,10.0.3.7,,shop/db-0\n",

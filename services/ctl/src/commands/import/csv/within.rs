@@ -1,0 +1,76 @@
+//! `--within`: imports a part of the files. It selects by address, so that no subnet comes without its reservations.
+
+use berth_address::{AddressRange, merge, parse, without};
+
+use super::entry::Entry;
+
+/// Empty = everything.
+#[derive(Default)]
+pub(super) struct Within(Vec<AddressRange>);
+
+impl Within {
+    pub fn new(ranges: Vec<AddressRange>) -> Self {
+        Self(merge(ranges))
+    }
+
+    /// What has no address is never outside.
+    fn is_outside(&self, ranges: &[AddressRange]) -> bool {
+        let overlaps = |range| self.0.iter().any(|one| one.overlaps(range));
+        !ranges.is_empty() && !ranges.iter().any(overlaps)
+    }
+
+    /// What remains of a row. One that cannot be read is judged by the addresses in any of its cells.
+    pub fn select(
+        &self,
+        entries: Result<Vec<Entry>, String>,
+        cells: &[String],
+    ) -> Result<Vec<Entry>, String> {
+        match entries {
+            _ if self.0.is_empty() => entries,
+            Ok(entries) => Ok(entries
+                .into_iter()
+                .filter_map(|entry| self.entry(entry))
+                .collect()),
+            Err(_) if self.is_outside(&addresses(cells)) => Ok(Vec::new()),
+            refused => refused,
+        }
+    }
+
+    fn entry(&self, entry: Entry) -> Option<Entry> {
+        let ranges = match &entry {
+            Entry::Reservation(one) => vec![one.range],
+            Entry::Claim(one) => addresses(&one.addresses),
+            Entry::Skipped { name, prefixes, .. } if prefixes.is_empty() => {
+                addresses(std::slice::from_ref(name))
+            }
+            _ => entry.prefixes(),
+        };
+        if self.is_outside(&ranges) {
+            return None;
+        }
+        let is_cut = !without(ranges.clone(), &self.0).is_empty();
+        match entry {
+            Entry::Implied(..) if is_cut => None,
+            Entry::Subnet { .. } if is_cut => Some(Entry::Skipped {
+                kind: "subnet",
+                name: entry.label().1,
+                cause: "--within has only a part of it".into(),
+                prefixes: ranges,
+            }),
+            _ => Some(entry),
+        }
+    }
+}
+
+/// Without netmasks.
+fn addresses(cells: &[String]) -> Vec<AddressRange> {
+    let ranges = |cell: &String| match parse::address(cell) {
+        Ok(first) => vec![AddressRange { first, last: first }],
+        Err(_) => parse::ranges(cell).unwrap_or_default(),
+    };
+    cells
+        .iter()
+        .filter(|cell| !cell.starts_with("255."))
+        .flat_map(ranges)
+        .collect()
+}

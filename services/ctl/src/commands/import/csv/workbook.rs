@@ -1,0 +1,193 @@
+//! Turns the sheets of an Excel workbook into CSV, so that one reader serves both.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::{Cursor, Read};
+
+use calamine::{
+    CellErrorType, Data, Dimensions, Reader, SheetType, SheetVisible, Xls, Xlsx, XlsxError,
+};
+
+use super::text::Unreadable;
+
+/// Begins a cell whose formula has no result; the cause follows. Unicode keeps this character for a program's own use.
+pub(super) const NO_RESULT: char = '\u{fdd0}';
+const ZIP: &[u8] = b"PK\x03\x04";
+/// Of .xls, and of an .xlsx with a password.
+const COMPOUND_FILE: &[u8] = b"\xd0\xcf\x11\xe0";
+const FILE_BYTES_MAX: u64 = 32 << 20;
+/// Of a sheet's cells in memory, and again of its CSV.
+const SHEET_BYTES_MAX: usize = 128 << 20;
+/// What a cell takes in memory beside its text.
+const CELL_BYTES: usize = 96;
+const SAVE_AS_CSV: &str =
+    "save the sheet as \"CSV UTF-8\", and import a part of it with --within CIDR";
+
+pub(super) enum Workbook {
+    Xlsx(Box<Xlsx<Cursor<Vec<u8>>>>),
+    Xls(Box<Xls<Cursor<Vec<u8>>>>),
+}
+
+/// By a file's first four bytes.
+pub(super) fn is_workbook(start: &[u8]) -> bool {
+    start == ZIP || start == COMPOUND_FILE
+}
+
+fn damaged(error: impl Display) -> Unreadable {
+    Unreadable::new(
+        format!("cannot be read as an Excel workbook ({error})"),
+        "open it in a spreadsheet program, and save it as .xlsx without a password, or as \"CSV UTF-8\"",
+    )
+}
+
+fn check_size(bytes: usize) -> Result<(), Unreadable> {
+    if bytes > SHEET_BYTES_MAX {
+        let what = "has more cells than fit the limit of 128 MiB, which is about a million";
+        return Err(Unreadable::new(what, SAVE_AS_CSV));
+    }
+    Ok(())
+}
+
+impl Workbook {
+    pub fn open(input: impl Read) -> Result<Self, Unreadable> {
+        let mut bytes = Vec::new();
+        if input.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+            return Err(Unreadable::new(
+                "exceeds the limit of 32 MiB for a workbook",
+                SAVE_AS_CSV,
+            ));
+        }
+        match Xlsx::new(Cursor::new(bytes.clone())) {
+            // An .xls may hold its theme as a ZIP archive.
+            Ok(book) if bytes.starts_with(ZIP) => Ok(Self::Xlsx(Box::new(book))),
+            Err(error) if bytes.starts_with(ZIP) || matches!(error, XlsxError::Password) => {
+                Err(damaged(error))
+            }
+            _ => Ok(Self::Xls(Box::new(
+                Xls::new(Cursor::new(bytes)).map_err(damaged)?,
+            ))),
+        }
+    }
+
+    /// The name of each sheet with cells, and whether it is visible.
+    pub fn sheets(&self) -> Vec<(String, bool)> {
+        let all = match self {
+            Self::Xlsx(book) => book.sheets_metadata(),
+            Self::Xls(book) => book.sheets_metadata(),
+        };
+        all.iter()
+            .filter(|sheet| sheet.typ == SheetType::WorkSheet)
+            .map(|sheet| (sheet.name.clone(), sheet.visible == SheetVisible::Visible))
+            .collect()
+    }
+
+    /// Each row keeps its number.
+    pub fn csv(&mut self, sheet: &str) -> Result<String, Unreadable> {
+        let mut grid = Grid::default();
+        let merged = match self {
+            Self::Xlsx(book) => {
+                let merged = book.merge_cells_by_sheet_name(sheet).map_err(damaged)?;
+                // Cell by cell, because a range would take gigabytes for one stray cell far away.
+                let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
+                while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
+                    let text = match Data::from(cell.value) {
+                        Data::Empty if cell.formula.is_some() => format!(
+                            "{NO_RESULT}has a formula without a saved result; open the workbook in a spreadsheet program and save it"
+                        ),
+                        value => text(&value),
+                    };
+                    grid.set(cell.pos.0 as usize, cell.pos.1 as usize, text)?;
+                }
+                merged
+            }
+            Self::Xls(book) => {
+                let range = book.worksheet_range(sheet).map_err(damaged)?;
+                let (top, left) = range.start().unwrap_or_default();
+                for (row, column, value) in range.used_cells() {
+                    grid.set(top as usize + row, left as usize + column, text(value))?;
+                }
+                book.merge_cells_by_sheet_name(sheet).map_err(damaged)?
+            }
+        };
+        for area in merged {
+            grid.fill_down(area)?;
+        }
+        grid.csv()
+    }
+}
+
+fn text(value: &Data) -> String {
+    match value {
+        Data::DateTime(length) if length.is_duration() || length.as_f64() < 1.0 => {
+            format!("{}s", (length.as_f64() * 86_400.0).round())
+        }
+        Data::DateTime(time) => match time.to_ymd_hms_milli() {
+            (year, month, day, 0, 0, 0, _) => format!("{year}-{month:02}-{day:02}"),
+            (year, month, day, hour, minute, second, _) => {
+                format!("{year}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02}")
+            }
+        },
+        Data::Error(CellErrorType::NA) => String::new(),
+        Data::Error(error) => format!("{NO_RESULT}shows the error {error}; correct its formula"),
+        other => other.to_string(),
+    }
+}
+
+/// The cells that are not empty.
+#[derive(Default)]
+struct Grid {
+    /// By row, then column.
+    cells: BTreeMap<(usize, usize), String>,
+    bytes: usize,
+}
+
+impl Grid {
+    fn set(&mut self, row: usize, column: usize, text: String) -> Result<(), Unreadable> {
+        if !text.is_empty() {
+            self.bytes += CELL_BYTES + text.len();
+            self.cells.insert((row, column), text);
+        }
+        check_size(self.bytes)
+    }
+
+    /// A merged cell counts for each of its rows that has other cells, but only for its first column.
+    fn fill_down(&mut self, area: Dimensions) -> Result<(), Unreadable> {
+        let mut row = area.start.0 as usize;
+        let column = area.start.1 as usize;
+        let Some(text) = self.cells.get(&(row, column)).cloned() else {
+            return Ok(());
+        };
+        while let Some((&(next, _), _)) = self.cells.range((row + 1, 0)..).next()
+            && next <= area.end.0 as usize
+        {
+            row = next;
+            self.set(row, column, text.clone())?;
+        }
+        Ok(())
+    }
+
+    fn csv(self) -> Result<String, Unreadable> {
+        let first_column = self
+            .cells
+            .keys()
+            .map(|(_, column)| *column)
+            .min()
+            .unwrap_or(0);
+        let mut csv = String::new();
+        let mut last_row = 0;
+        let mut last_column = first_column;
+        for ((row, column), text) in self.cells {
+            if row > last_row {
+                last_column = first_column;
+            }
+            check_size(csv.len() + (row - last_row) + (column - last_column))?;
+            // The reader would count empty lines towards the size of the next row.
+            csv += &",\n".repeat(row - last_row);
+            csv += &",".repeat(column - last_column);
+            csv.extend(["\"", &text.replace('"', "\"\""), "\""]);
+            last_row = row;
+            last_column = column;
+        }
+        Ok(csv)
+    }
+}
