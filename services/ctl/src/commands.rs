@@ -84,7 +84,7 @@ pub struct Arguments {
 
 /// The whole grammar: [`Arguments`], and the options that all lists share.
 pub fn command() -> clap::Command {
-    let command = with_create_and_delete(Arguments::command());
+    let command = with_create_and_delete(crate::help::grouped(Arguments::command()));
     listing::with_options(command.mut_subcommands(with_checked_names))
 }
 
@@ -123,7 +123,7 @@ fn with_create_and_delete(command: clap::Command) -> clap::Command {
 /// One noun per thing an administrator has in mind.
 #[derive(Debug, Subcommand)]
 pub enum Noun {
-    /// Show overall health: servers, nodes, subnets and warnings on one screen
+    /// Show overall health on one screen: servers, nodes, subnets and warnings. Start here
     Status(status::Status),
     /// Manage the subnets that pods get addresses from
     #[command(subcommand, visible_alias = "subnet")]
@@ -131,13 +131,13 @@ pub enum Noun {
     /// Manage the routers to which nodes announce pod addresses, and list the BGP sessions
     #[command(subcommand)]
     Bgp(bgp::Command),
-    /// Manage the nodes that pods run on
+    /// Manage the nodes that pods run on. For the Berth servers, see member
     #[command(subcommand)]
     Node(node::Command),
-    /// Manage node pools: groups of cloud nodes with the same ENI settings
+    /// Manage groups of cloud nodes with the same ENI settings. For pools of addresses, see vswitch
     #[command(subcommand)]
     Pool(pool::Command),
-    /// Manage PodNetworking rules, which select pods by label and set where their addresses come from. For NetworkPolicies, see trace and denials
+    /// Manage PodNetworking rules: where selected pods get addresses. For NetworkPolicies, see trace
     #[command(subcommand)]
     Policy(policy::Command),
     /// List the cloud network interfaces (ENIs) that Berth has created
@@ -155,17 +155,17 @@ pub enum Noun {
     /// List, explain and release the addresses that pods have now
     #[command(subcommand)]
     Allocation(allocation::Command),
-    /// Explain a pod's state: which addresses it has, what it is waiting for, and what to do. Same as `allocation explain`
+    /// Explain one pod: its addresses, what it waits for, and what to do. Same as `allocation explain`
     Explain(allocation::explain::Explain),
     /// Show the history of changes: what changed, when, by whom and why
     History(history::History),
-    /// List the pods that were refused an address: why, how often and when
+    /// List the pods that were refused an address, and why. For blocked traffic, see denials
     Refusals(refusals::Refusals),
     /// Show who has an address or the addresses of a CIDR, now or at a past time
     Whohas(whohas::WhoHas),
-    /// Show whether NetworkPolicies allow a connection, and which rule decides
+    /// Work out whether NetworkPolicies allow a connection, and by which rule; sends no packet
     Trace(trace::Trace),
-    /// List the connections that NetworkPolicies recently denied, newest first
+    /// List the connections that NetworkPolicies blocked. For pods without an address, see refusals
     Denials(denials::Denials),
     /// Serve the web console on this machine, using your credentials
     Console(console::Console),
@@ -193,14 +193,14 @@ pub enum Noun {
     /// Show the servers' Raft state, or transfer the leadership
     #[command(subcommand)]
     Raft(raft::Command),
-    /// Manage backups: save, inspect, restore into a new cluster
+    /// Manage backup files: save one, inspect it, or start a new cluster from it
     #[command(subcommand)]
     Snapshot(snapshot::Command),
-    /// Replace the servers' data with their newest scheduled backup, on Kubernetes
+    /// Go back to the newest scheduled backup, on Kubernetes; replaces the servers' data
     Restore(rebuild::restore::Restore),
-    /// Rebuild the cluster from the last server that has data, or show which nodes a rebuilt cluster is waiting for
+    /// Rebuild from the last server that has data, without a backup; show which nodes are awaited
     Recover(recover::Recover),
-    /// Show or raise the cluster version (the format of the servers' log)
+    /// Show or raise the cluster version, the format of the servers' log. For berthctl's, see --version
     #[command(subcommand)]
     Version(version::Command),
     /// Report nodes, pods and workloads to the servers, for a cluster without berth-operator
@@ -219,12 +219,12 @@ pub enum Noun {
     Context(context::Command),
     /// Print a shell completion script for commands and names
     Completion(completion::Completion),
-    /// Check that all servers' ledgers agree and are consistent
+    /// Check in depth that the servers' ledgers are consistent, agree, and match what nodes report
     Check(check::Check),
-    /// List what is wrong, and acknowledge what you accept for a while
+    /// List the problems that the servers have noticed, and acknowledge those that you accept
     #[command(subcommand)]
     Finding(finding::Command),
-    /// Test the cluster's network with temporary pods
+    /// Test the cluster's network with real packets between temporary pods
     Connectivity(connectivity::Connectivity),
     /// Runs in the pods of `connectivity`
     #[command(hide = true)]

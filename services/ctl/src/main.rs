@@ -13,6 +13,7 @@
 mod commands;
 mod connection;
 mod error;
+mod help;
 mod kubernetes;
 mod output;
 mod session;

@@ -42,12 +42,15 @@ fn page() -> String {
     }
     uses.retain(|row, count| row.0.starts_with("`-") && *count >= SHARED_BY);
     let shared: Vec<Row> = uses.into_keys().collect();
-    let nouns = visible(&root).map(|noun| {
-        let name = noun.get_name();
-        (format!("[`{name}`](#berthctl-{name})"), about(noun))
-    });
     let mut page = format!("<!-- Generated; do not edit. To update: {REGENERATE} -->\n{HEAD}");
-    page += &table("command", &nouns.collect::<Vec<_>>());
+    for (title, nouns) in crate::help::groups(&root) {
+        let nouns = nouns.into_iter().map(|noun| {
+            let name = noun.get_name();
+            (format!("[`{name}`](#berthctl-{name})"), about(noun))
+        });
+        page += &format!("\n**{title}**\n");
+        page += &table("command", &nouns.collect::<Vec<_>>());
+    }
     page += &examples(&root);
     page += "\n## Options of every command\n";
     page += &table("option", &rows(&root));
@@ -63,7 +66,7 @@ fn visible(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|one| !one.is_hide_set())
 }
 
-/// All commands below this one, with their full names, in the order of the help.
+/// All commands below this one, with their full names.
 fn below<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     let mut found = Vec::new();
     for inner in visible(command) {

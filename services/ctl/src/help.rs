@@ -1,0 +1,85 @@
+//! The first page of the help, with the commands grouped by task. clap itself has only one list of commands.
+
+use clap::Command;
+
+/// Commands that are easily confused stand next to each other.
+const GROUPS: &[(&str, &str)] = &[
+    (
+        "See what is wrong",
+        "status finding check explain refusals console",
+    ),
+    ("Find who had an address", "whohas holdings history enrich"),
+    (
+        "Manage addresses",
+        "vswitch allocation claim reservation quota policy import",
+    ),
+    ("Plan capacity", "top forecast capacity plan"),
+    ("Route and test traffic", "bgp connectivity trace denials"),
+    (
+        "Manage nodes and the cloud",
+        "node session pool eni job cloud facts",
+    ),
+    (
+        "Run the servers",
+        "member raft version snapshot restore recover",
+    ),
+    ("Set up access", "login identity context completion"),
+];
+
+/// Each group's title and commands.
+pub fn groups(root: &Command) -> impl Iterator<Item = (&'static str, Vec<&Command>)> {
+    GROUPS.iter().map(|(title, names)| {
+        let commands = names
+            .split(' ')
+            .filter_map(|name| root.find_subcommand(name));
+        (*title, commands.collect())
+    })
+}
+
+/// Replaces the list of commands in the help.
+pub fn grouped(root: Command) -> Command {
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
+    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
+    for (title, commands) in groups(&root) {
+        template += &format!("\n{header}{title}:{header:#}\n");
+        for command in commands {
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
+            template += &format!("  {literal}{name:<12}{literal:#}  {about}");
+            template.extend(
+                command
+                    .get_visible_aliases()
+                    .map(|alias| format!(" [alias: {alias}]")),
+            );
+            template.push('\n');
+        }
+    }
+    template += "\nRun `{bin} help COMMAND` for a command's options and examples.\n";
+    template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
+    root.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Command;
+
+    /// The commands that the help does not list exactly once.
+    fn misplaced(mut root: Command) -> Vec<String> {
+        let visible = root.get_subcommands().filter(|one| !one.is_hide_set());
+        let mut names: Vec<String> = visible.map(|one| one.get_name().to_owned()).collect();
+        let help = root.render_help().to_string();
+        names.retain(|name| help.matches(&format!("\n  {name} ")).count() != 1);
+        names
+    }
+
+    /// Promise: the help lists every command in one group. A command without a group is noticed (the control).
+    #[test]
+    fn every_command_has_a_group() {
+        let root = crate::commands::command();
+        let missing = misplaced(root.clone());
+        assert!(missing.is_empty(), "put {missing:?} into one of GROUPS");
+        let extended = super::grouped(root.subcommand(Command::new("new")));
+        assert_eq!(misplaced(extended), ["new"]);
+    }
+}
