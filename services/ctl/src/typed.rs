@@ -85,7 +85,13 @@ impl Typed {
             Error::Call(_) | Error::Kubectl { .. } => None,
             _ => self.of_own_error(&sentence),
         };
-        explained.unwrap_or(sentence)
+        let sentence = explained.unwrap_or(sentence);
+        match lister(error) {
+            Some(noun) if !sentence.contains("; ") => {
+                format!("{sentence}; see `berthctl {noun} list`")
+            }
+            _ => sentence,
+        }
     }
 
     fn of_field(&self, field: &str, sentence: &str) -> Option<String> {
@@ -250,6 +256,24 @@ pub fn exit(error: &clap::Error) -> ! {
     };
     berth_client::output::note(error.to_string().replace(&cause, &words).trim_end());
     std::process::exit(error.exit_code())
+}
+
+/// The command that lists the kind of thing that was not found.
+fn lister(error: &Error) -> Option<&str> {
+    let Error::Call(CallError::Refused(refusal)) = error else {
+        return None;
+    };
+    match refusal.field.as_str() {
+        _ if refusal.code() != RefusalCode::NotFound => None,
+        "node pool" => Some("pool"),
+        "podnetworking" => Some("policy"),
+        "bgp peer" => Some("bgp"),
+        "acknowledgement of" => Some("finding"),
+        "revocation of" => Some("identity"),
+        noun @ ("vswitch" | "node" | "claim" | "claim template" | "quota" | "member"
+        | "reservation" | "eni") => Some(noun),
+        _ => None,
+    }
 }
 
 /// The others are about the cluster's state or the caller's rights, whatever was typed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_address::parse;
+use berth_address::{parse, without};
 use berth_proto::v1;
 use clap::{Args, Subcommand};
 
@@ -93,6 +93,62 @@ fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
         .find(|one| parse::ranges(&one.range).ok() == parse::ranges(range).ok())
 }
 
+/// What to do about a range that is not exactly a reservation; none if the server's refusal says it.
+async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
+    let [asked] = parse::ranges(range).ok()?[..] else {
+        return None;
+    };
+    let overlapping = |text: &str| {
+        parse::ranges(text)
+            .ok()?
+            .pop()
+            .filter(|one| one.overlaps(&asked))
+    };
+    let freshness = Freshness { stale: false };
+    let subnets = vswitch::list::List { freshness }
+        .all(session)
+        .await
+        .ok()?
+        .items;
+    let mut reservations = subnets.iter().flat_map(|subnet| &subnet.reservations);
+    let Some((whole, owner)) =
+        reservations.find_map(|one| Some((overlapping(&one.range)?, &one.owner)))
+    else {
+        let subnet = subnets.iter().find(|one| {
+            one.exclusions
+                .iter()
+                .any(|text| overlapping(text).is_some())
+        })?;
+        return Some(Error::with_remedy(
+            format!(
+                "{asked} is not reserved, but overlaps an exclusion of vSwitch {}",
+                subnet.name
+            ),
+            format!(
+                "run `berthctl vswitch set {} --remove-exclude {asked}`",
+                subnet.name
+            ),
+        ));
+    };
+    let rest: Vec<String> = without(vec![whole], &[asked])
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    let mut remedy = format!("run `berthctl reservation delete {whole}`");
+    if !rest.is_empty() {
+        remedy += &format!(
+            ", and at once reserve {} again with `berthctl reservation set`",
+            rest.join(" and ")
+        );
+    }
+    let is_inside = whole.first <= asked.first && asked.last <= whole.last;
+    let relation = if is_inside { "is part of" } else { "overlaps" };
+    let what = format!(
+        "{asked} {relation} the reservation {whole} of {owner}, which can only be deleted by its exact range"
+    );
+    (whole != asked).then(|| Error::with_remedy(what, remedy))
+}
+
 impl Command {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self {
@@ -103,7 +159,13 @@ impl Command {
                     change: Some(change.to_wire()),
                     range: range.clone(),
                 };
-                let row = session.client().unreserve(request).await?;
+                let row = match session.client().unreserve(request).await {
+                    Ok(row) => row,
+                    Err(error @ berth_client::Error::Refused(_)) => {
+                        return Err(not_deleted(session, &range).await.unwrap_or(error.into()));
+                    }
+                    Err(error) => return Err(error.into()),
+                };
                 Ok(Box::new(Done::deleted("reservation", range, row.revision)))
             }
         }
@@ -115,8 +177,14 @@ impl Set {
         let before = same(
             all(session, Freshness { stale: false }).await?.items,
             &self.range,
-        )
-        .unwrap_or_default();
+        );
+        if before.is_none() && self.owner.is_none() && parse::ranges(&self.range).is_ok() {
+            return Err(Error::with_remedy(
+                format!("no reservation has exactly the range {}", self.range),
+                "add --owner to create it, or see `berthctl reservation list`",
+            ));
+        }
+        let before = before.unwrap_or_default();
         let from_now = |lasts: Duration| {
             Moment::now()
                 .0

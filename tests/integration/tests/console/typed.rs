@@ -49,6 +49,47 @@ fn a_refusal_names_what_was_typed() {
     world.refuses("history --limit 0", "it must be from 1 to 500");
 }
 
+/// Promise: a slip's refusal names the flag or the command that helps.
+#[test]
+fn a_slip_names_its_remedy() {
+    let world = World::new("10.0.3.0/24");
+    world.ctl("reservation set 10.0.3.200-220 --owner it");
+    world.ctl("vswitch set pods --add-exclude 10.0.3.100-110");
+    for (line, expected) in [
+        (
+            "vswitch create v --zone a --cidr fd00:7::/64",
+            "use --ipv6-cidr",
+        ),
+        (
+            "vswitch create v --zone a --ipv6-cidr fd00:7::/64 --gateway fd00:7::1",
+            "use --ipv6-gateway",
+        ),
+        (
+            "pool set p --max-idle 5",
+            "node pool p does not exist; add --vswitch",
+        ),
+        ("pool show p", "see `berthctl pool list`"),
+        (
+            "claim template set shop/t --policy never",
+            "shop/t does not exist",
+        ),
+        (
+            "allocation release shop/nope",
+            "pod shop/nope has no address",
+        ),
+        (
+            "reservation delete 10.0.3.205",
+            "10.0.3.200-10.0.3.204 and 10.0.3.206-10.0.3.220",
+        ),
+        (
+            "reservation delete 10.0.3.105",
+            "--remove-exclude 10.0.3.105",
+        ),
+    ] {
+        world.refuses(line, expected);
+    }
+}
+
 /// Promise: annotation values take any letter case and spaces. A name that exists as typed wins, and an ambiguous one is refused.
 #[test]
 fn annotation_values_take_any_case_and_spaces() {

@@ -63,11 +63,16 @@ impl Release {
             force: self.force,
             ..Default::default()
         };
-        match self.who {
+        match self.who.clone() {
             Who::Address(address) => request.address = address.to_string(),
             Who::Pod { namespace, name } => (request.namespace, request.pod) = (namespace, name),
         }
-        let response = session.client().release_allocations(request).await?;
+        let response = match session.client().release_allocations(request).await {
+            Err(error) if error.code() == v1::RefusalCode::NotFound => {
+                return Err(self.who.not_found());
+            }
+            response => response?,
+        };
         let mut released = List::default();
         released.extend(response.allocations, response.revision);
         Ok(Box::new(released))
@@ -75,6 +80,29 @@ impl Release {
 }
 
 // === impl Who ===
+
+impl Who {
+    fn not_found(&self) -> Error {
+        match self {
+            Self::Address(address) => Error::with_remedy(
+                format!("no pod has {address}, so there is nothing to release"),
+                format!(
+                    "`berthctl whohas {address}` shows whether a claim or a reservation keeps it"
+                ),
+            ),
+            Self::Pod { namespace, name } => {
+                let pod = format!("{namespace}/{name}");
+                Error::with_remedy(
+                    format!(
+                        "pod {} has no address, so there is nothing to release",
+                        pod.trim_start_matches('/')
+                    ),
+                    "check its name with `berthctl allocation list`, or free a static address with `berthctl claim delete`",
+                )
+            }
+        }
+    }
+}
 
 impl FromStr for Who {
     type Err = String;

@@ -171,7 +171,17 @@ impl Set {
             name: request.name.clone(),
             stale: false,
         });
-        if let Ok(known) = known.await {
+        let known = known.await;
+        let is_new = known
+            .as_ref()
+            .is_err_and(|error| error.code() == v1::RefusalCode::NotFound);
+        if is_new && request.vswitches.is_empty() {
+            return Err(Error::with_remedy(
+                format!("node pool {} does not exist", request.name),
+                "add --vswitch to create it, or see `berthctl pool list`",
+            ));
+        }
+        if let Ok(known) = known {
             session.check_masks().await?;
             let becomes_exclusive =
                 self.mode == Some(Mode::Exclusive) && known.mode != request.mode;

@@ -61,6 +61,17 @@ pub struct Set {
 
 impl Set {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        if self.vswitch.is_none() || self.slots.is_none() {
+            let name = format!("{}/{}", self.cluster, self.name);
+            let request = v1::GetClaimTemplateRequest { name, stale: false };
+            let known = session.client().get_claim_template(request).await;
+            if known.is_err_and(|error| error.code() == v1::RefusalCode::NotFound) {
+                return Err(Error::with_remedy(
+                    format!("claim template {} does not exist", self.name),
+                    "give both --vswitch and --slots to create it, or see `berthctl claim template list`",
+                ));
+            }
+        }
         let named = field_mask::of([
             ("workload", self.workload.is_some()),
             ("vswitch", self.vswitch.is_some()),
