@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::scenario::Churn;
 use crate::{Error, text_file};
+pub(crate) use trace::Stay;
 use trace::Trace;
 
 /// The recorded pods of a scenario. They are stretched or compressed to its `seconds`.
@@ -80,8 +81,8 @@ impl Replay {
             self.trace.stays.len(),
             self.recorded_seconds
         )];
-        if !self.trace.is_from_the_start {
-            warnings.push("the export begins after the cluster did, so it lacks the pods that ran all the time; add them with --set 'deployment={replicas=COUNT}'".to_owned());
+        if !self.trace.has_all_pods {
+            warnings.push("the export begins after the cluster did, and names no standing pods. If some ran all the time, export with --since and a berthctl and servers after 0.4.0, or add them with --set 'deployment={replicas=COUNT}'".to_owned());
         }
         if churn.seconds != self.recorded_seconds {
             warnings.push(format!(

@@ -9,6 +9,9 @@ const COLUMNS: [&str; 7] = [
     "REVISION", "TIME", "CAUSE", "KIND", "KEY", "BEFORE", "AFTER",
 ];
 
+/// The revision of the rows that say who had an address at the start of the period.
+pub(super) const STANDING: u64 = 0;
+
 /// One change of the ledger.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Row {
@@ -23,6 +26,17 @@ pub(super) struct Row {
 #[derive(Deserialize)]
 struct Document {
     events: Vec<Rows>,
+    since: Option<String>,
+    standing: Option<Vec<Holding>>,
+}
+
+#[derive(Deserialize)]
+struct Holding {
+    address: String,
+    kind: String,
+    namespace: Option<String>,
+    pod: Option<String>,
+    node: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -77,14 +91,25 @@ fn json(input: impl BufRead) -> Result<Vec<Row>, String> {
         let document =
             document.map_err(|error| format!("this is not a complete history: {error}"))?;
         rows.extend(document.events.into_iter().flat_map(|event| event.0));
+        let since_ms = document.since.as_deref().map_or(Ok(0), time_ms)?;
+        rows.extend(
+            document
+                .standing
+                .iter()
+                .flatten()
+                .filter_map(|holding| holding.row(since_ms)),
+        );
     }
     Ok(rows)
 }
 
-/// Parses one event at a time, because the parser limits the size of a document.
+/// Parses one item of a list at a time, because the parser limits the size of a document.
 fn yaml(input: impl BufRead) -> Result<Vec<Row>, String> {
-    let (mut rows, mut event) = (Vec::new(), String::new());
-    let (mut is_in_events, mut event_indent) = (false, 0);
+    let mut rows = Vec::new();
+    let mut list = String::new();
+    let mut item = String::new();
+    let mut item_indent = 0;
+    let mut since_ms = 0;
     for (at, line) in input.lines().enumerate() {
         let line = line.map_err(text)?;
         let content = line.trim_start();
@@ -92,27 +117,48 @@ fn yaml(input: impl BufRead) -> Result<Vec<Row>, String> {
         if content.is_empty() || content.starts_with('#') {
             continue;
         }
-        if !event.is_empty() && indent <= event_indent {
-            let events: Vec<Rows> = serde_saphyr::from_str(&event)
-                .map_err(|error| format!("in the event that ends at line {at}: {error}"))?;
-            rows.extend(events.into_iter().flat_map(|event| event.0));
-            event.clear();
+        if indent <= item_indent {
+            let parsed = yaml_item(&list, &std::mem::take(&mut item), since_ms);
+            rows.extend(
+                parsed.map_err(|error| format!("in the item that ends at line {at}: {error}"))?,
+            );
         }
         if indent == 0 && !content.starts_with("- ") {
-            is_in_events = content.trim_end() == "events:";
-        } else if is_in_events {
-            event_indent = if event.is_empty() {
-                indent
-            } else {
-                event_indent
-            };
-            event.extend([line.as_str(), "\n"]);
+            content.trim_end().clone_into(&mut list);
+            if let Some(value) = content.strip_prefix("since:") {
+                let since: Option<String> = serde_saphyr::from_str(value).map_err(text)?;
+                since_ms = since.as_deref().map_or(Ok(0), time_ms)?;
+            }
+            continue;
         }
+        if item.is_empty() {
+            item_indent = indent;
+        }
+        item.extend([line.as_str(), "\n"]);
     }
-    match is_in_events {
-        true => Err("this is not a complete history: it ends within its events".to_owned()),
-        false => Ok(rows),
+    if list == "events:" {
+        return Err("this is not a complete history: it ends within its events".to_owned());
     }
+    rows.extend(yaml_item(&list, &item, since_ms)?);
+    Ok(rows)
+}
+
+fn yaml_item(list: &str, item: &str, since_ms: u64) -> Result<Vec<Row>, String> {
+    Ok(match list {
+        _ if item.is_empty() => Vec::new(),
+        "events:" => {
+            let events: Vec<Rows> = serde_saphyr::from_str(item).map_err(text)?;
+            events.into_iter().flat_map(|event| event.0).collect()
+        }
+        "standing:" => {
+            let holdings: Vec<Holding> = serde_saphyr::from_str(item).map_err(text)?;
+            holdings
+                .iter()
+                .filter_map(|holding| holding.row(since_ms))
+                .collect()
+        }
+        _ => Vec::new(),
+    })
 }
 
 fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
@@ -166,7 +212,9 @@ fn table(input: impl BufRead) -> Result<Vec<Row>, String> {
             [] | ["REVISION", ..] => {}
             _ if line.starts_with("berthctl: ") || line.starts_with("no matching events") => {}
             _ if indent > 0 => (change, change_indent) = (line.trim().to_owned(), indent),
-            [revision, time, what, ..] if what.contains(" by") => {
+            [revision, time, what, ..]
+                if what.contains(" by") || what.starts_with("already there") =>
+            {
                 event = Row::at(revision, time).map_err(located)?
             }
             _ => rows.extend(Row::of_cells(&cells).map_err(located)?.if_needed()),
@@ -191,9 +239,12 @@ fn text(error: impl ToString) -> String {
 impl Row {
     fn at(revision: &str, time: &str) -> Result<Self, String> {
         Ok(Self {
-            revision: revision
-                .parse()
-                .map_err(|_| format!("{revision:?} is not a revision"))?,
+            revision: match revision {
+                "-" => STANDING,
+                _ => revision
+                    .parse()
+                    .map_err(|_| format!("{revision:?} is not a revision"))?,
+            },
             time_ms: time_ms(time)?,
             ..Self::default()
         })
@@ -210,6 +261,11 @@ impl Row {
     fn with_change(&self, change: &str) -> Option<Self> {
         let (row, became) = change.split_once(": ")?;
         let (kind, key) = row.rsplit_once(' ')?;
+        if kind == "holding" {
+            return self
+                .with([kind, key, "", became.split(", ").next()?])
+                .if_needed();
+        }
         let (before, after) = became
             .split_once(" → ")
             .or_else(|| Some(("", became.strip_prefix("now ")?)))
@@ -236,10 +292,27 @@ impl Row {
 
     fn if_needed(self) -> Option<Self> {
         let is_needed = match self.kind.as_str() {
-            "address" => self.before.starts_with("bound ") || self.after.starts_with("bound "),
+            "address" | "holding" => {
+                self.before.starts_with("bound ") || self.after.starts_with("bound ")
+            }
             kind => kind == "vswitch" || kind == "node" || self.revision == 1,
         };
         is_needed.then_some(self)
+    }
+}
+
+impl Holding {
+    /// As the other formats have it.
+    fn row(&self, since_ms: u64) -> Option<Row> {
+        let [namespace, pod, node] = [&self.namespace, &self.pod, &self.node]
+            .map(|name| name.as_deref().unwrap_or_default());
+        let start = Row {
+            revision: STANDING,
+            time_ms: since_ms,
+            ..Row::default()
+        };
+        let state = format!("bound {namespace}/{pod} on {node}");
+        (self.kind == "pod").then(|| start.with(["holding", &self.address, "", &state]))
     }
 }
 

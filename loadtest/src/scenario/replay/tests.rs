@@ -44,6 +44,32 @@ fn a_history_becomes_a_scenario() {
     assert_eq!(cooling_ms(&churn), 9_000);
 }
 
+/// Promise: standing pods run from the start and count once, also if they end, have two families or stand in a later part too.
+#[test]
+fn standing_pods_are_replayed() {
+    let standing = "\
+0,2026-03-01T09:00:00Z,standing,holding,10.0.0.8,,bound shop/always on worker-1
+0,2026-03-01T09:00:00Z,standing,holding,fd00::8,,bound shop/always on worker-1
+0,2026-03-01T09:00:00Z,standing,holding,10.0.0.9,,bound shop/old on worker-1
+0,2026-03-01T09:00:00Z,standing,holding,10.0.0.20-10.0.0.29,,reserved for printers
+";
+    let later_part = "\
+0,2026-03-01T10:00:03Z,standing,holding,10.0.0.8,,bound shop/always on worker-1
+0,2026-03-01T10:00:03Z,standing,holding,10.0.0.2,,bound shop/db-0 on worker-1
+";
+    let churn = loaded([HISTORY, standing, later_part].concat()).unwrap();
+    assert_eq!(
+        (
+            crate::churn::initial_pods(&churn),
+            churn.pod_starts(),
+            churn.seconds
+        ),
+        (2, 4, 10)
+    );
+    assert_eq!(churn.address_warnings().len(), 1);
+    assert_eq!(loaded(standing).unwrap().pod_starts(), 2);
+}
+
 /// Promise: an export means the same after a spreadsheet, PowerShell or `--sort-by`.
 #[test]
 fn other_forms_mean_the_same() {

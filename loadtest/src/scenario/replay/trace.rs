@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::export::Row;
+use super::export::{Row, STANDING};
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Trace {
@@ -19,7 +19,8 @@ pub(crate) struct Trace {
     /// The mean of the nodes' last values.
     pub(super) warm_target: u32,
     pub(super) length_ms: u64,
-    pub(super) is_from_the_start: bool,
+    /// It begins with the cluster, or names the pods that ran at its start.
+    pub(super) has_all_pods: bool,
 }
 
 /// The time for which a pod had an address.
@@ -40,11 +41,14 @@ type Place<'a> = (Option<IpNet>, &'a str);
 impl Trace {
     pub(super) fn new(mut rows: Vec<Row>) -> Result<Self, String> {
         // An export may be sorted otherwise, or joined from parts that overlap.
-        rows.sort_by(|a, b| (a.revision, &a.kind, &a.key).cmp(&(b.revision, &b.kind, &b.key)));
+        rows.sort_by(|a, b| {
+            (a.revision, &a.kind, &a.key, a.time_ms).cmp(&(b.revision, &b.kind, &b.key, b.time_ms))
+        });
         rows.dedup();
+        drop_later_standing(&mut rows);
         let changes = address_changes(&rows)?;
         if changes.is_empty() {
-            return Err("no pod gets or releases an address in it".to_owned());
+            return Err("no pod has an address in it".to_owned());
         }
         let places = places(&changes);
         let subnets = Vec::from_iter(places.iter().map(|place| place.0).collect::<BTreeSet<_>>());
@@ -56,7 +60,7 @@ impl Trace {
             subnets,
             cooling_ms: cooling_ms(&changes),
             warm_target: warm_target(&rows),
-            is_from_the_start: rows[0].revision <= 1,
+            has_all_pods: rows[0].revision <= 1,
             ..Self::default()
         };
         trace.add_stays(&changes, &places.into_iter().zip(0..).collect());
@@ -74,11 +78,13 @@ impl Trace {
         nodes: &HashMap<Place<'a>, usize>,
     ) {
         let (mut running, mut claims) = (HashMap::new(), HashMap::new());
-        let mut last_ms = changes[0].1.time_ms;
+        let mut last_ms = None;
         for (subnet, row) in changes {
-            // The clock may have been set back.
-            self.length_ms += row.time_ms.saturating_sub(last_ms);
-            last_ms = row.time_ms;
+            let is_event = row.revision != STANDING;
+            if is_event && let Some(before_ms) = last_ms.replace(row.time_ms) {
+                // The clock may have been set back.
+                self.length_ms += row.time_ms.saturating_sub(before_ms);
+            }
             let [old, new] = [&row.before, &row.after]
                 .map(|state| holder(state).map(|(_, node)| nodes[&(*subnet, node)]));
             let is_static = row.before.starts_with("held")
@@ -105,10 +111,23 @@ impl Trace {
                 if let Some(at) = running.insert((&row.key, node), self.stays.len()) {
                     self.stays[at].until_ms = Some(self.length_ms);
                 }
-                self.stays.push(stay(node, Some(self.length_ms)));
+                self.stays
+                    .push(stay(node, is_event.then_some(self.length_ms)));
             }
         }
     }
+}
+
+/// Each part of a joined export has standing pods. They are news only for an address that no earlier part names.
+fn drop_later_standing(rows: &mut Vec<Row>) {
+    let standing = rows.iter().filter(|row| row.revision == STANDING);
+    let mut first_ms: HashMap<_, _> = standing.map(|row| (row.key.clone(), row.time_ms)).collect();
+    for row in &*rows {
+        if let Some(ms) = first_ms.get_mut(&row.key) {
+            *ms = row.time_ms.min(*ms);
+        }
+    }
+    rows.retain(|row| row.revision != STANDING || row.time_ms == first_ms[&row.key]);
 }
 
 /// The pod and the node of "bound shop/web-0 on worker-1".
@@ -129,7 +148,10 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
         .flat_map(|cidrs| cidrs.split(' '));
     let mut newest_first: Vec<IpNet> = words.filter_map(|word| word.parse().ok()).collect();
     newest_first.dedup();
-    let addresses = || rows.iter().filter(|row| row.kind == "address");
+    let addresses = || {
+        rows.iter()
+            .filter(|row| matches!(row.kind.as_str(), "address" | "holding"))
+    };
     let with_ipv4: HashSet<_> = addresses()
         .filter(|row| !row.key.contains(':'))
         .flat_map(holders)
