@@ -56,7 +56,8 @@ Examples:
   berth-loadtest plugins --berth-cni target/release/berth-cni --levels 0,1000,full
   berth-loadtest ready --endpoint http://127.0.0.1:7400
 
-Exit status: 0 if all addresses were assigned correctly and all thresholds were met, 1 if not or if the test could not run.";
+Exit status: 0 if all addresses were assigned correctly and all thresholds were met, 1 if not or if the test could not run,
+130 if it was interrupted. `run`, `search` and `kubernetes` then report what has run.";
 
 /// Load-test Berth with allocations and pod churn, and check the assigned addresses for correctness.
 #[derive(Debug, Parser)]

@@ -25,6 +25,8 @@ pub struct Audit {
     pub doubtful: u64,
     /// The first few faults, in words.
     pub faults: Vec<String>,
+    /// Why the server's list could not be read. Then nothing was compared.
+    pub error: Option<String>,
 }
 
 /// One line of the server's list.

@@ -15,6 +15,7 @@ pub struct Book {
     by_holder: HashMap<Holder, Vec<String>>,
     /// Attachments of which nothing is certain: an ADD or a DEL without an answer.
     doubtful: HashSet<Holder>,
+    doubts_all_others: bool,
     statics: BTreeMap<String, Vec<String>>,
     counts: Counts,
     faults: Vec<String>,
@@ -41,6 +42,14 @@ const FAULTS_KEPT: usize = 20;
 // === impl Book ===
 
 impl Book {
+    /// Where nothing is released, every ADD that is not in the book is doubtful, so failures need no memory.
+    pub fn without_releases() -> Self {
+        Self {
+            doubts_all_others: true,
+            ..Self::default()
+        }
+    }
+
     pub fn acquired(&mut self, holder: &str, addresses: &[String]) {
         self.counts.allocations += 1;
         self.doubtful.remove(holder);
@@ -124,7 +133,7 @@ impl Book {
 
     /// Whether it may or may not hold something.
     pub fn is_doubtful(&self, holder: &str) -> bool {
-        self.doubtful.contains(holder)
+        self.doubtful.contains(holder) || (self.doubts_all_others && self.held_by(holder).is_none())
     }
 
     fn fault(&mut self, fault: String) {

@@ -1,5 +1,6 @@
 //! Plays a scenario's pods on a [`Driver`]: `plan` says when, `scheduler` where, and `player` does it.
 
+mod agenda;
 mod berth;
 mod plan;
 mod player;
@@ -16,11 +17,11 @@ use berth_client::output::note;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-use crate::Error;
 use crate::processes::{Sample, Watched};
 use crate::report::timeline::{AddressStates, Monitor};
 use crate::report::{ADD, ADD_STATIC, DEL, Report, Round};
 use crate::scenario::{Churn, Scenario};
+use crate::{Error, interrupt};
 pub(crate) use berth::{BerthDriver, address_states};
 use plan::{Kind, Plan, Replica};
 use player::Player;
@@ -62,7 +63,7 @@ pub(crate) struct Pod {
     replica: Replica,
 }
 
-/// Plays the scenario and judges it. Pods that run at the end are left to the caller.
+/// Plays the scenario until its end or a signal, and judges it. Pods that run at the end are left to the caller.
 pub(crate) async fn play(
     churn: &Churn,
     driver: Rc<impl Driver>,
@@ -84,10 +85,12 @@ pub(crate) async fn play(
     let player = Rc::new(Player::new(churn, Rc::clone(&driver), Rc::clone(&monitor)));
     let (sample, begun) = (Sample::take(watched)?, Instant::now());
     let initial = plan.initial.len() as u64;
-    let tasks = LocalSet::new();
-    let skipped = monitor
-        .watch(tasks.run_until(player.play(plan)), || driver.addresses())
+    // The pods' tasks end with this future.
+    let load = async { LocalSet::new().run_until(player.play(plan)).await };
+    let played = monitor
+        .watch(interrupt::cancellable(load), || driver.addresses())
         .await;
+    let skipped = player.skipped.get();
     if skipped > 0 {
         notes.push(format!(
             "the run ended before {skipped} of the planned updates and moves could begin"
@@ -125,7 +128,11 @@ pub(crate) async fn play(
     if let Some(limit) = skipped_limit(churn, skipped) {
         report.judge_skipped(limit, skipped, (done + failed).saturating_sub(initial));
     }
-    Ok(Report { notes, ..report })
+    report.notes = notes;
+    if played.is_err() {
+        report.set_interrupted(monitor.unanswered());
+    }
+    Ok(report)
 }
 
 fn skipped_limit(churn: &Churn, skipped: u64) -> Option<f64> {

@@ -15,7 +15,7 @@ use berth_client::{Client, Options, TlsFiles};
 use tokio::task::LocalSet;
 
 use crate::error::{Error, failed};
-use crate::interrupt::interrupted;
+use crate::interrupt::{cancellable, interrupted};
 use crate::processes::Watched;
 use local::LocalServers;
 use presence::Presence;
@@ -85,14 +85,11 @@ impl Cluster {
 
     /// Runs `work` on this thread until it ends or a signal comes, and then removes what it has prepared.
     pub fn run<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        // The runtime ends here with all its tasks, so that no load runs beside the clean-up.
-        let outcome = berth_client::block_on(LocalSet::new().run_until(async {
-            tokio::select! {
-                biased;
-                () = interrupted() => Err(Error::Interrupted),
-                outcome = Box::pin(work) => outcome,
-            }
-        }))?;
+        self.finish(block_on(async { cancellable(work).await? }))
+    }
+
+    /// Removes what has been prepared so far, and passes the outcome on.
+    pub(crate) fn finish<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
         let cleaned = berth_client::block_on(self.clean_up())?;
         self.state().presences.clear();
         let Err(error) = cleaned else {
@@ -143,7 +140,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Keeps `clean` from the names with this prefix until [`Self::run`] ends.
+    /// Keeps `clean` from the names with this prefix until [`Self::finish`] ends.
     pub(crate) async fn announce(&self, prefix: &str) -> Result<(), Error> {
         let presence = Presence::start(self.client()?, names::presence(prefix)).await?;
         self.state().presences.push(presence);
@@ -158,6 +155,11 @@ impl Cluster {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// For work that handles signals itself; [`Cluster::finish`] must follow. All tasks end here, so that no load runs beside the clean-up.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    berth_client::block_on(LocalSet::new().run_until(Box::pin(work)))?
 }
 
 /// Shows the plan. Without `yes` it asks at the terminal, and refuses if there is none.

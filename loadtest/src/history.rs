@@ -1,13 +1,16 @@
 //! Questions to a long history: how long they take, and what they cost the pods.
 
+mod enrich;
 mod queries;
+mod week;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use berth_proto::v1;
 use serde::Serialize;
@@ -17,17 +20,18 @@ use crate::recorder::Latency;
 use crate::setup::{self, Keep, Prepared, Wanted};
 use crate::target::{Target, request};
 use crate::{Cluster, Error};
+pub use enrich::Enriched;
+use enrich::Log;
 use queries::Asker;
+use week::{SUBNETS, Week};
 
-/// So many /16s have a million addresses.
-const SUBNETS: u64 = 16;
-const PODS_PER_NODE: u64 = 180;
 const IN_FLIGHT: u32 = 512;
-const ADDS_PER_S: u32 = 2_000;
 const ROUND: Length = Length {
     warm_up: Duration::from_millis(500),
     measured: Duration::from_secs(3),
 };
+/// Of ADDs beside `berthctl enrich`. Much longer ones would fill the subnets.
+const LONGEST_ROUND: Duration = Duration::from_secs(20);
 /// How many clients ask beside the ADDs, and their pause between two questions in ms.
 const BESIDE: [(&str, u64, u64); 3] = [
     ("ADD alone", 0, 0),
@@ -40,39 +44,98 @@ const BESIDE: [(&str, u64, u64); 3] = [
 pub struct Report {
     /// In the history.
     pub events: u64,
-    /// Until the first map of the oldest moment.
+    /// Until the server has indexed the whole history.
     pub index_seconds: f64,
+    /// About the oldest moment, on CLOCK_MONOTONIC, which all processes of a machine share.
+    pub first_answers_at_ns: BTreeMap<&'static str, u64>,
+    pub enrich: Option<Enriched>,
     /// By kind of request.
     pub latencies: BTreeMap<&'static str, Latency>,
 }
 
 /// Asks a server whose history of so many events `berth-long-history` has written.
-pub fn measure(cluster: &Cluster, events: u64, turns: usize) -> Result<Report, Error> {
+/// With `berthctl`, it also enriches a log that has a line for every ten events.
+pub fn measure(
+    cluster: &Cluster,
+    events: u64,
+    turns: usize,
+    adds_per_second: u32,
+    berthctl: Option<&Path>,
+) -> Result<Report, Error> {
     cluster.run(async {
+        let client = cluster.client()?;
+        let week = Week::read(&client, events).await?;
+        let begun = Instant::now();
+        // Registering the nodes must not delay these answers, and the refusal of a shared cluster says more than their failure.
+        let first_answers = week.first_answers(&client).await;
+        let prepared = Arc::new(prepare(cluster, week).await?);
+        let first_answers_at_ns = first_answers?;
+        week::wait_for_index(&client).await?;
+        let index_seconds = begun.elapsed().as_secs_f64();
         let pods = Pods {
-            prepared: Arc::new(prepare(cluster, events * 9 / 100).await?),
+            prepared,
+            next: Rc::default(),
             adds: true,
+            per_second: adds_per_second,
         };
-        let next = Rc::new(Cell::new(0));
-        let asker = Asker::new(&pods.prepared, events).await?;
-        let index_seconds = asker.index().await?.as_secs_f64();
+        let asker = Asker::new(&pods.prepared, week);
         let mut latencies = asker.each_kind().await?;
-        let mut rounds = BESIDE.map(|_| Vec::new());
-        for turn in 0..turns * BESIDE.len() {
-            let (_, clients, pause_ms) = BESIDE[turn % BESIDE.len()];
-            rounds[turn % BESIDE.len()]
-                .push(pods.beside(&asker, (clients, pause_ms), &next).await?);
+        let mut rounds: BTreeMap<_, Vec<Latency>> = BTreeMap::new();
+        for (name, clients, pause_ms) in BESIDE.repeat(turns) {
+            let round = pods.beside_questions(&asker, clients, pause_ms).await?;
+            rounds.entry(name).or_default().push(round);
         }
-        for ((name, ..), mut all) in BESIDE.into_iter().zip(rounds) {
+        let mut enrich = None;
+        if let Some(berthctl) = berthctl {
+            let log = Log::write(berthctl, cluster.options(), week, events / 10)?;
+            let seconds = enrich.insert(log.measure(&client).await?).seconds;
+            let length = Length {
+                measured: Duration::from_secs_f64(seconds).clamp(ROUND.measured, LONGEST_ROUND),
+                ..ROUND
+            };
+            for _ in 0..turns {
+                let idle = pods.beside(length, std::future::pending()).await?;
+                rounds.entry("ADD without enrich").or_default().push(idle);
+                let busy = pods.beside(length, log.repeat()).await?;
+                rounds.entry("ADD beside enrich").or_default().push(busy);
+            }
+        }
+        for (name, mut all) in rounds {
             all.sort_by_key(|round| round.p99_us);
             latencies.insert(name, all.swap_remove(turns / 2));
         }
         Ok(Report {
             events,
             index_seconds,
+            first_answers_at_ns,
+            enrich,
             latencies,
         })
     })
+}
+
+impl Report {
+    /// Whether the log got the right names.
+    pub fn holds(&self) -> bool {
+        self.enrich.iter().all(|enrich| enrich.fault.is_none())
+    }
+
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        for (name, took) in &self.latencies {
+            text += &format!("{name}: p50 {} µs, p99 {} µs\n", took.p50_us, took.p99_us);
+        }
+        if let Some(enrich) = &self.enrich {
+            text += &format!(
+                "enrich: {} lines in {:.1} s and {} MiB\n",
+                enrich.lines,
+                enrich.seconds,
+                enrich.resident_peak_bytes >> 20
+            );
+            text.extend(enrich.fault.iter().map(|fault| format!("WRONG: {fault}\n")));
+        }
+        text + &format!("index: {:.1} s", self.index_seconds)
+    }
 }
 
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
@@ -81,17 +144,17 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
         .build()
 }
 
-async fn prepare(cluster: &Cluster, live: u64) -> Result<Prepared, Error> {
+async fn prepare(cluster: &Cluster, week: Week) -> Result<Prepared, Error> {
     let wanted = Wanted {
         prefix: setup::PREFIX,
         cidrs: &(0..SUBNETS)
             .map(|at| format!("10.{at}.0.0/16"))
             .collect::<Vec<_>>(),
-        nodes: (live / PODS_PER_NODE + 1).next_multiple_of(SUBNETS) as u32,
+        nodes: week.nodes as u32,
         warm_target: 0,
         cooling_ms: 1_000,
         seed: 1,
-        calls: live,
+        calls: week.live_pods,
         keep: Keep::Always,
         facts: None,
     };
@@ -101,9 +164,7 @@ async fn prepare(cluster: &Cluster, live: u64) -> Result<Prepared, Error> {
 fn checked(measured: Measured) -> Result<Latency, Error> {
     match measured.recorder.failures().pop_first() {
         None => Ok(measured.recorder.latency()),
-        Some((reason, _)) => {
-            Err(std::io::Error::other(format!("a request failed: {reason}")).into())
-        }
+        Some((reason, _)) => Err(Error::Refused(format!("a request failed: {reason}"))),
     }
 }
 
@@ -111,7 +172,9 @@ fn checked(measured: Measured) -> Result<Latency, Error> {
 #[derive(Clone)]
 struct Pods {
     prepared: Arc<Prepared>,
+    next: Rc<Cell<u64>>,
     adds: bool,
+    per_second: u32,
 }
 
 impl Target for Pods {
@@ -140,29 +203,39 @@ impl Target for Pods {
 }
 
 impl Pods {
-    /// One round of ADDs, whose pods end afterwards. The askers have their own thread, so that they delay no ADD in this process.
-    async fn beside(
+    /// The askers have their own thread, so that they delay no ADD in this process.
+    async fn beside_questions(
         &self,
         asker: &Asker,
-        clients: (u64, u64),
-        next: &Rc<Cell<u64>>,
+        clients: u64,
+        pause_ms: u64,
     ) -> Result<Latency, Error> {
-        let (first, done) = (next.get(), Arc::new(AtomicBool::new(false)));
-        let (asker, seen) = (asker.clone(), Arc::clone(&done));
-        let asking =
-            std::thread::spawn(move || runtime()?.block_on(asker.until(clients, first, &seen)));
-        let adds = load::open(
-            self.clone(),
-            (ADDS_PER_S, next.get()),
-            ROUND,
-            Rc::clone(next),
-            || (),
-        )
-        .await;
+        let seed = self.next.get();
+        let done = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&done);
+        let asker = asker.clone();
+        let asking = std::thread::spawn(move || {
+            runtime()?.block_on(asker.until(clients, pause_ms, seed, &seen))
+        });
+        let adds = self.beside(ROUND, std::future::pending()).await;
         done.store(true, Ordering::Relaxed);
         asking
             .join()
             .map_err(|_| std::io::Error::other("the thread that queries the history panicked"))??;
+        adds
+    }
+
+    /// One round of ADDs, whose pods end afterwards. `other` runs as long, unless it fails.
+    async fn beside(
+        &self,
+        length: Length,
+        other: impl Future<Output = Error>,
+    ) -> Result<Latency, Error> {
+        let first = self.next.get();
+        let adds = tokio::select! {
+            error = other => return Err(error),
+            adds = load::open(self.clone(), (self.per_second, first), length, Rc::clone(&self.next), || ()) => adds,
+        };
         let dels = Self {
             adds: false,
             ..self.clone()
@@ -171,7 +244,7 @@ impl Pods {
             load::counted(
                 dels,
                 IN_FLIGHT,
-                next.get() - first,
+                self.next.get() - first,
                 Rc::new(Cell::new(first)),
             )
             .await,

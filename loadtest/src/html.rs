@@ -53,6 +53,7 @@ fn page(runs: &[Run]) -> std::io::Result<String> {
         cards(runs, "Thresholds", sections::thresholds),
         cards(runs, "Search", sections::search),
         cards(runs, "Failures", sections::failures),
+        cards(runs, "Elections", sections::elections),
         cards(runs, "Notes", sections::notes),
         figures(runs)?,
         cards(runs, "Requests", sections::requests),

@@ -1,4 +1,4 @@
-//! Ctrl-C, SIGTERM and SIGHUP. The first signal asks the run to stop and clean up; a later Ctrl-C ends the process at once.
+//! Ctrl-C, SIGTERM and SIGHUP. The first signal asks the run to stop, report and clean up; a later Ctrl-C ends the process at once.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,4 +54,29 @@ pub fn install() -> Result<(), Error> {
 /// Ends once a signal has come. Without [`install`] it never does.
 pub async fn interrupted() {
     drop(IS_INTERRUPTED.subscribe().wait_for(|is| *is).await);
+}
+
+pub(crate) fn is_interrupted() -> bool {
+    *IS_INTERRUPTED.borrow()
+}
+
+/// A signal drops `work`.
+pub(crate) async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, Error> {
+    tokio::select! {
+        biased;
+        () = interrupted() => Err(Error::Interrupted),
+        outcome = Box::pin(work) => Ok(outcome),
+    }
+}
+
+/// After a signal, `work` has this much more time.
+pub(crate) async fn with_grace<T>(
+    grace: Duration,
+    work: impl Future<Output = T>,
+) -> Result<T, Error> {
+    let mut work = Box::pin(work);
+    match cancellable(&mut work).await {
+        Err(error) => tokio::time::timeout(grace, work).await.map_err(|_| error),
+        done => done,
+    }
 }

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::cluster::{confirm, names};
-use crate::interrupt::{self, interrupted};
+use crate::interrupt::{self, cancellable};
 use crate::report::Report;
 use crate::scenario::Churn;
 use crate::{Error, churn};
@@ -54,7 +54,6 @@ pub fn run<T>(
         namespace.create().await?;
         let report = tokio::select! {
             biased;
-            () = interrupted() => Err(Error::Interrupted),
             never = namespace.keep_alive() => match never {},
             report = play(&api, &namespace, &plan, options.pod_timeout) => report,
         };
@@ -102,18 +101,18 @@ async fn play(
     plan: &Plan,
     timeout: Duration,
 ) -> Result<Report, Error> {
-    let version = api
-        .get("", "version")
-        .await
+    let version = cancellable(api.get("", "version"))
+        .await?
         .map_err(api.cannot("read the version"))?;
-    namespace.prepare().await?;
+    cancellable(namespace.prepare()).await??;
     let driver = Rc::new(PodDriver::new(api, namespace, plan, timeout));
-    driver.check().await?;
+    cancellable(driver.check()).await??;
     let mut report = tokio::select! {
         biased;
         error = driver.follow() => return Err(error),
         report = churn::play(&plan.churn, Rc::clone(&driver), "kubernetes", &[]) => report?,
     };
+    report.target = Some(api.cluster.clone());
     report.version = api::string(&version["gitVersion"]).to_owned();
     report.request = format!(
         "real pods of {} on {} node(s)",

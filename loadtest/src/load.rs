@@ -3,6 +3,8 @@
 //! Closed: so many requests are always under way; it shows how much is possible. Open: requests arrive by a schedule that
 //! does not care about answers, and each is timed from the moment at which it was due; it shows what callers feel,
 //! without the pauses of a slow server being left out of the count (coordinated omission).
+//!
+//! A signal ends either at once, with what has been answered.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -11,12 +13,13 @@ use std::time::Duration;
 use tokio::task::{JoinSet, LocalSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::interrupt::cancellable;
 use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::target::Target;
 
-/// After the last arrival of an open loop; what is not answered then counts as failed.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(15);
+/// Of each call of an open loop. Without it, calls to a server that hangs would pile up without end.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Longer than any load; an instant this far away can still be named.
 const NO_END: Duration = Duration::from_secs(365 * 24 * 3_600);
@@ -33,7 +36,7 @@ pub(crate) struct Measured {
     pub(crate) recorder: Recorder,
     /// From the end of the warm-up to the last answer that counts.
     pub(crate) lasted: Duration,
-    /// Open loop: arrivals in the measured part.
+    /// Of an open loop that ran to its end: arrivals in the measured part.
     pub(crate) arrivals: Option<u64>,
 }
 
@@ -55,16 +58,15 @@ pub(crate) async fn closed<T: Target>(
 ) -> Measured {
     let shared = Rc::new(Shared::new(target, length, next));
     let mut callers = JoinSet::new();
-    LocalSet::new()
-        .run_until(async {
-            for _ in 0..in_flight {
-                callers.spawn_local(call_on(Rc::clone(&shared)));
-            }
-            sleep_until(shared.measure_from).await;
-            measuring();
-            while callers.join_next().await.is_some() {}
-        })
-        .await;
+    until_signal(async {
+        for _ in 0..in_flight {
+            callers.spawn_local(call_on(Rc::clone(&shared)));
+        }
+        sleep_until(shared.measure_from).await;
+        measuring();
+        while callers.join_next().await.is_some() {}
+    })
+    .await;
     shared.measured(None)
 }
 
@@ -82,19 +84,18 @@ pub(crate) async fn counted<T: Target>(
     };
     let shared = Rc::new(Shared::new(target, no_end, next));
     let mut callers = JoinSet::new();
-    LocalSet::new()
-        .run_until(async {
-            for _ in 0..in_flight {
-                let shared = Rc::clone(&shared);
-                callers.spawn_local(async move {
-                    while shared.next.get() < until {
-                        shared.call(shared.number(), Instant::now()).await;
-                    }
-                });
-            }
-            while callers.join_next().await.is_some() {}
-        })
-        .await;
+    until_signal(async {
+        for _ in 0..in_flight {
+            let shared = Rc::clone(&shared);
+            callers.spawn_local(async move {
+                while shared.next.get() < until {
+                    shared.call(shared.number(), Instant::now()).await;
+                }
+            });
+        }
+        while callers.join_next().await.is_some() {}
+    })
+    .await;
     shared.measured(None)
 }
 
@@ -108,10 +109,13 @@ pub(crate) async fn open<T: Target>(
 ) -> Measured {
     let shared = Rc::new(Shared::new(target, length, next));
     let gap = Duration::from_secs(1) / per_second;
-    let arrivals = LocalSet::new()
-        .run_until(arrive(Rc::clone(&shared), gap, seed, measuring))
-        .await;
-    shared.measured(Some(arrivals))
+    let arrivals = until_signal(arrive(Rc::clone(&shared), gap, seed, measuring)).await;
+    shared.measured(arrivals)
+}
+
+/// The tasks of `load` end with it.
+async fn until_signal<T>(load: impl Future<Output = T>) -> Option<T> {
+    cancellable(LocalSet::new().run_until(load)).await.ok()
 }
 
 async fn arrive<T: Target>(
@@ -138,15 +142,13 @@ async fn arrive<T: Target>(
             }
         }
         let (shared, number) = (Rc::clone(&shared), shared.number());
-        calls.spawn_local(async move { shared.call(number, due).await });
+        calls.spawn_local(async move {
+            let answer = timeout(ANSWERED_WITHIN, shared.target.perform(number)).await;
+            shared.record(due, answer.unwrap_or_else(|_| Err("no answer".to_owned())));
+        });
         while calls.try_join_next().is_some() {}
     }
-    let rest = async { while calls.join_next().await.is_some() {} };
-    if timeout(ANSWERED_WITHIN, rest).await.is_err() {
-        for _ in 0..calls.len() {
-            shared.recorder.borrow_mut().failed("no answer");
-        }
-    }
+    while calls.join_next().await.is_some() {}
     arrivals
 }
 
@@ -177,9 +179,12 @@ impl<T: Target> Shared<T> {
         number
     }
 
-    /// Due in the measured part counts, whenever it is answered.
     async fn call(&self, number: u64, due: Instant) {
-        let outcome = self.target.perform(number).await;
+        self.record(due, self.target.perform(number).await);
+    }
+
+    /// Due in the measured part counts, whenever it is answered.
+    fn record(&self, due: Instant, outcome: Result<(), String>) {
         if due < self.measure_from {
             return;
         }

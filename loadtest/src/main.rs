@@ -42,9 +42,9 @@ fn main() -> ExitCode {
     let _guard = berth_telemetry::init(berth_telemetry::Options::new("berth-loadtest"));
     match command {
         Command::Run(arguments) => loaded(&arguments),
-        Command::Search(arguments) => arguments
-            .search()
-            .and_then(|report| reported(&report, &arguments.run.output)),
+        Command::Search(arguments) => {
+            arguments.search(|report| reported(report, &arguments.run.output))
+        }
         Command::Kubernetes(arguments) => run_real_pods(&arguments),
         Command::Report(arguments) => arguments.write_html().map(|()| ExitCode::SUCCESS),
         Command::Scenarios { name } => Ok(shown(true, &scenario::describe(name.as_deref()))),
@@ -61,9 +61,9 @@ fn main() -> ExitCode {
 }
 
 fn loaded(arguments: &RunArguments) -> Result<ExitCode, Error> {
-    let plan = arguments.plan()?;
-    let report = run(&plan, |round| note(&format!("  {}", round.line())))?;
-    reported(&report, &arguments.output)
+    run(&arguments.plan()?, |report| {
+        reported(report, &arguments.output)
+    })
 }
 
 fn run_real_pods(arguments: &KubernetesArguments) -> Result<ExitCode, Error> {
@@ -76,7 +76,11 @@ fn run_real_pods(arguments: &KubernetesArguments) -> Result<ExitCode, Error> {
 fn reported(report: &Report, output: &OutputArguments) -> Result<ExitCode, Error> {
     let written = write(report, output.json.as_deref()).and(output.write_html(report));
     let status = shown(report.holds(), &report.table());
-    written.map(|()| status)
+    written?;
+    if report.interrupted {
+        return Err(Error::Interrupted);
+    }
+    Ok(status)
 }
 
 fn cleaned(arguments: &arguments::CleanArguments) -> Result<ExitCode, Error> {
@@ -109,20 +113,11 @@ fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
         &arguments.cluster.open_existing()?,
         arguments.events,
         arguments.rounds.into(),
+        arguments.rate,
+        arguments.berthctl.as_deref(),
     )?;
     write(&report, arguments.json.as_deref())?;
-    let lines = report
-        .latencies
-        .iter()
-        .map(|(name, took)| format!("{name}: p50 {} µs, p99 {} µs\n", took.p50_us, took.p99_us));
-    Ok(shown(
-        true,
-        &format!(
-            "{}index: {:.1} s",
-            lines.collect::<String>(),
-            report.index_seconds
-        ),
-    ))
+    Ok(shown(report.holds(), &report.text()))
 }
 
 fn stormed(arguments: &StormArguments) -> Result<ExitCode, Error> {

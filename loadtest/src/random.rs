@@ -25,7 +25,7 @@ impl Random {
     }
 
     /// Above 0, up to 1.
-    fn share(&mut self) -> f64 {
+    pub(crate) fn share(&mut self) -> f64 {
         ((self.number() >> 11) + 1) as f64 / (1_u64 << 53) as f64
     }
 

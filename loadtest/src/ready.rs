@@ -98,7 +98,7 @@ async fn bound(client: &Client) -> Result<(u64, u64), Error> {
     }
 }
 
-fn now_ns() -> u64 {
+pub(crate) fn now_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
     // The monotonic clock starts at 0 with the machine.
     (now.tv_sec as u64) * 1_000_000_000 + now.tv_nsec as u64

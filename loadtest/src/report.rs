@@ -1,5 +1,7 @@
 //! What a run showed: one document for programs, one table for people.
 
+mod correctness;
+pub(crate) mod elections;
 mod limit;
 #[cfg(test)]
 mod tests;
@@ -7,15 +9,15 @@ mod thresholds;
 pub(crate) mod timeline;
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use crate::audit::Audit;
-use crate::book::Counts;
 use crate::processes::Cost;
 pub use crate::recorder::Latency;
 use crate::scenario::Scenario;
+pub use correctness::Correctness;
+pub use elections::Election;
 pub use limit::Limit;
 pub(crate) use limit::used_percent;
 pub use thresholds::Verdict;
@@ -50,9 +52,18 @@ pub struct Report {
     pub rounds: Vec<Round>,
     /// None for a system whose answers are not addresses.
     pub correctness: Option<Correctness>,
-    /// Whether the run was correct and met its thresholds. Reports of older releases lack this and what follows.
+    /// Whether the run was complete and correct, and met its thresholds. Reports of older releases lack this and what follows.
     #[serde(default)]
     pub passed: bool,
+    /// A signal ended the run early, and the report covers what had been answered.
+    #[serde(default)]
+    pub interrupted: bool,
+    /// When the timeline begins, in RFC 3339.
+    pub started_at: Option<String>,
+    /// The cluster and its endpoints.
+    pub target: Option<String>,
+    #[serde(default)]
+    pub elections: Vec<Election>,
     #[serde(default)]
     pub thresholds: Vec<Verdict>,
     /// What gave way first, if a threshold was missed. After a search: in the lowest trial that failed.
@@ -100,22 +111,6 @@ pub struct Round {
     pub cost: Vec<Cost>,
 }
 
-/// What was right and wrong.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Correctness {
-    /// Seen by the client as it went.
-    #[serde(flatten)]
-    pub counts: Counts,
-    /// Seen at the end, in the server's list.
-    pub audit: Audit,
-    /// In words; the first few.
-    pub faults: Vec<String>,
-    /// Whether all of it is right.
-    pub holds: bool,
-}
-
-// === impl Report ===
-
 impl Report {
     /// Judges what was measured. The caller adds what it knows about the system.
     pub(crate) fn new(
@@ -124,6 +119,8 @@ impl Report {
         rounds: Vec<Round>,
         (timeline, tester): (Vec<Point>, Tester),
     ) -> Self {
+        let seconds = timeline.last().map_or(0.0, |point| point.at_seconds);
+        let started_at = SystemTime::now() - Duration::from_secs_f64(seconds);
         let mut report = Self {
             system: system.to_owned(),
             version: String::new(),
@@ -139,6 +136,10 @@ impl Report {
             rounds,
             correctness: None,
             passed: false,
+            interrupted: false,
+            started_at: Some(humantime::format_rfc3339_seconds(started_at).to_string()),
+            target: None,
+            elections: Vec::new(),
             limit: None,
             tester: Some(tester),
             notes: Vec::new(),
@@ -163,14 +164,22 @@ impl Report {
         self.limit = limit::find(self);
     }
 
+    pub(crate) fn set_interrupted(&mut self, unanswered: u64) {
+        self.interrupted = true;
+        self.passed = false;
+        if unanswered > 0 {
+            self.notes.push(format!("{unanswered} request(s) had no answer when the run was interrupted, so the latencies lack them"));
+        }
+    }
+
     pub(crate) fn set_correctness(&mut self, correctness: Correctness) {
         self.correctness = Some(correctness);
         self.passed = self.holds();
     }
 
-    /// Whether the run was correct and met its thresholds.
+    /// Whether the run was complete and correct, and met its thresholds.
     pub fn holds(&self) -> bool {
-        self.is_correct() && self.thresholds.iter().all(|verdict| verdict.met)
+        !self.interrupted && self.is_correct() && self.thresholds.iter().all(|verdict| verdict.met)
     }
 
     /// The conclusions, a line each. The last says whether the run passed.
@@ -178,6 +187,7 @@ impl Report {
         let mut lines: Vec<String> = self.thresholds.iter().map(Verdict::line).collect();
         lines
             .extend(limit::fullest(&self.timeline).map(|usage| format!("fullest subnet: {usage}")));
+        lines.extend(self.elections.iter().map(Election::line));
         lines.extend(self.tester.as_ref().map(Tester::line));
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
         lines.extend(self.search.iter().map(Trial::line));
@@ -191,23 +201,44 @@ impl Report {
     }
 
     pub(crate) fn result(&self) -> String {
-        let missed = self.thresholds.iter().filter(|verdict| !verdict.met);
-        let missed: Vec<&str> = missed.map(|verdict| verdict.name.as_str()).collect();
-        if !self.is_correct() {
+        if self.has_faults() {
             return "FAILED: addresses were assigned wrongly".to_owned();
         }
-        if !missed.is_empty() {
-            return format!("FAILED: missed {}", missed.join(", "));
-        }
-        match self.search.iter().rfind(|trial| trial.passed) {
-            Some(best) => format!(
-                "PASSED: the highest churn that met the thresholds is {} times the scenario, {:.0} pods/s",
+        let missed = self.thresholds.iter().filter(|verdict| !verdict.met);
+        // An interrupted run may not have reached what a threshold measures.
+        let missed = missed.filter(|verdict| verdict.measured.is_some() || !self.interrupted);
+        let missed: Vec<&str> = missed.map(|verdict| verdict.name.as_str()).collect();
+        let missed = (!missed.is_empty()).then(|| format!("missed {}", missed.join(", ")));
+        let best = self.search.iter().rfind(|trial| trial.passed).map(|best| {
+            format!(
+                "the highest churn that met the thresholds is {} times the scenario, {:.0} pods/s",
                 best.factor, best.pods_per_second
-            ),
-            None => "PASSED".to_owned(),
+            )
+        });
+        if self.interrupted {
+            let so_far = missed.or(best);
+            return format!(
+                "INTERRUPTED: so far, {}",
+                so_far.as_deref().unwrap_or("no threshold was exceeded")
+            );
+        }
+        match (missed, best) {
+            (Some(missed), _) => format!("FAILED: {missed}"),
+            _ if !self.is_correct() => {
+                "FAILED: the addresses could not be compared with the servers'".to_owned()
+            }
+            (_, Some(best)) => format!("PASSED: {best}"),
+            _ => "PASSED".to_owned(),
         }
     }
 
+    pub(crate) fn has_faults(&self) -> bool {
+        self.correctness
+            .as_ref()
+            .is_some_and(Correctness::has_faults)
+    }
+
+    /// False also if the audit failed.
     pub(crate) fn is_correct(&self) -> bool {
         let wrong = |correctness: &Correctness| !correctness.holds;
         !self.correctness.as_ref().is_some_and(wrong)
@@ -224,8 +255,18 @@ impl Report {
         )
     }
 
+    /// None in reports of older releases.
+    pub(crate) fn date_and_target(&self) -> Option<String> {
+        Some(format!(
+            "started {} against {}",
+            self.started_at.as_ref()?,
+            self.target.as_ref()?
+        ))
+    }
+
     pub fn table(&self) -> String {
         let mut text = self.heading() + "\n";
+        text.extend(self.date_and_target().map(|line| line + "\n"));
         let head = [
             "round",
             "request",
@@ -252,8 +293,6 @@ impl Report {
     }
 }
 
-// === impl Trial ===
-
 impl Trial {
     pub fn line(&self) -> String {
         let result = match &self.limit {
@@ -267,8 +306,6 @@ impl Trial {
         )
     }
 }
-
-// === impl Round ===
 
 impl Round {
     /// One line, for the moment when it ends.
@@ -345,48 +382,6 @@ impl Round {
                 self.counts(&format!("{request}:")).1.to_string(),
                 first(&costs),
             ]);
-        }
-        text
-    }
-}
-
-// === impl Correctness ===
-
-impl Correctness {
-    pub(crate) fn new(counts: Counts, mut faults: Vec<String>, audit: Audit) -> Self {
-        let statics = counts.statics_kept == counts.statics_recreated;
-        let holds = counts.duplicates == 0 && statics && audit.holds();
-        faults.extend(audit.faults.iter().cloned());
-        Self {
-            counts,
-            audit,
-            faults,
-            holds,
-        }
-    }
-
-    fn line(&self, has_passed: bool) -> String {
-        let counts = &self.counts;
-        let mut text = format!(
-            "{}: {} allocations, {} releases, duplicates {}, statics kept {}/{}, lost {} of {}, left over {}, without an answer {}\n",
-            match (self.holds, has_passed) {
-                (false, _) => "WRONG",
-                (true, true) => "correct",
-                (true, false) => "audit",
-            },
-            counts.allocations,
-            counts.releases,
-            counts.duplicates + self.audit.listed_twice,
-            counts.statics_kept,
-            counts.statics_recreated,
-            self.audit.lost,
-            self.audit.compared,
-            self.audit.left_over,
-            self.audit.doubtful,
-        );
-        for fault in &self.faults {
-            // Writing to a String cannot fail.
-            writeln!(text, "  {fault}").unwrap_or_default();
         }
         text
     }

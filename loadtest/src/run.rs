@@ -1,24 +1,30 @@
 //! One run: prepare, load round by round, compare, report.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+mod rounds;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_client::Options;
-use tokio::time::Instant;
+use berth_client::output::note;
+use berth_client::{Client, Options};
 
+use crate::audit::Audit;
 use crate::book::Book;
 use crate::churn::{self, BerthDriver, address_states};
-use crate::load::{self, Length, Measured};
-use crate::processes::{Sample, Watched};
-use crate::report::timeline::{AddressStates, Monitor};
-use crate::report::{ADD, Correctness, Report, Round, TRANSACTION};
+use crate::cluster::block_on;
+use crate::interrupt::{cancellable, with_grace};
+use crate::processes::Watched;
+use crate::report::timeline::AddressStates;
+use crate::report::{ADD, Correctness, Report, Round, TRANSACTION, elections};
 use crate::scenario::{Allocate, Churn, Scenario, replay};
 use crate::setup::{self, Keep, Prepared, Wanted};
-use crate::target::{BerthAdd, EtcdCreate, Target};
+use crate::target::{BerthAdd, EtcdCreate};
 use crate::{Cluster, Error, audit};
+use rounds::{Timed, rounds};
+
+/// After a signal. Whoever sent SIGTERM often kills the process ten seconds later.
+const AUDIT_WITHIN: Duration = Duration::from_secs(4);
 
 /// What to run, against whom.
 #[derive(Clone, Debug)]
@@ -39,16 +45,24 @@ pub enum System {
     Etcd(Cluster),
 }
 
-/// Runs it, on this thread. `said` is told of each round as it ends.
-pub fn run(plan: &Plan, said: impl Fn(&Round)) -> Result<Report, Error> {
-    run_once(plan, None, said)
+/// Runs it on this thread, until its end or a signal. `publish` gets the report before the clean-up, which may be slow or fail.
+pub fn run<T>(plan: &Plan, publish: impl FnOnce(&Report) -> Result<T, Error>) -> Result<T, Error> {
+    let report = run_once(plan, None, |round| note(&format!("  {}", round.line())));
+    plan.cluster()
+        .finish(report.and_then(|report| publish(&report)))
 }
 
-/// Runs the scenario with more or fewer pods, to find the highest churn that meets its thresholds.
-pub fn search(plan: &Plan, trials_max: u32) -> Result<Report, Error> {
+/// As [`run`], with more or fewer pods, to find the highest churn that meets the thresholds.
+pub fn search<T>(
+    plan: &Plan,
+    trials_max: u32,
+    publish: impl FnOnce(&Report) -> Result<T, Error>,
+) -> Result<T, Error> {
     // The user is asked once, so the first estimate must cover a load that doubles in every trial.
     let mut trials_left = trials_max;
-    crate::search::search(&plan.scenario, trials_max, |scenario| {
+    let report = crate::search::search(&plan.scenario, trials_max, |scenario| {
+        // Each trial removes the one before, so that the last one's removal comes after the report.
+        plan.cluster().finish(Ok(()))?;
         let multiple = 2_u64.saturating_pow(trials_left) - 1;
         trials_left = trials_left.saturating_sub(1);
         run_once(
@@ -59,7 +73,9 @@ pub fn search(plan: &Plan, trials_max: u32) -> Result<Report, Error> {
             Some(multiple),
             |_| {},
         )
-    })
+    });
+    plan.cluster()
+        .finish(report.and_then(|report| publish(&report)))
 }
 
 /// In a search, `search_multiple` bounds the calls of the remaining trials, as a multiple of this one's.
@@ -69,10 +85,10 @@ fn run_once(
     said: impl Fn(&Round),
 ) -> Result<Report, Error> {
     let mut watched = plan.watched.clone();
-    let (System::Berth(cluster) | System::Etcd(cluster)) = &plan.system;
+    let cluster = plan.cluster();
     watched.extend(cluster.servers());
     watched.push(Watched::ourselves());
-    cluster.run(async {
+    block_on(async {
         match (&plan.scenario, &plan.system) {
             (Scenario::Allocate(story), System::Berth(_)) => {
                 allocate(story, cluster, &watched, said).await
@@ -117,27 +133,23 @@ async fn allocate(
         calls: per_second * (u64::from(story.seconds) + u64::from(story.warm_up_seconds)),
         keep: Keep::OnOwnCluster,
     };
-    let prepared = Arc::new(setup::prepare(cluster, wanted).await?);
-    let target = BerthAdd::connect(Arc::clone(&prepared)).await?;
-    let payload_bytes = target.payload_bytes();
+    let prepared = Arc::new(cancellable(setup::prepare(cluster, wanted)).await??);
+    let target = cancellable(BerthAdd::connect(Arc::clone(&prepared))).await??;
+    let servers = servers(cluster, &prepared)?;
     let timed = Timed::new(story, target.clone(), ADD);
-    let rounds = timed
+    let load = timed
         .monitor
         .watch(rounds(story, &timed, watched, said), || {
             address_states(&prepared)
-        })
-        .await?;
+        });
+    let (rounds, elections) = elections::watch(&servers, prepared.term, load).await;
     let report = Report {
         request: ADD.to_owned(),
-        payload_bytes,
-        ..Report::new(
-            "berth",
-            Scenario::Allocate(story.clone()),
-            rounds,
-            timed.monitor.finish(),
-        )
+        payload_bytes: target.payload_bytes(),
+        elections,
+        ..timed.report("berth", story, rounds?)
     };
-    audited(report, &prepared, &target.into_book()).await
+    Ok(audited(report, cluster, &prepared, &target.into_book()).await)
 }
 
 async fn transact(
@@ -146,96 +158,28 @@ async fn transact(
     watched: &[Watched],
     said: impl Fn(&Round),
 ) -> Result<Report, Error> {
-    let target = EtcdCreate::connect(servers, std::process::id().into()).await?;
+    let endpoints = servers.endpoints.join(", ");
+    let target = cancellable(EtcdCreate::connect(servers, std::process::id().into())).await??;
     let timed = Timed::new(story, target.clone(), TRANSACTION);
-    let rounds = timed
+    let load = timed
         .monitor
         .watch(rounds(story, &timed, watched, said), || async {
             AddressStates::new()
-        })
-        .await?;
+        });
+    let (rounds, elections) =
+        elections::watch(std::slice::from_ref(&target), target.term(), load).await;
+    let mut report = timed.report("etcd", story, rounds?);
+    report
+        .notes
+        .push("nodes, cidrs, warm_target and pod_facts do not apply to etcd".to_owned());
     Ok(Report {
         version: target.version().to_owned(),
         replicas: target.members(),
         request: "create-if-absent transaction".to_owned(),
         payload_bytes: target.payload_bytes(),
-        notes: vec!["nodes, cidrs, warm_target and pod_facts do not apply to etcd".to_owned()],
-        ..Report::new(
-            "etcd",
-            Scenario::Allocate(story.clone()),
-            rounds,
-            timed.monitor.finish(),
-        )
-    })
-}
-
-async fn rounds<T: Target>(
-    story: &Allocate,
-    target: &Timed<T>,
-    watched: &[Watched],
-    said: impl Fn(&Round),
-) -> Result<Vec<Round>, Error> {
-    let request = target.request;
-    let length = Length {
-        warm_up: Duration::from_secs(u64::from(story.warm_up_seconds)),
-        measured: Duration::from_secs(u64::from(story.seconds)),
-    };
-    let next = Rc::new(Cell::new(0));
-    let mut rounds = Vec::new();
-    for in_flight in &story.in_flight {
-        let (sample, measuring) = sampling(watched);
-        let (target, next) = (target.clone(), Rc::clone(&next));
-        let measured = load::closed(target, *in_flight, length, next, measuring).await;
-        let mut round = of_load("closed loop", request, measured, sample, watched)?;
-        round.in_flight = Some(*in_flight);
-        said(&round);
-        rounds.push(round);
-    }
-    for per_second in &story.open_loop_per_second {
-        let (sample, measuring) = sampling(watched);
-        let (target, next) = (target.clone(), Rc::clone(&next));
-        let measured = load::open(target, (*per_second, story.seed), length, next, measuring).await;
-        let mut round = of_load("open loop", request, measured, sample, watched)?;
-        round.offered_per_second = Some(*per_second);
-        said(&round);
-        rounds.push(round);
-    }
-    Ok(rounds)
-}
-
-type Taken = Rc<RefCell<Option<Result<Sample, Error>>>>;
-
-/// A sample that is taken when the measured part begins.
-fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
-    let taken = Taken::default();
-    let (for_load, watched) = (Rc::clone(&taken), watched.to_vec());
-    let take = move || *for_load.borrow_mut() = Some(Sample::take(&watched));
-    (taken, take)
-}
-
-fn of_load(
-    mode: &str,
-    request: &str,
-    measured: Measured,
-    sample: Taken,
-    watched: &[Watched],
-) -> Result<Round, Error> {
-    let seconds = measured.lasted.as_secs_f64();
-    let sample = sample.take().transpose()?;
-    let latency = measured.recorder.latency();
-    if let Some(arrivals) = measured.arrivals {
-        let counted = latency.count + measured.recorder.failures().values().sum::<u64>();
-        assert_eq!(arrivals, counted, "an arrival was left out of the count");
-    }
-    Ok(Round {
-        mode: mode.to_owned(),
-        in_flight: None,
-        offered_per_second: None,
-        seconds,
-        per_second: latency.count as f64 / seconds,
-        failed: measured.recorder.failures_of(request),
-        latency: BTreeMap::from([(request.to_owned(), latency)]),
-        cost: sample.map_or(Ok(Vec::new()), |sample| sample.costs(watched, seconds))?,
+        target: Some(endpoints),
+        elections,
+        ..report
     })
 }
 
@@ -260,26 +204,86 @@ async fn churned(
         cooling_ms: replay::cooling_ms(story),
         seed: story.seed,
         facts: Some(Vec::new()),
-        calls: (2 * story.pod_starts()).saturating_mul(search_multiple.unwrap_or(1)),
+        calls: story
+            .pod_starts()
+            .saturating_mul(2)
+            .saturating_mul(search_multiple.unwrap_or(1)),
         keep: if is_as_released {
             Keep::OnOwnCluster
         } else {
             Keep::Nothing
         },
     };
-    let prepared = setup::prepare_in_zones(cluster, wanted, story.zones()).await?;
-    let driver = Rc::new(BerthDriver::connect(prepared).await?);
-    let mut report = churn::play(story, Rc::clone(&driver), "berth", watched).await?;
+    let prepared = cancellable(setup::prepare_in_zones(cluster, wanted, story.zones())).await??;
+    let servers = servers(cluster, &prepared)?;
+    let driver = Rc::new(cancellable(BerthDriver::connect(prepared)).await??);
+    let load = churn::play(story, Rc::clone(&driver), "berth", watched);
+    let (report, elections) = elections::watch(&servers, driver.prepared.term, load).await;
+    let mut report = Report {
+        elections,
+        ..report?
+    };
     report.request = "pods' ADD and DEL".to_owned();
     report.payload_bytes = driver.payload_bytes();
     report.notes.extend(story.address_warnings());
-    audited(report, &driver.prepared, &driver.book.take()).await
+    Ok(audited(report, cluster, &driver.prepared, &driver.book.take()).await)
 }
 
-/// Adds the comparison of the book with the servers' list.
-async fn audited(mut report: Report, prepared: &Prepared, book: &Book) -> Result<Report, Error> {
-    let listed = audit::list(&prepared.client, &prepared.ids()).await?;
-    let audit = audit::compare(book, &listed);
+/// A client for each given endpoint, and one that follows the leader to any other.
+fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error> {
+    let client = cluster.client()?;
+    let given = prepared
+        .options
+        .endpoints
+        .iter()
+        .filter_map(|endpoint| client.only(endpoint).ok());
+    Ok(given.chain([prepared.client.clone()]).collect())
+}
+
+/// Names the servers, and adds the comparison of the book with their list.
+async fn audited(
+    mut report: Report,
+    cluster: &Cluster,
+    prepared: &Prepared,
+    book: &Book,
+) -> Report {
+    let kind = if cluster.servers().is_empty() {
+        "cluster"
+    } else {
+        "the local cluster"
+    };
+    report.target = Some(format!(
+        "{kind} {} at {}",
+        prepared.cluster_id,
+        prepared.options.endpoints.join(", ")
+    ));
+    let failed = |error| Audit {
+        error: Some(error),
+        ..Audit::default()
+    };
+    let audit = match with_grace(AUDIT_WITHIN, audit::list(&prepared.client, &prepared.ids())).await
+    {
+        Ok(Ok(mut listed)) => {
+            if report.interrupted {
+                // Cancelled calls may still move an address between two pages of the list.
+                for line in listed
+                    .iter_mut()
+                    .filter(|line| book.is_doubtful(&line.container_id))
+                {
+                    line.addresses.clear();
+                }
+            }
+            audit::compare(book, &listed)
+        }
+        Ok(Err(error)) => failed(error.to_string()),
+        Err(_) => {
+            report.set_interrupted(0);
+            failed(format!(
+                "the servers did not list their allocations within {} s of the interruption",
+                AUDIT_WITHIN.as_secs()
+            ))
+        }
+    };
     report.set_correctness(Correctness::new(
         book.counts().clone(),
         book.faults().to_vec(),
@@ -290,37 +294,12 @@ async fn audited(mut report: Report, prepared: &Prepared, book: &Book) -> Result
         // The comparison needs more memory than the load did.
         tester.resident_peak_bytes = Watched::ourselves().peak_bytes().unwrap_or(0);
     }
-    Ok(report)
+    report
 }
 
-// === impl Timed ===
-
-/// Records a target's requests in the timeline, including those of the warm-up.
-#[derive(Clone)]
-struct Timed<T> {
-    target: T,
-    request: &'static str,
-    monitor: Rc<Monitor>,
-}
-
-impl<T> Timed<T> {
-    fn new(story: &Allocate, target: T, request: &'static str) -> Self {
-        let rounds = (story.in_flight.len() + story.open_loop_per_second.len()) as u64;
-        let seconds = rounds * (u64::from(story.warm_up_seconds) + u64::from(story.seconds));
-        Self {
-            target,
-            request,
-            monitor: Rc::new(Monitor::new(Duration::from_secs(seconds))),
-        }
-    }
-}
-
-impl<T: Target> Target for Timed<T> {
-    async fn perform(&self, number: u64) -> Result<(), String> {
-        let begun = Instant::now();
-        let outcome = self.target.perform(number).await;
-        self.monitor.record(self.request, begun, &outcome);
-        self.monitor.count_pods(outcome.is_ok().into());
-        outcome
+impl Plan {
+    fn cluster(&self) -> &Cluster {
+        let (System::Berth(cluster) | System::Etcd(cluster)) = &self.system;
+        cluster
     }
 }

@@ -5,6 +5,7 @@ pub mod replay;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod units;
 
 use std::io::Read;
 use std::path::Path;
@@ -14,6 +15,7 @@ use toml::{Table, Value};
 
 use crate::{Error, text_file};
 pub use churn::{Churn, Deployment, Drain, Jobs, RollingUpdate, Rollout, StatefulSet};
+pub use units::{Amount, whole_seconds};
 
 /// Beyond this, a subnet counts as full.
 pub(crate) const FULL_PERCENT: f64 = 99.0;
@@ -153,13 +155,17 @@ impl Scenario {
     }
 
     fn parse_with(text: &str, check: Check) -> Result<Self, String> {
-        let scenario = Self::from_table(text.parse::<Table>().map_err(|error| error.to_string())?)?;
+        let table = text.parse::<Table>().map_err(|error| {
+            format!("{error}A value with a unit needs quotes, as in seconds = \"5m\" or surge = \"25%\".")
+        })?;
+        let scenario = Self::from_table(table)?;
         check(&scenario)?;
         Ok(scenario)
     }
 
     /// Reads `kind` itself, because the errors of a tagged enum do not name the key.
     fn from_table(mut table: Table) -> Result<Self, String> {
+        units::convert(&mut table)?;
         let kind = table.remove("kind");
         let kind = kind.as_ref().and_then(Value::as_str).unwrap_or_default();
         let scenario = match kind.trim().to_lowercase().as_str() {
@@ -167,7 +173,7 @@ impl Scenario {
             "churn" => table.try_into().map(Self::Churn),
             _ => return Err("kind must be \"churn\" or \"allocate\"".to_owned()),
         };
-        scenario.map_err(|error| error.to_string().trim().replace('\n', " "))
+        scenario.map_err(|error| units::in_plain_words(&error.to_string()))
     }
 
     pub fn thresholds(&self) -> &Thresholds {

@@ -13,6 +13,7 @@ const ADD_P99_MS: f64 = 5_000.0;
 
 /// Multiplies the scenario's pods, on the same nodes and subnets: doubles or halves until the result changes, then bisects.
 /// `run` must give each trial empty subnets. Returns the report of the best trial, or of the last if none passed or one was incorrect.
+/// An interrupted trial proves nothing, so it is reported only if it is the first or incorrect.
 pub(crate) fn search(
     scenario: &Scenario,
     trials_max: u32,
@@ -23,13 +24,24 @@ pub(crate) fn search(
             "it needs a scenario of kind \"churn\", such as --scenario mixed".to_owned(),
         ));
     };
-    let (mut trials, mut best, mut factor) = (Vec::new(), None, 1.0);
+    let mut trials = Vec::new();
+    let mut best: Option<Report> = None;
+    let mut factor = 1.0;
     let mut report = loop {
         note(&format!(
             "Trial {} of at most {trials_max}: {factor} times the scenario",
             trials.len() + 1
         ));
-        let (report, trial) = try_factor(base, factor, &mut run)?;
+        let (report, trial) = match try_factor(base, factor, &mut run) {
+            Ok((report, trial)) if !report.interrupted => (report, trial),
+            Ok((report, _)) if best.is_none() || report.has_faults() => break report,
+            Ok(_) | Err(Error::Interrupted) => {
+                let mut report = best.ok_or(Error::Interrupted)?;
+                report.set_interrupted(0);
+                break report;
+            }
+            Err(error) => return Err(error),
+        };
         note(&trial.line());
         // Less load cannot mend a threshold that had nothing to measure.
         let is_futile = !trial.passed && trial.limit.is_none();
@@ -38,13 +50,17 @@ pub(crate) fn search(
             _ if !report.is_correct() => break report,
             Some(next) if !is_futile && trials.len() < trials_max as usize => factor = next,
             _ if report.holds() => break report,
-            _ => break best.unwrap_or(report),
+            _ => break best.filter(Report::holds).unwrap_or(report),
         }
-        if report.holds() {
+        if report.holds() || !best.as_ref().is_some_and(Report::holds) {
             best = Some(report);
         }
     };
-    report.limit = trials.iter().rev().find_map(|trial| trial.limit.clone());
+    report.limit = trials
+        .iter()
+        .rev()
+        .find_map(|trial| trial.limit.clone())
+        .or(report.limit);
     if report.holds() && next_factor(&trials).is_some() {
         report
             .notes

@@ -52,6 +52,9 @@ pub(crate) struct Prepared {
     pub(crate) client: Client,
     /// Where the leader was when the load began.
     pub(crate) leader: String,
+    /// That leader's term.
+    pub(crate) term: u64,
+    pub(crate) cluster_id: String,
     pub(crate) version: String,
     pub(crate) members: usize,
     pub(crate) nodes: Vec<Node>,
@@ -106,7 +109,7 @@ pub(crate) struct Wanted<'a> {
     pub(crate) keep: Keep,
 }
 
-/// Makes the subnets and nodes. Call it inside [`Cluster::run`], which removes them.
+/// Makes the subnets and nodes. [`Cluster::run`] or [`Cluster::finish`] removes them.
 pub(crate) async fn prepare(cluster: &Cluster, wanted: Wanted<'_>) -> Result<Prepared, Error> {
     let zones = (0..wanted.cidrs.len())
         .cycle()
@@ -132,6 +135,8 @@ pub(crate) async fn prepare_in_zones(
         run: mix(wanted.seed ^ now_ns()),
         client,
         leader,
+        term: status.term,
+        cluster_id: status.cluster_id,
         version: status.version,
         members: options.endpoints.len().max(status.members.len()),
         nodes: Vec::new(),

@@ -17,6 +17,12 @@ pub struct HistoryArguments {
     /// Number of rounds of ADDs; the median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     pub rounds: u8,
+    /// ADDs per second in these rounds
+    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: u32,
+    /// Also measure `enrich` of this program, on a log in $TMPDIR with a line for every ten events
+    #[arg(long, value_name = "PROGRAM")]
+    pub berthctl: Option<PathBuf>,
     /// Write the report to this file as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,

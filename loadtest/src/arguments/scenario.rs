@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use berth_loadtest::Error;
-use berth_loadtest::scenario::{Allocate, Check, Churn, Scenario, replay};
+use berth_loadtest::scenario::{Allocate, Check, Churn, Scenario, replay, whole_seconds};
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -23,8 +23,8 @@ pub struct ScenarioArguments {
     /// Change a key of the scenario, after --scale: cidrs=10.0.0.0/22, thresholds.add_p99_ms=50; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// How many seconds to measure in each round; a history is fitted into this time
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    /// How long to measure in each round, such as 90 or 5m; a history is fitted into this time
+    #[arg(long, value_parser = length)]
     seconds: Option<u32>,
     /// Random seed, to reproduce the same sequence of requests
     #[arg(long)]
@@ -35,8 +35,8 @@ pub struct ScenarioArguments {
     /// For allocate: request rates per second (open loop), one round for each; '' skips these rounds
     #[arg(long, value_name = "RATE,..", value_parser = numbers)]
     open_loop: Option<Numbers>,
-    /// For allocate: how many seconds to run before measuring each round
-    #[arg(long)]
+    /// For allocate: how long to run before measuring each round
+    #[arg(long, value_parser = whole_seconds)]
     warm_up_seconds: Option<u32>,
 }
 
@@ -54,11 +54,24 @@ fn numbers(text: &str) -> Result<Numbers, String> {
     parts.map(number).collect()
 }
 
+fn length(text: &str) -> Result<u32, String> {
+    match whole_seconds(text)? {
+        0 => Err("write 1s or more".to_owned()),
+        seconds => Ok(seconds),
+    }
+}
+
 fn factor(text: &str) -> Result<f64, String> {
-    let number = text.trim().trim_end_matches(['x', 'X']).parse::<f64>().ok();
-    number
+    let (digits, divisor) = match text.trim().strip_suffix('%') {
+        Some(digits) => (digits.trim(), 100.0),
+        None => (text.trim().trim_end_matches(['x', 'X']), 1.0),
+    };
+    digits
+        .parse::<f64>()
+        .ok()
+        .map(|number| number / divisor)
         .filter(|number| number.is_finite() && *number > 0.0)
-        .ok_or_else(|| "write a number greater than 0, such as 3 or 0.5".to_owned())
+        .ok_or_else(|| "write a number greater than 0, such as 3, 0.5 or 25%".to_owned())
 }
 
 impl ScenarioArguments {

@@ -17,7 +17,7 @@ pub struct SearchArguments {
 }
 
 impl SearchArguments {
-    pub fn search(&self) -> Result<Report, Error> {
-        search(&self.run.plan_with("mixed")?, self.trials)
+    pub fn search<T>(&self, publish: impl FnOnce(&Report) -> Result<T, Error>) -> Result<T, Error> {
+        search(&self.run.plan_with("mixed")?, self.trials, publish)
     }
 }

@@ -111,9 +111,10 @@ impl BerthDriver {
         request.annotations = sandbox.is_static.then(|| PodAnnotations {
             own: sandbox.annotations().collect(),
         });
-        let answer = client.allocate(request).await;
+        // A signal may cancel the call.
+        self.book.borrow_mut().unknown(holder);
+        let given = client.allocate(request).await?.addresses;
         let mut book = self.book.borrow_mut();
-        let given = answer.inspect_err(|_| book.unknown(holder))?.addresses;
         let addresses: Vec<_> = given.into_iter().map(|given| given.address).collect();
         match sandbox.is_static {
             true => book.acquired_static(&sandbox.name, holder, &addresses),

@@ -1,12 +1,15 @@
-//! When what happens. It is drawn from the seed before anything runs, so that two runs differ only in the answers.
+//! When what happens. Steps are drawn from the seed as they come due, and no answer changes them.
 
+use std::cell::Cell;
 use std::collections::HashMap;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
+use super::agenda::{Agenda, Entry};
 use crate::random::{Random, mix};
 use crate::scenario::Churn;
-use crate::scenario::replay::Replay;
+use crate::scenario::replay::{Replay, Stay};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
@@ -19,7 +22,7 @@ pub(super) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Replica {
     pub(super) kind: Kind,
-    pub(super) index: u32,
+    pub(super) index: u64,
 }
 
 /// Nodes are wishes: the scheduler takes the next one that has room.
@@ -38,7 +41,7 @@ pub(super) enum Step {
         home: usize,
     },
     Roll {
-        replicas: Range<u32>,
+        replicas: Range<u64>,
         surge: u32,
         ready: Duration,
     },
@@ -49,117 +52,139 @@ pub(super) enum Step {
     },
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct Plan<'a> {
     /// These pods start on these nodes before the clock does.
     pub(super) initial: Vec<(Replica, usize)>,
-    /// In order.
-    pub(super) steps: Vec<(Duration, Step)>,
-    pub(super) length: Duration,
-    /// The next index of each kind.
-    counts: [u32; 3],
+    pub(super) steps: Agenda<'a>,
+    churn: &'a Churn,
+    /// Seeds each workload's own random numbers.
+    seeds: Random,
+    replicas: Replicas,
 }
 
-// === impl Plan ===
+/// The next index of each kind, shared by all workloads.
+#[derive(Clone, Default)]
+struct Replicas(Rc<[Cell<u64>; 3]>);
 
-impl Plan {
-    pub(super) fn new(churn: &Churn) -> Self {
+impl<'a> Plan<'a> {
+    pub(super) fn new(churn: &'a Churn) -> Self {
         let mut plan = Self {
-            length: seconds(churn.seconds),
-            ..Self::default()
+            initial: Vec::new(),
+            steps: Agenda::new(seconds(churn.seconds)),
+            churn,
+            seeds: Random::new(churn.seed),
+            replicas: Replicas::default(),
         };
-        let mut random = Random::new(churn.seed);
-        plan.add_jobs(churn, &mut random);
-        plan.add_stateful_sets(churn, &mut random);
-        plan.add_deployments(churn);
-        plan.add_drains(churn);
+        plan.add_jobs();
+        plan.add_stateful_sets();
+        plan.add_deployments();
+        plan.add_drains();
         if let Some(replay) = &churn.replay {
+            let zones: Rc<[usize]> = churn.zones().into();
             for copy in 0..replay.copies.ceil() as usize {
-                plan.add_copy(churn, replay, copy);
+                plan.add_copy(replay, copy, Rc::clone(&zones));
             }
         }
-        plan.steps.retain(|(at, _)| *at < plan.length);
-        plan.steps.sort_by_key(|(at, _)| *at);
         plan
     }
 
-    fn add_jobs(&mut self, churn: &Churn, random: &mut Random) {
+    fn add_jobs(&mut self) {
+        let churn = self.churn;
         let mean = Duration::from_secs_f64(churn.stay_seconds_mean);
-        for at in arrivals(random, churn.arrivals_per_second, self.length) {
-            let node = random.below(churn.nodes as usize);
-            self.add_job(at, node, random.exponential(mean));
-        }
+        let times = arrivals(self.random(), churn.arrivals_per_second);
+        self.add_pods(times, move |random| random.exponential(mean));
         for jobs in &churn.jobs {
-            let stay = Duration::from_secs_f64(jobs.run_seconds);
-            for at in churn.times(jobs.at_seconds, jobs.every_seconds) {
-                for _ in 0..jobs.pods {
-                    self.add_job(seconds(at), random.below(churn.nodes as usize), stay);
-                }
-            }
+            let bursts = churn.times(jobs.at_seconds, jobs.every_seconds);
+            let times = bursts.flat_map(|at| std::iter::repeat_n(seconds(at), jobs.pods as usize));
+            self.add_pods(times, |_| Duration::from_secs_f64(jobs.run_seconds));
         }
     }
 
-    fn add_job(&mut self, at: Duration, node: usize, stay: Duration) {
-        let replica = self.replica(Kind::Job);
-        self.steps.push((at, Step::Start { replica, node }));
-        self.steps.push((at + stay, Step::Stop { replica }));
+    fn add_pods(
+        &mut self,
+        times: impl Iterator<Item = Duration> + 'a,
+        stay: impl Fn(&mut Random) -> Duration + 'a,
+    ) {
+        let mut random = self.random();
+        let replicas = self.replicas.clone();
+        let nodes = self.churn.nodes as usize;
+        self.steps.add_workload(times.map(move |at| Entry {
+            at,
+            step: Step::Start {
+                replica: replicas.next(Kind::Job),
+                node: random.below(nodes),
+            },
+            until: Some(at + stay(&mut random)),
+        }));
     }
 
-    fn add_stateful_sets(&mut self, churn: &Churn, random: &mut Random) {
-        for set in churn.stateful_sets() {
+    fn add_stateful_sets(&mut self) {
+        for set in self.churn.stateful_sets() {
             let first = self.initial.len();
-            self.add_initial(churn, Kind::Static, set.replicas);
-            for at in arrivals(random, set.moves_per_second, self.length) {
-                let (replica, home) = self.initial[first + random.below(set.replicas as usize)];
-                self.steps.push((at, Step::Move { replica, home }));
-            }
+            self.add_initial(Kind::Static, set.replicas);
+            let pods = self.initial[first..].to_vec();
+            let mut random = self.random();
+            let times = arrivals(self.random(), set.moves_per_second);
+            self.steps.add_workload(times.map(move |at| {
+                let (replica, home) = pods[random.below(pods.len())];
+                Entry::new(at, Step::Move { replica, home })
+            }));
         }
     }
 
-    fn add_deployments(&mut self, churn: &Churn) {
-        for deployment in churn.deployments() {
-            let replicas = self.add_initial(churn, Kind::Deployment, deployment.replicas);
+    fn add_deployments(&mut self) {
+        for deployment in self.churn.deployments() {
+            let replicas = self.add_initial(Kind::Deployment, deployment.replicas);
             let Some(update) = deployment.rolling_update else {
                 continue;
             };
             let step = Step::Roll {
                 replicas,
-                surge: update.surge,
+                surge: update.surge.of(deployment.replicas).max(1),
                 ready: Duration::from_secs_f64(update.ready_seconds),
             };
-            let times = churn.times(update.at_seconds, update.every_seconds);
-            self.steps
-                .extend(times.map(|at| (seconds(at), step.clone())));
+            self.repeat(step, update.at_seconds, update.every_seconds);
         }
     }
 
-    fn add_drains(&mut self, churn: &Churn) {
+    fn add_drains(&mut self) {
+        let churn = self.churn;
         for (drains, replaces) in [(&churn.drain, false), (&churn.node_replacement, true)] {
             for drain in drains {
                 let step = Step::Drain {
-                    nodes: drain.nodes,
+                    nodes: drain.nodes.of(churn.nodes),
                     down: Duration::from_secs_f64(drain.down_seconds),
                     replaces,
                 };
-                let times = churn.times(drain.at_seconds, drain.every_seconds);
-                self.steps
-                    .extend(times.map(|at| (seconds(at), step.clone())));
+                self.repeat(step, drain.at_seconds, drain.every_seconds);
             }
         }
     }
 
+    fn repeat(&mut self, step: Step, at_seconds: u32, every_seconds: Option<u32>) {
+        let times = self.churn.times(at_seconds, every_seconds);
+        self.steps
+            .add_workload(times.map(move |at| Entry::new(seconds(at), step.clone())));
+    }
+
     /// Adds the history's pods once, on the next nodes. The last copy may be a fraction.
-    fn add_copy(&mut self, churn: &Churn, replay: &Replay, copy: usize) {
-        let (trace, share) = (&replay.trace, replay.copies - copy as f64);
-        let time = |ms| Duration::from_millis(ms).div_f64(replay.speed(churn));
+    fn add_copy(&mut self, replay: &'a Replay, copy: usize, zones: Rc<[usize]>) {
+        let churn = self.churn;
+        let trace = &*replay.trace;
+        let share = replay.copies - copy as f64;
+        let stays = trace
+            .stays
+            .iter()
+            .enumerate()
+            .filter_map(move |(at, stay)| {
+                let lot = mix(mix(churn.seed) ^ stay.claim.map_or(at, |claim| !claim) as u64);
+                (lot as f64 / u64::MAX as f64 <= share).then_some(stay)
+            });
+        let time = move |ms| Duration::from_millis(ms).div_f64(replay.speed(churn));
         let has_same_zones = trace.zones(churn.cidrs.len()).is_some();
-        let zones = churn.zones();
+        let replicas = self.replicas.clone();
         let mut claims = HashMap::new();
-        for (at, stay) in trace.stays.iter().enumerate() {
-            let lot = mix(mix(churn.seed) ^ stay.claim.map_or(at, |claim| !claim) as u64);
-            if lot as f64 / u64::MAX as f64 > share {
-                continue;
-            }
+        let mut start = move |stay: &Stay| {
             let wish = (stay.node + copy * trace.node_subnets.len()) % zones.len();
             let zone = if has_same_zones {
                 trace.node_subnets[stay.node]
@@ -169,38 +194,51 @@ impl Plan {
             let (replica, zone) = match stay.claim {
                 Some(claim) => *claims
                     .entry(claim)
-                    .or_insert_with(|| (self.replica(Kind::Static), zone)),
-                None => (self.replica(Kind::Job), zone),
+                    .or_insert_with(|| (replicas.next(Kind::Static), zone)),
+                None => (replicas.next(Kind::Job), zone),
             };
             let node = (wish..zones.len())
                 .chain(0..wish)
                 .find(|node| zones[*node] == zone)
                 .unwrap_or(wish);
-            match stay.from_ms {
-                Some(ms) => self.steps.push((time(ms), Step::Start { replica, node })),
-                None => self.initial.push((replica, node)),
+            Entry {
+                at: time(stay.from_ms.unwrap_or(0)),
+                step: Step::Start { replica, node },
+                until: stay.until_ms.map(time),
             }
-            self.steps
-                .extend(stay.until_ms.map(|ms| (time(ms), Step::Stop { replica })));
+        };
+        for stay in stays.clone().filter(|stay| stay.from_ms.is_none()) {
+            let entry = start(stay);
+            if let Step::Start { replica, node } = entry.step {
+                self.initial.push((replica, node));
+            }
+            self.steps.add_stop(&entry);
         }
+        self.steps
+            .add_workload(stays.filter(|stay| stay.from_ms.is_some()).map(start));
     }
 
-    fn add_initial(&mut self, churn: &Churn, kind: Kind, pods: u32) -> Range<u32> {
-        let first = self.counts[kind as usize];
+    fn add_initial(&mut self, kind: Kind, pods: u32) -> Range<u64> {
+        let first = self.replicas.0[kind as usize].get();
         for _ in 0..pods {
-            let pod = (
-                self.replica(kind),
-                self.initial.len() % churn.nodes as usize,
-            );
-            self.initial.push(pod);
+            let node = self.initial.len() % self.churn.nodes as usize;
+            self.initial.push((self.replicas.next(kind), node));
         }
-        first..first + pods
+        first..first + u64::from(pods)
     }
 
-    fn replica(&mut self, kind: Kind) -> Replica {
-        let index = self.counts[kind as usize];
-        self.counts[kind as usize] += 1;
-        Replica { kind, index }
+    fn random(&mut self) -> Random {
+        Random::new(self.seeds.number())
+    }
+}
+
+impl Replicas {
+    fn next(&self, kind: Kind) -> Replica {
+        let count = &self.0[kind as usize];
+        Replica {
+            kind,
+            index: count.replace(count.get() + 1),
+        }
     }
 }
 
@@ -209,16 +247,11 @@ fn seconds(seconds: u32) -> Duration {
 }
 
 /// A Poisson process.
-fn arrivals(random: &mut Random, per_second: f64, length: Duration) -> Vec<Duration> {
-    let mut times = Vec::new();
-    if per_second < 1e-12 {
-        return times;
-    }
-    let mean = Duration::from_secs_f64(1.0 / per_second);
-    let mut at = random.exponential(mean);
-    while at < length {
-        times.push(at);
-        at += random.exponential(mean);
-    }
-    times
+fn arrivals(mut random: Random, per_second: f64) -> impl Iterator<Item = Duration> {
+    let mean = (per_second >= 1e-12).then(|| Duration::from_secs_f64(1.0 / per_second));
+    let mut at = Duration::ZERO;
+    std::iter::from_fn(move || {
+        at += random.exponential(mean?);
+        Some(at)
+    })
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::sync::Mutex;
+use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
@@ -22,6 +23,8 @@ use crate::scenario::Churn;
 
 /// So many of the initial pods start at a time.
 const INITIAL_IN_FLIGHT: usize = 64;
+/// Further moves and updates of a replica are skipped. Otherwise a scenario that asks for too many would queue them without end.
+const STEPS_PER_REPLICA_MAX: usize = 16;
 
 /// A replica's state. Its lock is fair, so the steps of one replica keep their order.
 #[derive(Default)]
@@ -39,7 +42,8 @@ pub(super) struct Player<D> {
     /// False for scenarios that older releases could run: their reports count initial pods like all others.
     counts_initial_apart: bool,
     end: Cell<Instant>,
-    skipped: Cell<u64>,
+    /// Pods that were not started, because the time was up or too many steps waited.
+    pub(super) skipped: Cell<u64>,
 }
 
 impl<D: Driver> Player<D> {
@@ -55,21 +59,22 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    /// Returns how many pods were not started because the time was up.
-    pub(super) async fn play(self: Rc<Self>, plan: Plan) -> u64 {
+    pub(super) async fn play(self: &Rc<Self>, plan: Plan<'_>) {
         stream::iter(plan.initial)
             .for_each_concurrent(INITIAL_IN_FLIGHT, |(replica, node)| {
                 self.start_initial(replica, node)
             })
             .await;
         let begun = Instant::now();
-        self.end.set(begun + plan.length);
+        self.end.set(begun + plan.steps.length);
         let mut tasks = JoinSet::new();
         for (at, step) in plan.steps {
-            let (due, player) = (begun + at, Rc::clone(&self));
+            let (due, player) = (begun + at, Rc::clone(self));
             if due > Instant::now() {
                 sleep_until(due).await;
             }
+            // A tester that is behind never sleeps, but must still get answers and signals.
+            consume_budget().await;
             tasks.spawn_local(async move { player.perform(step, due).await });
             while let Some(ended) = tasks.try_join_next() {
                 resume_panic(ended);
@@ -79,7 +84,6 @@ impl<D: Driver> Player<D> {
         while let Some(ended) = tasks.join_next().await {
             resume_panic(ended);
         }
-        self.skipped.get()
     }
 
     async fn perform(&self, step: Step, due: Instant) {
@@ -147,7 +151,9 @@ impl<D: Driver> Player<D> {
     }
 
     async fn reschedule(&self, replica: Replica, home: usize, due: Instant) {
-        let slot = self.slot(replica);
+        let Some(slot) = self.slot_or_skip(replica) else {
+            return;
+        };
         let (mut slot, due) = match slot.try_lock() {
             Ok(free) => (free, due),
             Err(_) => (slot.lock().await, Instant::now()),
@@ -158,21 +164,19 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    async fn roll(&self, replicas: Range<u32>, surge: u32, ready: Duration) {
-        let replicas: Vec<_> = replicas
-            .map(|index| Replica {
-                kind: Kind::Deployment,
-                index,
-            })
-            .collect();
-        for batch in replicas.chunks(surge as usize) {
-            join_all(batch.iter().map(|replica| self.update(*replica, ready))).await;
+    async fn roll(&self, mut replicas: Range<u64>, surge: u32, ready: Duration) {
+        let kind = Kind::Deployment;
+        while !replicas.is_empty() {
+            let batch = replicas.by_ref().take(surge as usize);
+            join_all(batch.map(|index| self.update(Replica { kind, index }, ready))).await;
         }
     }
 
     /// The old pod stays if the new one fails.
     async fn update(&self, replica: Replica, ready: Duration) {
-        let slot = self.slot(replica);
+        let Some(slot) = self.slot_or_skip(replica) else {
+            return;
+        };
         let mut slot = slot.lock().await;
         if self.skips(Instant::now()) {
             return;
@@ -205,7 +209,7 @@ impl<D: Driver> Player<D> {
         let slot = self.slot(replica);
         let mut slot = slot.lock().await;
         if slot.pod.is_some_and(|pod| pod.node == node) {
-            let offset = mix(u64::from(replica.index) << 32 | node as u64) >> 40;
+            let offset = mix(replica.index << 32 | node as u64) >> 40;
             self.recreate(&mut slot, replica, node, offset as usize)
                 .await;
         }
@@ -259,9 +263,7 @@ impl<D: Driver> Player<D> {
         due: Instant,
         call: impl Future<Output = Result<(), String>>,
     ) -> bool {
-        let outcome = call.await;
-        self.monitor.record(request, due, &outcome);
-        outcome.is_ok()
+        self.monitor.time(request, due, call).await.is_ok()
     }
 
     async fn pause(&self, time: Duration) {
@@ -276,6 +278,16 @@ impl<D: Driver> Player<D> {
 
     fn place(&self, replica: Replica, near: usize, offset: usize) -> Option<Pod> {
         self.scheduler.borrow_mut().place(replica, near, offset)
+    }
+
+    fn slot_or_skip(&self, replica: Replica) -> Option<Rc<Mutex<Slot>>> {
+        let slot = self.slot(replica);
+        // The map has one reference, and each step another.
+        if Rc::strong_count(&slot) - 1 > STEPS_PER_REPLICA_MAX {
+            self.skipped.set(self.skipped.get() + 1);
+            return None;
+        }
+        Some(slot)
     }
 
     fn slot(&self, replica: Replica) -> Rc<Mutex<Slot>> {

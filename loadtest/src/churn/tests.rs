@@ -79,15 +79,101 @@ fn a_seed_gives_one_plan() {
     let Ok(Scenario::Churn(mut churn)) = Scenario::load("churn") else {
         panic!("built in")
     };
-    let plan = Plan::new(&churn);
-    assert!(plan == Plan::new(&churn));
-    let count = |wanted: fn(&plan::Step) -> bool| {
-        plan.steps.iter().filter(|(_, step)| wanted(step)).count()
-    };
+    let steps = |churn: &Churn| Vec::from_iter(Plan::new(churn).steps);
+    let plan = steps(&churn);
+    assert!(plan == steps(&churn) && plan.is_sorted_by_key(|(at, _)| *at));
+    let count =
+        |wanted: fn(&plan::Step) -> bool| plan.iter().filter(|(_, step)| wanted(step)).count();
     assert!((11_500..=12_500).contains(&count(|step| matches!(step, plan::Step::Start { .. }))));
     assert!((180..=300).contains(&count(|step| matches!(step, plan::Step::Move { .. }))));
     churn.seed += 1;
-    assert!(plan != Plan::new(&churn));
+    assert!(plan != steps(&churn));
+}
+
+/// Promise: a year of any workload may run, and its plan holds only the pods that run at once.
+#[test]
+fn a_long_plan_stays_small() {
+    let mut year = Scenario::load("mixed").unwrap();
+    for setting in [
+        "seconds=365d",
+        "drain.0.every_seconds=5",
+        "deployment.0.rolling_update.every_seconds=1m",
+    ] {
+        year.set(setting).unwrap();
+    }
+    year.check().unwrap();
+    let Scenario::Churn(churn) = year else {
+        panic!("not churn")
+    };
+    let mut steps = Plan::new(&churn).steps;
+    for _ in 0..50_000 {
+        assert!(steps.next().is_some() && steps.pending_steps() < 200);
+    }
+}
+
+/// Promise: moves that cannot keep up are skipped during the run, and do not pile up.
+#[tokio::test(start_paused = true)]
+async fn waiting_moves_are_limited() {
+    let Scenario::Churn(churn) =
+        scenario("stateful_set = [{ replicas = 1, moves_per_second = 100 }]")
+    else {
+        panic!("not churn")
+    };
+    for (start_ms, skipped) in [(1, 0..1), (1_000, 300..500)] {
+        let driver = Rc::new(Memory {
+            start_ms,
+            ..Memory::default()
+        });
+        let player = Rc::new(Player::new(
+            &churn,
+            driver,
+            Rc::new(Monitor::new(Duration::ZERO)),
+        ));
+        let half = tokio::time::timeout(Duration::from_secs(5), player.play(Plan::new(&churn)));
+        assert!(LocalSet::new().run_until(half).await.is_err());
+        assert!(skipped.contains(&player.skipped.get()));
+    }
+}
+
+/// Promise: a surge in percent is rounded up, and follows a later change of the replicas.
+#[test]
+fn a_surge_may_be_a_percentage() {
+    let mut update = scenario(
+        "deployment = [{ replicas = 10, rolling_update = { surge = '25%', ready_seconds = '500ms' } }]",
+    );
+    assert_eq!(played(update.clone(), 10, None).1.peak.get(), 13);
+    update.set("deployment.0.replicas=40").unwrap();
+    let (report, driver) = played(update.clone(), 10, None);
+    assert_eq!(driver.peak.get(), 50);
+    let read: Report = serde_json::from_str(&serde_json::to_string(&report).unwrap()).unwrap();
+    assert_eq!(read.scenario, update);
+}
+
+/// Promise: a search that is interrupted, in a trial or between two, reports its best whole trial and does not pass.
+#[test]
+fn an_interrupted_search_keeps_its_trials() {
+    for is_between in [false, true] {
+        let report = search(
+            &scenario("jobs = [{ pods = 10, run_seconds = 1 }]"),
+            8,
+            |trial| {
+                let (mut report, driver) = played(trial, 10, None);
+                if driver.peak.get() > 20 {
+                    if is_between {
+                        return Err(Error::Interrupted);
+                    }
+                    report.set_interrupted(0);
+                }
+                Ok(report)
+            },
+        );
+        let report = report.unwrap();
+        assert!(report.interrupted && !report.passed);
+        assert_eq!(
+            (report.search.len(), report.rounds[0].latency[ADD].count),
+            (2, 20)
+        );
+    }
 }
 
 /// Promise: the small built-in scenarios pass in full, and the timeline has every request.
@@ -263,15 +349,23 @@ fn a_burst_between_samples_counts() {
     }
 }
 
-/// Promise: a peak of one second shows in the timeline of a day's run.
+/// Promise: a peak of one second shows in the timeline of a day's run, whose intervals begin short.
 #[tokio::test(start_paused = true)]
 async fn a_long_interval_keeps_its_peak() {
     let (monitor, begun) = (Monitor::new(Duration::from_secs(86_400)), Instant::now());
     let sample = || async move {
-        let bound = if begun.elapsed().as_secs() == 2 { 9 } else { 1 };
+        let bound = if begun.elapsed().as_secs() == 300 {
+            9
+        } else {
+            1
+        };
         let states = usage::fuller_family(&[counts(bound, 0, 10 - bound)]).unwrap();
         AddressStates::from([("a".to_owned(), states)])
     };
-    monitor.watch(sleep(Duration::from_secs(5)), sample).await;
-    assert_eq!(monitor.finish().0[0].addresses["a"]["bound"], 9);
+    monitor.watch(sleep(Duration::from_secs(310)), sample).await;
+    let points = monitor.finish().0;
+    let peak = points
+        .iter()
+        .find(|point| point.addresses["a"]["bound"] == 9);
+    assert!(points[0].seconds < 1.1 && peak.unwrap().seconds > 4.0);
 }

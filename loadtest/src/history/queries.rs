@@ -5,21 +5,19 @@ use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use berth_client::{Client, Options};
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
-use super::{SUBNETS, checked};
+use super::checked;
+use super::week::{self, DAYS, SUBNETS, Week, map};
 use crate::random::mix;
 use crate::recorder::Latency;
-use crate::setup::{self, Prepared, failed};
+use crate::setup::{Prepared, failed};
 use crate::target::{Target, request};
 use crate::{Error, load};
-
-/// Of the history.
-const DAYS: u64 = 7;
 
 #[derive(Clone, Copy)]
 enum Question {
@@ -27,14 +25,16 @@ enum Question {
     Pod,
     Node { days: u64 },
     Map,
+    Holdings,
 }
 
-/// With how often each is measured. Clients beside the ADDs take turns with the first four.
-const QUESTIONS: [(&str, Question, u64); 5] = [
+/// With how often each is measured. Clients beside the ADDs take turns with the first five.
+const QUESTIONS: [(&str, Question, u64); 6] = [
     ("who held an address", Question::WhoHeld, 2_000),
     ("all events of a pod", Question::Pod, 500),
     ("a day of a node", Question::Node { days: 1 }, 200),
     ("a past map of a /16", Question::Map, 200),
+    ("a week's holdings of an address", Question::Holdings, 2_000),
     ("all events of a node", Question::Node { days: DAYS }, 20),
 ];
 
@@ -42,46 +42,16 @@ const QUESTIONS: [(&str, Question, u64); 5] = [
 pub(super) struct Asker {
     client: Client,
     prepared: Arc<Prepared>,
-    /// All pods below this number were started.
-    pods: u64,
-    first_wall_ms: u64,
-    span_ms: u64,
+    week: Week,
 }
 
 impl Asker {
-    pub async fn new(prepared: &Arc<Prepared>, events: u64) -> Result<Self, Error> {
-        let client = prepared.client.clone();
-        let time_after = async |after_revision| {
-            let page = client
-                .list_history(v1::ListHistoryRequest {
-                    after_revision,
-                    page_size: 1,
-                    ..Default::default()
-                })
-                .await;
-            page.map(|page| page.groups.first().map_or(0, |group| group.wall_time_ms))
-                .map_err(|source| failed("read the history", source))
-        };
-        // By then all subnets exist.
-        let first_wall_ms = time_after(2 * SUBNETS).await?;
-        let span_ms = time_after(events - 1).await?.saturating_sub(first_wall_ms);
-        Ok(Self {
-            client,
+    pub fn new(prepared: &Arc<Prepared>, week: Week) -> Self {
+        Self {
+            client: prepared.client.clone(),
             prepared: Arc::clone(prepared),
-            pods: events / 2,
-            first_wall_ms,
-            span_ms,
-        })
-    }
-
-    /// The server builds its index while the client repeats the question.
-    pub async fn index(&self) -> Result<Duration, Error> {
-        let (begun, patient) = (Instant::now(), self.client.within(Duration::from_secs(600)));
-        patient
-            .get_address_map(map(0, self.first_wall_ms))
-            .await
-            .map_err(|source| failed("get the oldest map", source))?;
-        Ok(begun.elapsed())
+            week,
+        }
     }
 
     /// One question at a time.
@@ -99,7 +69,8 @@ impl Asker {
     /// So many clients ask, each on a connection of its own.
     pub async fn until(
         &self,
-        (clients, pause_ms): (u64, u64),
+        clients: u64,
+        pause_ms: u64,
         seed: u64,
         done: &AtomicBool,
     ) -> Result<(), Error> {
@@ -108,52 +79,45 @@ impl Asker {
                 client: Client::new(Options {
                     endpoints: vec![self.prepared.leader.clone()],
                     ..self.prepared.options.clone()
-                })?,
+                })
+                .map_err(|source| failed("connect", source))?,
                 ..self.clone()
             };
             for number in (mix(seed + own) >> 1..).take_while(|_| !done.load(Ordering::Relaxed)) {
                 let next =
                     tokio::time::sleep(Duration::from_millis(mix(number) % (2 * pause_ms + 1)));
-                asker.ask(QUESTIONS[number as usize % 4].1, number).await?;
+                asker.ask(QUESTIONS[number as usize % 5].1, number).await?;
                 next.await;
             }
             Ok(())
         };
         let ended = futures::future::try_join_all((0..clients).map(one)).await;
-        ended
-            .map(drop)
-            .map_err(|source| failed("query the history during the ADDs", source))
+        ended.map(drop)
     }
 
-    async fn ask(&self, question: Question, number: u64) -> Result<(), berth_client::Error> {
-        let (random, span_ms) = (mix(number), self.span_ms);
-        let before_end = |left_ms: u64| self.first_wall_ms + mix(random) % (span_ms - left_ms + 1);
-        let add = request(&self.prepared, random % self.pods);
-        match question {
+    async fn ask(&self, question: Question, number: u64) -> Result<(), Error> {
+        let Week {
+            pods,
+            first_wall_ms,
+            span_ms,
+            ..
+        } = self.week;
+        let random = mix(number);
+        let pod = random % pods;
+        let before_end = |left_ms: u64| first_wall_ms + mix(random) % (span_ms - left_ms + 1);
+        let answer = match question {
             Question::WhoHeld => {
-                let address =
-                    Ipv4Addr::from_bits(10 << 24 | (random % (SUBNETS << 16)) as u32).to_string();
-                self.client
-                    .who_has(v1::WhoHasRequest {
-                        address,
-                        at_wall_ms: before_end(0),
-                        stale: false,
-                    })
+                let address = Ipv4Addr::from_bits(10 << 24 | (random % (SUBNETS << 16)) as u32);
+                week::holder(&self.client, address, before_end(0))
                     .await
                     .map(drop)
             }
-            Question::Pod => {
-                self.events(
-                    Subject::Pod(format!("{}/week-{}", setup::NAMESPACE, random % self.pods)),
-                    0,
-                    0,
-                )
-                .await
-            }
+            Question::Pod => self.events(Subject::Pod(week::name(pod)), 0, 0).await,
             Question::Node { days } => {
                 let length_ms = span_ms * days / DAYS;
+                let node = Subject::Node(request(&self.prepared, pod).node);
                 self.events(
-                    Subject::Node(add.node),
+                    node,
                     before_end(length_ms),
                     before_end(length_ms) + length_ms,
                 )
@@ -164,7 +128,28 @@ impl Asker {
                 .get_address_map(map(random % SUBNETS, before_end(0)))
                 .await
                 .map(drop),
-        }
+            Question::Holdings => {
+                let address = week::address(pod);
+                let held = week::holdings(
+                    &self.client,
+                    address,
+                    first_wall_ms,
+                    first_wall_ms + span_ms,
+                )
+                .await;
+                if held
+                    .as_ref()
+                    .is_ok_and(|held| !held.contains(&week::name(pod)))
+                {
+                    return Err(Error::Refused(format!(
+                        "the holdings of {address} lack {}",
+                        week::name(pod)
+                    )));
+                }
+                held.map(drop)
+            }
+        };
+        answer.map_err(|source| failed("query the history", source))
     }
 
     /// Asks for a subject's events, and follows the pages to the last one.
@@ -191,14 +176,6 @@ impl Asker {
                 return Ok(());
             }
         }
-    }
-}
-
-fn map(subnet: u64, at_wall_ms: u64) -> v1::GetAddressMapRequest {
-    v1::GetAddressMapRequest {
-        vswitch: crate::cluster::names::vswitch(setup::PREFIX, subnet as usize),
-        at_wall_ms,
-        ..Default::default()
     }
 }
 

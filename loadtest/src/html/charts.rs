@@ -22,6 +22,7 @@ pub(super) struct Chart {
     pub(super) times_seconds: Vec<f64>,
     pub(super) series: Vec<Series>,
     pub(super) p99_threshold: Option<f64>,
+    pub(super) elections_seconds: Vec<f64>,
 }
 
 pub(super) struct Series {
@@ -194,6 +195,11 @@ impl Chart {
                 .collect(),
             series,
             p99_threshold: None,
+            elections_seconds: report
+                .elections
+                .iter()
+                .map(|election| election.at_seconds)
+                .collect(),
         }
     }
 }

@@ -167,7 +167,15 @@ impl<'a> Scales<'a> {
             .series
             .iter()
             .map(|series| entry(self.colour(&series.name), &series.name));
-        element("figcaption", "", series.chain(threshold).collect())
+        let election = chart
+            .elections_seconds
+            .first()
+            .map(|_| entry(GREY, "election"));
+        element(
+            "figcaption",
+            "",
+            series.chain(threshold).chain(election).collect(),
+        )
     }
 
     /// Returns the x coordinate of each time.
@@ -202,6 +210,10 @@ impl<'a> Scales<'a> {
                 10,
                 THRESHOLD.stroke_width(3),
             ))?;
+        }
+        for at in &chart.elections_seconds {
+            let ends = [0.0, self.top].map(|height| (at.min(self.seconds), height));
+            canvas.draw_series(DashedLineSeries::new(ends, 8, 8, GREY.stroke_width(3)))?;
         }
         area.present()?;
         Ok(chart

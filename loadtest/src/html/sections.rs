@@ -3,7 +3,7 @@
 use super::charts::milliseconds;
 use super::markup::Unit::{Count, Milliseconds, PerSecond, Percent};
 use super::markup::{Html, element, list, table, text};
-use crate::report::{Report, Round, Tester};
+use crate::report::{Election, Report, Round, Tester};
 
 pub(super) fn verdict(report: &Report) -> Option<Html> {
     let (class, result) = match report.holds() {
@@ -13,6 +13,7 @@ pub(super) fn verdict(report: &Report) -> Option<Html> {
             "NOT JUDGED: this report has no thresholds".to_owned(),
         ),
         true => ("verdict good", report.result()),
+        false if report.interrupted && !report.has_faults() => ("verdict warn", report.result()),
         false => ("verdict bad", report.result()),
     };
     let (word, reason) = result
@@ -28,7 +29,12 @@ pub(super) fn verdict(report: &Report) -> Option<Html> {
     }
     let seconds: f64 = report.rounds.iter().map(|round| round.seconds).sum();
     let about = format!("{} · measured for {seconds:.0} s", report.heading());
-    Some(html + element("p", "muted", text(about)))
+    let lines = [about].into_iter().chain(report.date_and_target());
+    Some(
+        html + lines
+            .map(|line| element("p", "muted", text(line)))
+            .collect::<Html>(),
+    )
 }
 
 pub(super) fn thresholds(report: &Report) -> Option<Html> {
@@ -119,7 +125,11 @@ pub(super) fn correctness(report: &Report) -> Option<Html> {
         ),
         (
             "Released allocations are gone",
-            counts.releases,
+            if audit.error.is_some() {
+                0
+            } else {
+                counts.releases
+            },
             audit.left_over,
         ),
     ];
@@ -151,6 +161,11 @@ pub(super) fn processes(report: &Report) -> Option<Html> {
         })
     });
     table(["Process", "CPU, of one core", "Peak memory"], rows)
+}
+
+pub(super) fn elections(report: &Report) -> Option<Html> {
+    let lines: Vec<String> = report.elections.iter().map(Election::line).collect();
+    list(&lines)
 }
 
 pub(super) fn notes(report: &Report) -> Option<Html> {

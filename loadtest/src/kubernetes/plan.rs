@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::api::{items, name, string};
 use crate::churn::initial_pods;
-use crate::scenario::Churn;
+use crate::scenario::{Amount, Churn};
 
 const NODES_SHOWN: usize = 5;
 
@@ -164,13 +164,17 @@ fn fit_to_nodes(churn: &mut Churn, nodes: u32) -> Vec<String> {
     if nodes == 1 && !take(&mut churn.drain).is_empty() {
         notes.push("drain is left out, because it needs a second node".to_owned());
     }
-    for drain in churn.drain.iter_mut().filter(|drain| drain.nodes >= nodes) {
+    for drain in churn
+        .drain
+        .iter_mut()
+        .filter(|drain| drain.nodes.of(nodes) >= nodes)
+    {
         notes.push(format!(
             "a drain of {} nodes takes {}, so that one is left",
-            drain.nodes,
+            drain.nodes.of(nodes),
             nodes - 1
         ));
-        drain.nodes = nodes - 1;
+        drain.nodes = Amount::Count(nodes - 1);
     }
     if !churn.drain.is_empty() {
         notes.push("a drain moves only this run's pods, and skips the last open node".to_owned());

@@ -10,12 +10,14 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, interval, sleep};
 
-use crate::Watched;
 use crate::recorder::{Latency, Recorder};
 use crate::report::{ADD, ADD_INITIAL, TRANSACTION, used_percent};
+use crate::{Watched, interrupt};
 
-/// Longer runs get longer intervals.
-const POINTS_MAX: u32 = 600;
+/// No interval is longer than a second, or than the planned length divided by this.
+const POINTS_PLANNED: u32 = 600;
+/// Nor than the time so far divided by this, so that a long run shows progress early, and has charts if it is interrupted.
+const POINTS_SO_FAR: u32 = 60;
 const PROGRESS_EVERY_POINTS: usize = 3;
 /// How often the tester checks that its timers are on time.
 const TICK: Duration = Duration::from_millis(20);
@@ -63,7 +65,8 @@ pub struct Tester {
 
 pub(crate) struct Monitor {
     begun: Instant,
-    interval: Duration,
+    planned_length: Duration,
+    unanswered: Cell<u64>,
     totals: RefCell<Recorders>,
     current: RefCell<Recorders>,
     /// The time and the CPU time at which the current interval began.
@@ -77,11 +80,12 @@ pub(crate) struct Monitor {
 // === impl Monitor ===
 
 impl Monitor {
-    pub(crate) fn new(expected_length: Duration) -> Self {
+    pub(crate) fn new(planned_length: Duration) -> Self {
         let begun = Instant::now();
         Self {
             begun,
-            interval: (expected_length / POINTS_MAX).max(Duration::from_secs(1)),
+            planned_length,
+            unanswered: Cell::new(0),
             totals: RefCell::default(),
             current: RefCell::default(),
             since: Cell::new((begun, cpu_time())),
@@ -90,6 +94,25 @@ impl Monitor {
             lag: RefCell::default(),
             points: RefCell::default(),
         }
+    }
+
+    /// Makes the call and records it.
+    pub(crate) async fn time(
+        &self,
+        request: &'static str,
+        due: Instant,
+        call: impl Future<Output = Result<(), String>>,
+    ) -> Result<(), String> {
+        self.unanswered.set(self.unanswered.get() + 1);
+        let outcome = call.await;
+        self.unanswered.set(self.unanswered.get() - 1);
+        self.record(request, due, &outcome);
+        outcome
+    }
+
+    /// Calls that are under way, or were cancelled.
+    pub(crate) fn unanswered(&self) -> u64 {
+        self.unanswered.get()
     }
 
     pub(crate) fn record(&self, request: &'static str, due: Instant, outcome: &Result<(), String>) {
@@ -124,7 +147,8 @@ impl Monitor {
             never = self.sample(&addresses) => match never {},
             outcome = load => outcome,
         };
-        self.keep_fullest(addresses().await);
+        let last = interrupt::with_grace(SAMPLE_PAUSE, addresses()).await;
+        self.keep_fullest(last.unwrap_or_default());
         self.end_interval();
         outcome
     }
@@ -168,11 +192,17 @@ impl Monitor {
         loop {
             let due = ticks.tick().await;
             self.lag.borrow_mut().succeeded(due.elapsed());
-            if self.since.get().0.elapsed() + TICK / 2 >= self.interval {
+            if self.since.get().0.elapsed() + TICK / 2 >= self.interval() {
                 self.end_interval();
                 self.print_progress();
             }
         }
+    }
+
+    fn interval(&self) -> Duration {
+        (self.begun.elapsed() / POINTS_SO_FAR)
+            .min(self.planned_length / POINTS_PLANNED)
+            .max(Duration::from_secs(1))
     }
 
     fn end_interval(&self) {
@@ -180,7 +210,7 @@ impl Monitor {
         let (since, cpu_before) = self.since.replace((now, cpu));
         let seconds = (now - since).as_secs_f64();
         // The last interval can be so short that its rates would be noise.
-        let divisor = seconds.max(self.interval.as_secs_f64() / 4.0);
+        let divisor = seconds.max(0.25);
         let (latency, failed) = results(&self.current.take());
         let rates = latency
             .iter()

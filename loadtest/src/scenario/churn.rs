@@ -1,15 +1,12 @@
 //! A cluster and its workloads, as a scenario describes them.
 
+mod check;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Thresholds, require};
+use super::{Amount, Thresholds};
 use crate::scenario::replay::Replay;
 
-/// The plan of a run is kept in memory, at about 100 bytes per pod.
-const POD_STARTS_MAX: u64 = 50_000_000;
-const NODES_MAX: u32 = 1_000_000;
-/// Of rates and times; larger ones would overflow a `Duration`.
-const NUMBER_MAX: f64 = 1e12;
 /// The servers use this if `cooling_ms` is 0.
 const DEFAULT_COOLING_MS: u64 = 30_000;
 
@@ -55,7 +52,7 @@ pub struct Churn {
 #[serde(deny_unknown_fields)]
 pub struct RollingUpdate {
     pub pods: u32,
-    pub surge: u32,
+    pub surge: Amount,
     pub at_seconds: u32,
 }
 
@@ -73,7 +70,7 @@ pub struct Deployment {
 pub struct Rollout {
     pub at_seconds: u32,
     pub every_seconds: Option<u32>,
-    pub surge: u32,
+    pub surge: Amount,
     /// How long the old pod runs beside the new one.
     pub ready_seconds: f64,
 }
@@ -102,7 +99,7 @@ pub struct StatefulSet {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Drain {
-    pub nodes: u32,
+    pub nodes: Amount,
     /// How long an emptied node takes no pods.
     pub down_seconds: f64,
     #[serde(default)]
@@ -211,7 +208,11 @@ impl Churn {
             others += repeated(jobs.pods, jobs.at_seconds, jobs.every_seconds);
         }
         for drain in self.drains() {
-            others += repeated(drain.nodes, drain.at_seconds, drain.every_seconds) * lasting
+            others += repeated(
+                drain.nodes.of(self.nodes),
+                drain.at_seconds,
+                drain.every_seconds,
+            ) * lasting
                 / f64::from(self.nodes);
         }
         if let Some(replay) = &self.replay {
@@ -229,7 +230,7 @@ impl Churn {
             self.nodes = self.nodes.max(self.cidrs.len() as u32);
         }
         for drain in self.drain.iter_mut().chain(&mut self.node_replacement) {
-            multiply(&mut drain.nodes, factor);
+            multiply_count(&mut drain.nodes, factor);
         }
     }
 
@@ -242,12 +243,12 @@ impl Churn {
         }
         if let Some(update) = &mut self.rolling_update {
             multiply(&mut update.pods, factor);
-            multiply(&mut update.surge, factor);
+            multiply_count(&mut update.surge, factor);
         }
         for deployment in &mut self.deployment {
             multiply(&mut deployment.replicas, factor);
             if let Some(update) = &mut deployment.rolling_update {
-                multiply(&mut update.surge, factor);
+                multiply_count(&mut update.surge, factor);
             }
         }
         for jobs in &mut self.jobs {
@@ -331,87 +332,13 @@ impl Churn {
         }
         warnings
     }
-
-    pub(super) fn check(&self) -> Result<(), String> {
-        number("arrivals_per_second", self.arrivals_per_second)?;
-        number("reschedules_per_second", self.reschedules_per_second)?;
-        number("stay_seconds_mean", self.stay_seconds_mean)?;
-        require(
-            self.arrivals_per_second == 0.0 || self.stay_seconds_mean > 0.0,
-            "stay_seconds_mean must be more than 0",
-        )?;
-        require(
-            matches!(
-                (self.enis_per_node, self.addresses_per_eni),
-                (0, 0) | (2.., 1..)
-            ),
-            "set both enis_per_node (2 or more, because the primary ENI carries no pods) and addresses_per_eni, or neither",
-        )?;
-        require(
-            self.replay
-                .as_ref()
-                .is_none_or(|replay| !replay.trace.stays.is_empty()),
-            "replay is not a key of scenarios; use --replay FILE",
-        )?;
-        self.check_workloads()?;
-        let starts = self.pod_starts();
-        require(
-            starts > 0,
-            "no pod would start; add arrivals_per_second, [[deployment]], [[jobs]] or [[stateful_set]]",
-        )?;
-        require(
-            starts <= POD_STARTS_MAX && self.nodes <= NODES_MAX,
-            &format!(
-                "a run can start {POD_STARTS_MAX} pods on {NODES_MAX} nodes, not {starts} on {}; make it smaller or shorter",
-                self.nodes
-            ),
-        )
-    }
-
-    fn check_workloads(&self) -> Result<(), String> {
-        for (key, _, every) in self.schedules() {
-            require(
-                every != Some(0),
-                &format!("{key}.every_seconds must not be 0; leave it out for a single time"),
-            )?;
-        }
-        for update in self
-            .deployments()
-            .into_iter()
-            .filter_map(|one| one.rolling_update)
-        {
-            require(
-                update.surge > 0,
-                "rolling_update.surge must not be 0 or absent",
-            )?;
-            number("rolling_update.ready_seconds", update.ready_seconds)?;
-        }
-        for jobs in &self.jobs {
-            number("jobs.run_seconds", jobs.run_seconds)?;
-        }
-        for set in &self.stateful_set {
-            require(set.replicas > 0, "stateful_set.replicas must not be 0")?;
-            number("stateful_set.moves_per_second", set.moves_per_second)?;
-        }
-        for drain in self.drains() {
-            require(
-                (1..self.nodes).contains(&drain.nodes),
-                &format!(
-                    "a drain or node_replacement takes {} of {} nodes; it must take one and leave one at least",
-                    drain.nodes, self.nodes
-                ),
-            )?;
-            number("down_seconds", drain.down_seconds)?;
-        }
-        Ok(())
-    }
 }
 
-fn number(key: &str, value: f64) -> Result<(), String> {
-    require(
-        (0.0..=NUMBER_MAX).contains(&value),
-        &format!("{key} is {value}, and must be between 0 and {NUMBER_MAX:e}"),
-    )
+/// A percentage grows with its whole.
+fn multiply_count(amount: &mut Amount, factor: f64) {
+    if let Amount::Count(count) = amount {
+        multiply(count, factor);
+    }
 }
 
 /// Never rounds a workload away.

@@ -23,6 +23,13 @@ fn bad_settings_are_refused() {
     for (name, setting, word) in [
         ("mixed", "nodez=3", "nodez"),
         ("mixed", "nodes=many", "nodes"),
+        ("mixed", "nodes=-1", "whole number"),
+        ("mixed", "seconds=soon", "\"5m\""),
+        ("mixed", "seconds=1500ms", "whole number"),
+        ("mixed", "thresholds=3", "one table"),
+        ("mixed", "drain.0.nodes=100%", "leave one"),
+        ("mixed", "deployment.0.rolling_update.surge=0.25", "\"25%\""),
+        ("mixed", "deployment.0.rolling_update.surge=0%", "surge"),
         ("mixed", "nodes=0", "nodes"),
         ("mixed", "thresholds.p99=3", "p99"),
         ("mixed", "deployment.0.rolling_update.serge=3", "serge"),
@@ -87,5 +94,29 @@ fn the_old_format_is_recognized() {
             matches!(scenario, Scenario::Churn(churn) if churn.has_old_format() == is_old),
             "{setting}"
         );
+    }
+}
+
+/// Promise: a value with a unit means the same as the bare number in its key's unit.
+#[test]
+fn values_may_have_units() {
+    for (name, key, written, bare) in [
+        ("mixed", "seconds", "1h30m", "5400"),
+        ("mixed", "seconds", "5M", "300"),
+        ("mixed", "stay_seconds_mean", "1.5 min", "90"),
+        ("mixed", "jobs.0.run_seconds", "250ms", "0.25"),
+        ("mixed", "cooling_ms", "30s", "30000"),
+        ("mixed", "arrivals_per_second", "90/m", "1.5"),
+        ("mixed", "nodes", "'40'", "40"),
+        ("allocate", "warm_up_seconds", "1m", "60"),
+        ("allocate", "open_loop_per_second", "5/s,600/min", "5,10"),
+        ("allocate", "thresholds.failed_percent", "0.5 %", "0.5"),
+    ] {
+        let [written, bare] = [written, bare].map(|value| {
+            let mut scenario = Scenario::load(name).unwrap();
+            scenario.set(&format!("{key}={value}")).unwrap();
+            scenario
+        });
+        assert_eq!(written, bare);
     }
 }

@@ -27,8 +27,8 @@ pub(crate) struct BerthAdd {
     answers: Arc<Mutex<Vec<Answer>>>,
 }
 
-/// An ADD's number, and its addresses if it was answered.
-type Answer = (u64, Option<Vec<String>>);
+/// The number of an ADD that succeeded, and its addresses.
+type Answer = (u64, Vec<String>);
 
 // === impl BerthAdd ===
 
@@ -51,21 +51,17 @@ impl BerthAdd {
 
     /// Checks the answers so far. Nothing is released, so this can wait until the load is over and takes no time from it.
     pub(crate) fn into_book(self) -> Book {
-        let mut book = Book::default();
+        let mut book = Book::without_releases();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         for (number, addresses) in answers.drain(..) {
-            let holder = container_id(self.prepared.run, number);
-            match addresses {
-                Some(addresses) => book.acquired(&holder, &addresses),
-                None => book.unknown(&holder),
-            }
+            book.acquired(&container_id(self.prepared.run, number), &addresses);
         }
         book
     }
 
     /// The facts of the first pods; each ADD reports one more.
     pub(crate) fn pods_known_before() -> Vec<Report> {
-        (0..KNOWN_AHEAD).map(fact).collect()
+        (0..KNOWN_AHEAD).map(|number| fact(number, false)).collect()
     }
 
     /// Bytes of one request, without HTTP/2's own.
@@ -76,24 +72,22 @@ impl BerthAdd {
 
 impl Target for BerthAdd {
     async fn perform(&self, number: u64) -> Result<(), String> {
-        self.prepared.report(|| fact(number + KNOWN_AHEAD));
+        self.prepared.report(|| fact(number + KNOWN_AHEAD, false));
         let request = tonic::Request::new(request(&self.prepared, number));
         let answer = self
             .channel
             .clone()
             .unary::<AllocateResponse>("/berth.v1.Allocator/Allocate", request)
             .await;
-        let addresses = answer.as_ref().ok().map(|answer| {
-            answer
-                .get_ref()
-                .addresses
-                .iter()
-                .map(|given| given.address.clone())
-                .collect()
-        });
+        let answer = answer.map_err(|status| {
+            self.prepared.report(|| fact(number, true));
+            reason(&status)
+        })?;
+        let given = answer.get_ref().addresses.iter();
+        let addresses = given.map(|given| given.address.clone()).collect();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         answers.push((number, addresses));
-        answer.map(drop).map_err(|status| reason(&status))
+        Ok(())
     }
 }
 
@@ -128,10 +122,11 @@ fn pod_name(number: u64) -> String {
     format!("load-{:08x}-{number:05x}", mix(number) >> 32)
 }
 
-fn fact(number: u64) -> Report {
+fn fact(number: u64, gone: bool) -> Report {
     Report::Pod(PodFact {
         namespace: setup::NAMESPACE.into(),
         name: pod_name(number),
+        gone,
         ..Default::default()
     })
 }

@@ -16,6 +16,7 @@ use crate::etcdserverpb::{
     Compare, PutRequest, RequestOp, StatusRequest, StatusResponse, TxnRequest, TxnResponse,
 };
 use crate::random::mix;
+use crate::report::elections::Server;
 
 /// The same as an ADD's: 40 bytes of key and 200 of value. The transaction names the key twice.
 const KEY_BYTES: usize = 40;
@@ -32,6 +33,7 @@ pub(crate) struct EtcdCreate {
 struct About {
     run: u64,
     version: String,
+    term: u64,
     members: usize,
 }
 
@@ -43,11 +45,12 @@ impl EtcdCreate {
         let until = Instant::now() + ELECTED_WITHIN;
         loop {
             match leader(endpoints, pem.as_deref()).await {
-                Ok((channel, version)) => {
+                Ok((channel, status)) => {
                     let members = endpoints.len();
                     let about = Arc::new(About {
                         run,
-                        version,
+                        version: status.version,
+                        term: status.raft_term,
                         members,
                     });
                     return Ok(Self { channel, about });
@@ -65,6 +68,11 @@ impl EtcdCreate {
 
     pub(crate) fn version(&self) -> &str {
         &self.about.version
+    }
+
+    /// When the load began.
+    pub(crate) fn term(&self) -> u64 {
+        self.about.term
     }
 
     pub(crate) fn members(&self) -> usize {
@@ -113,6 +121,14 @@ impl Target for EtcdCreate {
     }
 }
 
+impl Server for EtcdCreate {
+    async fn leader(&self) -> Option<(u64, String)> {
+        let mut client = MaintenanceClient::new(self.channel.clone());
+        let status = client.status(StatusRequest {}).await.ok()?.into_inner();
+        (status.leader != 0).then(|| (status.raft_term, format!("{:x}", status.leader)))
+    }
+}
+
 fn certificates(servers: &Options) -> Result<Option<Arc<Pem>>, Error> {
     let read = |files| Certificates::read(files, ["tls-ca", "tls-cert", "tls-key"]);
     let read = servers.tls.clone().map(read).transpose();
@@ -121,15 +137,18 @@ fn certificates(servers: &Options) -> Result<Option<Arc<Pem>>, Error> {
         .map(|files| files.current()))
 }
 
-/// A connection to whoever leads, and the version it runs.
-async fn leader(endpoints: &[String], pem: Option<&Pem>) -> Result<(Channel, String), String> {
+/// A connection to whoever leads, and its status.
+async fn leader(
+    endpoints: &[String],
+    pem: Option<&Pem>,
+) -> Result<(Channel, StatusResponse), String> {
     let mut last = "none of these etcd members is the leader".to_owned();
     for endpoint in endpoints {
         match status(endpoint, pem).await {
             Ok((channel, status)) => {
                 let member = status.header.map_or(0, |header| header.member_id);
                 if status.leader != 0 && status.leader == member {
-                    return Ok((channel, status.version));
+                    return Ok((channel, status));
                 }
             }
             Err(reason) => last = reason,

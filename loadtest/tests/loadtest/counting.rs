@@ -3,7 +3,7 @@
 
 use berth_loadtest::fill::{Fill, Filled, fill};
 use berth_loadtest::report::{Correctness, Report};
-use berth_loadtest::scenario::Scenario;
+use berth_loadtest::scenario::{Amount, Scenario};
 use berth_loadtest::{Cluster, Plan, System, Watched, run};
 
 use crate::fake::{Fake, Fault};
@@ -18,7 +18,7 @@ fn load(fault: Fault, scenario: Scenario) -> Report {
             id: std::process::id(),
         }],
     };
-    run(&plan, |_| {}).expect("it runs")
+    run(&plan, |report| Ok(report.clone())).expect("it runs")
 }
 
 /// The open loop makes about 300 calls however slow the machine is, so it meets each fault of the fake.
@@ -40,7 +40,7 @@ fn churn() -> Scenario {
     story.stay_seconds_mean = 0.5;
     story.reschedules_per_second = 30.0;
     if let Some(update) = &mut story.rolling_update {
-        (update.pods, update.surge, update.at_seconds) = (20, 5, 1);
+        (update.pods, update.surge, update.at_seconds) = (20, Amount::Count(5), 1);
     }
     Scenario::Churn(story)
 }

@@ -6,9 +6,12 @@ use std::fs;
 use std::path::Path;
 use std::process::Stdio;
 
+use berth_proto::v1::TransferLeadershipRequest;
 use berth_testkit::polling::eventually;
 use berth_testkit::process::{Cluster, binary};
+use serde_json::Value;
 use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::programs::client;
@@ -106,4 +109,76 @@ async fn a_second_run_gets_its_own_subnet() {
         (after.len(), &after[0].counts[0].bound),
         (1, &first.counts[0].bound)
     );
+}
+
+/// Promise: after SIGTERM, a day's run of either kind reports what has run, with its date, its target and an election.
+#[tokio::test]
+async fn an_interrupted_run_writes_its_report() {
+    let cluster = tokio::task::spawn_blocking(|| Cluster::start(3))
+        .await
+        .expect("no panic")
+        .expect("it starts");
+    let folder = cluster.folder();
+    let endpoints = cluster.endpoints();
+    write_scenario(folder, "10.128.0.0/24");
+    for scenario in [
+        "churn.toml",
+        "allocate --in-flight= --open-loop 20 --warm-up-seconds 0 --set nodes=4",
+    ] {
+        let words = format!(
+            "run --scenario {scenario} --seconds 24h --json r.json --html r.html --endpoints {}",
+            endpoints.join(",")
+        );
+        let mut run = load_test(folder, &words)
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let mut progress = BufReader::new(run.stderr.take().expect("piped")).lines();
+        let mut wait_for = async |text| {
+            while !progress
+                .next_line()
+                .await
+                .expect("text")
+                .expect("it runs")
+                .contains(text)
+            {}
+        };
+        wait_for("pods run").await;
+        let transfer = TransferLeadershipRequest {
+            to_member_id: 0,
+            reason: "test".into(),
+        };
+        client(&endpoints)
+            .transfer_leadership(transfer)
+            .await
+            .expect("transferred");
+        wait_for("election at").await;
+        let terminate = format!("kill -TERM {}", run.id().expect("it runs"));
+        Command::new("sh")
+            .args(["-c", &terminate])
+            .status()
+            .await
+            .expect("a shell");
+        let output = run.wait_with_output().await.expect("it ends");
+        assert_eq!(output.status.code(), Some(130));
+
+        let read = |name| fs::read_to_string(folder.join(name)).expect("written");
+        let report: Value = serde_json::from_str(&read("r.json")).expect("JSON");
+        assert!(
+            report["interrupted"] == true
+                && report["passed"] == false
+                && report["rounds"][0].is_object(),
+            "{report}"
+        );
+        let date = report["started_at"].as_str().expect("a date");
+        for text in [
+            read("r.html"),
+            String::from_utf8_lossy(&output.stdout).into_owned(),
+        ] {
+            for wanted in ["INTERRUPTED", "election at", date, &endpoints[0]] {
+                assert!(text.contains(wanted), "{wanted}: {text}");
+            }
+        }
+    }
 }

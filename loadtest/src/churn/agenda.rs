@@ -1,0 +1,87 @@
+//! Merges the workloads' steps by time. It holds the next step of each workload, and the stop of each running pod.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::plan::Step;
+
+/// One workload's steps, in the order of their times. It need not end.
+type Workload<'a> = Box<dyn Iterator<Item = Entry> + 'a>;
+
+pub(super) struct Entry {
+    pub(super) at: Duration,
+    pub(super) step: Step,
+    /// When the pod stops that this step starts.
+    pub(super) until: Option<Duration>,
+}
+
+pub(super) struct Agenda<'a> {
+    pub(super) length: Duration,
+    /// Steps of the same time keep the order in which they were added, so a pod stops before its successor starts.
+    pending: BTreeMap<(Duration, u64), (Entry, Option<Workload<'a>>)>,
+    added: u64,
+}
+
+impl Entry {
+    pub(super) fn new(at: Duration, step: Step) -> Self {
+        Self {
+            at,
+            step,
+            until: None,
+        }
+    }
+}
+
+impl<'a> Agenda<'a> {
+    pub(super) fn new(length: Duration) -> Self {
+        Self {
+            length,
+            pending: BTreeMap::new(),
+            added: 0,
+        }
+    }
+
+    pub(super) fn add_workload(&mut self, workload: impl Iterator<Item = Entry> + 'a) {
+        self.advance(Box::new(workload));
+    }
+
+    /// Adds the stop of the pod that `start` starts, if it has one.
+    pub(super) fn add_stop(&mut self, start: &Entry) {
+        if let Step::Start { replica, .. } = start.step
+            && let Some(until) = start.until
+        {
+            self.insert(Entry::new(until, Step::Stop { replica }), None);
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn pending_steps(&self) -> usize {
+        self.pending.len()
+    }
+
+    fn advance(&mut self, mut workload: Workload<'a>) {
+        if let Some(entry) = workload.next() {
+            self.insert(entry, Some(workload));
+        }
+    }
+
+    fn insert(&mut self, entry: Entry, rest: Option<Workload<'a>>) {
+        if entry.at < self.length {
+            self.pending.insert((entry.at, self.added), (entry, rest));
+            self.added += 1;
+        }
+    }
+}
+
+impl Iterator for Agenda<'_> {
+    type Item = (Duration, Step);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (_, (entry, rest)) = self.pending.pop_first()?;
+        self.add_stop(&entry);
+        if let Some(workload) = rest {
+            self.advance(workload);
+        }
+        Some((entry.at, entry.step))
+    }
+}

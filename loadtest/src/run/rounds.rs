@@ -1,0 +1,143 @@
+//! The rounds of an `allocate` scenario.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use berth_client::output::note;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::interrupt::is_interrupted;
+use crate::load::{self, Length, Measured};
+use crate::processes::{Sample, Watched};
+use crate::report::timeline::Monitor;
+use crate::report::{Report, Round};
+use crate::scenario::{Allocate, Scenario};
+use crate::target::Target;
+
+pub(super) async fn rounds<T: Target>(
+    story: &Allocate,
+    target: &Timed<T>,
+    watched: &[Watched],
+    said: impl Fn(&Round),
+) -> Result<Vec<Round>, Error> {
+    // A wrong --watch should show before the load.
+    Sample::take(watched)?;
+    let request = target.request;
+    let length = Length {
+        warm_up: Duration::from_secs(u64::from(story.warm_up_seconds)),
+        measured: Duration::from_secs(u64::from(story.seconds)),
+    };
+    let next = Rc::new(Cell::new(0));
+    let mut rounds = Vec::new();
+    for in_flight in &story.in_flight {
+        let (sample, measuring) = sampling(watched);
+        let (target, next) = (target.clone(), Rc::clone(&next));
+        let measured = load::closed(target, *in_flight, length, next, measuring).await;
+        let Some(mut round) = of_load("closed loop", request, measured, sample, watched) else {
+            break;
+        };
+        round.in_flight = Some(*in_flight);
+        said(&round);
+        rounds.push(round);
+    }
+    for per_second in &story.open_loop_per_second {
+        let (sample, measuring) = sampling(watched);
+        let (target, next) = (target.clone(), Rc::clone(&next));
+        let measured = load::open(target, (*per_second, story.seed), length, next, measuring).await;
+        let Some(mut round) = of_load("open loop", request, measured, sample, watched) else {
+            break;
+        };
+        round.offered_per_second = Some(*per_second);
+        said(&round);
+        rounds.push(round);
+    }
+    Ok(rounds)
+}
+
+type Taken = Rc<RefCell<Option<Result<Sample, Error>>>>;
+
+/// A sample that is taken when the measured part begins.
+fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
+    let taken = Taken::default();
+    let (for_load, watched) = (Rc::clone(&taken), watched.to_vec());
+    let take = move || *for_load.borrow_mut() = Some(Sample::take(&watched));
+    (taken, take)
+}
+
+/// None if a signal came before anything was measured.
+fn of_load(
+    mode: &str,
+    request: &str,
+    measured: Measured,
+    sample: Taken,
+    watched: &[Watched],
+) -> Option<Round> {
+    let seconds = measured.lasted.as_secs_f64();
+    let sample = sample.take();
+    if sample.is_none() && is_interrupted() {
+        return None;
+    }
+    // A server that died under the load is a result, and must not cost the report.
+    let cost = sample.map_or(Ok(Vec::new()), |sample| sample?.costs(watched, seconds));
+    let cost = cost.inspect_err(|error| note(&format!("warning: {error}")));
+    let latency = measured.recorder.latency();
+    if let Some(arrivals) = measured.arrivals {
+        let counted = latency.count + measured.recorder.failures().values().sum::<u64>();
+        assert_eq!(arrivals, counted, "an arrival was left out of the count");
+    }
+    Some(Round {
+        mode: mode.to_owned(),
+        in_flight: None,
+        offered_per_second: None,
+        seconds,
+        per_second: latency.count as f64 / seconds,
+        failed: measured.recorder.failures_of(request),
+        latency: BTreeMap::from([(request.to_owned(), latency)]),
+        cost: cost.unwrap_or_default(),
+    })
+}
+
+/// Records a target's requests in the timeline, including those of the warm-up.
+#[derive(Clone)]
+pub(super) struct Timed<T> {
+    target: T,
+    request: &'static str,
+    pub(super) monitor: Rc<Monitor>,
+}
+
+impl<T> Timed<T> {
+    pub(super) fn new(story: &Allocate, target: T, request: &'static str) -> Self {
+        let rounds = (story.in_flight.len() + story.open_loop_per_second.len()) as u64;
+        let seconds = rounds * (u64::from(story.warm_up_seconds) + u64::from(story.seconds));
+        Self {
+            target,
+            request,
+            monitor: Rc::new(Monitor::new(Duration::from_secs(seconds))),
+        }
+    }
+
+    pub(super) fn report(&self, system: &str, story: &Allocate, rounds: Vec<Round>) -> Report {
+        let mut report = Report::new(
+            system,
+            Scenario::Allocate(story.clone()),
+            rounds,
+            self.monitor.finish(),
+        );
+        if is_interrupted() {
+            report.set_interrupted(self.monitor.unanswered());
+        }
+        report
+    }
+}
+
+impl<T: Target> Target for Timed<T> {
+    async fn perform(&self, number: u64) -> Result<(), String> {
+        let call = self.target.perform(number);
+        let outcome = self.monitor.time(self.request, Instant::now(), call).await;
+        self.monitor.count_pods(outcome.is_ok().into());
+        outcome
+    }
+}

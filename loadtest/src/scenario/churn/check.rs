@@ -1,0 +1,105 @@
+//! Says why a churn scenario cannot run.
+
+use super::Churn;
+use crate::scenario::require;
+
+/// Each running pod takes memory; those that have ended take none.
+const PODS_AT_ONCE_MAX: u64 = 50_000_000;
+const NODES_MAX: u32 = 1_000_000;
+/// Of rates and times; larger ones would overflow a `Duration`.
+const NUMBER_MAX: f64 = 1e12;
+
+impl Churn {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        number("arrivals_per_second", self.arrivals_per_second)?;
+        number("reschedules_per_second", self.reschedules_per_second)?;
+        number("stay_seconds_mean", self.stay_seconds_mean)?;
+        require(
+            self.arrivals_per_second == 0.0 || self.stay_seconds_mean > 0.0,
+            "stay_seconds_mean must be more than 0",
+        )?;
+        require(
+            matches!(
+                (self.enis_per_node, self.addresses_per_eni),
+                (0, 0) | (2.., 1..)
+            ),
+            "set both enis_per_node (2 or more, because the primary ENI carries no pods) and addresses_per_eni, or neither",
+        )?;
+        require(
+            self.replay
+                .as_ref()
+                .is_none_or(|replay| !replay.trace.stays.is_empty()),
+            "replay is not a key of scenarios; use --replay FILE",
+        )?;
+        self.check_workloads()?;
+        let starts = self.pod_starts();
+        require(
+            starts > 0,
+            "no pod would start; add arrivals_per_second, [[deployment]], [[jobs]] or [[stateful_set]]",
+        )?;
+        let pods = self.pods_at_once().min(starts);
+        require(
+            pods <= PODS_AT_ONCE_MAX && self.nodes <= NODES_MAX,
+            &format!(
+                "a run can have {PODS_AT_ONCE_MAX} pods at once on {NODES_MAX} nodes, not {pods} on {}; make it smaller",
+                self.nodes
+            ),
+        )
+    }
+
+    /// A high estimate: all that start within the longest stay.
+    fn pods_at_once(&self) -> u64 {
+        let stays = self.jobs.iter().map(|jobs| jobs.run_seconds);
+        let mut window = self.clone();
+        window.seconds = stays.fold(self.stay_seconds_mean, f64::max).max(1.0).ceil() as u32;
+        for jobs in &mut window.jobs {
+            jobs.at_seconds = 0;
+        }
+        window.pod_starts()
+    }
+
+    fn check_workloads(&self) -> Result<(), String> {
+        for (key, _, every) in self.schedules() {
+            require(
+                every != Some(0),
+                &format!("{key}.every_seconds must not be 0; leave it out for a single time"),
+            )?;
+        }
+        for update in self
+            .deployments()
+            .into_iter()
+            .filter_map(|one| one.rolling_update)
+        {
+            require(
+                update.surge.of(1) > 0,
+                "rolling_update.surge must not be 0 or absent",
+            )?;
+            number("rolling_update.ready_seconds", update.ready_seconds)?;
+        }
+        for jobs in &self.jobs {
+            number("jobs.run_seconds", jobs.run_seconds)?;
+        }
+        for set in &self.stateful_set {
+            require(set.replicas > 0, "stateful_set.replicas must not be 0")?;
+            number("stateful_set.moves_per_second", set.moves_per_second)?;
+        }
+        for drain in self.drains() {
+            require(
+                (1..self.nodes).contains(&drain.nodes.of(self.nodes)),
+                &format!(
+                    "a drain or node_replacement takes {} of {} nodes; it must take one and leave one at least",
+                    drain.nodes, self.nodes
+                ),
+            )?;
+            number("down_seconds", drain.down_seconds)?;
+        }
+        Ok(())
+    }
+}
+
+fn number(key: &str, value: f64) -> Result<(), String> {
+    require(
+        (0.0..=NUMBER_MAX).contains(&value),
+        &format!("{key} is {value}, and must be between 0 and {NUMBER_MAX:e}"),
+    )
+}
