@@ -80,6 +80,9 @@ pub struct Arguments {
     /// Where the data of the systems goes while they run: on the disk that is to be measured
     #[arg(long, value_name = "DIRECTORY")]
     data: Option<PathBuf>,
+    /// Keeps the week of history here for later runs, which work on copies; remove it when the stored format changes
+    #[arg(long, value_name = "DIRECTORY")]
+    keep_history: Option<PathBuf>,
     /// Where the whole report goes, for programs
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,

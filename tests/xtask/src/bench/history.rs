@@ -1,6 +1,7 @@
-//! Questions to a week of history, and its map in a browser.
+//! Questions to a week of history, names in a log, and the map in a browser.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,30 +11,46 @@ use berth_testkit_core::measurement::{Row, Section};
 use serde::Deserialize;
 
 use super::reports::{Latency, MIB, Ready};
+use super::restart::now_ns;
 use super::settings::Settings;
 use super::{Bench, berth};
 use crate::child::{self, Group};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::workspace;
 
 const EVENTS_JUDGED: u64 = 10_000_000;
 const LIMIT: Duration = Duration::from_secs(30 * 60);
-const QUESTIONS: [&str; 3] = [
+const QUESTIONS: [&str; 4] = [
     "who held an address",
     "all events of a pod",
     "a day of a node",
+    "a week's holdings of an address",
 ];
-const ADDS: [&str; 3] = [
+const ADDS: [&str; 5] = [
     "ADD alone",
     "ADD beside 8 clients, 10 questions/s each",
     "ADD beside 8 clients without a pause",
+    "ADD without enrich",
+    "ADD beside enrich",
 ];
 
 #[derive(Deserialize)]
 struct Report {
     events: u64,
+    first_answers_at_ns: BTreeMap<String, u64>,
     index_seconds: f64,
+    enrich: Enriched,
     latencies: BTreeMap<String, Latency>,
+}
+
+#[derive(Deserialize)]
+struct Enriched {
+    lines: u64,
+    addresses: u64,
+    named_lines: u64,
+    seconds: f64,
+    resident_peak_bytes: f64,
+    fault: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -52,25 +69,19 @@ fn events(settings: &Settings) -> u64 {
 }
 
 pub fn seconds(settings: &Settings) -> u32 {
-    (events(settings) / 40_000) as u32 + 10 + 12 * settings.rounds
+    let round_seconds = 20 + (events(settings) / 300_000) as u32;
+    (events(settings) / 40_000) as u32 + 10 + round_seconds * settings.rounds
 }
 
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     let events = events(bench.settings).to_string();
     let (mut servers, all) = berth::prepare(bench, 1)?;
     let server = &all[0];
-    let mut command = child::tethered(
-        &bench
-            .programs
-            .berth_cni
-            .with_file_name("berth-long-history"),
-    );
-    let mut writer = Group::start(command.arg(&server.data).arg(&events), "berth-long-history")?;
-    bench.interrupt.wait_for("the history", LIMIT, || {
-        (!writer.is_running()).then_some(())
-    })?;
+    write_week(bench, &events, &server.data)?;
+    let started_at_ns = now_ns();
+    let since_start = |at_ns: u64| at_ns.saturating_sub(started_at_ns) as f64 / 1e9;
     berth::launch(bench, &mut servers, server, std::iter::empty::<&str>())?;
-    bench
+    let ready = bench
         .load
         .ready(&server.endpoint())?
         .report::<Ready>(&mut servers)?;
@@ -84,11 +95,32 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
             "--rounds",
             &bench.settings.rounds.to_string(),
         ]);
+        command
+            .arg("--berthctl")
+            .arg(&bench.programs.berthctl)
+            .env("TMPDIR", servers.root());
     })?;
     let report: Report = running.report(&mut servers)?;
     let mut rows = Vec::from(latencies(&report));
+    let answers = &report.first_answers_at_ns;
+    let enrich = &report.enrich;
     rows.extend([
-        Row::single("indexing", "s", report.index_seconds),
+        Row::new(
+            "from the start to an answer about the oldest moment",
+            "s",
+            answers.keys(),
+            answers.values().copied().map(since_start),
+        )
+        .target(AtMost(5.0)),
+        Row::single(
+            "from the start to serving",
+            "s",
+            since_start(ready.serving_at_ns),
+        ),
+        Row::single("indexing, in the background", "s", report.index_seconds),
+        Row::single("berthctl enrich", "s", enrich.seconds).target(AtMost(20.0)),
+        Row::single("its peak memory", "MB", enrich.resident_peak_bytes / 1e6)
+            .target(AtMost(200.0)),
         Row::single("the server before", "MiB", before as f64 / MIB),
         Row::single(
             "the server after",
@@ -108,7 +140,37 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     let title = format!("A week of history, {} events", report.events);
     Ok(Section::new(title, rows)
         .note("One replica; 2,000 ADDs arrive per second. The map needs Node.js and Chromium.")
+.note(format!("The log has {} lines of one day, with {} addresses of pods; {} lines got a name. The server's files are in the page cache.", enrich.lines, enrich.addresses, enrich.named_lines))
+.with_faults(enrich.fault.clone())
         .judged_if(report.events == EVENTS_JUDGED))
+}
+
+fn write_week(bench: &Bench<'_>, events: &str, data: &Path) -> Result<()> {
+    let run = |name: &str, command: &mut Command| {
+        let mut process = Group::start(command, name)?;
+        let status = bench
+            .interrupt
+            .wait_for(name, LIMIT, || process.child().try_wait().ok().flatten())?;
+        if !status.success() {
+            return Err(Error::new(format!("{name} failed ({status}); see above")));
+        }
+        // The server must not wait for these writes.
+        rustix::fs::sync();
+        Ok(())
+    };
+    let name = "berth-long-history";
+    let mut writer = child::tethered(&bench.programs.berth_cni.with_file_name(name));
+    let Some(folder) = &bench.settings.keep_history else {
+        return run(name, writer.arg(data).arg(events));
+    };
+    let kept = folder.join(events);
+    if !kept.exists() {
+        let unfinished = kept.with_extension("unfinished");
+        run(name, writer.arg(&unfinished).arg(events))?;
+        std::fs::rename(unfinished, &kept)
+            .map_err(|error| Error::system(kept.display(), &error))?;
+    }
+    run("cp", Command::new("cp").arg("-aT").arg(kept).arg(data))
 }
 
 fn latencies(report: &Report) -> [Row; 4] {
@@ -134,11 +196,13 @@ fn latencies(report: &Report) -> [Row; 4] {
         row("p99", &questions, |latency| latency.p99_us)
             .target_of(QUESTIONS[0], AtMost(5.0))
             .target_of(QUESTIONS[1], AtMost(50.0))
-            .target_of(QUESTIONS[2], AtMost(50.0)),
+            .target_of(QUESTIONS[2], AtMost(50.0))
+            .target_of(QUESTIONS[3], AtMost(20.0)),
         row("p50", &ADDS, |latency| latency.p50_us),
         row("p99", &ADDS, |latency| latency.p99_us)
             .ratio(ADDS[1], ADDS[0], AtMost(1.1))
-            .ratio(ADDS[2], ADDS[0], AtMost(1.1)),
+            .ratio(ADDS[2], ADDS[0], AtMost(1.1))
+            .ratio(ADDS[4], ADDS[3], AtMost(2.0)),
     ]
 }
 

@@ -93,7 +93,7 @@ fn summarise(live: u64, restarts: &[Restart]) -> Section {
 }
 
 /// On the clock that all processes of the machine share.
-fn now_ns() -> u64 {
+pub(super) fn now_ns() -> u64 {
     let now = clock_gettime(ClockId::Monotonic);
     (now.tv_sec as u64) * 1_000_000_000 + now.tv_nsec as u64
 }

@@ -1,5 +1,7 @@
 //! How much is measured: everything, or as much as shows in under four minutes that it works.
 
+use std::path::PathBuf;
+
 use clap::ValueEnum;
 
 use super::Arguments;
@@ -38,7 +40,7 @@ pub enum Part {
     Memory,
     /// An announced address, seen from behind a router; needs root, BIRD and FRR
     Outside,
-    /// Questions to ten million events, and the map in a browser
+    /// Questions to ten million events, names in a log, and the map in a browser
     History,
     /// The stream to 1,000 and 5,000 nodes; its one real agent needs root
     Network,
@@ -89,6 +91,7 @@ pub struct Settings {
     pub moves: u32,
     /// Whether the map is measured in a browser.
     pub browser: bool,
+    pub keep_history: Option<PathBuf>,
     /// Nodes and pods of the two clusters whose nodes watch.
     pub network_sizes: [super::network::Size; 2],
 }
@@ -158,6 +161,7 @@ impl Settings {
             live: arguments.live.unwrap_or(base.live),
             etcd: !arguments.without_etcd,
             tls: !arguments.without_tls,
+            keep_history: arguments.keep_history.clone(),
             ..base
         }
     }
@@ -181,6 +185,7 @@ impl Settings {
             tls: true,
             moves: 5,
             browser: true,
+            keep_history: None,
             network_sizes: super::network::SIZES,
         }
     }
