@@ -264,3 +264,71 @@ fn blocks(phases: &Phases, subnet: Subnet) -> Vec<IpNet> {
         .take(BLOCKS_MAX)
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use berth_domain::Ledger;
+    use berth_domain::command::{Command, Header, Reclaim, Stock};
+    use berth_domain::id::{ClusterId, NodeId, VSwitchId};
+    use berth_store::history;
+    use berthd_replica::history::record;
+    use berthd_replica::samples::{create_vswitch, proposal, register_node};
+
+    /// Promise: without the index, the map of each past revision is what it was then.
+    #[test]
+    fn a_past_map_needs_no_index() {
+        let directory = tempfile::tempdir().expect("a directory");
+        history::create(directory.path()).expect("created");
+        let (mut writer, store) =
+            history::open(directory.path(), Default::default()).expect("opened");
+        let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
+        let map = |ledger: &Ledger| {
+            let row = ledger.vswitches().next().expect("created");
+            Map::of((&ledger.phases(), ledger.revision()), row, None).expect("a map")
+        };
+        let mut due = vec![
+            create_vswitch("a", "10.0.0.0/28", 0),
+            register_node("n1", 4),
+        ];
+        let mut past = Vec::new();
+        for step in 0..9 {
+            let vswitch = VSwitchId(1);
+            let node = NodeId(2);
+            let addresses = vec![[10, 0, 0, 2 + step % 3].into()];
+            due.push(proposal(match step {
+                3..6 => Command::Reclaim(Reclaim {
+                    vswitch,
+                    node,
+                    addresses,
+                }),
+                _ => Command::Stock(Stock {
+                    vswitch,
+                    node,
+                    eni: None,
+                    addresses,
+                }),
+            }));
+            let header = Header {
+                ledger_time_ms: 1,
+                wall_time_ms: 1,
+            };
+            let groups = ledger.apply(&header, std::mem::take(&mut due)).groups;
+            writer
+                .append(groups.iter().map(|group| record(1, group)).collect())
+                .expect("stored");
+            past.push(map(&ledger));
+        }
+        writer.commit().expect("stored");
+        assert!(past.windows(2).all(|pair| pair[0].states != pair[1].states));
+        let deadline = Instant::now() + Duration::from_secs(600);
+        for then in past {
+            let mut now = map(&ledger);
+            assert!(
+                now.look_up(&store, then.revision.0, deadline)
+                    .expect("read")
+            );
+            assert_eq!(now.states, then.states);
+        }
+    }
+}

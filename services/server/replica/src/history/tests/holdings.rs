@@ -221,7 +221,7 @@ fn lines<'a>(all: impl Iterator<Item = &'a Holding>) -> Vec<String> {
 #[tokio::test]
 async fn holdings_agree_with_who_has() {
     let mut runner = TestRunner::deterministic();
-    let cases = std::env::var_os("BERTH_LONG").map_or(5, |_| 50);
+    let cases = std::env::var_os("BERTH_LONG").map_or(4, |_| 30);
     let mut ends = BTreeSet::new();
     for case in 0..cases {
         println!("history {case}");

@@ -84,11 +84,15 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
             let running = ledger
                 .claims()
                 .find(|row| row.name.has_owner() && ledger.holder(row.addresses[0]).is_some());
-            let claim = running.filter(|_| first < 192).or(claim)?;
+            let claim = running.filter(|_| first < 128).or(claim)?;
             bind.addresses.clone_from(&claim.addresses);
-            bind.claim = BindClaim::Existing(claim.id);
+            bind.claim = BindClaim::Owned {
+                name: claim.name.clone(),
+                policy: claim.policy,
+            };
             if let Some(pod) = claim.name.pod() {
                 bind.pod.name = pod.clone();
+                bind.claim = BindClaim::Existing(claim.id);
             } else if let Some(standby) = claim.standby() {
                 let to = ledger.allocation(standby)?.generation;
                 return Some(Command::SwitchSandbox(SwitchSandbox {
