@@ -79,6 +79,7 @@ impl ClusterArguments {
             tls_ca: flags.tls_ca.clone(),
             tls_cert: flags.tls_cert.clone(),
             tls_key: flags.tls_key.clone(),
+            time_zone: None,
         };
         let context = given.resolve(flags.context.as_deref(), &self.matches)?;
         Ok(Options {

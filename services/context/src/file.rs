@@ -26,6 +26,8 @@ pub struct Context {
     pub tls_ca: Option<PathBuf>,
     pub tls_cert: Option<PathBuf>,
     pub tls_key: Option<PathBuf>,
+    /// As in `berthctl --time-zone`.
+    pub time_zone: Option<String>,
 }
 
 impl Contexts {

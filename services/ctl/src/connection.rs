@@ -59,18 +59,22 @@ pub struct Connection {
         requires = "tls_cert"
     )]
     pub tls_key: Option<PathBuf>,
+    /// Read and show times without an offset in this zone: local, UTC, Asia/Shanghai or +08:00 [default: from the context or TZ, else UTC]
+    #[arg(long, global = true, alias = "timezone", value_parser = time::zone::parse, allow_hyphen_values = true, value_name = "ZONE")]
+    pub time_zone: Option<String>,
 }
 
 // === impl Connection ===
 
 impl Connection {
-    /// Its endpoints and certificates.
+    /// Its endpoints, certificates and time zone.
     pub fn to_context(&self) -> Context {
         Context {
             endpoints: self.endpoints.clone(),
             tls_ca: self.tls_ca.clone(),
             tls_cert: self.tls_cert.clone(),
             tls_key: self.tls_key.clone(),
+            time_zone: self.time_zone.clone(),
         }
     }
 }

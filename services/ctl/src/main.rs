@@ -43,7 +43,7 @@ const EXIT_REFUSED: u8 = 1;
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
-    zone::take_from_environment();
+    zone::choose(&context::time_zone());
     completion::answer_shell();
     // clap itself ends with 2 when the command was not understood.
     let matches = plugin::named(commands::command()).try_get_matches();

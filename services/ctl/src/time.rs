@@ -36,7 +36,7 @@ impl Moment {
     }
 }
 
-/// Reads what a user typed, for clap; clock and time zone are the machine's.
+/// Reads what a user typed, for clap. Says on stderr if the machine's zone would give another moment.
 pub fn parse(text: &str) -> Result<Moment, String> {
     let now = Moment::now();
     let read = |zone: &TimeZone| parser::read(text, now, zone).map(|at| at.max(FIRST));
@@ -51,7 +51,15 @@ pub fn parse(text: &str) -> Result<Moment, String> {
                 Err(unknown)
             }
         },
-        |zone| read(&zone),
+        |zone| {
+            let moment = read(&zone);
+            if let Some(machine) = zone::of_machine()
+                && read(&machine) != moment
+            {
+                zone::note_difference(text, &zone, &machine);
+            }
+            moment
+        },
     )
 }
 

@@ -11,17 +11,19 @@ use crate::kubernetes::plugin;
 use crate::output::view::{Item, List};
 use crate::output::{Document, Format};
 use crate::session::Session;
+use crate::time::zone::Source;
 
 const EXAMPLES: &str = "\
-Example:
+Examples:
   berthctl context set production --endpoint https://berth-1:7400 --tls-ca ca.pem --tls-cert me.pem --tls-key me.key
+  berthctl context set production --time-zone Asia/Shanghai
 
 Order of precedence: command-line options, then --context, then the BERTH_ environment variables, then the current context.";
 
 /// What can be done with contexts.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Save this command's --endpoint and --tls-* options as a context, replacing any context of that name
+    /// Save this command's --endpoint, --tls-* and --time-zone options as a context, replacing any context of that name. --time-zone alone changes only the zone
     #[command(after_help = EXAMPLES)]
     Set {
         /// The context's name
@@ -57,6 +59,12 @@ impl Command {
     pub fn run(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
         let mut all = Contexts::read()?;
         match &self {
+            Self::Set { name }
+                if sets_only_zone(connection)
+                    && let Some(saved) = all.contexts.get_mut(name) =>
+            {
+                saved.time_zone.clone_from(&connection.time_zone);
+            }
             Self::Set { name } => all.contexts.extend([(name.clone(), checked(connection)?)]),
             Self::Use { name } => all.current = Some(all.named(name).map(|_| name.clone())?),
             Self::Delete { name } => {
@@ -109,6 +117,45 @@ pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Er
     (connection.endpoints, connection.tls_ca) = (context.endpoints, context.tls_ca);
     (connection.tls_cert, connection.tls_key) = (context.tls_cert, context.tls_key);
     Ok(())
+}
+
+/// Where the time zone comes from, in the same order of precedence. clap needs the zone to read times, so this runs before it.
+pub fn time_zone() -> Source {
+    if let Some(zone) = typed("--time-zone").or_else(|| typed("--timezone")) {
+        return Source::Flag(zone);
+    }
+    let is_set = |variable| std::env::var_os(variable).is_some();
+    let ignores_current = is_set("TZ")
+        || is_set("BERTH_ENDPOINTS")
+        || typed("--endpoint").is_some()
+        || plugin::is_plugin();
+    let saved = || {
+        // `apply` reports a bad file or name.
+        let mut all = Contexts::read().ok()?;
+        let name = typed("--context").or(all.current.filter(|_| !ignores_current))?;
+        all.contexts.remove(&name)?.time_zone
+    };
+    saved().map_or(Source::Environment, Source::Context)
+}
+
+/// The last value of an option on the command line.
+fn typed(option: &str) -> Option<String> {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let mut words = words.take_while(|word| word != "--");
+    let mut found = None;
+    while let Some(word) = words.next() {
+        match word.split_once('=') {
+            Some((name, value)) if name == option => found = Some(value.to_owned()),
+            None if word == option => found = words.next(),
+            _ => {}
+        }
+    }
+    found
+}
+
+fn sets_only_zone(connection: &Connection) -> bool {
+    let others = ["--endpoint", "--tls-ca", "--tls-cert"];
+    connection.time_zone.is_some() && others.into_iter().all(|option| typed(option).is_none())
 }
 
 /// Refuses endpoints and files that no command could use.

@@ -41,8 +41,9 @@ pub struct Forecast {
 impl Forecast {
     /// Asks until the server has indexed its history.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let zone = zone::here()
-            .map_err(|why| Error::with_remedy(why, "also check that TZ is spelled correctly"))?;
+        let zone = zone::here().map_err(|why| {
+            Error::with_remedy(why, "also check that the zone is spelled correctly")
+        })?;
         let in_full = self.vswitch.is_some();
         let request = v1::ListForecastsRequest {
             vswitch: self.vswitch.unwrap_or_default(),

@@ -214,7 +214,7 @@ fn of_half(clock: Time, is_afternoon: bool) -> Option<Time> {
 }
 
 /// `Z`, `UTC`, `+08:00`, `+0800`, `+08` or `Asia/Shanghai`. Short names such as CST mean several zones.
-fn zone(word: &str) -> Option<TimeZone> {
+pub(super) fn zone(word: &str) -> Option<TimeZone> {
     // `+08:00[Asia/Shanghai]`: the offset says it.
     let word = word.split_once('[').map_or(word, |(offset, _)| offset);
     if ["z", "utc", "gmt"].contains(&word.to_ascii_lowercase().as_str()) {

@@ -61,6 +61,38 @@ fn local_time_is_local() {
     assert!(everywhere.status.success(), "{}", text(&everywhere.stderr));
 }
 
+/// Promise: a context chooses the zone, and the option outranks it. A time that the machine's clock would read otherwise gets a note.
+#[test]
+fn a_context_chooses_the_zone() {
+    let endpoint = StandIn::default().serve();
+    let home = tempfile::tempdir().expect("a folder");
+    let run = |line: &str| {
+        let mut command = berthctl(&[], &Vec::from_iter(line.split(' ')));
+        command
+            .env_clear()
+            .env("HOME", home.path())
+            .env("TZ", "JST-9");
+        let output = command.output().expect("berthctl runs");
+        assert!(output.status.success(), "{line}: {output:?}");
+        output
+    };
+    run(&format!("context set far --endpoint {endpoint}"));
+    run("context set far --time-zone -05:00");
+    let whohas = |time: &str| run(&format!("whohas 10.0.3.7 --at {time} --context=far"));
+    let by_context = whohas("2026-01-31T14:02");
+    assert!(text(&by_context.stdout).contains("14:02:00.000-05:00"));
+    let note = text(&by_context.stderr);
+    assert!(
+        note.contains("read in -05:00, but this machine's time zone is +09:00"),
+        "{note}"
+    );
+    let by_option = whohas("2026-01-31T14:02 --time-zone local");
+    assert!(text(&by_option.stdout).contains("14:02:00.000+09:00"));
+    for clear in [by_option, whohas("2026-01-31T14:02Z"), whohas("5m")] {
+        assert!(!text(&clear.stderr).contains("time zone"), "{clear:?}");
+    }
+}
+
 /// Promise: what is asked before a cluster exists needs no server.
 #[test]
 fn planning_needs_no_server() {

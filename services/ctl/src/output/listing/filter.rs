@@ -44,10 +44,8 @@ impl Key {
             .map(Self::Number);
         let length = || humantime::parse_duration(cell).ok().map(Self::Length);
         let time = || {
-            time::parse(cell)
-                .ok()
-                .filter(|_| cell.find('-') == Some(4))
-                .map(Self::Time)
+            let date = Some(cell).filter(|cell| cell.find('-') == Some(4))?;
+            time::parse(date).ok().map(Self::Time)
         };
         let address = || Some(Self::Address(parse::ranges(cell).ok()?.first()?.first));
         match cell {
