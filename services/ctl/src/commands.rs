@@ -12,6 +12,7 @@ mod console;
 pub mod context;
 mod denials;
 mod eni;
+mod enrich;
 mod facts;
 mod finding;
 mod forecast;
@@ -62,8 +63,8 @@ Examples:
   berthctl raft status -o json
 
 Times can be written as 2026-01-31 14:02 (optionally with an offset or Z), 14:02 (its most recent occurrence), yesterday 14:02,
-1h or 5m ago, or seconds since 1970. Times without an offset are read and shown in UTC, or in local time if TZ is set. JSON
-always uses UTC. Durations are written as 500ms, 30s, 10min, 2h or 3d.
+1h or 5m ago, or seconds since 1970. Times without an offset are read and shown in UTC, unless --time-zone, the context or TZ
+names a zone. JSON always uses UTC. Durations are written as 500ms, 30s, 10min, 2h or 3d.
 
 Exit status: 0 success, 1 the request was refused or no server was reachable, 2 invalid command line.";
 
@@ -163,6 +164,8 @@ pub enum Noun {
     Refusals(refusals::Refusals),
     /// Show who has an address or the addresses of a CIDR, now or at a past time
     Whohas(whohas::WhoHas),
+    /// Add to each line of a log the pods that had its addresses at that line's time
+    Enrich(enrich::Enrich),
     /// Work out whether NetworkPolicies allow a connection, and by which rule; sends no packet
     Trace(trace::Trace),
     /// List the connections that NetworkPolicies blocked. For pods without an address, see refusals
@@ -255,6 +258,7 @@ impl Noun {
             Self::History(command) => command.run(session).await,
             Self::Refusals(command) => command.run(session).await,
             Self::Whohas(command) => command.run(session).await,
+            Self::Enrich(command) => command.run(session).await,
             Self::Trace(command) => command.run(session).await,
             Self::Denials(command) => command.run(session).await,
             Self::Capacity(command) => command.run(session).await,

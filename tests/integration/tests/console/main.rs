@@ -5,6 +5,7 @@ mod clock;
 mod history;
 mod http;
 mod lists;
+mod logs;
 mod map;
 mod outside;
 mod pages;

@@ -1,0 +1,247 @@
+//! `berthctl enrich`
+//!
+//! `input` hands on batches of the records that `parser` finds. `cache` says what to ask about a batch, and `annotation` inserts
+//! the answers. A log is never decoded and encoded again, so all its bytes stay. Parsing, caching and annotating are sans-IO.
+
+mod addresses;
+mod annotation;
+mod cache;
+mod calendar;
+mod event_time;
+mod fields;
+mod holder;
+mod input;
+mod parser;
+mod stamp;
+mod summary;
+mod table;
+#[cfg(test)]
+mod tests;
+mod times;
+
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use berth_client::output::note;
+use berth_proto::v1;
+use clap::Args;
+use jiff::Timestamp;
+use jiff::civil::Date;
+
+use self::annotation::Writer;
+use self::cache::{Cache, Question};
+use self::calendar::{Calendar, DateOrder};
+use self::input::{Batch, Input};
+use self::parser::{InputFormat, Layout, Parser};
+use self::summary::Summary;
+use crate::commands::options::freshness::Freshness;
+use crate::error::Error;
+use crate::output::{Document, Format};
+use crate::session::Session;
+use crate::time::{self, Moment, zone};
+
+const CACHE_BYTES: usize = 80 << 20;
+const WRITE_BYTES: usize = 64 << 10;
+/// The API's limit.
+const ADDRESSES_PER_CALL: usize = 10_000;
+const HOLDINGS_PER_PAGE: u32 = 5_000;
+/// A pipe cannot be read again, so a run that has begun waits for the servers.
+const OUTAGE_MAX: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl enrich /var/log/ufw.log --time-zone local
+  berthctl enrich flows.csv --time-field start,end --address-field srcaddr,dstaddr
+  journalctl -kf -o short-iso-precise | berthctl enrich
+
+Text gets a suffix such as [berth 10.0.3.7=shop/web-0], a table gets a column, and JSON the member \"berth\". Nothing else
+changes. Near a hand-over, shop/web-0?|shop/web-1 names both holders; ? marks one that is only within the margin.
+Assumptions and counts go to stderr.";
+
+/// Add to each line of a log the pods that had its addresses at that line's time
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Enrich {
+    /// Text, syslog, CSV, JSON lines, or a flow log of Alibaba Cloud or AWS; it may be gzipped [default: standard input]
+    file: Option<PathBuf>,
+    /// The column, JSON path or key with the time, or its number from 1. Several are a start and an end, or the parts of one time [default: detected]
+    #[arg(long, alias = "time-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
+    time_field: Vec<String>,
+    /// Look for addresses only in these fields. A table gets a column for each [default: the whole line]
+    #[arg(long, alias = "address-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
+    address_field: Vec<String>,
+    /// The log's format [default: detected]
+    #[arg(long, value_enum, ignore_case = true, value_name = "FORMAT")]
+    input_format: Option<InputFormat>,
+    /// How far the log's clock may differ from the servers'. Holders within it are named too
+    #[arg(long, default_value = "2s", value_name = "TIME", value_parser = time::parse_distance)]
+    margin: Duration,
+    /// The first line's year, for times without one [default: the most recent that fits]
+    #[arg(long, value_parser = clap::value_parser!(i16).range(1970..=2099), conflicts_with = "date")]
+    year: Option<i16>,
+    /// The first line's date, such as 2026-01-31, for times without one [default: the most recent that fits]
+    #[arg(long, value_parser = |text: &str| text.trim().parse::<Date>().map_err(|_| "write a date such as 2026-01-31"))]
+    date: Option<Date>,
+    /// How to read a date such as 01/02/2026
+    #[arg(long, value_enum, ignore_case = true, value_name = "ORDER")]
+    date_order: Option<DateOrder>,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+fn field(text: &str) -> Result<String, &'static str> {
+    match text.trim() {
+        "" | "0" => Err("give a field's name, or its number from 1"),
+        name => Ok(name.to_owned()),
+    }
+}
+
+impl Enrich {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        if session.format() != Format::Table {
+            return Err(Error::with_remedy(
+                "enrich keeps the log's own format",
+                "leave out --output",
+            ));
+        }
+        if self.file.is_none() && io::stdin().is_terminal() {
+            note("berthctl: no file was named; paste lines of a log, and end with Ctrl-D");
+        }
+        let parser = self.parser(session)?;
+        let zone = parser.calendar.zone.clone();
+        let mut input = Input::start(self.file.clone().filter(|path| path != "-"), parser);
+        let margin_ms = u64::try_from(self.margin.as_millis()).unwrap_or(u64::MAX);
+        let mut cache = Cache::new(margin_ms, CACHE_BYTES);
+        let mut servers = Servers {
+            session,
+            stale: self.freshness.stale,
+            have_answered: false,
+        };
+        let mut summary = Summary::default();
+        while let Some(batch) = input.batch().await {
+            for (line, doubt) in &batch.doubts {
+                note_about(*line, &summary::explain(*doubt, &zone));
+            }
+            for questions in cache
+                .questions(&batch.records)
+                .chunks_mut(ADDRESSES_PER_CALL)
+            {
+                servers.ask(questions, &mut cache).await.inspect_err(|_| {
+                    if summary.lines > 0 {
+                        note_about(batch.records[0].line, "the output ends before this line");
+                    }
+                })?;
+            }
+            match self.print(&batch, &cache, &mut summary) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => {
+                    return Ok(Box::new(Summary::default()));
+                }
+                printed => printed.map_err(Error::Output)?,
+            }
+        }
+        input.finish()?;
+        Ok(Box::new(summary))
+    }
+
+    fn parser(&self, session: &Session) -> Result<Parser, Error> {
+        let zone = zone::here()
+            .map_err(|why| Error::with_remedy(why, "or give the log's zone with --time-zone"))?;
+        let calendar = Calendar {
+            is_zone_given: session.connection().time_zone.is_some(),
+            year: self.year,
+            date: self.date,
+            date_order: self.date_order,
+            ..Calendar::new(Timestamp::now(), zone)
+        };
+        let layout = Layout {
+            format: self.input_format,
+            time_fields: self.time_field.clone(),
+            address_fields: self.address_field.clone(),
+        };
+        Ok(Parser::new(layout, calendar))
+    }
+
+    fn print(&self, batch: &Batch, cache: &Cache, summary: &mut Summary) -> io::Result<()> {
+        let mut writer = Writer {
+            output: BufWriter::with_capacity(WRITE_BYTES, io::stdout().lock()),
+            address_fields: &self.address_field,
+        };
+        let mut start = 0;
+        for record in &batch.records {
+            let outcome = writer.write(&batch.bytes[start..], record, cache)?;
+            start += record.length;
+            let gap = record.period.and_then(|period| cache.gap(period));
+            if let Some(text) = summary.count(record, outcome, gap) {
+                writer.output.flush()?;
+                note_about(record.line, &text);
+            }
+        }
+        writer.output.flush()
+    }
+}
+
+fn note_about(line: u64, text: &str) {
+    note(&format!("berthctl: line {line}: {text}"));
+}
+
+/// Makes one call at a time, which leaves the servers time for pods that start.
+struct Servers<'a> {
+    session: &'a Session,
+    stale: bool,
+    have_answered: bool,
+}
+
+impl Servers<'_> {
+    async fn ask(&mut self, questions: &mut [Question], cache: &mut Cache) -> Result<(), Error> {
+        let asked = Moment::now();
+        let addresses = questions.iter().map(|question| v1::AddressPeriod {
+            address: question.address.to_string(),
+            from_wall_ms: question.period.from_ms,
+            until_wall_ms: question.period.until_ms,
+        });
+        let mut request = v1::ListHoldingsRequest {
+            addresses: addresses.collect(),
+            with_nodes: true,
+            page_size: HOLDINGS_PER_PAGE,
+            stale: self.stale,
+            ..Default::default()
+        };
+        loop {
+            let page = self.page(&request).await?;
+            self.have_answered = true;
+            cache.add_page(questions, &page);
+            if page.next_page_token.is_empty() {
+                cache.store(questions, asked.0);
+                return Ok(());
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    async fn page(
+        &self,
+        request: &v1::ListHoldingsRequest,
+    ) -> Result<v1::ListHoldingsResponse, Error> {
+        let began = Instant::now();
+        loop {
+            match self.session.client().list_holdings(request.clone()).await {
+                Err(berth_client::Error::Protocol {
+                    code: tonic::Code::Unimplemented,
+                    ..
+                }) => {
+                    return Err(Error::with_remedy(
+                        "the server runs an older Berth release, which cannot list holdings",
+                        "upgrade the servers, or ask about single addresses with `berthctl whohas --at`",
+                    ));
+                }
+                Err(error) if self.have_answered && began.elapsed() < OUTAGE_MAX => {
+                    Error::from(error).unless_passing()?
+                }
+                answer => return Ok(answer?),
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds IP addresses in any bytes.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Calls `found` for each address, in order. A mapped IPv4 address counts as IPv4.
+pub fn scan(text: &[u8], mut found: impl FnMut(IpAddr)) {
+    let mut at = 0;
+    while at < text.len() {
+        let start = at;
+        let mut dots = 0;
+        let mut colons = 0;
+        while at < text.len() {
+            match text[at] {
+                b'.' => dots += 1,
+                b':' => colons += 1,
+                b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => {}
+                _ => break,
+            }
+            at += 1;
+        }
+        if (dots >= 3 || colons >= 2)
+            && let Ok(word) = str::from_utf8(&text[start..at])
+        {
+            if colons >= 2
+                && let Some(address) = ipv6(word)
+            {
+                found(address.to_canonical());
+            } else if dots >= 3 {
+                let is_reversed = text[at..].starts_with(b"-addr.arpa");
+                for mut octets in word.split(':').filter_map(ipv4) {
+                    if is_reversed {
+                        octets.reverse();
+                    }
+                    found(Ipv4Addr::from(octets).into());
+                }
+            }
+        }
+        at += separator_length(&text[at..]);
+    }
+}
+
+pub fn has_any(text: &[u8]) -> bool {
+    let mut has = false;
+    scan(text, |_| has = true);
+    has
+}
+
+/// Escapes and colours end in letters or digits, which are no part of the next word.
+pub fn separator_length(text: &[u8]) -> usize {
+    match text {
+        [b'\\', b'u', _, _, _, _, ..] => 6,
+        [b'\\', b'x', _, _, ..] | [b'#', b'0', b'1', b'1' | b'2', ..] => 4,
+        [b'\\', b'n' | b'r' | b't' | b'\\', ..] => 2,
+        [0x1b, b'[', rest @ ..] => {
+            let last = rest.iter().take(24).position(u8::is_ascii_alphabetic);
+            last.map_or(1, |last| last + 3)
+        }
+        _ => 1,
+    }
+}
+
+/// tcpdump adds the port or the service as a fifth part. More parts make an OID or a host's name.
+fn ipv4(word: &str) -> Option<[u8; 4]> {
+    let mut parts = word
+        .trim_matches('.')
+        .as_bytes()
+        .split(|byte| *byte == b'.');
+    let mut octets = [0_u8; 4];
+    for octet in &mut octets {
+        for digit in parts.next().filter(|part| (1..=3).contains(&part.len()))? {
+            let digit = digit.is_ascii_digit().then(|| digit - b'0')?;
+            *octet = octet.checked_mul(10)?.checked_add(digit)?;
+        }
+    }
+    let _port = parts.next();
+    parts.next().is_none().then_some(octets)
+}
+
+/// Also behind a label, as in `inside:fd00::7`, and before a port or punctuation.
+fn ipv6(word: &str) -> Option<Ipv6Addr> {
+    if !word.contains("::") && !(7..=9).contains(&word.matches(':').count()) {
+        return None;
+    }
+    let parse = |word: &str| {
+        word.parse().ok().or_else(|| {
+            let word = word.trim_end_matches(['.', ':']);
+            let without_port = || word.rsplit_once(['.', ':'])?.0.parse().ok();
+            word.parse().ok().or_else(without_port)
+        })
+    };
+    parse(word).or_else(|| parse(word.split_once(':')?.1))
+}

@@ -1,0 +1,227 @@
+//! Decides what to ask about a batch of records, and keeps the answers within a budget.
+//!
+//! It asks about a longer period than the batch needs, in both directions, so that later lines rarely need a question.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use berth_proto::v1;
+
+use super::calendar::AHEAD_MS;
+use super::holder::Holder;
+use super::parser::Record;
+use super::stamp::Period;
+
+/// The table's slot and the allocator's overhead, roughly.
+const ENTRY_BYTES: usize = 100;
+const HOLDER_BYTES: usize = 56;
+/// In lengths of the batch's own period.
+const PREFETCH_BATCHES: u64 = 16;
+const PREFETCH_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+
+/// Somebody who may have had an address at a line's time.
+pub struct Candidate<'a> {
+    pub holder: &'a Holder,
+    /// Otherwise it is only within the margin, or events of that time were lost.
+    pub is_certain: bool,
+}
+
+pub struct Question {
+    pub address: IpAddr,
+    pub period: Period,
+    /// The records' own periods with their margins, sorted and disjoint.
+    needed: Vec<Period>,
+    answer: Vec<Holder>,
+}
+
+struct Entry {
+    /// All holders of this period are there, and cannot change any more.
+    settled: Period,
+    /// By their start, each with the latest end so far, which allows a binary search.
+    holders: Box<[(Holder, u64)]>,
+}
+
+pub struct Cache {
+    entries: HashMap<IpAddr, Entry>,
+    gaps: Vec<v1::HistoryGap>,
+    margin_ms: u64,
+    prefetch_ms_max: u64,
+    used_bytes: usize,
+    budget_bytes: usize,
+}
+
+impl Cache {
+    pub fn new(margin_ms: u64, budget_bytes: usize) -> Self {
+        Self {
+            entries: HashMap::new(),
+            gaps: Vec::new(),
+            margin_ms,
+            prefetch_ms_max: PREFETCH_MS_MAX,
+            used_bytes: 0,
+            budget_bytes,
+        }
+    }
+
+    /// Sorted by address. Once all are answered and stored, `candidates` is right for these records.
+    pub fn questions(&mut self, records: &[Record]) -> Vec<Question> {
+        if self.used_bytes > self.budget_bytes {
+            self.entries.clear();
+            self.used_bytes = 0;
+            self.prefetch_ms_max /= 4;
+        }
+        let mut needs = Vec::new();
+        for record in records {
+            if let Some(period) = record.period {
+                let period = period.widened(self.margin_ms);
+                needs.extend(
+                    record
+                        .mentions
+                        .iter()
+                        .map(|mention| (mention.address, period)),
+                );
+            }
+        }
+        needs.sort_unstable();
+        let extent = needs.iter().map(|(_, period)| *period).reduce(Period::hull);
+        let extent_ms = extent.map_or(0, |extent| extent.until_ms - extent.from_ms);
+        let prefetch_ms = extent_ms
+            .saturating_mul(PREFETCH_BATCHES)
+            .min(self.prefetch_ms_max);
+        let mut questions = Vec::new();
+        for group in needs.chunk_by(|one, other| one.0 == other.0) {
+            let (address, first) = group[0];
+            let periods = group.iter().map(|(_, period)| *period);
+            let whole = periods.clone().fold(first, Period::hull);
+            if let Some(entry) = self.entries.get(&address) {
+                if entry.settled.hull(whole) == entry.settled {
+                    continue;
+                }
+                let holders = entry.holders.iter().map(|(holder, _)| bytes(holder));
+                self.used_bytes -= ENTRY_BYTES + holders.sum::<usize>();
+                self.entries.remove(&address);
+            }
+            let mut needed: Vec<Period> = periods.collect();
+            needed.dedup_by(|next, kept| {
+                let overlaps = kept.overlaps(*next);
+                if overlaps {
+                    *kept = kept.hull(*next);
+                }
+                overlaps
+            });
+            questions.push(Question {
+                address,
+                period: whole.widened(prefetch_ms),
+                needed,
+                answer: Vec::new(),
+            });
+        }
+        questions
+    }
+
+    /// Over the budget it keeps only what this batch needs, and the next batch starts afresh.
+    pub fn add_page(&mut self, questions: &mut [Question], page: &v1::ListHoldingsResponse) {
+        for gap in &page.gaps {
+            // The gap of retention grows.
+            self.gaps
+                .retain(|known| known.cause != gap.cause || known.from_wall_ms != gap.from_wall_ms);
+            self.gaps.push(gap.clone());
+        }
+        for holding in &page.holdings {
+            let range = holding.address.as_str();
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            let (Ok(first), Ok(last)) = (first.parse::<IpAddr>(), last.parse::<IpAddr>()) else {
+                continue;
+            };
+            let start = questions.partition_point(|question| question.address < first);
+            for question in questions[start..]
+                .iter_mut()
+                .take_while(|question| question.address <= last)
+            {
+                let holder = Holder::of(holding);
+                if self.used_bytes <= self.budget_bytes || question.needs(holder.period) {
+                    self.used_bytes += bytes(&holder);
+                    question.answer.push(holder);
+                }
+            }
+        }
+    }
+
+    /// An address without holders takes no room: a firewall sees millions of them, and they cost the servers little.
+    pub fn store(&mut self, questions: &mut [Question], asked_ms: u64) {
+        for question in questions
+            .iter_mut()
+            .filter(|question| !question.answer.is_empty())
+        {
+            let mut holders = std::mem::take(&mut question.answer);
+            holders.sort_by_key(|holder| holder.period);
+            let mut latest_ms = 0;
+            let holders = holders.into_iter().map(|holder| {
+                latest_ms = holder.period.until_ms.max(latest_ms);
+                (holder, latest_ms)
+            });
+            let mut settled = question.period;
+            // This machine's clock may be ahead of the servers'.
+            settled.until_ms = settled.until_ms.min(asked_ms.saturating_sub(AHEAD_MS));
+            self.entries.insert(
+                question.address,
+                Entry {
+                    settled,
+                    holders: holders.collect(),
+                },
+            );
+            self.used_bytes += ENTRY_BYTES;
+        }
+    }
+
+    /// The earliest first.
+    pub fn candidates(&self, address: IpAddr, period: Period) -> Vec<Candidate<'_>> {
+        let Some(entry) = self.entries.get(&address) else {
+            return Vec::new();
+        };
+        let near = period.widened(self.margin_ms);
+        let start = entry
+            .holders
+            .partition_point(|(_, latest_ms)| *latest_ms < near.from_ms);
+        let holders = entry.holders[start..].iter().map(|(holder, _)| holder);
+        let holders = holders.take_while(|holder| holder.period.from_ms <= near.until_ms);
+        let is_used = holders
+            .clone()
+            .any(|holder| holder.uses_address() && holder.period.overlaps(period));
+        let is_lost = self.gap(period).is_some_and(|gap| gap.cause == "recovery");
+        holders
+            .filter(|holder| holder.period.overlaps(near))
+            .filter(|holder| holder.uses_address() || (!is_used && holder.period.overlaps(period)))
+            .map(|holder| Candidate {
+                holder,
+                is_certain: !is_lost && holder.period.overlaps(period),
+            })
+            .collect()
+    }
+
+    /// The part of the history that is missing at that time. Before the cluster's creation, nothing happened.
+    pub fn gap(&self, period: Period) -> Option<&v1::HistoryGap> {
+        self.gaps.iter().find(|gap| {
+            let from_ms = if gap.cause == "creation" {
+                period.until_ms
+            } else {
+                period.from_ms
+            };
+            gap.from_wall_ms <= period.until_ms && from_ms < gap.until_wall_ms
+        })
+    }
+}
+
+impl Question {
+    fn needs(&self, held: Period) -> bool {
+        let next = self
+            .needed
+            .partition_point(|needed| needed.until_ms < held.from_ms);
+        self.needed
+            .get(next)
+            .is_some_and(|needed| needed.overlaps(held))
+    }
+}
+
+fn bytes(holder: &Holder) -> usize {
+    HOLDER_BYTES + holder.heap_bytes()
+}

@@ -1,0 +1,182 @@
+//! Supplies the day, the year and the zone that a log leaves out, and records each assumption.
+
+use clap::ValueEnum;
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{Offset, TimeZone};
+
+use super::stamp::{Civil, Day, Period, Stamp, Zone};
+
+/// How far a log's clock may be ahead of this machine's; less than any two zones differ.
+pub const AHEAD_MS: u64 = 10 * 60 * 1_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum DateOrder {
+    /// 01/02/2026 is 1 February.
+    Dmy,
+    /// 01/02/2026 is 2 January.
+    Mdy,
+}
+
+/// What the user should know about how a line was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Doubt {
+    Zone,
+    Year(i16),
+    Date(Date),
+    DateOrder,
+    Abbreviation(&'static str),
+    ClockChange,
+    BareNumber,
+    JsonDocument,
+}
+
+#[derive(Debug)]
+pub struct Calendar {
+    pub now: Timestamp,
+    pub zone: TimeZone,
+    /// The user has named the zone for this very log.
+    pub is_zone_given: bool,
+    /// Of the first line.
+    pub year: Option<i16>,
+    /// Of the first line.
+    pub date: Option<Date>,
+    pub date_order: Option<DateOrder>,
+    /// The last time that was completed from `year` or `date`.
+    pub previous: Option<DateTime>,
+    /// Each one once, in the order in which they arose.
+    pub doubts: Vec<Doubt>,
+}
+
+impl Calendar {
+    pub fn new(now: Timestamp, zone: TimeZone) -> Self {
+        Self {
+            now,
+            zone,
+            is_zone_given: false,
+            year: None,
+            date: None,
+            date_order: None,
+            previous: None,
+            doubts: Vec::new(),
+        }
+    }
+
+    pub fn doubt(&mut self, doubt: Doubt) {
+        if !self.doubts.contains(&doubt) {
+            self.doubts.push(doubt);
+        }
+    }
+
+    pub fn period(&mut self, stamp: Stamp) -> Option<Period> {
+        let civil = match stamp {
+            Stamp::Unix(period) => return Some(period),
+            Stamp::Civil(civil) => civil,
+        };
+        let date = match civil.day {
+            Some(day) => self.date_of(day)?,
+            None => self.missing_date(civil)?,
+        };
+        let [first, last] = self.instants(date.to_datetime(civil.time), civil.zone)?;
+        Some(Period {
+            from_ms: u64::try_from(first.as_millisecond()).ok()?,
+            until_ms: u64::try_from(last.as_millisecond()).ok()? + civil.precision_ms - 1,
+        })
+    }
+
+    fn date_of(&mut self, mut day: Day) -> Option<Date> {
+        if day.may_be_swapped {
+            match self.date_order {
+                Some(DateOrder::Mdy) => {}
+                Some(DateOrder::Dmy) => std::mem::swap(&mut day.month, &mut day.day),
+                None => {
+                    self.doubt(Doubt::DateOrder);
+                    return None;
+                }
+            }
+        }
+        let in_year = |year| Date::new(year, day.month, day.day).ok();
+        if let Some(year) = day.year {
+            return in_year(year);
+        }
+        if let Some(first) = self.year.or(self.date.map(Date::year)) {
+            let year = self
+                .previous
+                .map_or(first, |previous| match day.month - previous.month() {
+                    ..=-9 => previous.year() + 1,
+                    9.. => previous.year() - 1,
+                    _ => previous.year(),
+                });
+            self.previous = Some(in_year(year)?.into());
+            return in_year(year);
+        }
+        // In a zone further east it may be tomorrow already.
+        let latest = self.zone.to_datetime(self.now).date().tomorrow().ok()?;
+        let date = (0..=4)
+            .filter_map(|back| in_year(latest.year() - back))
+            .find(|date| *date <= latest)?;
+        self.doubt(Doubt::Year(date.year()));
+        Some(date)
+    }
+
+    fn missing_date(&mut self, civil: Civil) -> Option<Date> {
+        if let Some(first) = self.date {
+            let previous = self.previous.unwrap_or(first.to_datetime(civil.time));
+            let date = match civil.time.hour() - previous.hour() {
+                ..=-12 => previous.date().tomorrow().ok()?,
+                23 => previous.date().yesterday().ok()?,
+                _ => previous.date(),
+            };
+            self.previous = Some(date.to_datetime(civil.time));
+            return Some(date);
+        }
+        let latest = self
+            .zone
+            .to_datetime(self.now + std::time::Duration::from_millis(AHEAD_MS));
+        let date = if civil.time <= latest.time() {
+            latest.date()
+        } else {
+            latest.date().yesterday().ok()?
+        };
+        self.doubt(Doubt::Date(date));
+        Some(date)
+    }
+
+    /// The earliest and the latest meaning; they differ when daylight saving time begins or ends.
+    fn instants(&mut self, time: DateTime, zone: Option<Zone>) -> Option<[Timestamp; 2]> {
+        let at_offset = |minutes: i32| {
+            Some(
+                [Offset::from_seconds(minutes * 60)
+                    .ok()?
+                    .to_timestamp(time)
+                    .ok()?; 2],
+            )
+        };
+        if let Some(Zone::Offset { minutes }) = zone {
+            return at_offset(minutes);
+        }
+        let local = self.zone.to_ambiguous_timestamp(time);
+        let both = [local.earlier().ok()?, local.later().ok()?];
+        if let Some(Zone::Abbreviation { name, minutes }) = zone {
+            let fits =
+                |instant: &Timestamp| self.zone.to_offset_info(*instant).abbreviation() == name;
+            if let Some(instant) = both.into_iter().find(fits) {
+                return Some([instant; 2]);
+            }
+            if let Some(minutes) = minutes {
+                return at_offset(minutes);
+            }
+            if !self.is_zone_given {
+                self.doubt(Doubt::Abbreviation(name));
+                return None;
+            }
+        }
+        if !self.is_zone_given {
+            self.doubt(Doubt::Zone);
+        }
+        if local.is_ambiguous() {
+            self.doubt(Doubt::ClockChange);
+        }
+        Some(both)
+    }
+}

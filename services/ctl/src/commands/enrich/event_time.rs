@@ -1,0 +1,185 @@
+//! Chooses, among the times in a record, the one at which its addresses were in use.
+
+use super::calendar::{Calendar, Doubt};
+use super::fields::{self, Field};
+use super::stamp::{Civil, Period, Stamp};
+use super::times;
+
+/// The vendors capture for ten minutes at most.
+const FLOW_MS_MAX: u64 = 60 * 60 * 1_000;
+const YEAR_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
+
+/// What a field's name says about it. Of the first four, an earlier one is the better time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Role {
+    EventTime,
+    Time,
+    Date,
+    Start,
+    End,
+    Zone,
+    FlowAddress,
+}
+
+/// Only letters count, in any case: `@timestamp`, `__time__`, `Generate Time`.
+pub fn role(name: &[u8]) -> Option<Role> {
+    let mut letters = [0; 24];
+    let mut length = 0;
+    for letter in name.iter().filter(|byte| byte.is_ascii_alphabetic()) {
+        *letters.get_mut(length)? = letter.to_ascii_lowercase();
+        length += 1;
+    }
+    Some(match &letters[..length] {
+        b"eventtime" | b"generatetime" | b"timegenerated" | b"sourcerealtimetimestamp" => {
+            Role::EventTime
+        }
+        b"time"
+        | b"timestamp"
+        | b"ts"
+        | b"datetime"
+        | b"timelocal"
+        | b"timeiso"
+        | b"logtime"
+        | b"realtimetimestamp"
+        | b"requestreceivedtimestamp"
+        | b"timeunixnano"
+        | b"epoch"
+        | b"rt" => Role::Time,
+        b"date" | b"day" => Role::Date,
+        b"start" | b"starttime" => Role::Start,
+        b"end" | b"endtime" => Role::End,
+        b"tz" | b"timezone" => Role::Zone,
+        b"srcaddr" | b"dstaddr" | b"pktsrcaddr" | b"pktdstaddr" => Role::FlowAddress,
+        _ => return None,
+    })
+}
+
+/// From the fields that the user names: a start and an end, or the parts of one time.
+pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Period> {
+    let values = wanted.iter().map(|name| fields::select(fields, name));
+    let values: Vec<&[u8]> = values.collect::<Option<_>>()?;
+    if let [start, end] = values[..]
+        && let Some(period) = between(start, end, calendar)
+    {
+        return Some(period);
+    }
+    calendar.period(times::find(&values.join(&b' '))?)
+}
+
+/// Of a table's row or a JSON object.
+pub fn of_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
+    let known = Known::of(fields);
+    let start = known.field(Role::Start);
+    // Elsewhere, a start and an end may be a query's. Suricata has them under "flow".
+    let is_flow = known.field(Role::FlowAddress).is_some()
+        || known.0.iter().all(|(role, _)| *role >= Role::Start)
+        || start
+            .and_then(|start| start.parent)
+            .is_some_and(|parent| fields[parent].name == b"flow");
+    if is_flow
+        && let Some(period) = between(known.value(Role::Start), known.value(Role::End), calendar)
+    {
+        return Some(period);
+    }
+    if let Some(period) = flow_of_eni(record) {
+        return Some(period);
+    }
+    let dated = |field: &Field| {
+        times::find(field.value)
+            .filter(|stamp| matches!(stamp, Stamp::Civil(Civil { day: Some(_), .. })))
+    };
+    let stamp = known
+        .stamp()
+        .or_else(|| fields.iter().find_map(dated))
+        .or_else(|| times::find(record));
+    match stamp {
+        Some(stamp) => calendar.period(stamp),
+        None => bare_numbers(record, calendar),
+    }
+}
+
+pub fn of_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
+    if let Some(period) = flow_of_eni(line) {
+        return Some(period);
+    }
+    let mut stamp = times::find(line);
+    if !stamp.is_some_and(|stamp| stamp.is_complete()) && line.contains(&b'=') {
+        let mut known = Known::of(&fields::words(line));
+        known.0.retain(|(role, _)| *role != Role::Start);
+        stamp = known.stamp().filter(Stamp::has_year).or(stamp);
+    }
+    match stamp {
+        Some(stamp) => calendar.period(stamp),
+        None => bare_numbers(line, calendar),
+    }
+}
+
+/// The fields that have a role: the outer ones first, and then the better times.
+struct Known<'a>(Vec<(Role, Field<'a>)>);
+
+impl<'a> Known<'a> {
+    fn of(fields: &[Field<'a>]) -> Self {
+        let mut known: Vec<_> = fields
+            .iter()
+            .filter_map(|field| Some((role(field.name)?, *field)))
+            .collect();
+        known.sort_by_key(|(role, field)| (field.parent.is_some(), *role));
+        Self(known)
+    }
+
+    fn field(&self, wanted: Role) -> Option<Field<'a>> {
+        self.0
+            .iter()
+            .find_map(|(role, field)| (*role == wanted).then_some(*field))
+    }
+
+    fn value(&self, role: Role) -> &'a [u8] {
+        self.field(role).map_or(&[], |field| field.value)
+    }
+
+    fn stamp(&self) -> Option<Stamp> {
+        let mut candidates = self.0.iter().filter(|(role, _)| *role <= Role::Start);
+        candidates.find_map(|(_, field)| {
+            let date = match times::find(field.value)? {
+                stamp if stamp.is_complete() => return Some(stamp),
+                Stamp::Civil(Civil { day: None, .. }) => self.value(Role::Date),
+                _ => &[],
+            };
+            times::find(&[date, field.value, self.value(Role::Zone)].join(&b' '))
+        })
+    }
+}
+
+fn between(start: &[u8], end: &[u8], calendar: &mut Calendar) -> Option<Period> {
+    let start = times::find(start)?;
+    let end = times::find(end)?;
+    Some(calendar.period(start)?.hull(calendar.period(end)?))
+}
+
+/// A flow's own window counts, not the time of the envelope in which it was delivered.
+fn flow_of_eni(record: &[u8]) -> Option<Period> {
+    let has_eni = record.windows(4).any(|word| matches!(word, b"eni-"));
+    has_eni.then(|| flow(record))?
+}
+
+/// The last two Unix times in seconds that are close: a count of bytes, which comes before them, may look like one.
+fn flow(record: &[u8]) -> Option<Period> {
+    let seconds: Vec<Period> = tokens(record)
+        .filter(|token| token.len() == 10)
+        .filter_map(times::unix)
+        .collect();
+    let mut windows = seconds.windows(2).map(|pair| pair[0].hull(pair[1]));
+    windows.rfind(|window| window.until_ms - window.from_ms <= FLOW_MS_MAX)
+}
+
+fn bare_numbers(record: &[u8], calendar: &mut Calendar) -> Option<Period> {
+    let now_ms = calendar.now.as_millisecond().unsigned_abs();
+    let is_recent = |period: &Period| period.from_ms.abs_diff(now_ms) < YEAR_MS;
+    let period = flow(record).or_else(|| tokens(record).filter_map(times::unix).find(is_recent))?;
+    calendar.doubt(Doubt::BareNumber);
+    Some(period)
+}
+
+fn tokens(record: &[u8]) -> impl Iterator<Item = &[u8]> {
+    record.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'.')
+}

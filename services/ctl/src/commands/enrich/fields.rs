@@ -1,0 +1,174 @@
+//! Splits a record into fields: a table's cells, JSON's members, or words and `key=value` pairs.
+//!
+//! Values are the log's own bytes. The libraries for CSV and JSON would copy and unescape them, and JSON's refuses bad UTF-8.
+
+#[derive(Debug, Clone, Copy)]
+pub struct Field<'a> {
+    pub name: &'a [u8],
+    pub value: &'a [u8],
+    /// The index of the JSON member that contains it.
+    pub parent: Option<usize>,
+}
+
+impl<'a> Field<'a> {
+    pub fn new(name: &'a [u8], value: &'a [u8]) -> Self {
+        Self {
+            name,
+            value,
+            parent: None,
+        }
+    }
+}
+
+/// The value that the user means: by its name, its path in JSON, or its number from 1.
+pub fn select<'a>(fields: &[Field<'a>], wanted: &str) -> Option<&'a [u8]> {
+    let named = fields
+        .iter()
+        .find(|field| has_path(fields, field, wanted.as_bytes()));
+    let numbered = || fields.get(wanted.parse::<usize>().ok()?.checked_sub(1)?);
+    named.or_else(numbered).map(|field| field.value)
+}
+
+fn has_path(fields: &[Field], field: &Field, path: &[u8]) -> bool {
+    let (before, name) = path.split_at(path.len().saturating_sub(field.name.len()));
+    name.eq_ignore_ascii_case(field.name)
+        && match field.parent {
+            None => before.is_empty(),
+            Some(parent) => before
+                .strip_suffix(b".")
+                .is_some_and(|path| has_path(fields, &fields[parent], path)),
+        }
+}
+
+/// Without their quotes and padding. None: a quote is still open at the end.
+pub fn cells(row: &[u8], delimiter: u8) -> Option<Vec<&[u8]>> {
+    let mut cells = Vec::with_capacity(16);
+    let mut rest = if delimiter == b' ' {
+        row.trim_ascii()
+    } else {
+        row
+    };
+    loop {
+        rest = &rest[rest.iter().take_while(|byte| **byte == b' ').count()..];
+        let mut end = 0;
+        while rest.get(end) == Some(&b'"') {
+            end += 2 + rest[end + 1..].iter().position(|byte| *byte == b'"')?;
+        }
+        end += rest[end..]
+            .iter()
+            .take_while(|byte| **byte != delimiter)
+            .count();
+        cells.push(unquoted(rest[..end].trim_ascii()));
+        match rest.get(end + 1..) {
+            Some(more) => rest = more,
+            None => return Some(cells),
+        }
+    }
+}
+
+fn unquoted(value: &[u8]) -> &[u8] {
+    match value {
+        [b'"', inner @ .., b'"'] => inner,
+        _ => value,
+    }
+}
+
+/// The position behind the string that begins at `start`.
+fn string_end(text: &[u8], start: usize) -> Option<usize> {
+    let mut at = start + 1;
+    loop {
+        match text.get(at)? {
+            b'"' => return Some(at + 1),
+            b'\\' => at += 2,
+            _ => at += 1,
+        }
+    }
+}
+
+/// Only those of the form `key=value` have a name.
+pub fn words(line: &[u8]) -> Vec<Field<'_>> {
+    let mut fields = Vec::with_capacity(32);
+    let mut at = 0;
+    while at < line.len() {
+        let mut start = at;
+        let mut name: &[u8] = &[];
+        while at < line.len() && !line[at].is_ascii_whitespace() {
+            if line[at] == b'=' && name.is_empty() {
+                // Syslog's priority and CEF's header touch the first key.
+                name = line[start..at]
+                    .rsplit(|byte| matches!(byte, b'>' | b'|'))
+                    .next()
+                    .unwrap_or_default();
+                start = at + 1;
+                if line.get(start) == Some(&b'"') {
+                    at = string_end(line, start).unwrap_or(line.len()) - 1;
+                }
+            }
+            at += 1;
+        }
+        if at > start || !name.is_empty() {
+            fields.push(Field::new(name, unquoted(&line[start..at])));
+        }
+        at += 1;
+    }
+    fields
+}
+
+/// The members at every depth. None: the text is not one whole object.
+pub fn members(object: &[u8]) -> Option<Vec<Field<'_>>> {
+    struct Open {
+        start: usize,
+        member: Option<usize>,
+        outer: Option<usize>,
+    }
+    let mut fields: Vec<Field> = Vec::with_capacity(32);
+    let mut open = Vec::new();
+    let mut parent = None;
+    let mut awaits_value = None;
+    let mut at = 0;
+    loop {
+        let start = at;
+        at += 1;
+        match *object.get(start)? {
+            b' ' | b'\t' | b',' | b':' => {}
+            b'{' | b'[' => {
+                let member = awaits_value.take();
+                open.push(Open {
+                    start,
+                    member,
+                    outer: parent,
+                });
+                parent = member.or(parent);
+            }
+            b'}' | b']' => {
+                let closed = open.pop()?;
+                if open.is_empty() {
+                    return (at == object.len()).then_some(fields);
+                }
+                if let Some(member) = closed.member {
+                    fields[member].value = &object[closed.start..at];
+                }
+                parent = closed.outer;
+            }
+            first => {
+                if first == b'"' {
+                    at = string_end(object, start)?;
+                } else {
+                    at += object[at..]
+                        .iter()
+                        .position(|byte| matches!(byte, b',' | b'}' | b']' | b' '))?;
+                }
+                let token = unquoted(&object[start..at]);
+                if let Some(member) = awaits_value.take() {
+                    fields[member].value = token;
+                } else if object[at..].trim_ascii_start().starts_with(b":") {
+                    awaits_value = Some(fields.len());
+                    fields.push(Field {
+                        parent,
+                        ..Field::new(token, &[])
+                    });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! A holding, cut down to what goes into a log.
+
+use berth_proto::v1;
+
+use super::stamp::Period;
+
+/// As in a holding's JSON. Only the last one is free text.
+pub const FACTS: [&str; 9] = [
+    "kind",
+    "cluster",
+    "namespace",
+    "pod",
+    "pod_uid",
+    "workload",
+    "node",
+    "claim",
+    "owner",
+];
+
+#[derive(Debug, Clone)]
+pub struct Holder {
+    pub period: Period,
+    /// Separated by tabs: one allocation takes a third of the memory of nine.
+    facts: Box<str>,
+}
+
+impl Holder {
+    pub fn of(holding: &v1::Holding) -> Self {
+        let facts = [
+            &holding.kind,
+            &holding.cluster,
+            &holding.namespace,
+            &holding.pod,
+            &holding.pod_uid,
+            &holding.workload,
+            &holding.node,
+            &holding.claim,
+            &holding.owner,
+        ];
+        let from_ms = holding.from_wall_ms;
+        let until_ms = holding
+            .until_wall_ms
+            .checked_sub(1)
+            .map_or(u64::MAX, |last_ms| last_ms.max(from_ms));
+        Self {
+            period: Period { from_ms, until_ms },
+            facts: facts.map(String::as_str).join("\t").into(),
+        }
+    }
+
+    /// In the order of [`FACTS`].
+    pub fn facts(&self) -> [&str; FACTS.len()] {
+        let mut facts = self.facts.splitn(FACTS.len(), '\t');
+        std::array::from_fn(|_| facts.next().unwrap_or_default())
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.facts.len()
+    }
+
+    /// A claim or a reservation only keeps an address from others.
+    pub fn uses_address(&self) -> bool {
+        !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")
+    }
+
+    /// One word, without any character that means something in a log's format.
+    pub fn name(&self) -> String {
+        let [kind, cluster, namespace, pod, _, _, node, claim, owner] = self.facts();
+        let parts: &[&str] = match kind {
+            "pod" if pod.is_empty() => &["container-on:", node],
+            "pod" if matches!(cluster, "" | "default") => &[namespace, "/", pod],
+            "pod" => &[cluster, "/", namespace, "/", pod],
+            "node" => &["node:", node],
+            "claim" => &["claim:", claim.strip_prefix("default/").unwrap_or(claim)],
+            _ if owner.is_empty() => &[kind],
+            _ => &[kind, ":", owner],
+        };
+        parts.concat().replace(
+            |c: char| !c.is_alphanumeric() && !matches!(c, '-' | '.' | '/' | ':' | '@'),
+            "_",
+        )
+    }
+}

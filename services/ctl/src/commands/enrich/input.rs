@@ -1,0 +1,167 @@
+//! Reads and parses the log on a thread of its own, while the servers answer about earlier lines.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use flate2::bufread::MultiGzDecoder;
+use jiff::Timestamp;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::time::{Instant, timeout};
+
+use super::calendar::Doubt;
+use super::parser::{Parser, Record};
+use crate::error::Error;
+
+const READ_BYTES: usize = 64 << 10;
+const CHUNK_RECORDS_MAX: usize = 512;
+const QUEUED_CHUNKS_MAX: usize = 64;
+const BATCH_BYTES_MAX: usize = 8 << 20;
+/// Records and their addresses together.
+const BATCH_ITEMS_MAX: usize = 100_000;
+/// A pipe that is quiet for so long gets its lines back.
+const QUIET: Duration = Duration::from_millis(50);
+const BATCH_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// How files begin that have no lines to read, and what to do with them.
+#[rustfmt::skip]
+const OTHER_FORMATS: &[(&[u8], &str)] = &[
+    (b"\xff\xfe", "UTF-16; pipe it through `iconv -f UTF-16 -t UTF-8`"),
+    (b"\xfe\xff", "UTF-16; pipe it through `iconv -f UTF-16 -t UTF-8`"),
+    (b"PAR1\x15", "Parquet; export it as CSV"),
+    (b"PK\x03\x04", "a ZIP archive or a workbook; unpack it, or save it as CSV"),
+    (b"\x28\xb5\x2f\xfd", "compressed; pipe it through zstdcat"),
+    (b"\xfd7zXZ", "compressed; pipe it through xzcat"),
+    (b"BZh9", "compressed; pipe it through bzcat"),
+    (b"\xd4\xc3\xb2\xa1", "a packet capture; print it with `tcpdump -ttnr FILE`"),
+    (b"\n\r\r\n", "a packet capture; print it with `tcpdump -ttnr FILE`"),
+    (b"LPKSHHRH", "a journal; print it with `journalctl -o short-iso-precise --file FILE`"),
+];
+
+/// Whole records, one after the other.
+#[derive(Default)]
+pub struct Batch {
+    pub bytes: Vec<u8>,
+    pub records: Vec<Record>,
+    /// The new ones, each with its line.
+    pub doubts: Vec<(u64, Doubt)>,
+}
+
+pub struct Input {
+    chunks: Receiver<Batch>,
+    reader: std::thread::JoinHandle<Result<(), Error>>,
+}
+
+impl Input {
+    /// Standard input, if there is no path.
+    pub fn start(path: Option<PathBuf>, parser: Parser) -> Self {
+        let (sender, chunks) = channel(QUEUED_CHUNKS_MAX);
+        let reader = std::thread::spawn(move || read(path.as_deref(), parser, &sender));
+        Self { chunks, reader }
+    }
+
+    /// As many records as come without a pause. None: the input has ended, and `finish` says how.
+    pub async fn batch(&mut self) -> Option<Batch> {
+        let mut batch = self.chunks.recv().await?;
+        let began = Instant::now();
+        let mut items = 0;
+        while batch.bytes.len() < BATCH_BYTES_MAX
+            && items < BATCH_ITEMS_MAX
+            && began.elapsed() < BATCH_AGE_MAX
+            && let Ok(Some(chunk)) = timeout(QUIET, self.chunks.recv()).await
+        {
+            items += chunk
+                .records
+                .iter()
+                .map(|record| 1 + record.mentions.len())
+                .sum::<usize>();
+            batch.bytes.extend(chunk.bytes);
+            batch.records.extend(chunk.records);
+            batch.doubts.extend(chunk.doubts);
+        }
+        Some(batch)
+    }
+
+    pub fn finish(self) -> Result<(), Error> {
+        self.reader
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+}
+
+fn open(path: Option<&Path>) -> io::Result<impl BufRead> {
+    let source: Box<dyn Read> = match path {
+        Some(path) => Box::new(File::open(path)?),
+        None => Box::new(io::stdin()),
+    };
+    let mut source = BufReader::with_capacity(READ_BYTES, source);
+    if source.fill_buf()?.starts_with(b"\x1f\x8b") {
+        source = BufReader::with_capacity(READ_BYTES, Box::new(MultiGzDecoder::new(source)));
+    }
+    let start = source.fill_buf()?;
+    match OTHER_FORMATS
+        .iter()
+        .find(|(magic, _)| start.starts_with(magic))
+    {
+        Some((_, what)) => Err(io::Error::other(format!("it is {what}"))),
+        None => Ok(source),
+    }
+}
+
+fn read(path: Option<&Path>, mut parser: Parser, chunks: &Sender<Batch>) -> Result<(), Error> {
+    let unreadable = |source| match path {
+        Some(path) => Error::Unreadable {
+            path: path.to_owned(),
+            source,
+        },
+        None => Error::Input(source),
+    };
+    let mut source = open(path).map_err(unreadable)?;
+    let mut pending = Vec::new();
+    loop {
+        let fresh = source.fill_buf().map_err(unreadable)?;
+        let length = fresh.len();
+        pending.extend_from_slice(fresh);
+        source.consume(length);
+        parser.calendar.now = Timestamp::now();
+        loop {
+            let chunk = take_chunk(&mut parser, &mut pending, length == 0)?;
+            if chunk.records.is_empty() {
+                break;
+            }
+            if chunks.blocking_send(chunk).is_err() {
+                return Ok(());
+            }
+        }
+        if length == 0 {
+            return Ok(());
+        }
+    }
+}
+
+/// Leaves an unfinished record in `pending`.
+pub fn take_chunk(
+    parser: &mut Parser,
+    pending: &mut Vec<u8>,
+    is_last: bool,
+) -> Result<Batch, Error> {
+    let refused = |why| Error::with_remedy(why, "give a column's name, or its number from 1");
+    let mut chunk = Batch::default();
+    let mut taken = 0;
+    while chunk.records.len() < CHUNK_RECORDS_MAX {
+        let known = parser.calendar.doubts.len();
+        let Some(record) = parser.record(&pending[taken..], is_last).map_err(refused)? else {
+            break;
+        };
+        let doubts = parser.calendar.doubts[known..].iter();
+        chunk
+            .doubts
+            .extend(doubts.map(|doubt| (record.line, *doubt)));
+        taken += record.length;
+        chunk.records.push(record);
+    }
+    chunk.bytes = pending[..taken].to_vec();
+    pending.drain(..taken);
+    Ok(chunk)
+}

@@ -1,0 +1,359 @@
+//! Cuts a log into records, and finds each one's addresses, its time and the place for the names.
+
+use std::net::IpAddr;
+
+use clap::ValueEnum;
+
+use super::calendar::{AHEAD_MS, Calendar, Doubt};
+use super::fields::{self, Field};
+use super::stamp::Period;
+use super::table::{Dialect, Table};
+use super::{addresses, event_time};
+
+/// A longer one passes unread, so that memory is bounded.
+pub const RECORD_BYTES_MAX: usize = 1 << 20;
+/// A quote that stays open for longer is a stray one.
+const ROW_LINES_MAX: usize = 200;
+/// A table begins within so many lines, and not after the first address.
+const TITLE_LINES_MAX: u64 = 20;
+/// Keeps the search for repeated addresses in one record from taking quadratic time.
+const COMPARED_MENTIONS_MAX: usize = 256;
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum InputFormat {
+    /// A table with commas, semicolons, tabs or bars.
+    #[value(alias = "tsv")]
+    Csv,
+    /// One object per line.
+    #[value(alias = "jsonl", alias = "ndjson")]
+    Json,
+    /// Any lines, such as syslog's.
+    #[value(alias = "syslog")]
+    Text,
+}
+
+/// What the user says about the log.
+#[derive(Debug, Clone, Default)]
+pub struct Layout {
+    pub format: Option<InputFormat>,
+    pub time_fields: Vec<String>,
+    pub address_fields: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Kind {
+    /// A blank line, a table's comment, or the rest of a line that is too long.
+    Other,
+    Text,
+    Json,
+    Header(Dialect),
+    /// Zeek's `#types`.
+    Types(Dialect),
+    Row {
+        dialect: Dialect,
+        missing_cells: usize,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mention {
+    pub address: IpAddr,
+    /// Its place among the layout's address fields; 0 without any.
+    pub field: usize,
+}
+
+#[derive(Debug)]
+pub struct Record {
+    pub kind: Kind,
+    /// From 1.
+    pub line: u64,
+    /// In bytes, with the line's end.
+    pub length: usize,
+    pub insert_at: usize,
+    pub period: Option<Period>,
+    /// In place of the period. Such a time was probably read in the wrong zone, and today's holder would be a guess.
+    pub future_ms: Option<u64>,
+    pub mentions: Vec<Mention>,
+}
+
+pub struct Parser {
+    pub calendar: Calendar,
+    layout: Layout,
+    table: Option<Table>,
+    lines: u64,
+    has_seen_address: bool,
+    is_in_long_line: bool,
+    previous: Option<Period>,
+}
+
+impl Parser {
+    pub fn new(layout: Layout, calendar: Calendar) -> Self {
+        Self {
+            calendar,
+            layout,
+            table: None,
+            lines: 0,
+            has_seen_address: false,
+            is_in_long_line: false,
+            previous: None,
+        }
+    }
+
+    /// The record with which the bytes begin. None: more are needed, or none are left.
+    pub fn record(&mut self, bytes: &[u8], is_last: bool) -> Result<Option<Record>, String> {
+        let cannot_wait = is_last || bytes.len() > RECORD_BYTES_MAX;
+        let Some(length) = line_length(bytes, cannot_wait) else {
+            return Ok(None);
+        };
+        let mut record = Record {
+            kind: Kind::Other,
+            line: self.lines + 1,
+            length,
+            insert_at: 0,
+            period: None,
+            future_ms: None,
+            mentions: Vec::new(),
+        };
+        if self.is_in_long_line || length > RECORD_BYTES_MAX {
+            if !self.is_in_long_line {
+                record.kind = Kind::Text;
+                self.lines += 1;
+            }
+            self.is_in_long_line = bytes[length - 1] != b'\n';
+            return Ok(Some(record));
+        }
+        let line = content(&bytes[..length]);
+        let declared = Table::declared(line).filter(|_| self.layout.format.is_none());
+        let is_declaration = declared.is_some();
+        if let Some(table) = declared {
+            self.begin(table)?;
+        } else if self.may_begin_table(line)
+            && !self.detect_table(line, &bytes[length..], cannot_wait)?
+        {
+            return Ok(None);
+        }
+        if let Some(table) = &self.table {
+            let Some(row_length) = row_length(table, bytes, cannot_wait) else {
+                return Ok(None);
+            };
+            record.length = row_length;
+            self.lines += bytes[length - 1..row_length - 1]
+                .iter()
+                .filter(|byte| **byte == b'\n')
+                .count() as u64;
+        }
+        self.lines += 1;
+        let whole = &bytes[..record.length];
+        record.insert_at = without_line_end(whole).len();
+        match &self.table {
+            _ if line.trim_ascii().is_empty() => {}
+            Some(table) if is_declaration || table.header.as_deref() == Some(line) => {
+                record.kind = Kind::Header(table.dialect)
+            }
+            Some(table) if line.starts_with(b"#types") => record.kind = Kind::Types(table.dialect),
+            table
+                if line.starts_with(b"#")
+                    && !table.as_ref().is_some_and(|table| table.dialect.is_csv)
+                    && !addresses::has_any(line) => {}
+            _ => self.read(content(whole), &mut record),
+        }
+        Ok(Some(record))
+    }
+
+    fn may_begin_table(&self, line: &[u8]) -> bool {
+        let may = match self.layout.format {
+            Some(format) => format == InputFormat::Csv,
+            None => {
+                !self.has_seen_address
+                    && self.lines < TITLE_LINES_MAX
+                    && !matches!(line.trim_ascii_start(), [b'{' | b'[', ..])
+            }
+        };
+        may && self.table.is_none() && !line.trim_ascii().is_empty()
+    }
+
+    /// False: that takes the next line, which has not come yet.
+    fn detect_table(
+        &mut self,
+        line: &[u8],
+        rest: &[u8],
+        cannot_wait: bool,
+    ) -> Result<bool, String> {
+        if let Some(table) = Table::spaced(line, &self.layout.address_fields) {
+            self.begin(table)?;
+            return Ok(true);
+        }
+        let table = Table::csv(line);
+        let is_table = if self.layout.format.is_some() {
+            true
+        } else if table.header.is_none() {
+            table.fits(line)
+        } else if !table.has_names() || line.starts_with(b"#") && !table.names_a_time() {
+            false
+        } else if table.names_a_time() {
+            true
+        } else {
+            let rest = rest.trim_ascii_start();
+            match line_length(rest, cannot_wait) {
+                Some(length) => table.fits(content(&rest[..length])),
+                None => return Ok(cannot_wait),
+            }
+        };
+        if is_table {
+            self.begin(table)?;
+        }
+        Ok(true)
+    }
+
+    fn begin(&mut self, table: Table) -> Result<(), String> {
+        for wanted in self
+            .layout
+            .time_fields
+            .iter()
+            .chain(&self.layout.address_fields)
+        {
+            table.check(wanted)?;
+        }
+        self.table = Some(table);
+        Ok(())
+    }
+
+    fn read(&mut self, text: &[u8], record: &mut Record) {
+        let layout = &self.layout;
+        let calendar = &mut self.calendar;
+        record.kind = Kind::Text;
+        let fields = if let Some(table) = &self.table {
+            let fields = table.fields(text);
+            let missing_cells = table.names.len().saturating_sub(fields.len());
+            record.kind = Kind::Row {
+                dialect: table.dialect,
+                missing_cells,
+            };
+            fields
+        } else if layout
+            .format
+            .map_or(looks_like_json(text), |format| format == InputFormat::Json)
+        {
+            let object = text.trim_ascii_end();
+            let object = object.strip_suffix(b",").unwrap_or(object);
+            // CloudWatch packs many events into one object, and no one time is right for all of them.
+            let is_one_event = |members: &Vec<Field>| {
+                object.ends_with(b"}") && !members.iter().any(|member| member.name == b"logEvents")
+            };
+            let Some(members) = fields::members(object).filter(is_one_event) else {
+                return calendar.doubt(Doubt::JsonDocument);
+            };
+            record.kind = Kind::Json;
+            record.insert_at -= text.len() - object.len() + 1;
+            members
+        } else if layout.time_fields.is_empty() && layout.address_fields.is_empty() {
+            Vec::new()
+        } else {
+            fields::words(text)
+        };
+        record.mentions = mentions(text, &fields, &layout.address_fields);
+        record.period = if !layout.time_fields.is_empty() {
+            event_time::selected(&fields, &layout.time_fields, calendar)
+        } else if matches!(record.kind, Kind::Text) {
+            // `tcpdump -v` and stack traces go on in indented lines.
+            let continued = self.previous.filter(|_| matches!(text, [b' ' | b'\t', ..]));
+            event_time::of_text(text, calendar).or(continued)
+        } else {
+            event_time::of_fields(text, &fields, calendar)
+        };
+        self.previous = record.period;
+        let latest_ms = calendar.now.as_millisecond().unsigned_abs() + AHEAD_MS;
+        let future = record.period.take_if(|period| period.from_ms > latest_ms);
+        record.future_ms = future.map(|period| period.from_ms);
+        self.has_seen_address |= !record.mentions.is_empty();
+    }
+}
+
+/// Also a line of an indented document, which a suffix would break.
+fn looks_like_json(text: &[u8]) -> bool {
+    match text.trim_ascii() {
+        [b'{', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'"', ..]),
+        [b'[', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'{', ..]),
+        [b'"', rest @ ..] => rest
+            .split(|byte| *byte == b'"')
+            .nth(1)
+            .is_some_and(|after| after.starts_with(b":")),
+        _ => false,
+    }
+}
+
+fn mentions(text: &[u8], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
+    let mut mentions: Vec<Mention> = Vec::new();
+    let mut scan = |value, field| {
+        addresses::scan(value, |address| {
+            let mention = Mention { address, field };
+            if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {
+                mentions.push(mention);
+            }
+        });
+    };
+    if wanted.is_empty() {
+        scan(text, 0);
+    }
+    for (index, name) in wanted.iter().enumerate() {
+        scan(fields::select(fields, name).unwrap_or_default(), index);
+    }
+    mentions
+}
+
+/// A line ends in LF, in CRLF, or in CR alone.
+fn line_length(bytes: &[u8], cannot_wait: bool) -> Option<usize> {
+    let complete = bytes
+        .iter()
+        .position(|byte| matches!(byte, b'\n' | b'\r'))
+        .and_then(|end| {
+            let end = end + bytes[end..].iter().position(|byte| *byte != b'\r')?;
+            Some(end + usize::from(bytes[end] == b'\n'))
+        });
+    complete.or((cannot_wait && !bytes.is_empty()).then_some(bytes.len()))
+}
+
+/// A quoted cell may have several lines. After a stray quote, the next rows stay rows.
+fn row_length(table: &Table, bytes: &[u8], cannot_wait: bool) -> Option<usize> {
+    let first = line_length(bytes, cannot_wait)?;
+    if !table.dialect.is_csv || !bytes[..first].contains(&b'"') {
+        return Some(first);
+    }
+    let is_row = |line: &[u8]| {
+        table.fits(line)
+            && table.dialect.cells(line).len() == table.names.len()
+            && line
+                .iter()
+                .filter(|byte| **byte == b'"')
+                .count()
+                .is_multiple_of(2)
+    };
+    let mut length = first;
+    for _ in 0..ROW_LINES_MAX {
+        if let Some(cells) = fields::cells(content(&bytes[..length]), table.dialect.delimiter) {
+            return Some(if cells.len() == table.names.len() {
+                length
+            } else {
+                first
+            });
+        }
+        match line_length(&bytes[length..], cannot_wait) {
+            Some(more) if is_row(content(&bytes[length..length + more])) => break,
+            Some(more) => length += more,
+            None => return cannot_wait.then_some(first),
+        }
+    }
+    Some(first)
+}
+
+fn without_line_end(mut line: &[u8]) -> &[u8] {
+    while let [rest @ .., b'\n' | b'\r'] = line {
+        line = rest;
+    }
+    line
+}
+
+fn content(line: &[u8]) -> &[u8] {
+    without_line_end(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))
+}

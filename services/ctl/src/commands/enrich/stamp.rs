@@ -1,0 +1,89 @@
+//! A time as a log has it, perhaps without a day, a year or a zone, and the period that it stands for.
+
+use jiff::civil::Time;
+
+/// Milliseconds since 1970; both ends belong to it. A time in whole seconds is a period of one second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Period {
+    pub from_ms: u64,
+    pub until_ms: u64,
+}
+
+impl Period {
+    /// The shortest period that contains both.
+    pub fn hull(self, other: Self) -> Self {
+        Self {
+            from_ms: self.from_ms.min(other.from_ms),
+            until_ms: self.until_ms.max(other.until_ms),
+        }
+    }
+
+    pub fn widened(self, by_ms: u64) -> Self {
+        Self {
+            from_ms: self.from_ms.saturating_sub(by_ms),
+            until_ms: self.until_ms.saturating_add(by_ms),
+        }
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        self.from_ms <= other.until_ms && other.from_ms <= self.until_ms
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Stamp {
+    Unix(Period),
+    Civil(Civil),
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Civil {
+    pub day: Option<Day>,
+    pub time: Time,
+    pub precision_ms: u64,
+    pub zone: Option<Zone>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Day {
+    pub year: Option<i16>,
+    pub month: i8,
+    pub day: i8,
+    /// As in 01/02/2026.
+    pub may_be_swapped: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Zone {
+    Offset {
+        minutes: i32,
+    },
+    Abbreviation {
+        name: &'static str,
+        minutes: Option<i32>,
+    },
+}
+
+impl Stamp {
+    pub fn has_year(&self) -> bool {
+        match self {
+            Self::Unix(_) => true,
+            Self::Civil(civil) => civil.day.is_some_and(|day| day.year.is_some()),
+        }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.has_year() && !matches!(self, Self::Civil(Civil { zone: None, .. }))
+    }
+}
+
+impl Day {
+    pub fn new(year: Option<i16>, month: i8, day: i8) -> Self {
+        Self {
+            year,
+            month,
+            day,
+            may_be_swapped: false,
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! What the user is told beside the log: assumptions as soon as they are made, and the counts at the end.
+
+use std::collections::BTreeSet;
+
+use berth_proto::v1;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde::Serialize;
+
+use super::annotation::Outcome;
+use super::calendar::Doubt;
+use super::parser::{Kind, Record};
+use crate::output::Document;
+use crate::time::{Moment, zone};
+
+#[derive(Default, Serialize)]
+pub struct Summary {
+    pub lines: u64,
+    named: u64,
+    uncertain: u64,
+    without_holder: u64,
+    without_address: u64,
+    outside_history: u64,
+    future: u64,
+    unreadable: u64,
+    first_unreadable_line: Option<u64>,
+    has_noted_missing_time: bool,
+    noted_gaps: BTreeSet<u64>,
+}
+
+impl Summary {
+    /// Gives a note about the first line of its kind, because a followed log never ends.
+    pub fn count(
+        &mut self,
+        record: &Record,
+        outcome: Outcome,
+        gap: Option<&v1::HistoryGap>,
+    ) -> Option<String> {
+        if !matches!(record.kind, Kind::Text | Kind::Json | Kind::Row { .. }) {
+            return None;
+        }
+        self.lines += 1;
+        if let Some(time_ms) = record.future_ms {
+            self.future += 1;
+            return (self.future == 1).then(|| {
+                let time = zone::shown(&Moment(time_ms).rfc3339());
+                format!("{time} is in the future, so it gets no names; check the log's clock and --time-zone")
+            });
+        }
+        if record.period.is_none() {
+            self.unreadable += 1;
+            self.first_unreadable_line.get_or_insert(record.line);
+            let is_news = !record.mentions.is_empty()
+                && !std::mem::replace(&mut self.has_noted_missing_time, true);
+            return is_news.then(|| "it has an address but no time that can be read, so it gets no names; check --time-field, or log with times, as `kubectl logs --timestamps` does".to_owned());
+        }
+        if record.mentions.is_empty() {
+            self.without_address += 1;
+            return None;
+        }
+        match outcome {
+            Outcome::Nobody if gap.is_some() => self.outside_history += 1,
+            Outcome::Nobody => self.without_holder += 1,
+            Outcome::Certain | Outcome::Uncertain => self.named += 1,
+        }
+        self.uncertain += u64::from(outcome == Outcome::Uncertain);
+        let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
+        Some(format!(
+            "the history does not cover its time: {}",
+            gap.message
+        ))
+    }
+}
+
+impl Document for Summary {
+    fn text(&self) -> String {
+        String::new()
+    }
+
+    fn is_printed(&self) -> bool {
+        true
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        if self.lines == 0 {
+            return Vec::new();
+        }
+        let mut counts = format!("named holders in {} of {} lines", self.named, self.lines);
+        for (count, what) in [
+            (self.uncertain, "of them uncertain or near a hand-over"),
+            (self.without_holder, "with addresses that nobody held"),
+            (self.without_address, "without an address"),
+            (self.outside_history, "outside the history"),
+            (self.future, "in the future"),
+            (self.unreadable, "unreadable or without a time"),
+        ] {
+            if count > 0 {
+                counts += &format!("; {count} {what}");
+            }
+        }
+        if let Some(line) = self.first_unreadable_line {
+            counts += &format!(" (first at line {line})");
+        }
+        vec![counts]
+    }
+}
+
+pub fn explain(doubt: Doubt, used: &TimeZone) -> String {
+    match doubt {
+        Doubt::Zone => {
+            let now = Timestamp::now();
+            let machine = zone::of_machine().filter(|machine| machine.to_offset(now) != used.to_offset(now));
+            let contrast = machine.map(|machine| format!(", not this machine's {}", zone::name(&machine)));
+            format!("the time has no zone; assuming {}{}. Give the log's zone with --time-zone", zone::name(used), contrast.unwrap_or_default())
+        }
+        Doubt::Year(year) => format!("the time has no year; assuming {year}. Give the first line's year with --year"),
+        Doubt::Date(date) => format!("the time has no date; assuming {date}. Give the first line's date with --date"),
+        Doubt::DateOrder => "the date may have its day or its month first; say which with --date-order dmy or mdy".into(),
+        Doubt::Abbreviation(name) => format!("{name} stands for several time zones; give the log's zone with --time-zone"),
+        Doubt::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
+        Doubt::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
+        Doubt::JsonDocument => "this JSON is not one whole event on one line, so it gets no names; split a document first, as with `jq -c '.[]'` or `jq -c '.logEvents[]'`".into(),
+    }
+}
