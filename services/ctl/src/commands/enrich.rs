@@ -12,6 +12,7 @@ mod fields;
 mod holder;
 mod input;
 mod parser;
+mod servers;
 mod stamp;
 mod summary;
 mod table;
@@ -21,34 +22,28 @@ mod times;
 
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use berth_client::output::note;
-use berth_proto::v1;
 use clap::Args;
 use jiff::Timestamp;
 use jiff::civil::Date;
 
 use self::annotation::Writer;
-use self::cache::{Cache, Question};
+use self::cache::Cache;
 use self::calendar::{Calendar, DateOrder};
 use self::input::{Batch, Input};
 use self::parser::{InputFormat, Layout, Parser};
+use self::servers::Servers;
 use self::summary::Summary;
 use crate::commands::options::freshness::Freshness;
 use crate::error::Error;
 use crate::output::{Document, Format};
 use crate::session::Session;
-use crate::time::{self, Moment, zone};
+use crate::time::{self, zone};
 
-const CACHE_BYTES: usize = 80 << 20;
+const CACHE_BYTES: usize = 64 << 20;
 const WRITE_BYTES: usize = 64 << 10;
-/// The API's limit.
-const ADDRESSES_PER_CALL: usize = 10_000;
-const HOLDINGS_PER_PAGE: u32 = 5_000;
-/// A pipe cannot be read again, so a run that has begun waits for the servers.
-const OUTAGE_MAX: Duration = Duration::from_secs(300);
-const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -114,25 +109,22 @@ impl Enrich {
         let mut input = Input::start(self.file.clone().filter(|path| path != "-"), parser);
         let margin_ms = u64::try_from(self.margin.as_millis()).unwrap_or(u64::MAX);
         let mut cache = Cache::new(margin_ms, CACHE_BYTES);
-        let mut servers = Servers {
-            session,
+        let servers = Servers {
+            client: session.client(),
             stale: self.freshness.stale,
-            have_answered: false,
         };
+        servers.read_gaps(&mut cache).await?;
         let mut summary = Summary::default();
         while let Some(batch) = input.batch().await {
             for (line, doubt) in &batch.doubts {
                 note_about(*line, &summary::explain(*doubt, &zone));
             }
-            for questions in cache
-                .questions(&batch.records)
-                .chunks_mut(ADDRESSES_PER_CALL)
+            if let Err(error) = servers
+                .ask(cache.questions(&batch.records), &mut cache)
+                .await
             {
-                servers.ask(questions, &mut cache).await.inspect_err(|_| {
-                    if summary.lines > 0 {
-                        note_about(batch.records[0].line, "the output ends before this line");
-                    }
-                })?;
+                note_about(batch.records[0].line, "the output ends before this line");
+                return Err(error);
             }
             match self.print(&batch, &cache, &mut summary) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {
@@ -184,64 +176,4 @@ impl Enrich {
 
 fn note_about(line: u64, text: &str) {
     note(&format!("berthctl: line {line}: {text}"));
-}
-
-/// Makes one call at a time, which leaves the servers time for pods that start.
-struct Servers<'a> {
-    session: &'a Session,
-    stale: bool,
-    have_answered: bool,
-}
-
-impl Servers<'_> {
-    async fn ask(&mut self, questions: &mut [Question], cache: &mut Cache) -> Result<(), Error> {
-        let asked = Moment::now();
-        let addresses = questions.iter().map(|question| v1::AddressPeriod {
-            address: question.address.to_string(),
-            from_wall_ms: question.period.from_ms,
-            until_wall_ms: question.period.until_ms,
-        });
-        let mut request = v1::ListHoldingsRequest {
-            addresses: addresses.collect(),
-            with_nodes: true,
-            page_size: HOLDINGS_PER_PAGE,
-            stale: self.stale,
-            ..Default::default()
-        };
-        loop {
-            let page = self.page(&request).await?;
-            self.have_answered = true;
-            cache.add_page(questions, &page);
-            if page.next_page_token.is_empty() {
-                cache.store(questions, asked.0);
-                return Ok(());
-            }
-            request.page_token = page.next_page_token;
-        }
-    }
-
-    async fn page(
-        &self,
-        request: &v1::ListHoldingsRequest,
-    ) -> Result<v1::ListHoldingsResponse, Error> {
-        let began = Instant::now();
-        loop {
-            match self.session.client().list_holdings(request.clone()).await {
-                Err(berth_client::Error::Protocol {
-                    code: tonic::Code::Unimplemented,
-                    ..
-                }) => {
-                    return Err(Error::with_remedy(
-                        "the server runs an older Berth release, which cannot list holdings",
-                        "upgrade the servers, or ask about single addresses with `berthctl whohas --at`",
-                    ));
-                }
-                Err(error) if self.have_answered && began.elapsed() < OUTAGE_MAX => {
-                    Error::from(error).unless_passing()?
-                }
-                answer => return Ok(answer?),
-            }
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! Decides what to ask about a batch of records, and keeps the answers within a budget.
 //!
-//! It asks about a longer period than the batch needs, in both directions, so that later lines rarely need a question.
+//! A pod's holding answers for its whole length, so later lines rarely need a question.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -15,9 +15,6 @@ use super::stamp::Period;
 /// The table's slot and the allocator's overhead, roughly.
 const ENTRY_BYTES: usize = 100;
 const HOLDER_BYTES: usize = 56;
-/// In lengths of the batch's own period.
-const PREFETCH_BATCHES: u64 = 16;
-const PREFETCH_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
 /// Somebody who may have had an address at a line's time.
 pub struct Candidate<'a> {
@@ -32,6 +29,8 @@ pub struct Question {
     /// The records' own periods with their margins, sorted and disjoint.
     needed: Vec<Period>,
     answer: Vec<Holder>,
+    /// The answer lacks holders between the needed periods.
+    is_cut: bool,
 }
 
 struct Entry {
@@ -45,7 +44,6 @@ pub struct Cache {
     entries: HashMap<IpAddr, Entry>,
     gaps: Vec<v1::HistoryGap>,
     margin_ms: u64,
-    prefetch_ms_max: u64,
     used_bytes: usize,
     budget_bytes: usize,
 }
@@ -56,7 +54,6 @@ impl Cache {
             entries: HashMap::new(),
             gaps: Vec::new(),
             margin_ms,
-            prefetch_ms_max: PREFETCH_MS_MAX,
             used_bytes: 0,
             budget_bytes,
         }
@@ -65,9 +62,7 @@ impl Cache {
     /// Sorted by address. Once all are answered and stored, `candidates` is right for these records.
     pub fn questions(&mut self, records: &[Record]) -> Vec<Question> {
         if self.used_bytes > self.budget_bytes {
-            self.entries.clear();
-            self.used_bytes = 0;
-            self.prefetch_ms_max /= 4;
+            self.evict();
         }
         let mut needs = Vec::new();
         for record in records {
@@ -82,11 +77,6 @@ impl Cache {
             }
         }
         needs.sort_unstable();
-        let extent = needs.iter().map(|(_, period)| *period).reduce(Period::hull);
-        let extent_ms = extent.map_or(0, |extent| extent.until_ms - extent.from_ms);
-        let prefetch_ms = extent_ms
-            .saturating_mul(PREFETCH_BATCHES)
-            .min(self.prefetch_ms_max);
         let mut questions = Vec::new();
         for group in needs.chunk_by(|one, other| one.0 == other.0) {
             let (address, first) = group[0];
@@ -96,8 +86,7 @@ impl Cache {
                 if entry.settled.hull(whole) == entry.settled {
                     continue;
                 }
-                let holders = entry.holders.iter().map(|(holder, _)| bytes(holder));
-                self.used_bytes -= ENTRY_BYTES + holders.sum::<usize>();
+                self.used_bytes -= entry.bytes();
                 self.entries.remove(&address);
             }
             let mut needed: Vec<Period> = periods.collect();
@@ -110,15 +99,34 @@ impl Cache {
             });
             questions.push(Question {
                 address,
-                period: whole.widened(prefetch_ms),
+                period: whole,
                 needed,
                 answer: Vec::new(),
+                is_cut: false,
             });
         }
         questions
     }
 
-    /// Over the budget it keeps only what this batch needs, and the next batch starts afresh.
+    /// Keeps a random half. Often used addresses are back after one batch.
+    fn evict(&mut self) {
+        self.used_bytes = 0;
+        // `retain` would leave tombstones, for which the table doubles.
+        let kept: Vec<_> = self
+            .entries
+            .drain()
+            .filter(|(_, entry)| {
+                let fits = self.used_bytes + entry.bytes() <= self.budget_bytes / 2;
+                if fits {
+                    self.used_bytes += entry.bytes();
+                }
+                fits
+            })
+            .collect();
+        self.entries.extend(kept);
+    }
+
+    /// Over the budget it keeps only what this batch needs.
     pub fn add_page(&mut self, questions: &mut [Question], page: &v1::ListHoldingsResponse) {
         for gap in &page.gaps {
             // The gap of retention grows.
@@ -141,6 +149,8 @@ impl Cache {
                 if self.used_bytes <= self.budget_bytes || question.needs(holder.period) {
                     self.used_bytes += bytes(&holder);
                     question.answer.push(holder);
+                } else {
+                    question.is_cut = true;
                 }
             }
         }
@@ -154,12 +164,19 @@ impl Cache {
         {
             let mut holders = std::mem::take(&mut question.answer);
             holders.sort_by_key(|holder| holder.period);
+            let pods = holders
+                .iter()
+                .filter(|holder| holder.is_pod())
+                .map(|pod| pod.period);
+            let mut settled = pods.fold(question.period, Period::hull);
+            if question.is_cut {
+                settled = question.needed[0];
+            }
             let mut latest_ms = 0;
             let holders = holders.into_iter().map(|holder| {
                 latest_ms = holder.period.until_ms.max(latest_ms);
                 (holder, latest_ms)
             });
-            let mut settled = question.period;
             // This machine's clock may be ahead of the servers'.
             settled.until_ms = settled.until_ms.min(asked_ms.saturating_sub(AHEAD_MS));
             self.entries.insert(
@@ -208,6 +225,13 @@ impl Cache {
             };
             gap.from_wall_ms <= period.until_ms && from_ms < gap.until_wall_ms
         })
+    }
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        let holders = self.holders.iter().map(|(holder, _)| bytes(holder));
+        ENTRY_BYTES + holders.sum::<usize>()
     }
 }
 

@@ -58,6 +58,10 @@ impl Holder {
         self.facts.len()
     }
 
+    pub fn is_pod(&self) -> bool {
+        self.facts.starts_with("pod\t")
+    }
+
     /// A claim or a reservation only keeps an address from others.
     pub fn uses_address(&self) -> bool {
         !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")

@@ -17,12 +17,13 @@ use crate::error::Error;
 const READ_BYTES: usize = 64 << 10;
 const CHUNK_RECORDS_MAX: usize = 512;
 const QUEUED_CHUNKS_MAX: usize = 64;
-const BATCH_BYTES_MAX: usize = 8 << 20;
+const BATCH_BYTES_MAX: usize = 20 << 20;
 /// Records and their addresses together.
-const BATCH_ITEMS_MAX: usize = 100_000;
-/// A pipe that is quiet for so long gets its lines back.
-const QUIET: Duration = Duration::from_millis(50);
-const BATCH_AGE_MAX: Duration = Duration::from_millis(500);
+const BATCH_ITEMS_MAX: usize = 300_000;
+/// A batch waits longer for more with each record that it has. So a followed log comes back at once, and a fast one fills it.
+const WAIT: Duration = Duration::from_millis(50);
+const WAIT_PER_RECORD: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How files begin that have no lines to read, and what to do with them.
 #[rustfmt::skip]
@@ -66,11 +67,12 @@ impl Input {
         let mut batch = self.chunks.recv().await?;
         let began = Instant::now();
         let mut items = 0;
-        while batch.bytes.len() < BATCH_BYTES_MAX
-            && items < BATCH_ITEMS_MAX
-            && began.elapsed() < BATCH_AGE_MAX
-            && let Ok(Some(chunk)) = timeout(QUIET, self.chunks.recv()).await
-        {
+        while batch.bytes.len() < BATCH_BYTES_MAX && items < BATCH_ITEMS_MAX {
+            let patience = WAIT + WAIT_PER_RECORD * batch.records.len() as u32;
+            let wait = patience.saturating_sub(began.elapsed()).min(PAUSE_MAX);
+            let Ok(Some(chunk)) = timeout(wait, self.chunks.recv()).await else {
+                break;
+            };
             items += chunk
                 .records
                 .iter()

@@ -284,7 +284,7 @@ fn looks_like_json(text: &[u8]) -> bool {
 }
 
 fn mentions(text: &[u8], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
-    let mut mentions: Vec<Mention> = Vec::new();
+    let mut mentions: Vec<Mention> = Vec::with_capacity(2);
     let mut scan = |value, field| {
         addresses::scan(value, |address| {
             let mention = Mention { address, field };

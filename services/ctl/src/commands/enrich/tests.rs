@@ -125,7 +125,7 @@ fn a_hand_over_names_both() {
     ] {
         assert_eq!(run.names_at(THEN_MS + after_ms), names);
     }
-    assert_eq!(run.questions, 1);
+    assert_eq!(run.questions, 2);
     let flow =
         run.text("2 176986813100 eni-1 10.0.3.7 - 1 2 6 1 9 1769868131 1769868146 ACCEPT OK");
     assert!(flow.ends_with("=shop/web|shop/new]"), "{flow}");

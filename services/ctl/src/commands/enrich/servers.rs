@@ -1,0 +1,122 @@
+//! Puts the cache's questions to the servers. They read a block of the history once per listing, so large listings are much cheaper.
+
+use std::cell::RefCell;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use berth_client::Client;
+use berth_proto::v1;
+
+use super::cache::{Cache, Question};
+use crate::error::Error;
+use crate::time::Moment;
+
+/// As many as fit into a request of 896 KiB.
+const IPV4_PER_LISTING: usize = 25_000;
+const IPV6_PER_LISTING: usize = 14_000;
+const HOLDINGS_PER_PAGE: u32 = 10_000;
+/// A pipe cannot be read again, so a run that has begun waits for the servers.
+const OUTAGE_MAX: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+pub struct Servers<'a> {
+    pub client: &'a Client,
+    pub stale: bool,
+}
+
+impl Servers<'_> {
+    /// A cached holding may reach into a gap that no later question touches.
+    pub async fn read_gaps(&self, cache: &mut Cache) -> Result<(), Error> {
+        let request = v1::ListHoldingsRequest {
+            address: Ipv4Addr::LOCALHOST.to_string(),
+            from_wall_ms: 1,
+            stale: self.stale,
+            ..Default::default()
+        };
+        let page = self
+            .client
+            .list_holdings(request)
+            .await
+            .map_err(explained)?;
+        cache.add_page(&mut [], &page);
+        Ok(())
+    }
+
+    /// Two listings at a time: the server works on one while the other's page is read here.
+    pub async fn ask(&self, mut questions: Vec<Question>, cache: &mut Cache) -> Result<(), Error> {
+        let first_ipv6 = questions.partition_point(|question| question.address.is_ipv4());
+        let (ipv4, ipv6) = questions.split_at_mut(first_ipv6);
+        let listings = RefCell::new(
+            ipv4.chunks_mut(IPV4_PER_LISTING)
+                .chain(ipv6.chunks_mut(IPV6_PER_LISTING)),
+        );
+        let next = || listings.borrow_mut().next();
+        let cache = RefCell::new(cache);
+        let work = async || {
+            while let Some(questions) = next() {
+                self.list(questions, &cache).await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(work(), work()).map(drop)
+    }
+
+    async fn list(
+        &self,
+        questions: &mut [Question],
+        cache: &RefCell<&mut Cache>,
+    ) -> Result<(), Error> {
+        let asked = Moment::now();
+        let mut page_token = String::new();
+        loop {
+            let page = self.page(questions, &page_token).await?;
+            cache.borrow_mut().add_page(questions, &page);
+            page_token = page.next_page_token;
+            if page_token.is_empty() {
+                cache.borrow_mut().store(questions, asked.0);
+                return Ok(());
+            }
+        }
+    }
+
+    async fn page(
+        &self,
+        questions: &[Question],
+        page_token: &str,
+    ) -> Result<v1::ListHoldingsResponse, Error> {
+        let began = Instant::now();
+        loop {
+            let addresses = questions.iter().map(|question| v1::AddressPeriod {
+                address: question.address.to_string(),
+                from_wall_ms: question.period.from_ms,
+                until_wall_ms: question.period.until_ms,
+            });
+            let request = v1::ListHoldingsRequest {
+                addresses: addresses.collect(),
+                with_nodes: true,
+                page_size: HOLDINGS_PER_PAGE,
+                page_token: page_token.to_owned(),
+                stale: self.stale,
+                ..Default::default()
+            };
+            match self.client.list_holdings(request).await.map_err(explained) {
+                Err(error) if began.elapsed() < OUTAGE_MAX => error.unless_passing()?,
+                answer => return answer,
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+fn explained(error: berth_client::Error) -> Error {
+    match error {
+        berth_client::Error::Protocol {
+            code: tonic::Code::Unimplemented,
+            ..
+        } => Error::with_remedy(
+            "the server runs an older Berth release, which cannot list holdings",
+            "upgrade the servers, or ask about single addresses with `berthctl whohas --at`",
+        ),
+        error => error.into(),
+    }
+}
