@@ -117,7 +117,7 @@ impl Enrich {
         let mut summary = Summary::default();
         while let Some(batch) = input.batch().await {
             for (line, doubt) in &batch.doubts {
-                note_about(*line, &summary::explain(*doubt, &zone));
+                note_about(*line, &summary::explain(*doubt, &zone, &self.address_field));
             }
             if let Err(error) = servers
                 .ask(cache.questions(&batch.records), &mut cache)

@@ -29,6 +29,8 @@ pub enum Doubt {
     ClockChange,
     BareNumber,
     JsonDocument,
+    /// By its place in `--address-field`.
+    MissingField(usize),
 }
 
 #[derive(Debug)]

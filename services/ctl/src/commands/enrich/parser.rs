@@ -252,6 +252,11 @@ impl Parser {
         } else {
             fields::words(text)
         };
+        for (index, name) in layout.address_fields.iter().enumerate() {
+            if fields::select(&fields, name).is_none() && addresses::has_any(text) {
+                calendar.doubt(Doubt::MissingField(index));
+            }
+        }
         record.mentions = mentions(text, &fields, &layout.address_fields);
         record.period = if !layout.time_fields.is_empty() {
             event_time::selected(&fields, &layout.time_fields, calendar)

@@ -105,7 +105,7 @@ impl Document for Summary {
     }
 }
 
-pub fn explain(doubt: Doubt, used: &TimeZone) -> String {
+pub fn explain(doubt: Doubt, used: &TimeZone, address_fields: &[String]) -> String {
     match doubt {
         Doubt::Zone => {
             let now = Timestamp::now();
@@ -118,6 +118,7 @@ pub fn explain(doubt: Doubt, used: &TimeZone) -> String {
         Doubt::DateOrder => "the date may have its day or its month first; say which with --date-order dmy or mdy".into(),
         Doubt::Abbreviation(name) => format!("{name} stands for several time zones; give the log's zone with --time-zone"),
         Doubt::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
+        Doubt::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[index]),
         Doubt::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
         Doubt::JsonDocument => "this JSON is not one whole event on one line, so it gets no names; split a document first, as with `jq -c '.[]'` or `jq -c '.logEvents[]'`".into(),
     }

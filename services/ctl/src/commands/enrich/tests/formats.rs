@@ -110,6 +110,9 @@ fn fields_can_be_named() {
         object.ends_with(r#""pod":"web","field":"a.b.ip"}]}"#),
         "{object}"
     );
+    let mut mistyped = Run::new(layout("1", "src,dts"));
+    mistyped.text("1769868131 src=10.0.3.7 dst=192.0.2.1");
+    assert_eq!(mistyped.parser.calendar.doubts, [Doubt::MissingField(1)]);
     let refused = Run::new(layout("time", "scr"))
         .parser
         .record(b"time,src\n", true)
