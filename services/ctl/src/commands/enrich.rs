@@ -126,7 +126,7 @@ impl Enrich {
                 note_about(batch.records[0].line, "the output ends before this line");
                 return Err(error);
             }
-            match self.print(&batch, &cache, &mut summary) {
+            match self.print(batch, &cache, &mut summary) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {
                     return Ok(Box::new(Summary::default()));
                 }

@@ -64,7 +64,8 @@ impl Cache {
         if self.used_bytes > self.budget_bytes {
             self.evict();
         }
-        let mut needs = Vec::new();
+        let mut needs =
+            Vec::with_capacity(records.iter().map(|record| record.mentions.len()).sum());
         for record in records {
             if let Some(period) = record.period {
                 let period = period.widened(self.margin_ms);
@@ -77,8 +78,9 @@ impl Cache {
             }
         }
         needs.sort_unstable();
-        let mut questions = Vec::new();
-        for group in needs.chunk_by(|one, other| one.0 == other.0) {
+        let groups = needs.chunk_by(|one, other| one.0 == other.0);
+        let mut questions = Vec::with_capacity(groups.clone().count());
+        for group in groups {
             let (address, first) = group[0];
             let periods = group.iter().map(|(_, period)| *period);
             let whole = periods.clone().fold(first, Period::hull);

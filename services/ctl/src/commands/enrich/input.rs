@@ -17,9 +17,9 @@ use crate::error::Error;
 const READ_BYTES: usize = 64 << 10;
 const CHUNK_RECORDS_MAX: usize = 512;
 const QUEUED_CHUNKS_MAX: usize = 64;
-const BATCH_BYTES_MAX: usize = 20 << 20;
+const BATCH_BYTES_MAX: usize = 15 << 20;
 /// Records and their addresses together.
-const BATCH_ITEMS_MAX: usize = 300_000;
+const BATCH_ITEMS_MAX: usize = 240_000;
 /// A batch waits longer for more with each record that it has. So a followed log comes back at once, and a fast one fills it.
 const WAIT: Duration = Duration::from_millis(50);
 const WAIT_PER_RECORD: Duration = Duration::from_micros(200);
@@ -50,6 +50,8 @@ pub struct Batch {
 }
 
 pub struct Input {
+    /// Its buffers are used again: growing new ones fragments the heap.
+    batch: Batch,
     chunks: Receiver<Batch>,
     reader: std::thread::JoinHandle<Result<(), Error>>,
 }
@@ -59,12 +61,21 @@ impl Input {
     pub fn start(path: Option<PathBuf>, parser: Parser) -> Self {
         let (sender, chunks) = channel(QUEUED_CHUNKS_MAX);
         let reader = std::thread::spawn(move || read(path.as_deref(), parser, &sender));
-        Self { chunks, reader }
+        Self {
+            batch: Batch::default(),
+            chunks,
+            reader,
+        }
     }
 
     /// As many records as come without a pause. None: the input has ended, and `finish` says how.
-    pub async fn batch(&mut self) -> Option<Batch> {
-        let mut batch = self.chunks.recv().await?;
+    pub async fn batch(&mut self) -> Option<&Batch> {
+        let first = self.chunks.recv().await?;
+        let batch = &mut self.batch;
+        batch.bytes.clone_from(&first.bytes);
+        batch.records.clear();
+        batch.records.extend(first.records);
+        batch.doubts = first.doubts;
         let began = Instant::now();
         let mut items = 0;
         while batch.bytes.len() < BATCH_BYTES_MAX && items < BATCH_ITEMS_MAX {
