@@ -75,7 +75,9 @@ impl Table {
         let rest = line
             .strip_prefix(b"#fields")
             .or_else(|| line.strip_prefix(b"#Fields:"))?;
-        let (&delimiter, header) = rest.split_first()?;
+        let (&delimiter, header) = rest
+            .split_first()
+            .filter(|(first, _)| b" \t".contains(first))?;
         Some(Self::with_header(
             header,
             Dialect {
