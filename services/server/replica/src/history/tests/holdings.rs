@@ -97,9 +97,12 @@ impl Past {
             .reader
             .at((address, then.wall_time_ms()), ledger.revision(), now);
         let (vswitch, who) = answer.await.expect("read");
-        // A reservation drops the rows of free addresses.
+        // A reservation drops the rows of free and cooling addresses without an event.
         if let Some(state) = then.address_state(address)
-            && !matches!(state, AddressState::Free { .. })
+            && !matches!(
+                state,
+                AddressState::Free { .. } | AddressState::Cooling { .. }
+            )
         {
             assert_eq!(who.state, Some(state));
         }
