@@ -1,6 +1,6 @@
 //! Collects everything about one pod, and explains what it waits for.
 
-use super::{AdminService, pod_networking, view};
+use super::{AdminService, holdings, pod_networking, view};
 use crate::grpc::decode::{self, name};
 use crate::grpc::principal::Caller;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
@@ -9,16 +9,20 @@ use berthd_diagnostics::mismatches;
 use berthd_diagnostics::outside::OutsideView;
 use berthd_facts::{Lookup, NamedPod};
 use berthd_leader::scheduling;
+use berthd_leader::wall_clock::date;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A kubelet tries again within this time.
 const WAITED_LATELY_MS: u64 = 300_000;
+/// A history that is slow or still being fetched must not keep the present from being explained.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn pod(
     service: &AdminService,
-    _caller: &Caller,
+    caller: &Caller,
     request: v1::ExplainPodRequest,
 ) -> Result<v1::ExplainPodResponse, Failure> {
     let named = name("pod", &request.pod, PodName::new)?;
@@ -47,6 +51,15 @@ pub(super) async fn pod(
     explained.outside =
         blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))
             .await?;
+    if explained.allocations.is_empty() {
+        let past = tokio::time::timeout(HISTORY_TIMEOUT, last_addresses(service, caller, &request));
+        let unread = || {
+            vec!["The history cannot be read just now; `berthctl holdings --pod` lists what the pod had before.".into()]
+        };
+        explained
+            .findings
+            .extend(past.await.ok().and_then(Result::ok).unwrap_or_else(unread));
+    }
     explained.findings.push(match &facts {
         Some(known) => said(known),
         None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \
@@ -100,6 +113,52 @@ pub(super) async fn pod(
     Ok(explained)
 }
 
+/// What its last sandbox had, a sentence for each address.
+async fn last_addresses(
+    service: &AdminService,
+    caller: &Caller,
+    request: &v1::ExplainPodRequest,
+) -> Result<Vec<String>, Failure> {
+    let mut asked = v1::ListHoldingsRequest {
+        cluster: request.cluster.clone(),
+        pod: format!("{}/{}", request.namespace, request.pod),
+        stale: true,
+        ..Default::default()
+    };
+    let mut ended = Vec::new();
+    loop {
+        let page = holdings::list(service, caller, asked.clone()).await?;
+        ended.extend(
+            page.holdings
+                .into_iter()
+                .filter(|one| one.kind == "pod" && one.end_revision > 0),
+        );
+        asked.page_token = page.next_page_token;
+        if asked.page_token.is_empty() {
+            break;
+        }
+    }
+    let last = ended.iter().max_by_key(|one| one.end_revision);
+    let is_of_last = |one: &&v1::Holding| {
+        last.is_some_and(|last| {
+            last.container_id == one.container_id && last.from_wall_ms <= one.until_wall_ms
+        })
+    };
+    let sentence = |one: &v1::Holding| {
+        let colon = if one.end_reason.is_empty() { "" } else { ": " };
+        format!(
+            "The pod last had {} on {}, from {} to {} (ended by {}{colon}{}).",
+            one.address,
+            one.node,
+            date(one.from_wall_ms),
+            date(one.until_wall_ms),
+            one.end_cause,
+            one.end_reason
+        )
+    };
+    Ok(ended.iter().filter(is_of_last).map(sentence).collect())
+}
+
 /// What it was refused for, also long ago.
 fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<String> {
     let asked = v1::ListRefusedPodsRequest {
@@ -114,7 +173,7 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
             1 => "once".to_owned(),
             count => format!("{count} times"),
         };
-        let last = berthd_leader::wall_clock::date(one.last_wall_ms);
+        let last = date(one.last_wall_ms);
         format!(
             "The pod was refused an address {times} on {} ({}), most recently at {last}: {}.",
             one.node, one.reason, one.message

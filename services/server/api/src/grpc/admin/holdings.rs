@@ -198,7 +198,7 @@ fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Deco
 }
 
 /// Of two parts the first is a namespace, unless kubectl takes it for a controller. Plurals stay namespaces: "jobs" is a common one.
-fn without_kind(workload: &str) -> String {
+pub(super) fn without_kind(workload: &str) -> String {
     const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts";
     let is_kind = |text: &str| {
         text.contains('.')

@@ -144,7 +144,7 @@ pub(super) async fn matches(
 }
 
 /// Walks over a frozen ledger on another thread. One walk runs at a time, which bounds their memory and processor time.
-async fn walk<T: Send + 'static>(
+pub(super) async fn walk<T: Send + 'static>(
     service: &AdminService,
     stale: bool,
     query: impl FnOnce(&Ledger) -> Result<T, Failure> + Send + 'static,
