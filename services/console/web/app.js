@@ -4,6 +4,7 @@ import { bgp } from "./bgp.js";
 import { denials } from "./denials.js";
 import { fill, go, h, say, section } from "./dom.js";
 import { historyPage } from "./history.js";
+import { holdingsPage } from "./holdings.js";
 import { attention, claims, cluster, nodes, search } from "./lists.js";
 import { reference } from "./reference.js";
 import { subnet } from "./subnet.js";
@@ -17,6 +18,7 @@ const PAGES = {
   vswitch: subnet,
   cidr: ({ name }) => subnet({ cidr: name }),
   history: historyPage,
+  holdings: holdingsPage,
   api: reference,
   address,
   attention,

@@ -10,7 +10,11 @@ function cell(value) {
 export function download(name, rows) {
   const lines = rows.map((row) => `${row.map(cell).join(",")}\r\n`);
   // Excel reads UTF-8 only after a byte order mark.
-  const href = URL.createObjectURL(new Blob(["\ufeff", ...lines], { type: "text/csv" }));
+  save(name, new Blob(["\ufeff", ...lines], { type: "text/csv" }));
+}
+
+export function save(name, blob) {
+  const href = URL.createObjectURL(blob);
   h("a", { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

@@ -17,6 +17,8 @@ import {
   time,
   timeField,
 } from "./dom.js";
+import { hints } from "./hints.js";
+import { holdingsLink, standing } from "./holdings.js";
 
 const KINDS = ["address", "pod", "node", "claim", "eni", "vswitch"];
 const PAGE = 50;
@@ -41,10 +43,14 @@ export function historyPage({ kind = "address", name, namespace, by, words, from
     timeField("Until", "until", until),
   ];
   const filter = (said) => go("history", { ...said, from: moment(said.from), until: moment(said.until) });
+  const asked = { [kind]: name?.trim() || undefined, namespace, from_wall_ms: from, until_wall_ms: until };
+  // A holding has no caller, words or ENI.
+  const hasStart = +from <= Math.min(until ?? Infinity, Date.now()) && !by && !words && !asked.eni;
   return [
     "History",
     section("", form(fields, "Filter", filter)),
-    timeline({ [kind]: name?.trim(), namespace, by, words, from_wall_ms: from, until_wall_ms: until }, "Events"),
+    hasStart && standing(asked),
+    timeline({ ...asked, by, words }, "Events"),
   ];
 }
 
@@ -147,7 +153,9 @@ class Timeline {
     const goesOn = more && items.length === 0 && tries > 0 && this.list.isConnected;
     const none = this.list.firstChild ? "" : more ? "No recent event matches. " : "No event matches. ";
     const kept = !more && +kept_since_wall_ms ? `The retained history begins at ${time(kept_since_wall_ms)}.` : "";
-    say(this.note, goesOn ? "Searching…" : none + kept);
+    const why = none && !more ? await hints(this.filter) : [];
+    if (none && this.filter.by) why.push("By takes a caller's whole name or role.");
+    say(this.note, goesOn ? "Searching…" : none + [...why, kept].join(" ").trim());
     if (goesOn) await this.older(tries - 1);
   }
 
@@ -177,5 +185,9 @@ class Timeline {
 
 export function timeline(filter, title = "Timeline") {
   const { tail, bookkeeping, refusal, list, note, more } = new Timeline(filter);
-  return section(title, h("div.row", tail, bookkeeping), refusal, note, list, more);
+  const { node, claim, vswitch, from_wall_ms, until_wall_ms } = filter;
+  const holdings =
+    (node || claim || vswitch) &&
+    holdingsLink({ node, claim, vswitch, from_wall_ms, until_wall_ms }, "Who held its addresses");
+  return section(title, h("div.row.pager", tail, bookkeeping, holdings), refusal, note, list, more);
 }

@@ -22,6 +22,8 @@ import {
   timeField,
 } from "./dom.js";
 import { timeline } from "./history.js";
+import { holdingsOf } from "./holdings.js";
+import { holderLink } from "./lanes.js";
 import { outsideOfAddress, outsideOfPod } from "./outside.js";
 import { refusals } from "./refusals.js";
 
@@ -40,6 +42,7 @@ export async function address({ name, at }) {
       ask,
     ),
     !at && outsideOfAddress(address),
+    holdingsOf({ address }, "Its holders"),
     timeline({ address }),
   ];
 }
@@ -54,6 +57,7 @@ async function holder(address, at) {
     State: [swatch(stateName(state)), stateName(state)],
     "Reserved for": reservation && [reservation.owner, h("small", reservation.comment)],
     Pod: allocation && podLink(allocation),
+    "Last held by": answer.last_holding && holderLink(answer.last_holding),
     Node: link("node", allocation?.node),
     ENI: link("eni", allocation?.eni),
     Claim: described(link("claim", claim), answer.claim_description),
@@ -87,6 +91,7 @@ export function pod({ name = "" }) {
     ),
     section("Denied connections", recentDenials({ namespace, pod })),
     refusals("Refusals", { namespace, pod }),
+    holdingsOf({ cluster, pod: `${namespace}/${pod}` }, "Addresses that it has had"),
     timeline({ pod: `${namespace}/${pod}` }),
   ];
 }

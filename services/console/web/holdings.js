@@ -1,0 +1,190 @@
+// Who held which address from when to when: the page, and the sections of other pages.
+import { parseRange } from "./address.js";
+import { read } from "./api.js";
+import { download, save } from "./csv.js";
+import { button, count, field, fill, form, go, h, href, link, moment, section, table, time, timeField } from "./dom.js";
+import { hints, sentence } from "./hints.js";
+import { compare } from "./inventory.js";
+import { addressLink, beginning, chart, holder, holderLink } from "./lanes.js";
+
+const HOLDINGS_MAX = 50_000;
+const STANDING_MAX = 200;
+const ROWS_MAX = 500;
+const LANES = 20;
+const SPANS = { "Last hour": 3_600_000, "Last day": 86_400_000, "Last week": 604_800_000 };
+// Each filter's label and example.
+const FILTERS = {
+  address: ["Address or CIDR", "10.0.3.0/24"],
+  namespace: ["Namespace"],
+  pod: ["Pod", "web-*"],
+  workload: ["Workload"],
+  node: ["Node"],
+  claim: ["Claim"],
+  vswitch: ["Subnet"],
+  cluster: ["Cluster"],
+};
+const COLUMNS = {
+  Address: addressLink,
+  Kind: (one) => one.kind,
+  Holder: holderLink,
+  Node: (one) => link("node", one.node),
+  From: beginning,
+  Until: (one) => time(one.until_wall_ms) || "still held",
+  "Ended by": (one) => one.end_cause && [one.end_cause, h("small", one.end_reason)],
+};
+// The columns of `berthctl holdings -o csv`.
+const EXPORTED = `address kind holder node vswitch from until end_cause cluster namespace pod pod_uid workload interface
+  container_id claim owner began_earlier end_reason ended_by end_revision`.split(/\s+/);
+const { compare: byName } = new Intl.Collator("en", { numeric: true });
+
+const warnings = (sentences) => [...new Set(sentences)].map((text) => h("p.warn", text));
+const utc = (ms) => (+ms ? new Date(+ms).toISOString() : null);
+
+export function holdingsLink({ from_wall_ms: from, until_wall_ms: until, ...names }, text) {
+  return h("a", { href: href("holdings", { ...names, from, until }) }, text);
+}
+
+// Reads page after page until it has more than `most`, or the user has left.
+function loaded(filter, most, render) {
+  const box = h("div", { "aria-busy": true }, h("p.muted", "Reading…"));
+  const load = async () => {
+    const holdings = [];
+    let page = {};
+    do {
+      const paging = { page_size: Math.min(most + 1, 5000), page_token: page.next_page_token };
+      page = await read("Usage/ListHoldings", { ...filter, ...paging, with_nodes: Boolean(filter.address) });
+      holdings.push(...page.holdings);
+      fill(box, h("p.muted", `Reading… ${count(holdings.length)} so far.`));
+    } while (page.next_page_token && holdings.length <= most && box.isConnected);
+    holdings.sort((one, other) => one.from_wall_ms - other.from_wall_ms);
+    return render({ ...page, holdings, isCut: Boolean(page.next_page_token) });
+  };
+  load()
+    .catch((error) => h("p.bad", { role: "alert" }, error.message))
+    .then((content) => {
+      fill(box, content);
+      box.ariaBusy = null;
+    });
+  return box;
+}
+
+// As in `berthctl holdings -o json`.
+function item({ from_wall_ms, until_wall_ms, end_revision, ...rest }) {
+  const fields = Object.fromEntries(Object.entries(rest).map(([name, value]) => [name, value === "" ? null : value]));
+  return { ...fields, from: utc(from_wall_ms), until: utc(until_wall_ms), end_revision: +end_revision || null };
+}
+
+function exportButtons(filter, { holdings }, leftOut) {
+  const name = leftOut.length > 0 ? "holdings-incomplete" : "holdings";
+  const csv = () => {
+    const items = holdings.map((one) => ({ ...item(one), holder: holder(one) }));
+    const rows = items.map((one) => EXPORTED.map((column) => one[column]));
+    download(`${name}.csv`, [EXPORTED.map((column) => column.toUpperCase()), ...rows]);
+  };
+  const json = () => {
+    const answer = { items: holdings.map(item), since: utc(filter.from_wall_ms), until: utc(filter.until_wall_ms) };
+    if (leftOut.length > 0) answer.left_out = leftOut;
+    save(`${name}.json`, new Blob([JSON.stringify(answer, null, 2)], { type: "application/json" }));
+  };
+  return [button("Export CSV", csv), button("Export JSON", json)];
+}
+
+function lanesOf(holdings, byHolder) {
+  const lanes = [...Map.groupBy(holdings, (one) => (byHolder ? `${one.cluster}/${holder(one)}` : one.address))];
+  const keyed = lanes.map(([name, lane]) => ({ lane, key: byHolder ? name : parseRange(name).first }));
+  return keyed.sort((one, other) => (byHolder ? byName : compare)(one.key, other.key)).map(({ lane }) => lane);
+}
+
+// What the axis spans. The server's clock may be ahead of the browser's.
+function periodOf(filter, holdings) {
+  const now = holdings.reduce((latest, one) => Math.max(latest, one.from_wall_ms, one.until_wall_ms), Date.now());
+  const from = +filter.from_wall_ms || +holdings[0].from_wall_ms;
+  return { from, until: Math.max(from + 1000, Math.min(+filter.until_wall_ms || now, now)) };
+}
+
+// The chart and the table show some lanes at a time. The export has all.
+function view(filter, answer, byHolder) {
+  const { holdings, gaps, isCut } = answer;
+  const leftOut = gaps.map((gap) => gap.message);
+  if (isCut) leftOut.push("more holdings match than the console reads; narrow the question, or use berthctl holdings");
+  const lanes = lanesOf(holdings, byHolder);
+  const period = periodOf(filter, holdings);
+  const content = h("div");
+  const status = h("span", { role: "status" });
+  const previous = button("Previous", () => turn(-LANES));
+  const next = button("Next", () => turn(LANES));
+  let start = 0;
+  function turn(by) {
+    start += by;
+    const shown = lanes.slice(start, start + LANES);
+    const rows = shown.flat();
+    const more = rows.length > ROWS_MAX && h("p.warn", `The table ends after ${ROWS_MAX} rows. The export has all.`);
+    fill(content, chart(shown, { period, gaps, byHolder }), table(COLUMNS, rows.slice(0, ROWS_MAX)), more);
+    previous.disabled = start === 0;
+    next.disabled = start + LANES >= lanes.length;
+    const range = `${count(start + 1)} to ${count(start + shown.length)} of ${count(lanes.length)}`;
+    fill(status, `${byHolder ? "Holders" : "Addresses"} ${range}`);
+  }
+  turn(0);
+  const total = h("b", `${count(holdings.length)} ${holdings.length === 1 ? "holding" : "holdings"}`);
+  const pager = lanes.length > LANES && [previous, next, status];
+  const controls = h("div.row.pager", total, exportButtons(filter, answer, leftOut), pager);
+  return [warnings(leftOut.map(sentence)), controls, content];
+}
+
+export function holdingsPage({ from, until, lanes, ...query }) {
+  const names = Object.fromEntries(Object.keys(FILTERS).map((name) => [name, query[name]?.trim()]));
+  const filter = { ...names, from_wall_ms: from, until_wall_ms: until };
+  const choices = ["address", "holder"].map((one) => h("option", { selected: one === lanes }, one));
+  const span = ([text, ms]) =>
+    button(text, ({ target }) =>
+      go("holdings", { ...Object.fromEntries(new FormData(target.form)), from: Date.now() - ms, until: "" }),
+    );
+  const fields = [
+    Object.entries(FILTERS).map(([name, [label, placeholder]]) =>
+      field(label, name, { value: names[name], placeholder, size: name === "address" ? 16 : 10 }),
+    ),
+    timeField("From", "from", from),
+    timeField("Until", "until", until),
+    h("label", "One lane per", h("select", { name: "lanes" }, choices)),
+  ];
+  const question = form(fields, "Show", (said) =>
+    go("holdings", { ...said, from: moment(said.from), until: moment(said.until) }),
+  );
+  question.lastChild.before(...Object.entries(SPANS).map(span));
+  const render = async (answer) => {
+    if (answer.holdings.length > 0) return view(filter, answer, lanes === "holder");
+    const gaps = answer.gaps.map((gap) => sentence(gap.message));
+    return [h("p.muted", "No holding matches."), warnings([...gaps, ...(await hints(filter))])];
+  };
+  const result =
+    +from > +until
+      ? warnings(["The period ends before it begins. Swap From and Until."])
+      : loaded(filter, HOLDINGS_MAX, render);
+  return ["Holdings", section("", question), section("Who held which address", result)];
+}
+
+// For the page of one address or pod.
+export function holdingsOf(filter, title) {
+  const render = (answer) =>
+    answer.holdings.length > 0
+      ? [view(filter, answer, false), holdingsLink(filter, "Choose a period")]
+      : h("p.muted", "The retained history has none.");
+  return section(title, loaded(filter, HOLDINGS_MAX, render));
+}
+
+// Who already held an address when a period began. No event of the period says so.
+export function standing(filter) {
+  const start = +filter.from_wall_ms;
+  const render = ({ holdings, gaps, isCut }) => {
+    const earlier = holdings.filter((one) => one.began_earlier || +one.from_wall_ms < start);
+    return [
+      warnings(gaps.map((gap) => sentence(gap.message))),
+      h("div.long", table(COLUMNS, earlier.slice(0, STANDING_MAX), "No holding matches.")),
+      (isCut || earlier.length > STANDING_MAX) && h("p.warn", "More holdings match than are shown here."),
+      holdingsLink(filter, "All holdings of this period"),
+    ];
+  };
+  const atStart = { ...filter, from_wall_ms: start - 1, until_wall_ms: start };
+  return section(`Already there at ${time(start)}`, loaded(atStart, STANDING_MAX, render));
+}
