@@ -17,6 +17,7 @@ mod facts;
 mod finding;
 mod forecast;
 mod history;
+mod holdings;
 mod identity;
 mod import;
 mod job;
@@ -160,6 +161,8 @@ pub enum Noun {
     Explain(allocation::explain::Explain),
     /// Show the history of changes: what changed, when, by whom and why
     History(history::History),
+    /// List who held which address from when to when
+    Holdings(holdings::Holdings),
     /// List the pods that were refused an address, and why. For blocked traffic, see denials
     Refusals(refusals::Refusals),
     /// Show who has an address or the addresses of a CIDR, now or at a past time
@@ -256,6 +259,7 @@ impl Noun {
             Self::Allocation(command) => command.run(session).await,
             Self::Explain(command) => command.run(session).await,
             Self::History(command) => command.run(session).await,
+            Self::Holdings(command) => command.run(session).await,
             Self::Refusals(command) => command.run(session).await,
             Self::Whohas(command) => command.run(session).await,
             Self::Enrich(command) => command.run(session).await,

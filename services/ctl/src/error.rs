@@ -17,6 +17,9 @@ pub enum Error {
     /// What was asked for is not there.
     #[error("{what}; {next}")]
     NothingFound { what: String, next: String },
+    /// A period in which nothing can have happened.
+    #[error("{0}")]
+    Period(String),
     /// A member of that name takes part already.
     #[error(
         "member {name} already exists, as a {role}; choose another name, or see `berthctl member replace --help`"

@@ -2,6 +2,7 @@
 
 pub mod listing;
 pub mod pager;
+pub mod pieces;
 pub mod table;
 pub mod view;
 
@@ -31,6 +32,13 @@ pub enum Format {
     Name,
 }
 
+impl Format {
+    /// Whether it is a document with fields, rather than rows.
+    pub fn is_data(self) -> bool {
+        matches!(self, Self::Json | Self::Yaml)
+    }
+}
+
 /// What has a JSON document; the names are a promise.
 pub trait Json {
     fn json(&self) -> Result<Value, serde_json::Error>;
@@ -48,6 +56,14 @@ pub trait Document: Json {
     /// Its items, if it is a list.
     fn listed(&self) -> Option<Rows> {
         None
+    }
+    /// How many of the list's columns the plain table has; none = all.
+    fn table_columns(&self) -> Option<usize> {
+        None
+    }
+    /// Why it may be empty, a sentence each. They go to stderr.
+    fn hints(&self) -> &[String] {
+        &[]
     }
     /// What it lacks and how to get that, a sentence each. They go to stderr, and into JSON and YAML as `left_out`.
     fn left_out(&self) -> Vec<String> {

@@ -2,8 +2,10 @@
 
 mod export;
 mod follow;
+mod hints;
 mod pages;
 mod pushdown;
+mod standing;
 
 use berth_address::parse;
 use berth_client::output::note;
@@ -13,12 +15,13 @@ use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
 use crate::commands::options::freshness::Freshness;
+use crate::commands::options::period::Period;
 use crate::error::Error;
-use crate::output::view::event::Events;
 use crate::output::{Document, Format};
 use crate::session::{PAGE_SIZE, Session};
 use crate::time::{self, Moment};
 use pages::Pages;
+use standing::Standing;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -32,7 +35,8 @@ Examples:
   berthctl history --all -o json > history.json
 
 Filters search the whole history. Tables and CSV hide internal bookkeeping unless you add --verbose; JSON and YAML include everything.
-Pods that were refused an address do not appear in the history: see `berthctl refusals`.";
+Pods that were refused an address do not appear in the history: see `berthctl refusals`.
+For one line per address and holder, with its start and end, see `berthctl holdings`.";
 
 /// Show the history of changes, oldest first: all of it, or for one address, pod, node, claim or vSwitch
 #[derive(Debug, Args)]
@@ -43,7 +47,7 @@ pub struct History {
     /// Only events up to this time; the last line shows the state at that time
     #[arg(long, value_name = "TIME", value_parser = time::parse_past, conflicts_with = "until")]
     at: Option<Moment>,
-    /// Only events from this time on
+    /// Only events from this time on, after a list of who already held an address then
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     since: Option<Moment>,
     /// Only events up to this time
@@ -112,6 +116,12 @@ impl SubjectOption {
 }
 
 impl SubjectOption {
+    fn is_several(&self) -> bool {
+        let is_range = |text: &str| parse::address(text).is_err() && parse::ranges(text).is_ok();
+        let is_pattern = |pod: &PodName| pod.to_string().contains(['*', '?']);
+        self.ip.as_deref().is_some_and(is_range) || self.pod.as_ref().is_some_and(is_pattern)
+    }
+
     /// The row that a table shows of each event, for subjects that are a row.
     fn row(&self) -> Option<(&'static str, String)> {
         // Rows have the usual spelling; what is no address the server refuses.
@@ -130,35 +140,57 @@ impl History {
         if self.words.is_some() || self.subject.eni.is_some() {
             session.check_release("ignore --words and --eni").await?;
         }
-        if !self.follow && self.since.is_some_and(|since| since > Moment::now()) {
-            note(
-                "berthctl: --since is in the future; choose an earlier time, or wait with --follow",
-            );
+        if self.subject.is_several() {
+            return Err(Error::with_remedy(
+                "history takes one address or pod, not a CIDR, a range or a pattern",
+                "`berthctl holdings` takes these",
+            ));
         }
         self.note_refusals(session).await;
         let pages = self.pages(session);
-        match (self.follow, self.all) {
-            (true, true) => follow::follow(pages, Events::default()).await,
-            (true, false) => {
-                let newest = pages.newest(self.limit).await?;
-                follow::follow(pages, newest).await
-            }
-            (false, true) => export::export(pages).await,
-            (false, false) => Ok(Box::new(pages.newest(self.limit).await?)),
+        if self.all && !self.follow {
+            return export::export(pages).await;
         }
+        let mut events = pages.newest(if self.all { 1 } else { self.limit }).await?;
+        // With --follow, a start in the future is no mistake.
+        if !self.follow || pages.period.mistake().is_none() {
+            hints::add(&pages, &mut events).await;
+        }
+        let mut limit = self.limit as usize;
+        if self.all {
+            // `follow` reads all events itself, from the oldest on, and says which are no longer kept.
+            let kept_since_wall_ms = events.answer.kept_since_wall_ms;
+            events.answer = v1::ListHistoryResponse {
+                kept_since_wall_ms,
+                ..Default::default()
+            };
+            events.since_wall_ms = kept_since_wall_ms;
+            limit = usize::MAX;
+        }
+        Standing::before(&pages, &events)
+            .add_up_to(limit, &mut events)
+            .await?;
+        if self.follow {
+            return follow::follow(pages, events).await;
+        }
+        Ok(Box::new(events))
     }
 
     fn pages<'a>(&self, session: &'a Session) -> Pages<'a> {
         let (filters, only) = (session.listing().filters(), self.subject.row());
         // The timeline of one address, claim or ENI needs each of its changes.
         let is_brief = !(self.verbose
-            || matches!(session.format(), Format::Json | Format::Yaml)
+            || session.format().is_data()
             || only.is_some()
             || self.subject.eni.is_some());
+        let period = Period {
+            since: self.since,
+            until: self.at.or(self.until),
+        };
         let mut request = v1::ListHistoryRequest {
             subject: self.subject.to_wire(),
-            from_wall_ms: self.since.map_or(0, |moment| moment.0),
-            until_wall_ms: self.at.or(self.until).map_or(0, |moment| moment.0),
+            from_wall_ms: period.since_wall_ms(),
+            until_wall_ms: period.until_wall_ms(),
             page_size: PAGE_SIZE,
             stale: self.freshness.stale,
             words: self.words.clone().unwrap_or_default(),
@@ -175,6 +207,7 @@ impl History {
         Pages {
             session,
             request,
+            period,
             only,
             is_brief: is_brief && !pushdown::asks_for(filters, &["kind", "key"]),
         }
@@ -203,7 +236,7 @@ impl History {
 }
 
 /// A script's unset variable must not turn a filter off.
-fn not_empty(text: &str) -> Result<String, &'static str> {
+pub(super) fn not_empty(text: &str) -> Result<String, &'static str> {
     match text.trim() {
         "" => Err("the value is empty; give a name, or omit the option"),
         name => Ok(name.to_owned()),

@@ -5,4 +5,5 @@ pub mod change;
 pub mod description;
 pub mod field_mask;
 pub mod freshness;
+pub mod period;
 pub mod resettable;

@@ -1,5 +1,6 @@
 //! `berthctl whohas`
 
+pub mod name;
 mod range;
 
 use berth_proto::v1;
@@ -9,6 +10,7 @@ use crate::commands::options::freshness::Freshness;
 use crate::error::Error;
 use crate::output::Document;
 use crate::output::view::holder::Holder;
+use crate::output::view::holders::Holders;
 use crate::session::Session;
 use crate::time::{self, Moment};
 
@@ -31,8 +33,11 @@ pub struct WhoHas {
 
 impl WhoHas {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        if name::is_name(&self.address) {
+            return Err(name::refusal(session, &self).await);
+        }
         if range::is_range(&self.address) {
-            return Ok(Box::new(range::holders(session, self).await?));
+            return Ok(Box::new(Holders(range::holders(session, self).await?)));
         }
         let request = v1::WhoHasRequest {
             address: self.address,

@@ -3,6 +3,8 @@
 mod filter;
 mod sheet;
 
+use std::io::IsTerminal;
+
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use serde_json::Value;
 
@@ -12,7 +14,9 @@ pub use filter::Filter;
 pub use sheet::Rows;
 use sheet::Sheet;
 
-const LISTS: [&str; 6] = ["list", "sessions", "forecast", "top", "denials", "refusals"];
+const LISTS: [&str; 7] = [
+    "list", "holdings", "sessions", "forecast", "top", "denials", "refusals",
+];
 const LOOKS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
 
 /// Which part of a list is shown, and how.
@@ -123,8 +127,17 @@ impl Listing {
     }
 
     /// Whether nothing can be printed before the last item is known.
-    pub fn sorts(&self) -> bool {
-        self.sort_by.is_some()
+    pub fn needs_all(&self, format: Format) -> bool {
+        let is_paged = self.pages
+            && matches!(format, Format::Table | Format::Wide)
+            && std::io::stdout().is_terminal();
+        self.sort_by.is_some() || self.limit.is_some() || self.watch || is_paged
+    }
+
+    /// How many of the first items that pass the filters are needed; none = all. One beyond the limit shows that the list is cut.
+    pub fn first_needed(&self) -> Option<usize> {
+        let limit = self.limit.filter(|_| self.sort_by.is_none())?;
+        Some(limit as usize + 1)
     }
 
     /// Whether each item of a list passes the filters.
@@ -145,6 +158,7 @@ impl Listing {
             true => String::new(),
             false => self.text(document, format, &mut left_out)?,
         };
+        left_out.extend_from_slice(document.hints());
         Ok(Rendered { text, left_out })
     }
 
@@ -159,7 +173,7 @@ impl Listing {
             return Ok(document.text());
         }
         let json = document.json().map_err(Error::Json)?;
-        let is_data = matches!(format, Format::Json | Format::Yaml);
+        let is_data = format.is_data();
         if is_data && is_whole {
             return data(
                 &with_left_out(json, left_out),
@@ -176,6 +190,9 @@ impl Listing {
             }
             (rows, _) => self.sheet(rows.unwrap_or_default(), json)?,
         };
+        if let Some(columns) = document.table_columns() {
+            sheet.columns = columns;
+        }
         if let Some(limit) = self
             .limit
             .filter(|limit| sheet.items().count() > *limit as usize)

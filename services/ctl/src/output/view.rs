@@ -16,6 +16,7 @@ pub mod facts;
 pub mod finding;
 pub mod holder;
 pub mod holders;
+pub mod holding;
 pub mod identity;
 pub mod import;
 pub mod job;

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// What a command prints, and what it says on stderr.
 #[track_caller]
-fn both(world: &World, line: &str) -> (String, String) {
+pub fn both(world: &World, line: &str) -> (String, String) {
     let output = world
         .command(line)
         .arg("--timeout=1min")
@@ -19,7 +19,7 @@ fn both(world: &World, line: &str) -> (String, String) {
     (text, said)
 }
 
-fn column(list: &Value, field: &str) -> Vec<String> {
+pub fn column(list: &Value, field: &str) -> Vec<String> {
     let items = list.as_array().expect("a list").iter();
     items
         .map(|one| one[field].as_str().unwrap_or_default().to_owned())
@@ -87,6 +87,16 @@ fn the_history_is_whole_or_says_so() {
             );
         }
     }
+    let since = crate::holdings::rfc3339(crate::holdings::between_events());
+    world.ctl("vswitch tag pods team=shop");
+    let period = world.json(&format!("history --all --since {since}"));
+    assert_eq!(column(&period["standing"], "address").len(), 1 + 1_600);
+    assert!(period["events"][0].is_object());
+    assert!(
+        both(&world, &format!("history --since {since}"))
+            .1
+            .contains("only 200 of the holders")
+    );
     assert_eq!(both(&world, "node list --limit 2").1, "");
     assert_eq!(
         world

@@ -3,6 +3,7 @@
 mod alerts;
 mod clock;
 mod history;
+mod holdings;
 mod http;
 mod lists;
 mod logs;

@@ -115,6 +115,29 @@ fn announcements_in_a_browser() {
     printed(script("outside.js").args([&url, SCREENSHOTS]));
 }
 
+/// Promise: the console draws a period's holdings, exports what berthctl does, and names the slip behind an empty answer.
+#[test]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
+fn holdings_in_a_browser() {
+    let mut node = script("holdings.js");
+    let (world, start_ms) = crate::holdings::world_with_a_period();
+    let url = format!("http://{}/", world.http);
+    let since = crate::holdings::rfc3339(start_ms);
+    let export = |format| {
+        printed(
+            world
+                .command(&format!(
+                    "holdings --since {since} -o {format} --timeout=1min"
+                ))
+                .env("TZ", "UTC"),
+        )
+    };
+    printed(
+        node.args([&url, SCREENSHOTS, &start_ms.to_string()])
+            .args(["csv", "json"].map(export)),
+    );
+}
+
 /// Promise: a subnet's page lists, sorts, filters and exports all its addresses, also beyond one page of the API, and says when it
 /// cannot. Its free blocks are exact, its map has labels and colours, and each role is named and offered what it may do.
 #[test]

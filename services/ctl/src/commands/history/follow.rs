@@ -26,10 +26,11 @@ pub(super) async fn follow(
         left_out.push(BOOKKEEPING.into());
     }
     note_left_out(&left_out);
+    note_left_out(&first.hints);
     let (mut events, mut listing) = (Followed(first), session.listing().clone());
     let (mut read_wall_ms, mut is_behind) = (Moment::now().0, false);
     loop {
-        if !events.0.answer.groups.is_empty() {
+        if !events.0.is_empty() {
             if !listing.render(&events, session.format())?.print()? {
                 return Ok(Box::new(events));
             }

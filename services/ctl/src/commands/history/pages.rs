@@ -2,6 +2,7 @@
 
 use berth_proto::v1;
 
+use crate::commands::options::period::Period;
 use crate::error::Error;
 use crate::output::view::event::Events;
 use crate::session::{PAGE_SIZE, Session};
@@ -11,6 +12,8 @@ use crate::session::{PAGE_SIZE, Session};
 pub(super) struct Pages<'a> {
     pub session: &'a Session,
     pub request: v1::ListHistoryRequest,
+    /// As it was typed. Filters may narrow the request's.
+    pub period: Period,
     /// See [`Events::only`].
     pub only: Option<(&'static str, String)>,
     /// See [`Events::is_brief`].
@@ -92,6 +95,7 @@ impl Pages<'_> {
             only: self.only.clone(),
             is_brief: self.is_brief,
             since_wall_ms: self.request.from_wall_ms,
+            ..Default::default()
         }
     }
 }

@@ -23,7 +23,8 @@ pub struct Rows {
 pub(super) struct Sheet {
     json: Value,
     key: &'static str,
-    columns: usize,
+    /// How many the plain table has.
+    pub columns: usize,
     /// The columns, then the fields.
     names: Vec<String>,
     /// With the number of its item.

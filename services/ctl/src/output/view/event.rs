@@ -3,11 +3,40 @@
 use berth_proto::v1;
 use serde::Serialize;
 
-use super::moment;
-use crate::output::Document;
+use super::{holding, moment};
 use crate::output::listing::Rows;
+use crate::output::{Document, table};
 use crate::time::{Moment, zone};
 
+/// Scripts read CSV by position, so new columns go to the end.
+const HEADER: &[&str] = &[
+    "REVISION",
+    "TIME",
+    "CAUSE",
+    "KIND",
+    "KEY",
+    "BEFORE",
+    "AFTER",
+    "REASON",
+    "CHAIN",
+    "LEDGER_TIME_MS",
+    "PRINCIPAL",
+    "REQUEST_ID",
+    "TRACE_ID",
+    "ADDRESS",
+    "CLUSTER",
+    "NAMESPACE",
+    "POD",
+    "POD_UID",
+    "WORKLOAD",
+    "NODE",
+    "INTERFACE",
+    "VSWITCH",
+    "CLAIM",
+];
+const TABLE_COLUMNS: usize = 8;
+/// The cause of a [`standing_event`].
+const STANDING: &str = "standing";
 /// A terminal of 100 columns is common; what is longer stands on lines of its own.
 const LINE_CHARACTERS: usize = 100;
 /// A brief table cuts longer lines, such as a list of hundreds of reservations.
@@ -23,6 +52,17 @@ pub struct Events {
     /// Oldest first.
     #[serde(flatten)]
     pub answer: v1::ListHistoryResponse,
+    /// The start of the period, if `standing` is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// Who already held an address then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standing: Option<Vec<v1::Holding>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hints: Vec<String>,
+    /// What it lacks of those holders.
+    #[serde(skip)]
+    pub left_out: Vec<String>,
     /// In a table only rows of this kind and key are shown: the one thing that was asked for.
     #[serde(skip)]
     pub only: Option<(&'static str, String)>,
@@ -54,6 +94,17 @@ impl Events {
         shown
     }
 
+    /// The rows of the holders at the start, and the real events.
+    fn split(&self) -> (&[v1::EventGroup], &[v1::EventGroup]) {
+        let groups = &self.answer.groups;
+        groups.split_at(groups.partition_point(|group| group.cause == STANDING))
+    }
+
+    /// Whether it has neither an event nor a holder.
+    pub fn is_empty(&self) -> bool {
+        self.answer.groups.is_empty() && self.standing.as_ref().is_none_or(Vec::is_empty)
+    }
+
     /// Whether an event or a row is left out as bookkeeping.
     pub fn hides(&self) -> bool {
         let is_cut = |event: &v1::EventGroup| self.shown(event).len() < event.changes.len();
@@ -75,20 +126,40 @@ impl Document for Events {
                     &row.before,
                     &row.after,
                     &event.reason,
+                    &event.chain,
+                    &event.ledger_time_ms.to_string(),
+                    &event.principal,
+                    &event.request_id,
+                    &event.trace_id,
+                    &row.address,
+                    &row.cluster,
+                    &row.namespace,
+                    &row.pod,
+                    &row.pod_uid,
+                    &row.workload,
+                    &row.node,
+                    &row.interface,
+                    &row.vswitch,
+                    &row.claim,
                 ]
                 .map(String::clone)
                 .into()
             };
             self.shown(event).into_iter().map(line).collect()
         };
-        let header = &[
-            "REVISION", "TIME", "CAUSE", "KIND", "KEY", "BEFORE", "AFTER", "REASON",
-        ];
         Some(Rows {
             key: "events",
-            header,
+            header: HEADER,
             items: self.answer.groups.iter().map(lines).collect(),
         })
+    }
+
+    fn table_columns(&self) -> Option<usize> {
+        Some(TABLE_COLUMNS)
+    }
+
+    fn hints(&self) -> &[String] {
+        &self.hints
     }
 
     fn text(&self) -> String {
@@ -100,7 +171,23 @@ impl Document for Events {
         let firsts = answer.groups.iter().map(first_line);
         let widths = widths(std::iter::once(header.clone()).chain(firsts));
         let mut lines = vec![aligned(&header, widths)];
-        for event in &answer.groups {
+        let (standing, events) = self.split();
+        lines.extend(
+            standing
+                .first()
+                .map(|one| aligned(&first_line(one), widths)),
+        );
+        let indent = " ".repeat(widths[0] + COLUMN_GAP);
+        for one in standing {
+            let line = |row: &v1::RowChange| {
+                format!(
+                    "{indent}{} {}: {}, {}",
+                    row.kind, row.key, row.after, one.reason
+                )
+            };
+            lines.extend(one.changes.iter().map(line));
+        }
+        for event in events {
             lines.push(aligned(&first_line(event), widths));
             if imported(event).is_some() {
                 continue;
@@ -115,7 +202,7 @@ impl Document for Events {
     fn left_out(&self) -> Vec<String> {
         let answer = &self.answer;
         let older = answer.more.then(|| {
-            let count = answer.groups.len();
+            let count = self.split().1.len();
             format!("only the newest {count} events are shown; add --all to include older ones, or choose a period with --since and --until")
         });
         let is_dropped = !answer.more && answer.kept_since_wall_ms > self.since_wall_ms;
@@ -124,7 +211,8 @@ impl Document for Events {
             format!("events before {since} are no longer kept; berthd's --history-days and --history-mib set the retention")
         });
         let hidden = self.hides().then(|| BOOKKEEPING.to_owned());
-        [older, dropped, hidden].into_iter().flatten().collect()
+        let own = [older, dropped, hidden].into_iter().flatten();
+        own.chain(self.left_out.clone()).collect()
     }
 }
 
@@ -134,11 +222,20 @@ pub struct Followed(pub Events);
 
 impl Document for Followed {
     fn text(&self) -> String {
-        self.listed()
-            .map(|rows| {
-                crate::output::table::columns(rows.header, rows.items.into_iter().flatten())
-            })
+        let rows = self
+            .listed()
             .unwrap_or_default()
+            .items
+            .into_iter()
+            .flatten();
+        table::columns(
+            &HEADER[..TABLE_COLUMNS],
+            rows.map(|cells| cells[..TABLE_COLUMNS].to_vec()),
+        )
+    }
+
+    fn table_columns(&self) -> Option<usize> {
+        self.0.table_columns()
     }
 
     fn listed(&self) -> Option<Rows> {
@@ -147,6 +244,39 @@ impl Document for Followed {
 
     fn is_one_of_many(&self) -> bool {
         true
+    }
+}
+
+/// A holder at the start of a period, as a row among the events. Its revision, cause and kind are those of no real event.
+pub fn standing_event(one: &v1::Holding, start: Moment) -> v1::EventGroup {
+    let holder = holding::holder(one);
+    let after = match one.kind.as_str() {
+        "pod" => format!("bound {holder} on {}", one.node),
+        "reservation" => format!("reserved for {holder}"),
+        kind => format!("held for {kind} {holder}"),
+    };
+    let row = v1::RowChange {
+        kind: "holding".into(),
+        key: one.address.clone(),
+        after,
+        address: one.address.clone(),
+        cluster: one.cluster.clone(),
+        namespace: one.namespace.clone(),
+        pod: one.pod.clone(),
+        pod_uid: one.pod_uid.clone(),
+        workload: one.workload.clone(),
+        node: one.node.clone(),
+        interface: one.interface.clone(),
+        vswitch: one.vswitch.clone(),
+        claim: one.claim.clone(),
+        ..Default::default()
+    };
+    v1::EventGroup {
+        wall_time_ms: start.0,
+        cause: STANDING.into(),
+        reason: format!("since {}", holding::beginning(one)),
+        changes: vec![row],
+        ..Default::default()
     }
 }
 
@@ -165,6 +295,10 @@ fn clipped(line: String) -> String {
 
 /// Revision, time, and what was done by whom and why.
 fn first_line(event: &v1::EventGroup) -> [String; 3] {
+    if event.cause == STANDING {
+        let what = "already there at the start of the period";
+        return ["-".into(), moment(event.wall_time_ms), what.into()];
+    }
     let why = match event.reason.as_str() {
         "" => String::new(),
         reason => format!(": {reason}"),

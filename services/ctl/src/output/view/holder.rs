@@ -5,7 +5,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::allocation::pod_name;
-use super::moment;
+use super::{holding, moment};
 use crate::output::Document;
 use crate::output::table;
 use crate::time::{Moment, zone};
@@ -51,6 +51,14 @@ impl Holder {
             (None, _) if let Some(one) = &self.answer.reservation => {
                 format!("{address}: no pod; reserved for {} ({moment})", one.owner)
             }
+            (None, Some(state)) if let Some(last) = &self.answer.last_holding => {
+                let holder = holding::holder(last);
+                let whose = match last.kind.as_str() {
+                    "pod" => format!("{holder} on node {}", last.node),
+                    kind => format!("{kind} {holder}"),
+                };
+                format!("{address}: no pod; {state}, last held by {whose} ({moment})")
+            }
             (None, Some(state)) => format!("{address}: no pod; {state} ({moment})"),
             (None, None) if self.at.is_some() => {
                 format!("{address}: no pod; no vSwitch contained it then ({moment})")
@@ -68,6 +76,11 @@ impl Document for Holder {
         let since_revision = Some(answer.since_revision).filter(|revision| *revision > 0);
         let allocation = answer.allocation.clone().unwrap_or_default();
         let reservation = answer.reservation.clone().unwrap_or_default();
+        let last_held = answer.last_holding.as_ref().map(|last| {
+            let from = holding::beginning(last);
+            let until = moment(last.until_wall_ms);
+            format!("from {from} to {until}, ended by {}", last.end_cause)
+        });
         let fields = table::fields(&[
             ("state", state_name(answer.state).unwrap_or_default()),
             ("since", moment(answer.since_wall_ms)),
@@ -75,6 +88,7 @@ impl Document for Holder {
                 "since revision",
                 since_revision.map_or(String::new(), |revision| revision.to_string()),
             ),
+            ("last held", last_held.unwrap_or_default()),
             ("vSwitch", answer.vswitch.clone()),
             ("vSwitch description", answer.vswitch_description.clone()),
             ("reserved for", reservation.owner),

@@ -2,9 +2,45 @@
 
 use berth_proto::json::state_name;
 use berth_proto::v1;
+use serde::Serialize;
 
 use super::allocation::pod_name;
-use super::{Item, moment};
+use super::{Item, List, holding, moment};
+use crate::output::listing::Rows;
+use crate::output::{Document, table};
+
+/// The plain table also names last holders. They stay out of HOLDER, which scripts take for the present one.
+#[derive(Debug, Serialize)]
+pub struct Holders(pub List<v1::WhoHasResponse>);
+
+impl Document for Holders {
+    fn text(&self) -> String {
+        let items = &self.0.items;
+        if items.iter().all(|one| one.last_holding.is_none()) {
+            return self.0.text();
+        }
+        let line = |one: &v1::WhoHasResponse| {
+            let mut cells = one.rows().concat();
+            cells.push(
+                one.last_holding
+                    .as_ref()
+                    .map(holding::holder)
+                    .unwrap_or_default(),
+            );
+            cells
+        };
+        let header = [v1::WhoHasResponse::HEADER, &["LAST HOLDER"]].concat();
+        table::columns(&header, items.iter().map(line))
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        self.0.listed()
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        self.0.left_out()
+    }
+}
 
 impl Item for v1::WhoHasResponse {
     const HEADER: &'static [&'static str] =

@@ -1,0 +1,63 @@
+//! Says why no event matches.
+
+use berth_proto::v1;
+use berth_proto::v1::list_history_request::Subject;
+
+use super::pages::Pages;
+use crate::commands::holdings::pages::hints;
+use crate::output::view::event::Events;
+
+/// Does nothing if there is an event.
+pub(super) async fn add(pages: &Pages<'_>, events: &mut Events) {
+    if !events.answer.groups.is_empty() {
+        return;
+    }
+    let Pages {
+        session,
+        request,
+        period,
+        ..
+    } = pages;
+    if let Some(mistake) = period.mistake() {
+        events.hints.push(mistake);
+        return;
+    }
+    let mut asked = v1::ListHintsRequest {
+        namespace: request.namespace.clone(),
+        from_wall_ms: request.from_wall_ms,
+        until_wall_ms: request.until_wall_ms,
+        stale: request.stale,
+        ..Default::default()
+    };
+    match request.subject.clone() {
+        None => {}
+        Some(Subject::Address(address)) => asked.address = address,
+        Some(Subject::Pod(pod)) => asked.pod = pod,
+        Some(Subject::Node(node)) => asked.node = node,
+        Some(Subject::Claim(claim)) => asked.claim = claim,
+        Some(Subject::Vswitch(vswitch)) => asked.vswitch = vswitch,
+        Some(Subject::Eni(eni)) => asked.eni = eni,
+    }
+    let said = &mut events.hints;
+    said.extend(
+        period
+            .in_words()
+            .map(|period| format!("no event matches {period}")),
+    );
+    said.extend(hints(session, asked).await);
+    if !request.by.is_empty() {
+        said.push(format!(
+            "--by {:?} must be a caller's whole name or role; omit it to see who made the changes",
+            request.by
+        ));
+    }
+    if !request.words.is_empty() {
+        said.push(format!("--words {:?} needs all its words in one event, and does not search addresses; use fewer words, or --ip", request.words));
+    }
+    if !session.listing().filters().is_empty() {
+        said.push(
+            "no event passes --filter; omit it and add -o wide to see the columns and their values"
+                .into(),
+        );
+    }
+}

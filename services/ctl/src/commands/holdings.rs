@@ -1,0 +1,227 @@
+//! `berthctl holdings`
+
+pub mod pages;
+
+use berth_client::output::note;
+use berth_proto::v1;
+use clap::Args;
+
+use crate::commands::history::not_empty;
+use crate::commands::options::freshness::Freshness;
+use crate::commands::options::period::Period;
+use crate::commands::whohas::name::is_name;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::pieces::{Printed, Writer, note_interruption};
+use crate::output::view::holding;
+use crate::session::Session;
+use crate::time::{self, Moment};
+use pages::Pages;
+
+/// Up to so many are sorted. A longer answer is printed as it is read.
+const SORTED_MAX: usize = 10_000;
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl holdings 10.0.3.7 --since 'yesterday 09:00' --until 'yesterday 17:00'
+  berthctl holdings --namespace shop --since 7d -o csv
+  berthctl holdings --ip 10.0.3.0/24 --node worker-1 --at 14:02:11
+  berthctl holdings --workload shop/web
+  berthctl holdings --pod 'web-*' --sort-by address
+
+A holding is one address with one pod, claim or reservation. You get every holding that overlaps the period and matches all options,
+oldest first. Names match in any letter case; in them * stands for any text, and ? for one character.";
+
+/// List who held which address from when to when
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Holdings {
+    /// Short for --ip or --pod
+    #[arg(value_name = "ADDRESS_OR_POD", value_parser = not_empty)]
+    subject: Option<String>,
+    /// Only this address, CIDR or range; several may be separated by commas
+    #[arg(long, visible_aliases = ["address", "cidr"], value_name = "ADDRESSES", value_parser = not_empty)]
+    ip: Option<String>,
+    /// Only this namespace's pods and claims
+    #[arg(short, long, value_name = "NAME", value_parser = not_empty)]
+    namespace: Option<String>,
+    /// Only these pods, as NAME or NAMESPACE/NAME
+    #[arg(long, alias = "name", value_name = "PATTERN", value_parser = not_empty)]
+    pod: Option<String>,
+    /// Only this workload's pods, as NAME or NAMESPACE/NAME. They are recognised by their names
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    workload: Option<String>,
+    /// Only pods on this node
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    node: Option<String>,
+    /// Only this claim and its pods, as [CLUSTER/]NAMESPACE/POD
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    claim: Option<String>,
+    /// Only addresses of this vSwitch
+    #[arg(long, alias = "subnet", value_name = "NAME", value_parser = not_empty)]
+    vswitch: Option<String>,
+    /// Only this Kubernetes cluster, if this Berth serves several
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    cluster: Option<String>,
+    /// The start of the period [default: as far back as the history goes]
+    #[arg(long, alias = "from", value_name = "TIME", value_parser = time::parse_past)]
+    since: Option<Moment>,
+    /// The end of the period [default: now]
+    #[arg(long, alias = "to", value_name = "TIME", value_parser = time::parse)]
+    until: Option<Moment>,
+    /// One moment in place of a period
+    #[arg(long, value_name = "TIME", value_parser = time::parse_past, conflicts_with_all = ["since", "until"])]
+    at: Option<Moment>,
+    #[command(flatten)]
+    freshness: Freshness,
+}
+
+impl Holdings {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let period = Period {
+            since: self.at.or(self.since),
+            until: self.at.or(self.until),
+        };
+        if let Some(reversal) = period.reversal() {
+            return Err(Error::Period(reversal));
+        }
+        let request = self.into_request(period)?;
+        let listing = session.listing();
+        // A period such as "1h ago" moves all the time, which --watch would take for a change.
+        let shown = |end: Option<Moment>| end.filter(|_| !listing.watch).map(Moment::rfc3339);
+        let mut answer = holding::Holdings {
+            since: shown(period.since),
+            until: shown(period.until),
+            ..Default::default()
+        };
+        let mut pages = Pages::new(session, request.clone());
+        let mut unfiltered = 0;
+        while !pages.is_read() {
+            if answer.items.len() > SORTED_MAX && !listing.needs_all(session.format()) {
+                return Ok(Box::new(stream(session, pages, answer).await?));
+            }
+            unfiltered += read(session, &mut pages, &mut answer).await?;
+            if let Some(count) = listing.first_needed() {
+                pages::sort(&mut answer.items);
+                answer.items.truncate(count);
+            }
+        }
+        pages::sort(&mut answer.items);
+        if unfiltered == 0 {
+            let period = period.in_words().filter(|_| !listing.watch);
+            answer.hints.extend(period.map(|period| {
+                format!("no holding matches {period}; omit the period to search the whole history")
+            }));
+            let gaps = answer.left_out();
+            let hints = pages::hints(session, question(request)).await;
+            answer
+                .hints
+                .extend(hints.into_iter().filter(|hint| !gaps.contains(hint)));
+        } else if answer.items.is_empty() {
+            answer.hints.push(format!(
+                "--filter hides all holdings ({unfiltered}); omit it and add -o wide to see the columns and their values"
+            ));
+        }
+        Ok(Box::new(answer))
+    }
+
+    fn into_request(mut self, period: Period) -> Result<v1::ListHoldingsRequest, Error> {
+        if let Some(subject) = self.subject {
+            let option = if is_name(&subject) {
+                &mut self.pod
+            } else {
+                &mut self.ip
+            };
+            if let Some(other) = option.replace(subject.clone()) {
+                return Err(Error::with_remedy(
+                    format!("both {subject} and {other} were given"),
+                    "omit one of them",
+                ));
+            }
+        }
+        Ok(v1::ListHoldingsRequest {
+            from_wall_ms: period.since_wall_ms(),
+            until_wall_ms: period.until_wall_ms(),
+            with_nodes: self.ip.is_some(),
+            address: self.ip.map(pages::plain_address).unwrap_or_default(),
+            cluster: self.cluster.unwrap_or_default(),
+            namespace: self.namespace.unwrap_or_default(),
+            pod: self.pod.unwrap_or_default(),
+            workload: self.workload.unwrap_or_default(),
+            node: self.node.unwrap_or_default(),
+            claim: self.claim.unwrap_or_default(),
+            vswitch: self.vswitch.unwrap_or_default(),
+            stale: self.freshness.stale,
+            ..Default::default()
+        })
+    }
+}
+
+/// Adds what passes the filters of the next page, and returns the page's length.
+async fn read(
+    session: &Session,
+    pages: &mut Pages<'_>,
+    answer: &mut holding::Holdings,
+) -> Result<usize, Error> {
+    let page = match pages.next().await {
+        Err(error) if pages::is_unknown_call(&error) => {
+            return Err(Error::with_remedy(
+                "the server runs an older release, which cannot list holdings",
+                "upgrade the servers, or use `berthctl whohas --at` and `berthctl history`",
+            ));
+        }
+        page => page?,
+    };
+    let found = holding::Holdings {
+        items: page.holdings,
+        ..Default::default()
+    };
+    let verdicts = session.listing().verdicts(&found)?;
+    let judged = found.items.into_iter().zip(&verdicts);
+    answer
+        .items
+        .extend(judged.filter_map(|(one, passes)| passes.then_some(one)));
+    answer.kept_since =
+        (page.kept_since_wall_ms > 0).then(|| Moment(page.kept_since_wall_ms).rfc3339());
+    answer.gaps = page.gaps;
+    answer.revision = page.revision;
+    Ok(verdicts.len())
+}
+
+async fn stream(
+    session: &Session,
+    mut pages: Pages<'_>,
+    mut answer: holding::Holdings,
+) -> Result<Printed, Error> {
+    note(&format!(
+        "berthctl: more than {SORTED_MAX} holdings match, so they are printed as they are read; add --sort-by from to sort them in memory"
+    ));
+    let mut writer = Writer::new(session.listing().clone(), session.format());
+    while writer.print("items", &answer)? {
+        answer.items.clear();
+        if pages.is_read() {
+            return writer.finish(&answer);
+        }
+        read(session, &mut pages, &mut answer)
+            .await
+            .inspect_err(note_interruption)?;
+    }
+    Ok(Printed::default())
+}
+
+fn question(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
+    v1::ListHintsRequest {
+        address: request.address,
+        cluster: request.cluster,
+        namespace: request.namespace,
+        pod: request.pod,
+        workload: request.workload,
+        node: request.node,
+        claim: request.claim,
+        vswitch: request.vswitch,
+        eni: String::new(),
+        from_wall_ms: request.from_wall_ms,
+        until_wall_ms: request.until_wall_ms,
+        stale: request.stale,
+    }
+}

@@ -1,0 +1,84 @@
+//! Reads holdings page by page, and asks why there are none.
+
+use berth_address::parse;
+use berth_client::Error as CallError;
+use berth_proto::v1;
+use tonic::Code;
+
+use crate::error::Error;
+use crate::output::view::holding::with_local_times;
+use crate::session::Session;
+
+/// One question, and how far it is answered.
+pub struct Pages<'a> {
+    session: &'a Session,
+    request: v1::ListHoldingsRequest,
+    is_begun: bool,
+}
+
+impl<'a> Pages<'a> {
+    pub fn new(session: &'a Session, request: v1::ListHoldingsRequest) -> Self {
+        Self {
+            session,
+            request,
+            is_begun: false,
+        }
+    }
+
+    pub fn is_begun(&self) -> bool {
+        self.is_begun
+    }
+
+    pub fn is_read(&self) -> bool {
+        self.is_begun && self.request.page_token.is_empty()
+    }
+
+    /// It may be empty although more follow.
+    pub async fn next(&mut self) -> Result<v1::ListHoldingsResponse, Error> {
+        let page = self
+            .session
+            .client()
+            .list_holdings(self.request.clone())
+            .await?;
+        self.request.page_token.clone_from(&page.next_page_token);
+        self.is_begun = true;
+        Ok(page)
+    }
+}
+
+/// Oldest first, then by address.
+pub fn sort(holdings: &mut [v1::Holding]) {
+    holdings.sort_by_cached_key(|one| {
+        let ranges = parse::ranges(&one.address).ok();
+        (
+            one.from_wall_ms,
+            ranges,
+            one.until_wall_ms == 0,
+            one.end_revision,
+        )
+    });
+}
+
+/// "10.0.3.7/24" is one address, as in `whohas`. Any other text is the server's to judge.
+pub fn plain_address(text: String) -> String {
+    parse::address(&text).map_or(text, |address| address.to_string())
+}
+
+/// Whether the server's release is older than the call.
+pub fn is_unknown_call(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Call(CallError::Protocol {
+            code: Code::Unimplemented,
+            ..
+        })
+    )
+}
+
+/// The mistakes that the server finds in a question. The empty answer is true without them, so a failure is only a hint too.
+pub async fn hints(session: &Session, asked: v1::ListHintsRequest) -> Vec<String> {
+    match session.client().list_hints(asked).await {
+        Ok(answer) => answer.hints.iter().map(|hint| with_local_times(hint)).collect(),
+        Err(_) => vec!["the server could not check the names in this question; check their spelling and letter case".into()],
+    }
+}

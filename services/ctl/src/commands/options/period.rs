@@ -1,0 +1,58 @@
+//! The period of `--since` and `--until`.
+
+use crate::output::view::moment;
+use crate::time::Moment;
+
+/// Both ends are included; none = no bound.
+#[derive(Debug, Clone, Copy)]
+pub struct Period {
+    pub since: Option<Moment>,
+    pub until: Option<Moment>,
+}
+
+impl Period {
+    /// As on the wire: 0 = no bound.
+    pub fn since_wall_ms(&self) -> u64 {
+        self.since.map_or(0, |since| since.0)
+    }
+
+    pub fn until_wall_ms(&self) -> u64 {
+        self.until.map_or(0, |until| until.0)
+    }
+
+    /// Why nothing can have happened in it.
+    pub fn mistake(&self) -> Option<String> {
+        let future = self.since.filter(|since| *since > Moment::now());
+        let future = future.map(|since| {
+            format!(
+                "--since is in the future ({}); choose an earlier time, or wait with --follow",
+                moment(since.0)
+            )
+        });
+        self.reversal().or(future)
+    }
+
+    /// At noon, `--since 9:00 --until 17:00` ends yesterday.
+    pub fn reversal(&self) -> Option<String> {
+        let since = self.since?;
+        let until = self.until.filter(|until| *until < since)?;
+        Some(format!(
+            "the period ends before it begins: --since is {}, which is after --until, {}; swap them, or add the dates (a time alone means its most recent occurrence)",
+            moment(since.0),
+            moment(until.0)
+        ))
+    }
+
+    /// Shows which day and zone were understood. None = all time.
+    pub fn in_words(&self) -> Option<String> {
+        let since = moment(self.since_wall_ms());
+        let until = moment(self.until_wall_ms());
+        Some(match (self.since, self.until) {
+            (None, None) => return None,
+            (Some(_), None) => format!("since {since}"),
+            (None, Some(_)) => format!("up to {until}"),
+            _ if since == until => format!("at the single moment {since}"),
+            _ => format!("from {since} to {until}"),
+        })
+    }
+}

@@ -1,0 +1,149 @@
+//! Who held which address from when to when.
+
+use berth_proto::v1;
+use serde::Serialize;
+
+use super::moment;
+use crate::output::listing::Rows;
+use crate::output::{Document, table};
+use crate::time::zone;
+
+/// All fields are named, so that every CSV has the same columns, also an empty one.
+const HEADER: &[&str] = &[
+    "ADDRESS",
+    "KIND",
+    "HOLDER",
+    "NODE",
+    "VSWITCH",
+    "FROM",
+    "UNTIL",
+    "END_CAUSE",
+    "CLUSTER",
+    "NAMESPACE",
+    "POD",
+    "POD_UID",
+    "WORKLOAD",
+    "INTERFACE",
+    "CONTAINER_ID",
+    "CLAIM",
+    "OWNER",
+    "BEGAN_EARLIER",
+    "END_REASON",
+    "ENDED_BY",
+    "END_REVISION",
+];
+const TABLE_COLUMNS: usize = 8;
+
+/// The holdings that overlap a period.
+#[derive(Debug, Default, Serialize)]
+pub struct Holdings {
+    pub items: Vec<v1::Holding>,
+    /// The period as it was understood; null = no bound.
+    pub since: Option<String>,
+    pub until: Option<String>,
+    /// Null = nothing was deleted.
+    pub kept_since: Option<String>,
+    pub gaps: Vec<v1::HistoryGap>,
+    pub revision: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hints: Vec<String>,
+}
+
+impl Document for Holdings {
+    fn text(&self) -> String {
+        if self.items.is_empty() {
+            return "no matching holdings".into();
+        }
+        let line = |one: &v1::Holding| {
+            let until = match one.until_wall_ms {
+                0 => "still held".to_owned(),
+                wall_ms => moment(wall_ms),
+            };
+            table_cells(one, beginning(one), until)
+        };
+        table::columns(&HEADER[..TABLE_COLUMNS], self.items.iter().map(line))
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        Some(Rows {
+            key: "items",
+            header: HEADER,
+            items: self.items.iter().map(|one| vec![cells(one)]).collect(),
+        })
+    }
+
+    fn table_columns(&self) -> Option<usize> {
+        Some(TABLE_COLUMNS)
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        self.gaps
+            .iter()
+            .map(|gap| with_local_times(&gap.message))
+            .collect()
+    }
+
+    fn hints(&self) -> &[String] {
+        &self.hints
+    }
+}
+
+fn table_cells(one: &v1::Holding, from: String, until: String) -> Vec<String> {
+    vec![
+        one.address.clone(),
+        one.kind.clone(),
+        holder(one),
+        one.node.clone(),
+        one.vswitch.clone(),
+        from,
+        until,
+        one.end_cause.clone(),
+    ]
+}
+
+fn cells(one: &v1::Holding) -> Vec<String> {
+    let mut cells = table_cells(one, moment(one.from_wall_ms), moment(one.until_wall_ms));
+    let end_revision = (one.end_revision > 0).then(|| one.end_revision.to_string());
+    cells.extend([
+        one.cluster.clone(),
+        one.namespace.clone(),
+        one.pod.clone(),
+        one.pod_uid.clone(),
+        one.workload.clone(),
+        one.interface.clone(),
+        one.container_id.clone(),
+        one.claim.clone(),
+        one.owner.clone(),
+        one.began_earlier.to_string(),
+        one.end_reason.clone(),
+        one.ended_by.clone(),
+        end_revision.unwrap_or_default(),
+    ]);
+    cells
+}
+
+/// The name of the pod, claim, owner or node.
+pub fn holder(one: &v1::Holding) -> String {
+    match one.kind.as_str() {
+        "claim" => one.claim.clone(),
+        "reservation" => one.owner.clone(),
+        "node" => one.node.clone(),
+        _ if one.pod.is_empty() => one.container_id.clone(),
+        _ => format!("{}/{}", one.namespace, one.pod),
+    }
+}
+
+/// A time, or "before" one.
+pub fn beginning(one: &v1::Holding) -> String {
+    let before = if one.began_earlier { "before " } else { "" };
+    format!("{before}{}", moment(one.from_wall_ms))
+}
+
+/// A server's sentence, with its times in the reader's zone.
+pub fn with_local_times(sentence: &str) -> String {
+    let word = |word: &str| {
+        let time = word.trim_end_matches([',', ';', ':', '.']);
+        format!("{}{}", zone::shown(time), &word[time.len()..])
+    };
+    sentence.split(' ').map(word).collect::<Vec<_>>().join(" ")
+}
