@@ -18,7 +18,7 @@ mod unconfirmed;
 pub(crate) use definitions::Definitions;
 pub use definitions::Place;
 pub use in_use::in_use;
-pub(crate) use limits::{Limiter, REQUESTS_MAX};
+pub(crate) use limits::{DEADLINE_MS_MIN, Limiter, REQUESTS_MAX};
 pub(crate) use moves::{Move, Moves, pod_names};
 
 use crate::auditor::Auditor;

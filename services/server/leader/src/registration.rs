@@ -1,5 +1,6 @@
 //! Registers nodes. It ties a node to the machine of its first session, and refuses other machines that use its name.
 
+mod agentless;
 mod certificates;
 mod joined;
 mod joining;
@@ -135,7 +136,10 @@ impl Registration {
         }
         match self.leave_if_relabelled(&known, opening).await? {
             Some(register) => self.join(opening, register).await,
-            None => self.with_fallback(known, opening).await,
+            None => {
+                let known = self.with_fallback(known, opening).await?;
+                self.with_warm_target(known, opening).await
+            }
         }
     }
 
@@ -195,23 +199,30 @@ impl Registration {
         let Some(machine) = opening.machine.clone().filter(|_| known.finds_its_machine) else {
             return;
         };
-        let node = (*known.node).clone();
         let register = RegisterNode {
-            name: node.name,
             identity: machine,
-            zone: node.zone,
-            instance_type: node.instance_type,
-            eni_slots: node.eni_slots,
-            addresses_per_eni: node.addresses_per_eni,
-            warm_target: node.warm_target,
-            pool: node.pool,
-            joined: node.joined,
+            ..registration_of(&known.node)
         };
         let why = "recorded the node's machine ID when its agent first connected";
         if let Err(failure) = self.register(opening, register, why).await {
             tracing::info!(node = %known.node.name, %failure, "cannot record the node's machine ID yet; Berth tries again \
                 when its agent next opens a session");
         }
+    }
+}
+
+/// The command that leaves the node as it is.
+fn registration_of(node: &Node) -> RegisterNode {
+    RegisterNode {
+        name: node.name.clone(),
+        identity: node.identity.clone(),
+        zone: node.zone.clone(),
+        instance_type: node.instance_type.clone(),
+        eni_slots: node.eni_slots,
+        addresses_per_eni: node.addresses_per_eni,
+        warm_target: node.warm_target,
+        pool: node.pool,
+        joined: node.joined,
     }
 }
 

@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status};
 mod check;
 mod definition;
 mod encode;
+mod first_add;
 mod omitted;
 
 pub(super) use encode::{assigned, fencing, fencing_of, gateway};
@@ -66,6 +67,10 @@ impl AllocatorService {
             && request.main_plugin.is_none()
             && !request.requested_addresses.is_empty();
         let request = self.checked(caller, request).map_err(Status::from);
+        let certificate = caller
+            .certificate
+            .clone()
+            .filter(|_| caller.role == Role::Node);
         async move {
             let request = request?;
             if !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
@@ -75,7 +80,13 @@ impl AllocatorService {
                 true => Box::pin(self.backend.auditor.free_for_import(&request)).await,
                 false => Vec::new(),
             };
-            let failure = match self.backend.admission.allocate(Arc::clone(&request)).await {
+            let allocated = match self.backend.admission.allocate(Arc::clone(&request)).await {
+                Err(failure) if self.backend.registration.is_first_add(&request, &failure) => {
+                    Box::pin(first_add::allocate(&self.backend, &request, certificate)).await
+                }
+                allocated => allocated,
+            };
+            let failure = match allocated {
                 Ok(allocated) => return Ok(encode::allocated(&allocated)),
                 Err(failure) => omitted::explain_add(failure, &request),
             };
@@ -168,9 +179,14 @@ impl Allocator for AllocatorService {
             pod_of_node(&caller, request, self.backend.reads.facts())?;
             omitted::check_add(&self.backend, request).await?;
         }
-        let first = requests.first().cloned();
-        let mut allocated = self.backend.admission.allocate_all(requests).await;
-        if let (Err(failure), Some(first)) = (&mut allocated, &first) {
+        let first = requests.first();
+        let mut allocated = self.backend.admission.allocate_all(requests.clone()).await;
+        if let (Err(failure), Some(first)) = (&allocated, first)
+            && self.backend.registration.is_first_add(first, failure)
+        {
+            allocated = first_add::allocate_all(&self.backend, &requests, caller.certificate).await;
+        }
+        if let (Err(failure), Some(first)) = (&mut allocated, first) {
             *failure = omitted::explain_add(failure.clone(), first);
             self.backend.refusals.count(first, failure, now_wall_ms());
         }
@@ -205,7 +221,7 @@ impl Allocator for AllocatorService {
         let request = collect(&caller, request).map_err(Failure::from)?;
         own_node(&caller, &request.node)?;
         omitted::check_gc(&self.backend, &request).await?;
-        let collected = self.backend.admission.collect(request).await?;
+        let collected = first_add::collect(&self.backend, request).await?;
         Ok(Response::new(CollectResponse {
             revision: collected.revision.0,
             released: collected.released,

@@ -36,6 +36,7 @@ use tower::Service;
 use tracing::{Instrument, Span, debug};
 
 const ALLOCATE: &str = "/berth.v1.Allocator/Allocate";
+const STATUS: &str = "/berth.v1.Allocator/Status";
 const RELEASE: &str = "/berth.v1.Allocator/Release";
 
 /// The entry of one listener.
@@ -117,10 +118,11 @@ impl Entry {
         }
     }
 
-    /// A node without an agent has no session that could show its certificate. Its plugin connects anew for each ADD.
+    /// A node without an agent has no session that could show its certificate. Its plugin connects anew for each ADD, and
+    /// STATUS shows a renewal on a node that starts no pods.
     pub fn first_call(&self, caller: &Caller, method: &str) {
         if let Some(allocator) = &self.allocator
-            && method.starts_with(ALLOCATE)
+            && (method.starts_with(ALLOCATE) || method == STATUS)
         {
             allocator.note_plugin(caller);
         }

@@ -140,7 +140,7 @@ impl Registration {
     }
 }
 
-fn in_use<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certificate> {
+pub(super) fn in_use<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certificate> {
     let row = ledger
         .identities()
         .get(&Identity::name_of_node(&node.name)?)?;

@@ -5,6 +5,7 @@ use berth_domain::command::RegisterNode;
 use berth_domain::id::{NodeId, NodePoolName, Zone};
 use berth_domain::row::{Node, VSwitch};
 use berthd_facts::{Facts, NodePlace};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,6 +16,8 @@ pub(super) const DEFAULT_ZONE: &str = "default";
 #[derive(Clone, Debug)]
 pub struct Joined {
     pub(super) node: Arc<Node>,
+    /// An agent has opened a session for it at some time.
+    pub(super) has_agent: bool,
     pool: Option<NodePoolName>,
     /// None for a node in a pool: an ENI cannot leave its zone.
     zones: Option<Zones>,
@@ -24,7 +27,7 @@ pub struct Joined {
 pub(super) struct Relabelled {
     /// "node a was registered with pool b, but its Node now has pool c".
     pub change: String,
-    /// Outside pools, a bridge on the node may keep the old subnet's gateway until then.
+    /// Outside pools, a bridge on the node may keep the old subnet's gateway until then. Only an agent's session shows a reboot.
     pub needs_reboot: bool,
     pub place: NodePlace,
 }
@@ -65,11 +68,27 @@ impl Joined {
     /// None = an administrator has registered it, which overrides Kubernetes.
     pub fn of(ledger: &Ledger, node: NodeId) -> Option<Self> {
         let node = ledger.node(node).filter(|node| node.joined)?;
-        Some(Self {
+        Some(Self::new(ledger, node, || Zones::of(ledger)))
+    }
+
+    /// Those that can move without a reboot: all if there are pools, and else those without an agent.
+    pub(super) fn movable(ledger: &Ledger) -> Vec<Self> {
+        let has_pools = ledger.node_pools().next().is_some();
+        let zones = LazyCell::new(|| Zones::of(ledger));
+        ledger
+            .nodes()
+            .filter(|node| node.joined && (has_pools || ledger.last_session(node.id).is_none()))
+            .map(|node| Self::new(ledger, node, || Zones::clone(&zones)))
+            .collect()
+    }
+
+    fn new(ledger: &Ledger, node: &Arc<Node>, zones: impl FnOnce() -> Zones) -> Self {
+        Self {
             node: Arc::clone(node),
+            has_agent: ledger.last_session(node.id).is_some(),
             pool: ledger.pool_of(node).map(|pool| pool.name.clone()),
-            zones: node.pool.is_none().then(|| Zones::of(ledger)),
-        })
+            zones: node.pool.is_none().then(zones),
+        }
     }
 
     /// Whether a Node with this label belongs into the zone that the node is in.
@@ -92,15 +111,8 @@ impl Joined {
         // A node without a zone uses the vSwitches of all zones.
         let is_stranded = *zone != node.zone && !node.zone.as_str().is_empty();
         is_stranded.then(|| RegisterNode {
-            name: node.name.clone(),
-            identity: node.identity.clone(),
             zone: zone.clone(),
-            instance_type: node.instance_type.clone(),
-            eni_slots: node.eni_slots,
-            addresses_per_eni: node.addresses_per_eni,
-            warm_target: node.warm_target,
-            pool: None,
-            joined: true,
+            ..super::registration_of(node)
         })
     }
 
@@ -136,7 +148,7 @@ impl Joined {
         };
         Some(Relabelled {
             change: format!("node {name} was registered with {before}, but its Node now has {now}"),
-            needs_reboot: had.is_none() && has.is_none(),
+            needs_reboot: self.has_agent && had.is_none() && has.is_none(),
             place,
         })
     }

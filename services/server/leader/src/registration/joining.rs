@@ -60,7 +60,8 @@ impl Registration {
             // A copied machine id is another node's already.
             let identity = identity.filter(is_free);
             let checked = check_zone(ledger, zone);
-            let warm_target = { checked.as_ref() }.map_or(0, |zone| warm_target(ledger, zone));
+            let warm_target =
+                { checked.as_ref() }.map_or(0, |zone| warm_target(ledger, zone, &name));
             (identity, joined, warm_target, checked)
         });
         let (identity, joined, warm_target, checked) = found.await?;
@@ -193,8 +194,8 @@ pub(super) fn other_name(
     known.filter(|other| other != name)
 }
 
-/// How many addresses one more node of the zone keeps warm, of the vSwitch that most pods there use.
-fn warm_target(ledger: &Ledger, zone: &Zone) -> u32 {
+/// How many addresses this node of the zone keeps warm, of the vSwitch that most pods there use.
+pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 {
     let is_here = |row: &&Arc<VSwitch>| row.cloud.is_none() && row.zone == *zone;
     let here = || ledger.vswitches().filter(is_here);
     let counts = here()
@@ -211,7 +212,9 @@ fn warm_target(ledger: &Ledger, zone: &Zone) -> u32 {
     });
     let sizes = home.iter().flat_map(Counts::families);
     let size = sizes.map(|(_, family)| family.size).min().unwrap_or(0);
-    let nodes = ledger.nodes().filter(|node| node.zone == *zone);
+    let nodes = ledger
+        .nodes()
+        .filter(|node| node.zone == *zone && node.name != *name);
     let nodes = nodes.count() as u128 + 1;
     (size / WARM_PART / nodes).min(WARM_MAX) as u32 // small
 }

@@ -2,7 +2,7 @@
 //!
 //! 1. Each second the leader looks for such nodes, and checks that they could join. One that could not stays as it is.
 //! 2. Once the node is drained, the gate refuses new sandboxes, and the agent returns its lent addresses.
-//! 3. Once it is empty, its next renewal is refused. The agent opens a new session, and that moves the node.
+//! 3. Once it is empty, its next renewal is refused. The agent opens a new session, and that moves the node. The leader moves one without an agent.
 
 use super::joined::{Joined, Relabelled, Zones};
 use super::joining::{check_zone, unregistered};
@@ -34,32 +34,32 @@ impl Registration {
     }
 
     async fn find_moves(self: &Arc<Self>) -> Result<(), Failure> {
-        let with_pools =
-            |ledger: &Ledger| ledger.node_pools().next().map(|_| Arc::new(ledger.clone()));
-        let ledger = match self.reads.role().leads() {
-            true => {
-                self.reads
-                    .read_stale(move |ledger, _| with_pools(ledger))
-                    .await?
-            }
-            false => None,
+        if !self.reads.role().leads() {
+            self.admission.moves.replace(Vec::new());
+            return Ok(());
+        }
+        let any_joined = |ledger: &Ledger| ledger.nodes().any(|node| node.joined);
+        let ledger = self
+            .reads
+            .read_stale(move |ledger, _| any_joined(ledger).then(|| Arc::new(ledger.clone())));
+        let Some(ledger) = ledger.await? else {
+            self.admission.moves.replace(Vec::new());
+            return Ok(());
         };
+        let nodes = Joined::movable(&ledger);
         let mut moves = JoinSet::new();
-        if let Some(ledger) = ledger {
-            for joined in ledger
-                .nodes()
-                .filter_map(|node| Joined::of(&ledger, node.id))
-            {
-                if let Some(relabelled) = joined.relabelled(self.reads.facts()) {
-                    moves.spawn(Arc::clone(self).prepare(
-                        Arc::clone(&ledger),
-                        joined.node,
-                        relabelled,
-                    ));
-                }
+        for joined in &nodes {
+            if let Some(relabelled) = joined.relabelled(self.reads.facts()) {
+                let node = Arc::clone(&joined.node);
+                moves.spawn(Arc::clone(self).prepare(Arc::clone(&ledger), node, relabelled));
             }
         }
         self.admission.moves.replace(moves.join_all().await);
+        for joined in nodes.iter().filter(|joined| !joined.has_agent) {
+            if let Err(failure) = self.follow_labels(&ledger, joined).await {
+                tracing::debug!(node = %joined.node.name, %failure, "cannot move the node yet; trying again");
+            }
+        }
         Ok(())
     }
 
@@ -112,16 +112,11 @@ impl Registration {
                 .map(drop)
                 .map_err(|why| unregistered(name, why(name)));
         };
-        let no_agent = || {
-            unregistered(
-                name,
-                "its berth-agent has not connected; check that it runs".into(),
-            )
+        let boot = match ledger.last_session(node.id) {
+            Some(session) => session.boot.clone(),
+            None => self.on_behalf_of(name).boot,
         };
-        let session = ledger.last_session(node.id).ok_or_else(no_agent)?;
-        self.in_pool(name, place, pool, &session.boot)
-            .await
-            .map(drop)
+        self.in_pool(name, place, pool, &boot).await.map(drop)
     }
 
     /// Whether the node waits for its last sandbox to end, and should get no new pods.
@@ -169,6 +164,9 @@ impl Registration {
                 "{change}; the change takes effect at its next reboot, and its pods keep their addresses until then. Run `kubectl drain \
                  {name}` and reboot it, or revert the label"
             ),
+            None if pods.is_empty() && !joined.has_agent => {
+                format!("{change}; it has no pods, and moves within 30 s")
+            }
             None if pods.is_empty() => {
                 format!("{change}; it has no pods, and moves within 30 s if its berth-agent runs")
             }

@@ -7,9 +7,9 @@ use crate::grpc::decode::{self, name, optional_name};
 use crate::grpc::encode::told;
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
-use berth_domain::id::{AttachmentKey, NodeName, VSwitchName};
+use berth_domain::id::{AttachmentKey, NodeName, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Allocation, Node, VSwitch};
+use berth_domain::row::{Allocation, VSwitch};
 use berth_proto::v1::*;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
@@ -137,10 +137,14 @@ pub(super) async fn status(
     let node = name("node", &request.node, NodeName::said)?;
     let vswitch = optional_name("vswitch", &request.vswitch, VSwitchName::new)?;
     own_node(caller, &node)?;
+    let zone = zone_of(backend, &node).await?;
     backend
         .reads
         .read(move |ledger| {
-            let obstacle = obstacle(ledger, &node, vswitch.as_ref());
+            let obstacle = match zone {
+                Ok(zone) => obstacle(ledger, &node, &zone, vswitch.as_ref()),
+                Err(obstacle) => Some(obstacle),
+            };
             let exhausted = matches!(obstacle, Some(Obstacle::Exhausted(_)));
             let reason = match obstacle {
                 None => String::new(),
@@ -156,6 +160,26 @@ pub(super) async fn status(
         .await
 }
 
+/// The node's zone, or the one that its first ADD would give it: a runtime sends no ADD until STATUS succeeds.
+async fn zone_of(backend: &Backend, node: &NodeName) -> Result<Result<Zone, Obstacle>, Failure> {
+    let name = node.clone();
+    let registered = backend
+        .reads
+        .read(move |ledger| Some(ledger.node_named(&name)?.zone.clone()));
+    if let Some(zone) = registered.await? {
+        return Ok(Ok(zone));
+    }
+    if backend.reads.facts().place(node).is_none() {
+        return Ok(Err(Obstacle::Missing(format!(
+            "node {node} is not registered; run `berthctl node register {node} --zone ZONE`"
+        ))));
+    }
+    match backend.registration.zone_at_first_add(node).await {
+        Err(why @ Failure::Unregistered { .. }) => Ok(Err(Obstacle::Missing(why.to_string()))),
+        zone => zone.map(Ok),
+    }
+}
+
 /// What an ADD would fail of. A runtime may want to tell the two apart: a node whose vSwitch is full still runs its pods.
 enum Obstacle {
     Missing(String),
@@ -163,20 +187,19 @@ enum Obstacle {
 }
 
 /// None = an ADD would be served.
-fn obstacle(ledger: &Ledger, node: &NodeName, vswitch: Option<&VSwitchName>) -> Option<Obstacle> {
+fn obstacle(
+    ledger: &Ledger,
+    node: &NodeName,
+    zone: &Zone,
+    vswitch: Option<&VSwitchName>,
+) -> Option<Obstacle> {
     let missing = |reason| Some(Obstacle::Missing(reason));
-    let Some(row) = ledger.node_named(node) else {
-        return missing(format!(
-            "node {node} is not registered; run `berthctl node register {node} --zone ZONE`"
-        ));
-    };
     let usable: Vec<&Arc<VSwitch>> = match vswitch {
         Some(name) => ledger.vswitch_named(name).into_iter().collect(),
         None => ledger
             .vswitches()
             .filter(|vswitch| {
-                vswitch.zone == row.zone
-                    || row.zone.as_str().is_empty() && !vswitch.zone.is_load_test()
+                vswitch.zone == *zone || zone.as_str().is_empty() && !vswitch.zone.is_load_test()
             })
             .collect(),
     };
@@ -185,12 +208,12 @@ fn obstacle(ledger: &Ledger, node: &NodeName, vswitch: Option<&VSwitchName>) -> 
         (true, None) => {
             return missing(format!(
                 "there is no vSwitch in zone {:?} of node {node}; create one with `berthctl vswitch create`",
-                row.zone.as_str()
+                zone.as_str()
             ));
         }
         _ => {}
     }
-    let has_room = |vswitch: &&Arc<VSwitch>| has_room(ledger, vswitch, row);
+    let has_room = |vswitch: &&Arc<VSwitch>| has_room(ledger, vswitch, node);
     if usable.iter().any(has_room) {
         return None;
     }
@@ -202,13 +225,14 @@ fn obstacle(ledger: &Ledger, node: &NodeName, vswitch: Option<&VSwitchName>) -> 
 }
 
 /// In every family: free, cooling for a while only, or warm on this node.
-fn has_room(ledger: &Ledger, vswitch: &VSwitch, node: &Node) -> bool {
+fn has_room(ledger: &Ledger, vswitch: &VSwitch, node: &NodeName) -> bool {
     let Some(counts) = ledger.counts(vswitch.id) else {
         return false;
     };
     counts.families().all(|(family, counts)| {
         let warm = ledger
-            .usage(node.id)
+            .node_named(node)
+            .and_then(|row| ledger.usage(row.id))
             .map_or(0, |usage| usage.family(family).idle);
         counts.free > 0 || counts.cooling > 0 || warm > 0
     })

@@ -44,7 +44,7 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
         name: node.name.to_string(),
         identity: node.identity.to_string(),
         allocations: ledger.usage(node.id).map_or(0, |usage| usage.allocations),
-        command: match may_have_agent(ledger, node) {
+        command: match has_agents(ledger) {
             true => String::new(),
             false => format!("berthctl recover confirm --node {}", node.name),
         },
@@ -53,8 +53,8 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
 
 /// Silence does not show that an agent is dead. The backup cannot say whether a node has got one since, so in a cluster with agents
 /// every node may have one.
-fn may_have_agent(ledger: &Ledger, node: &Node) -> bool {
-    node.joined || ledger.sessions_from(NodeId(0)).next().is_some()
+fn has_agents(ledger: &Ledger) -> bool {
+    ledger.sessions_from(NodeId(0)).next().is_some()
 }
 
 fn stray(ledger: &Ledger, row: &Stray) -> v1::StraySandbox {

@@ -320,3 +320,44 @@ fn a_relabelled_node_changes_with_its_next_boot() {
         cluster.shutdown().await;
     });
 }
+
+/// Promise: a node without an agent joins its pool at an ADD, and an agent can follow. Another machine with its name cannot (control).
+#[test]
+fn an_add_joins_a_pool() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &[]).await;
+        make_pool(&backend).await;
+        let labels = [
+            (ZONE_LABEL, "i"),
+            (POOL_LABEL, "web"),
+            (TYPE_LABEL, "ecs.g7.4xlarge"),
+        ];
+        let mut kubernetes = Kubernetes::of(&backend);
+        kubernetes.say(Report::Node(v1::NodeFact {
+            name: "w-1".into(),
+            labels: labels.map(|(key, value)| (key.into(), value.into())).into(),
+            provider_id: "cn-hangzhou.i-1".into(),
+            boot_id: "boot-2".into(),
+            ..Default::default()
+        }));
+        let mut request = add("c1", "w-1");
+        let refused = failure(backend.registration.join_at_add(&request).await);
+        assert!(
+            refused.to_string().contains("different boot ID"),
+            "{refused}"
+        );
+        request.boot = BootId::new("boot-2").expect("a name");
+        backend
+            .registration
+            .join_at_add(&request)
+            .await
+            .expect("it joins");
+        let joined = row(&backend, "w-1").await.expect("registered");
+        assert_eq!((joined.identity.as_str(), joined.eni_slots), ("i-1", 7));
+        asks(&backend, "w-1", "boot-2").await.expect("a session");
+        assert_eq!(row(&backend, "w-1").await, Some(joined));
+        cluster.shutdown().await;
+    });
+}

@@ -1,0 +1,172 @@
+//! Nodes whose plugin calls the servers itself. They open no session, so their first ADD registers them, and the leader moves them.
+
+use super::certificates::in_use;
+use super::joined::Joined;
+use super::joining::{unregistered, warm_target};
+use super::{Known, Opening, Registration};
+use crate::admission::DEADLINE_MS_MIN;
+use berth_domain::Ledger;
+use berth_domain::command::RegisterNode;
+use berth_domain::id::{BootId, NodeName, Principal, Revision, Zone};
+use berth_domain::row::Node;
+use berthd_allocator::sessions::Former;
+use berthd_replica::failure::Failure;
+use berthd_replica::request::Allocate;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// A refusal must reach its caller before the deadline.
+const ANSWER_MARGIN_MS: u64 = 500;
+
+impl Registration {
+    /// Whether this ADD failed only because its node has yet to register itself.
+    pub fn is_first_add(&self, request: &Allocate, failure: &Failure) -> bool {
+        matches!(failure, Failure::Missing { what: "node", .. })
+            && request.session.is_none()
+            && !self.reads.facts().clusters_with_source().is_empty()
+    }
+
+    /// Registers the ADD's node as its Node object says. Returns what is left of the ADD's deadline, in ms.
+    pub async fn join_at_add(&self, request: &Allocate) -> Result<u64, Failure> {
+        let began = Instant::now();
+        let limit = Duration::from_millis(request.deadline_ms.saturating_sub(ANSWER_MARGIN_MS));
+        let joined = timeout(limit, self.try_join(request)).await;
+        let joined = joined.unwrap_or_else(|_| {
+            let reason = format!("node {} is being registered; try again", request.node);
+            Err(Failure::Unavailable { reason })
+        });
+        let facts = self.reads.facts();
+        if facts.place(&request.node).is_some() {
+            facts.note_node(&request.node, joined.as_ref().err());
+        }
+        joined.inspect_err(|why| facts.note_refusal(&request.key.cluster, &request.pod, why))?;
+        let spent_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let left_ms = request.deadline_ms.saturating_sub(spent_ms);
+        Ok(left_ms.max(DEADLINE_MS_MIN))
+    }
+
+    async fn try_join(&self, request: &Allocate) -> Result<(), Failure> {
+        let name = &request.node;
+        if self.reads.facts().place(name).is_none() {
+            let why = format!(
+                "berth-operator reports no Node of that name yet; use the name that `kubectl get nodes` shows or, for a machine \
+                 outside Kubernetes, run `berthctl node register {name} --zone ZONE`"
+            );
+            return Err(unregistered(name, why));
+        }
+        let mut opening = Opening {
+            principal: request.principal.clone(),
+            trace_id: request.trace_id,
+            secondary_only: request.definition.is_some(),
+            ..self.on_behalf_of(name)
+        };
+        if !request.boot.as_str().is_empty() {
+            opening.boot = request.boot.clone();
+        }
+        let register = self.agentless_registration(&opening).await?;
+        // Another ADD, an agent or an administrator may have been faster, and their settings stay.
+        if self.find_node(&opening).await?.is_some() {
+            return Ok(());
+        }
+        let why = "registered automatically: the Node exists in Kubernetes, and its plugin has asked for an address";
+        if let Err(failure) = self.register(&opening, register, why).await {
+            return self.find_node(&opening).await?.map(drop).ok_or(failure);
+        }
+        tracing::info!(node = %name, "registered a Kubernetes node without an agent");
+        Ok(())
+    }
+
+    /// The zone in which an ADD would register this node. Changes nothing.
+    pub async fn zone_at_first_add(&self, node: &NodeName) -> Result<Zone, Failure> {
+        let opening = self.on_behalf_of(node);
+        Ok(self.agentless_registration(&opening).await?.zone)
+    }
+
+    /// Only an agent can use warm addresses while no leader answers, so this node keeps none.
+    async fn agentless_registration(&self, opening: &Opening) -> Result<RegisterNode, Failure> {
+        Ok(RegisterNode {
+            warm_target: 0,
+            ..self.registration_from_facts(opening, None).await?
+        })
+    }
+
+    /// Gives a node the warm addresses that it would have had if its agent had come before its first ADD.
+    pub(super) async fn with_warm_target(
+        &self,
+        known: Known,
+        opening: &Opening,
+    ) -> Result<Known, Failure> {
+        let node = Arc::clone(&known.node);
+        let is_first_session = node.joined && known.last.is_none();
+        if !is_first_session
+            || node.pool.is_some()
+            || node.warm_target > 0
+            || opening.secondary_only
+        {
+            return Ok(known);
+        }
+        let register = self.reads.read(move |ledger| RegisterNode {
+            warm_target: warm_target(ledger, &node.zone, &node.name),
+            ..super::registration_of(&node)
+        });
+        let register = register.await?;
+        if register.warm_target == 0 {
+            return Ok(known);
+        }
+        let why = "the node has an agent now, so it keeps addresses warm";
+        self.register(opening, register, why).await?;
+        Ok(self.find_node(opening).await?.unwrap_or(known))
+    }
+
+    /// Does what a new session does for a node with an agent: moves it if that is due, or if its zone has lost its vSwitches.
+    pub(super) async fn follow_labels(
+        &self,
+        ledger: &Ledger,
+        joined: &Joined,
+    ) -> Result<(), Failure> {
+        if self.is_due(joined) {
+            return self.move_agentless(ledger, &joined.node).await;
+        }
+        if joined.fallback().is_some() {
+            let opening = self.on_behalf_of(&joined.node.name);
+            if let Some(known) = self.find_node(&opening).await? {
+                self.with_fallback(known, &opening).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// If the leader changes between the two steps, the next ADD registers the node.
+    async fn move_agentless(&self, ledger: &Ledger, node: &Node) -> Result<(), Failure> {
+        let opening = Opening {
+            certificate: in_use(ledger, node).cloned().map(Arc::new),
+            ..self.on_behalf_of(&node.name)
+        };
+        let register = self.agentless_registration(&opening).await?;
+        let why = "the node has no pods left, and registers again with its Node's current zone, pool and instance";
+        self.leave(&opening, node, false, why).await?;
+        self.register(&opening, register, why).await
+    }
+
+    /// What the leader knows of a node that says nothing itself.
+    pub(super) fn on_behalf_of(&self, node: &NodeName) -> Opening {
+        let boot = self.reads.facts().place(node).and_then(|place| place.boot);
+        Opening {
+            principal: Principal::new("berthd/housekeeping").expect("plain"), // fixed text within the limit
+            trace_id: None,
+            certificate: None,
+            node: node.clone(),
+            identity: None,
+            boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")), // a shim need not send one
+            fences: false,
+            fenced: Revision(0),
+            machine: None,
+            former: Former::Unsaid,
+            secondary_only: false,
+            can_report: false,
+            is_ahead: false,
+            remembered: None,
+        }
+    }
+}
