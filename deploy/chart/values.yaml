@@ -111,7 +111,7 @@ scheduling: {}
 #   podLabels: {}
 #   podAnnotations: {}
 #   priorityClassName: ""          # default: system-cluster-critical; for agents system-node-critical
-#   nodeSelector: {}               # a node without an agent gets no pod network
+#   nodeSelector: {}               # a node without an agent gets no pod network, unless it has a shim
 #   affinity: {}                   # two servers, or two operators, never share a node; all pods avoid virtual and Windows nodes
 #   tolerations: []                # not for agents
 #   extraEnv: []                   # of the containers berthd, agent and berth-operator
@@ -165,6 +165,13 @@ operator:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}
+
+# ServiceAccounts, as NAMESPACE/NAME, whose pods get certificates with `berth-operator credentials` (../docs/security.md).
+clients:
+  # Each pod may act for the node that it runs on (../docs/shim.md).
+  shims: []
+  # They may read, and change nothing.
+  observers: []
 
 # Serve /metrics without TLS or authentication on the nodes' ports 7402 (servers), 7403 (operator) and 7404 (agents).
 metrics:

@@ -262,6 +262,12 @@ spec:
             - name: BERTH_AUTHORITY_SECRETS
               value: {{ quote . }}
             {{- end }}
+            {{- range $role, $accounts := .Values.clients }}
+            {{- with $accounts }}
+            - name: BERTH_{{ upper $role }}
+              value: {{ join "," . | nospace | quote }}
+            {{- end }}
+            {{- end }}
             - name: BERTH_TLS_CA
               value: /var/lib/berth-operator/ca.pem
             - name: BERTH_TLS_CERT

@@ -10,6 +10,8 @@ use berth_telemetry::Format;
 use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
+use crate::certificates::Clients;
+use crate::credentials::Credentials;
 use crate::data_path::Awaited;
 use crate::files::OwnFiles;
 pub use crate::network::PolicyMode;
@@ -84,6 +86,9 @@ pub struct Arguments {
     /// Report Services and EndpointSlices, for agents with --data-path v2; requires permission to list and watch both
     #[arg(long, env = "BERTH_SERVICES", value_parser = BoolishValueParser::new(), help_heading = "Kubernetes")]
     pub services: bool,
+    /// Who else gets certificates.
+    #[command(flatten)]
+    pub clients: Clients,
     /// Configuration as custom resources.
     #[command(flatten)]
     pub objects: Objects,
@@ -114,6 +119,10 @@ pub enum Command {
     /// The certificate is written to --tls-cert and --tls-key, which the agent reads. It is requested through Kubernetes and signed by
     /// an operator that runs with --authority-for. Neither has to be up while the existing certificate is valid.
     Node(Node),
+    /// Run in the pod of a shim or a read-only client: request and renew its certificate
+    ///
+    /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses (hosts), and keeps them up to date.
+    Credentials(Credentials),
     /// Remove Berth's finalizer from all objects, so that they can be deleted. Run this after the last operator has stopped
     RemoveFinalizers,
     /// Print a warning if Berth still had ENIs when the last operator stopped; used by a hook of `helm uninstall`

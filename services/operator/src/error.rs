@@ -27,8 +27,8 @@ pub enum Error {
         "{0} requires --tls-ca, --tls-cert and --tls-key, the files to which it writes the certificates and key"
     )]
     NoFiles(&'static str),
-    /// The node gets no certificate.
-    #[error("cannot get a certificate for this node")]
+    /// The pod gets no certificate.
+    #[error("cannot get a certificate")]
     Denied(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// `remove-finalizers` has not reached every object.
     #[error(

@@ -43,14 +43,20 @@ impl OwnFiles {
 
     /// Changes nothing if it says so already.
     pub fn trust(&self, authority: &str) -> Result<(), Trouble> {
-        if self.trusted() == authority {
-            return Ok(());
-        }
-        replace(&self.authority, authority.as_bytes(), PUBLIC)
+        update(&self.authority, authority)
     }
 }
 
-fn read(path: &Path) -> String {
+/// Replaces a file that everybody may read, unless it has this text already.
+pub fn update(path: &Path, text: &str) -> Result<(), Trouble> {
+    if fs::read_to_string(path).is_ok_and(|there| there == text) {
+        return Ok(());
+    }
+    replace(path, text.as_bytes(), PUBLIC)
+}
+
+/// Empty if the file is missing.
+pub fn read(path: &Path) -> String {
     let bytes = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -10,6 +10,7 @@
 
 pub mod arguments;
 pub mod cluster;
+pub mod credentials;
 pub mod data_path;
 pub mod node;
 pub mod remaining_enis;

@@ -7,7 +7,7 @@ use berth_client::output::note;
 use std::process::ExitCode;
 
 use berth_operator::arguments::{Arguments, Command};
-use berth_operator::{Error, chain, data_path, node, remaining_enis, resources, run};
+use berth_operator::{Error, chain, credentials, data_path, node, remaining_enis, resources, run};
 use clap::Parser;
 
 fn main() -> ExitCode {
@@ -40,6 +40,9 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
             Err(data_path::mount_and_run(program, arguments))
         }
         Some(Command::Wait(awaited)) => runtime.block_on(data_path::wait(arguments, awaited)),
+        Some(Command::Credentials(options)) => {
+            runtime.block_on(credentials::run(arguments, options))
+        }
         Some(Command::Node(node)) => runtime.block_on(node::run(arguments, node)),
     }
 }

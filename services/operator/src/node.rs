@@ -1,7 +1,6 @@
 //! `berth-operator node`: beside an agent on its node. Gets and renews the node's certificate, installs the plugin, and
 //! looks pods up for the agent.
 
-mod certificate;
 mod clock;
 mod conflist;
 mod foreign;
@@ -15,8 +14,8 @@ use k8s_openapi::api::core::v1::ObjectReference;
 
 use crate::Error;
 use crate::arguments::Arguments;
+use crate::certificates::{ClientCertificate, Probe};
 use crate::run::stopped;
-use certificate::NodeCertificate;
 use foreign::Foreign;
 use install::Installation;
 
@@ -68,7 +67,8 @@ pub struct Node {
 /// Runs until it is stopped by a signal, which is no error. What was installed stays: pods live with it.
 pub async fn run(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let files = arguments.berth.own_files("node")?;
-    let certificate = NodeCertificate::new(&node.name, files, arguments.kubeconfig.clone());
+    let name = format!("node/{}", node.name);
+    let certificate = ClientCertificate::new(name, files, arguments.kubeconfig.clone());
     let stopped = stopped()?;
     if node.certificate_only {
         return tokio::select! {
@@ -79,7 +79,7 @@ pub async fn run(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let installation = Installation::new(node, &arguments.cluster);
     let foreign = Foreign::new(&node.name, arguments.kubeconfig.clone());
     tokio::select! {
-        never = certificate.keep(&node.socket) => match never {},
+        never = certificate.keep(Probe::Agent(&node.socket)) => match never {},
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
         never = crate::servers::mirror(arguments, None) => match never {},
         never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},

@@ -55,6 +55,7 @@ async fn compete(
             &arguments.lease.lease_namespace,
             replicas,
             arguments.authority_secrets.clone(),
+            arguments.clients.clone(),
             arguments.berth.own_files("--authority-for")?,
         ))),
     };

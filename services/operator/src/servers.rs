@@ -6,8 +6,8 @@ mod mover;
 mod rollout;
 mod verdict;
 
-pub use hosts::Publisher;
-pub use mirror::mirror;
+pub use hosts::{CONFIG_MAP as HOSTS, Publisher, text as hosts_text};
+pub use mirror::{mirror, watch_config_map};
 pub use mover::Mover;
 pub use rollout::Rollout;
 

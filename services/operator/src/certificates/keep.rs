@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::authority::{Authority, Standing, Subject, standing_by_dates};
+use super::clients::Clients;
 use super::secrets::{Authorities, Data, Secrets, identity, keep, set};
 use super::signer::Signer;
 use super::trouble::Trouble;
@@ -53,12 +54,13 @@ impl Certificates {
         namespace: &str,
         replicas: u32,
         provided: Option<String>,
+        clients: Clients,
         own: OwnFiles,
     ) -> Self {
         Self {
             kubernetes: kubernetes.clone(),
             secrets: Secrets::new(kubernetes, namespace, provided),
-            signer: Signer::new(kubernetes, namespace),
+            signer: Signer::new(kubernetes, namespace, clients),
             namespace: namespace.to_owned(),
             replicas,
             own,

@@ -16,6 +16,7 @@ use kube::{Api, ResourceExt};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use super::clients::Clients;
 use super::secrets::Secrets;
 use super::trouble::Trouble;
 use super::verdict::{Order, Refusal, SIGNER, Verdict, has, verdict};
@@ -35,17 +36,19 @@ pub struct Signer {
     requests: Api<CertificateSigningRequest>,
     events: Api<Event>,
     namespace: String,
+    clients: Clients,
 }
 
 // === impl Signer ===
 
 impl Signer {
     /// The agents' pods are in this namespace.
-    pub fn new(kubernetes: &kube::Client, namespace: &str) -> Self {
+    pub fn new(kubernetes: &kube::Client, namespace: &str, clients: Clients) -> Self {
         Self {
             requests: Api::all(kubernetes.clone()),
             events: Api::namespaced(kubernetes.clone(), EVENTS),
             namespace: namespace.to_owned(),
+            clients,
         }
     }
 
@@ -98,9 +101,9 @@ impl Signer {
         secrets: &Secrets,
     ) -> Result<(), Trouble> {
         let name = request.name_any();
-        let answered = match verdict(&request, &self.namespace) {
+        let answered = match verdict(&request, &self.namespace, &self.clients) {
             Verdict::Wait => return Ok(()),
-            Verdict::Approve => self.approve(request).await,
+            Verdict::Approve(reason) => self.approve(request, reason).await,
             Verdict::Sign(order) => self.sign(request, &order, secrets).await,
             Verdict::Refuse(refusal) => self.refuse(request, &refusal).await,
         };
@@ -119,10 +122,14 @@ impl Signer {
         }
     }
 
-    async fn approve(&self, request: CertificateSigningRequest) -> Result<(), Trouble> {
-        let message = "approved by berth-operator, because the requesting agent pod runs on the node named in the certificate";
+    async fn approve(
+        &self,
+        request: CertificateSigningRequest,
+        reason: &str,
+    ) -> Result<(), Trouble> {
+        let message = "approved by berth-operator, because the requester's ServiceAccount may have the name in the certificate";
         let approved = ("approval", "Approved");
-        self.conclude(request, approved, ("OwnNode", message)).await
+        self.conclude(request, approved, (reason, message)).await
     }
 
     async fn sign(

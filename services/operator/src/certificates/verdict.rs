@@ -12,6 +12,7 @@ use k8s_openapi::api::certificates::v1::{
 use rcgen::{CertificateSigningRequestParams, DnType, DnValue, PublicKey};
 
 use super::authority::Subject;
+use super::clients::Clients;
 
 /// `spec.signerName` of the requests that are ours.
 pub const SIGNER: &str = "berth.io/client";
@@ -26,6 +27,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const NODE_LIVES: Duration = Duration::from_secs(30 * 24 * HOUR.as_secs());
 /// A working day.
 const ADMIN_LIVES: Duration = Duration::from_secs(12 * HOUR.as_secs());
+/// Each new pod gets one, and an account that is taken off the list should soon lose its access.
+const OBSERVER_LIVES: Duration = Duration::from_secs(24 * HOUR.as_secs());
 /// Whatever was asked for.
 const LIVES_MOST: Duration = NODE_LIVES;
 /// The servers read names up to this length.
@@ -36,8 +39,8 @@ const NAME_BYTES_MAX: usize = 200;
 pub enum Verdict {
     /// It is not ours or is settled, or somebody has to approve it first.
     Wait,
-    /// Kubernetes vouches for it, so nobody else needs to.
-    Approve,
+    /// Kubernetes vouches for it, so nobody else needs to. With the reason, in one word.
+    Approve(&'static str),
     Sign(Box<Order>),
     Refuse(Refusal),
 }
@@ -60,7 +63,7 @@ pub struct Refusal {
 }
 
 /// Decides. `namespace` is where the agents are.
-pub fn verdict(request: &CertificateSigningRequest, namespace: &str) -> Verdict {
+pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &Clients) -> Verdict {
     let spec = &request.spec;
     let is_settled = has(request, "Denied")
         || has(request, "Failed")
@@ -74,11 +77,14 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str) -> Verdict 
     };
     let (role, owner) = name.split_once('/').unwrap_or_default();
     let entitled = match role {
-        "node" => check_node(spec, owner, namespace),
+        "node" => check_node(spec, owner, namespace, clients),
+        "observer" => check_observer(spec, owner, clients),
         "admin" => check_admin(spec, owner),
         _ => Err(refusal(
             "UnknownName",
-            format!("the request's common name is {name:?}; it must be node/NAME or admin/USER"),
+            format!(
+                "the request's common name is {name:?}; it must be node/NAME, observer/NAMESPACE:ACCOUNT or admin/USER"
+            ),
         )),
     };
     match entitled {
@@ -91,7 +97,8 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str) -> Verdict 
             key,
             lives: lives(spec, role),
         })),
-        Ok(()) if role == "node" => Verdict::Approve,
+        Ok(()) if role == "node" => Verdict::Approve("OwnNode"),
+        Ok(()) if role == "observer" => Verdict::Approve("OwnAccount"),
         Ok(()) => Verdict::Wait,
     }
 }
@@ -142,16 +149,19 @@ fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Re
     Ok((name, request.public_key))
 }
 
-/// Only a pod of the agents', and only for the node that it runs on.
+/// Only a pod of the agents or of a listed shim, and only for the node that it runs on.
 fn check_node(
     spec: &CertificateSigningRequestSpec,
     node: &str,
     namespace: &str,
+    clients: &Clients,
 ) -> Result<(), Refusal> {
     let user = spec.username.as_deref().unwrap_or_default();
-    if user != format!("system:serviceaccount:{namespace}:{AGENT}") {
+    let is_shim = clients.shims.iter().any(|account| account.is(user));
+    if !is_shim && user != format!("system:serviceaccount:{namespace}:{AGENT}") {
         let message = format!(
-            "{user} requested a certificate for node/{node}, but only pods of the ServiceAccount {namespace}/{AGENT} may do that"
+            "{user} requested a certificate for node/{node}, but only pods of the ServiceAccount {namespace}/{AGENT} may do that; \
+             for a shim, add its ServiceAccount to the Helm value clients.shims"
         );
         return Err(refusal("WrongUser", message));
     }
@@ -172,6 +182,35 @@ fn check_node(
                 .to_owned(),
         )),
     }
+}
+
+/// Only a listed account, and only under its own name.
+fn check_observer(
+    spec: &CertificateSigningRequestSpec,
+    name: &str,
+    clients: &Clients,
+) -> Result<(), Refusal> {
+    let user = spec.username.as_deref().unwrap_or_default();
+    let Some(account) = clients.observers.iter().find(|account| account.is(user)) else {
+        let message = format!(
+            "{user} requested a certificate for observer/{name}, but only the ServiceAccounts in the Helm value clients.observers may do that"
+        );
+        return Err(refusal("WrongUser", message));
+    };
+    let own = account.observer_name();
+    if name != own {
+        let message = format!(
+            "{user} requested a certificate for observer/{name}, but may only request observer/{own}"
+        );
+        return Err(refusal("WrongUser", message));
+    }
+    if own.len() > NAME_BYTES_MAX {
+        let message = format!(
+            "{own} is longer than {NAME_BYTES_MAX} bytes; use a ServiceAccount with a shorter name"
+        );
+        return Err(refusal("TooLong", message));
+    }
+    Ok(())
 }
 
 /// Each for themselves.
@@ -196,12 +235,12 @@ fn lives(spec: &CertificateSigningRequestSpec, role: &str) -> Duration {
     let asked = spec
         .expiration_seconds
         .and_then(|seconds| u64::try_from(seconds).ok());
-    let usual = if role == "node" {
-        NODE_LIVES
-    } else {
-        ADMIN_LIVES
+    let (usual, most) = match role {
+        "node" => (NODE_LIVES, LIVES_MOST),
+        "observer" => (OBSERVER_LIVES, OBSERVER_LIVES),
+        _ => (ADMIN_LIVES, LIVES_MOST),
     };
-    asked.map_or(usual, Duration::from_secs).min(LIVES_MOST)
+    asked.map_or(usual, Duration::from_secs).min(most)
 }
 
 /// As a URI has it. Kubernetes' users may be called anything; a slash would make another name of it.

@@ -148,6 +148,72 @@ async fn nobody_copies_a_file() {
     agent.status(status).await.expect("a node may ask");
 }
 
+/// Promise: `credentials` fills a listed observer's folder, and renews it when the authority changes. Another account's name is
+/// denied (control).
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_gets_and_renews_its_credentials() {
+    let server = ApiServer::start().await;
+    let kubernetes = Kubernetes::of(&server).await;
+    begin(&kubernetes).await;
+    let hosts = json!({
+        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "berth-hosts"},
+        "data": {"hosts": "127.0.0.2 127.0.0.1 berth-0\n::1 127.0.0.1 berth-0\n::1 ::1 berth-1\n"},
+    });
+    kubernetes
+        .create("/api/v1/namespaces/berth/configmaps", &hosts)
+        .await;
+    let folder = TempDir::new().expect("a folder");
+    let folder = folder.path();
+    let flags = ["--observers=berth/berth-agent,shop/siem"];
+    let _operator = operator(&server, &absent_server(), folder, &flags);
+    let credentials = |account: &str| {
+        let mut command = Command::new(binary("berth-operator").expect("the program is built"));
+        command
+            .args(["credentials", "--observer", account])
+            .arg(folder);
+        command
+            .arg("--kubeconfig")
+            .arg(server.kubeconfig_of_agent("worker-1"));
+        command
+    };
+    let once = |account| {
+        tokio::task::block_in_place(|| {
+            credentials(account)
+                .arg("--once")
+                .output()
+                .expect("it starts")
+        })
+    };
+    let denied = once("shop/siem");
+    assert!(
+        String::from_utf8_lossy(&denied.stderr).contains("may only request"),
+        "{denied:?}"
+    );
+    assert!(!denied.status.success() && !folder.join("tls.crt").exists());
+
+    assert!(once("berth/berth-agent").status.success());
+    let read = |name| fs::read_to_string(folder.join(name)).expect("written");
+    assert_eq!(
+        read("endpoints"),
+        "https://127.0.0.1:7400,https://[::1]:7400"
+    );
+    let first_authority = read("ca.crt");
+    let first_certificate = read("tls.crt");
+    let _sidecar = Process::start(
+        &mut credentials("berth/berth-agent"),
+        &folder.join("sidecar.log"),
+    )
+    .expect("it starts");
+    kubernetes
+        .delete("/api/v1/namespaces/berth/secrets/berth-authority")
+        .await;
+    eventually("a new certificate", async || {
+        (read("tls.crt") != first_certificate).then_some(())
+    })
+    .await;
+    assert_ne!(read("ca.crt"), first_authority);
+}
+
 /// Promise: the operator signs with the authorities in the user's TLS Secrets, trusts none of their issuers, and makes none of its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn authorities_can_come_from_cert_manager() {

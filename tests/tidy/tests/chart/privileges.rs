@@ -110,8 +110,15 @@ fn manifests() -> [String; 2] {
     let hooks = chart.join("templates/uninstall.yaml");
     let text = fs::read_to_string(&hooks).expect("readable");
     fs::write(hooks, text.replace("(lookup ", "(list ")).expect("written");
-    [&PLAIN[..], &[VSWITCHES, "network.dataPath=v2"]]
-        .map(|values| rendered_from(&chart, &[], values).expect("it renders"))
+    [
+        &PLAIN[..],
+        &[
+            VSWITCHES,
+            "network.dataPath=v2",
+            "clients.shims={other/berth-client}",
+        ],
+    ]
+    .map(|values| rendered_from(&chart, &[], values).expect("it renders"))
 }
 
 /// Promise: the page omits no right, and names none that the chart lacks. One more verb is noticed (control).

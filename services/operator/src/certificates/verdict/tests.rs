@@ -6,7 +6,7 @@ use k8s_openapi::api::certificates::v1::{
 };
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 
-use super::{HOUR, NODE, POD, SIGNER, Verdict, verdict};
+use super::{Clients, HOUR, NODE, POD, SIGNER, Verdict, verdict};
 
 /// Who asks, as Kubernetes writes it: user, pod, node.
 type Identity = (&'static str, &'static str, &'static str);
@@ -24,8 +24,20 @@ const ELSEWHERE: Identity = (
     "worker-1",
 );
 const OTHER_POD: Identity = ("system:serviceaccount:berth:default", "web-1", "worker-1");
+const SHIM: Identity = ("system:serviceaccount:net:shim", "shim-x7", "worker-1");
+const SHIM_TOKEN: Identity = ("system:serviceaccount:net:shim", "", "");
+const OTHER_SHIM: Identity = ("system:serviceaccount:shop:shim", "shim-x7", "worker-1");
+const READER: Identity = ("system:serviceaccount:admin:siem", "siem-0", "worker-1");
 const EVE: Identity = ("eve@example.org", "", "");
 const SLASH: Identity = ("corp/admin/eve@example.org", "", "");
+
+fn clients() -> Clients {
+    let account = |text: &str| text.parse().expect("an account");
+    Clients {
+        shims: vec![account("net/shim")],
+        observers: vec![account("admin/siem"), account("admin/other")],
+    }
+}
 
 fn text(name: &str, host: Option<&str>) -> ByteString {
     let mut parameters = CertificateParams::default();
@@ -71,9 +83,9 @@ fn with(mut request: CertificateSigningRequest, kind: &str) -> CertificateSignin
 
 /// "wait", "approve", the name that is signed, or the reason against it.
 fn outcome(request: &CertificateSigningRequest) -> String {
-    match verdict(request, "berth") {
+    match verdict(request, "berth", &clients()) {
         Verdict::Wait => "wait".to_owned(),
-        Verdict::Approve => "approve".to_owned(),
+        Verdict::Approve(_) => "approve".to_owned(),
         Verdict::Sign(order) => order.subject.name,
         Verdict::Refuse(refusal) => refusal.reason.to_owned(),
     }
@@ -110,7 +122,24 @@ fn everybody_gets_only_what_is_theirs() {
         ("admin/eve@example.org", SLASH, "WrongUser", "WrongUser"),
         ("member/berth-0", AGENT, "UnknownName", "UnknownName"),
         ("operator/eve", EVE, "UnknownName", "UnknownName"),
-        ("observer/eve", EVE, "UnknownName", "UnknownName"),
+        ("node/worker-1", SHIM, "approve", "node/worker-1"),
+        ("node/worker-2", SHIM, "WrongNode", "WrongNode"),
+        ("node/worker-1", SHIM_TOKEN, "NoPod", "NoPod"),
+        ("node/worker-1", OTHER_SHIM, "WrongUser", "WrongUser"),
+        ("node/worker-1", READER, "WrongUser", "WrongUser"),
+        (
+            "observer/admin:siem",
+            READER,
+            "approve",
+            "observer/admin:siem",
+        ),
+        ("observer/admin/siem", READER, "WrongUser", "WrongUser"),
+        ("observer/admin:other", READER, "WrongUser", "WrongUser"),
+        ("observer/admin:siem", OTHER_POD, "WrongUser", "WrongUser"),
+        ("observer/net:shim", SHIM, "WrongUser", "WrongUser"),
+        ("observer/eve", EVE, "WrongUser", "WrongUser"),
+        ("admin/siem", READER, "WrongUser", "WrongUser"),
+        ("operator/shim", SHIM, "UnknownName", "UnknownName"),
         ("eve", EVE, "UnknownName", "UnknownName"),
         ("", EVE, "UnknownName", "UnknownName"),
     ];
@@ -154,7 +183,7 @@ fn nobody_gets_one_for_ever() {
     let lives = |name: &str, identity, seconds| {
         let mut request = with(request(name, identity), "Approved");
         request.spec.expiration_seconds = seconds;
-        match verdict(&request, "berth") {
+        match verdict(&request, "berth", &clients()) {
             Verdict::Sign(order) => order.lives,
             other => panic!("{other:?}"),
         }
@@ -163,6 +192,10 @@ fn nobody_gets_one_for_ever() {
     assert_eq!(eve(None), HOUR * 12);
     assert_eq!(eve(Some(3_600)), HOUR);
     assert_eq!(eve(Some(i32::MAX)), HOUR * 24 * 30);
+    assert_eq!(
+        lives("observer/admin:siem", READER, Some(i32::MAX)),
+        HOUR * 24
+    );
     let node = lives("node/worker-1", AGENT, None);
     assert!(node > Duration::from_secs(20 * 24 * 3_600));
 }

@@ -1,10 +1,10 @@
-//! The node's certificate, as Kubernetes vouches for the pod that asks for it. Files of last time are good without anybody.
+//! A node's or an observer's certificate, as Kubernetes vouches for the pod that asks for it. Files of last time are good without anybody.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_client::{Client, Options, request_id, says_revoked};
+use berth_client::{Client, Options, TlsFiles, request_id, says_revoked};
 use berth_proto::v1::StatusRequest;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
@@ -16,11 +16,11 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::certificates::{
-    Identity, SIGNER, Standing, Subject, Trouble, has, issued, standing_by_dates,
-};
+use super::authority::{Identity, Standing, Subject, standing_by_dates};
+use super::trouble::Trouble;
+use super::verdict::{SIGNER, has, issued};
 use crate::failure::{Failure, within};
-use crate::files::OwnFiles;
+use crate::files::{OwnFiles, read};
 use crate::pauses::Pauses;
 use crate::{Error, chain, clock, cluster};
 
@@ -28,6 +28,8 @@ use crate::{Error, chain, clock, cluster};
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Whether the servers have revoked it. The agent passes the question on to the leader.
 const ASK_EVERY: Duration = Duration::from_secs(20);
+/// Without an agent, each question costs the servers a TLS handshake.
+const ASK_SERVERS_EVERY: Duration = Duration::from_secs(60);
 /// What everybody trusts may come a minute after what was signed.
 const AFTER_RENEWAL: Duration = Duration::from_secs(60);
 /// Each try leaves an object in Kubernetes for an hour.
@@ -35,19 +37,31 @@ const AFTER_DENIAL: Duration = Duration::from_secs(600);
 /// Names of objects end at 253; some of it is for the rest.
 const NAME_CHARS: usize = 200;
 
-/// Gets and renews the certificate of one node.
-pub struct NodeCertificate {
-    node: String,
+/// Where to ask whether a node's certificate is revoked.
+#[derive(Clone, Copy)]
+pub enum Probe<'a> {
+    /// At its socket.
+    Agent(&'a Path),
+    Servers {
+        endpoints_file: &'a Path,
+        hosts_file: &'a Path,
+    },
+}
+
+/// Gets and renews one certificate.
+pub struct ClientCertificate {
+    /// With its role: "node/worker-1".
+    name: String,
     files: OwnFiles,
     kubeconfig: Option<PathBuf>,
 }
 
-// === impl NodeCertificate ===
+// === impl ClientCertificate ===
 
-impl NodeCertificate {
-    pub fn new(node: &str, files: OwnFiles, kubeconfig: Option<PathBuf>) -> Self {
+impl ClientCertificate {
+    pub fn new(name: String, files: OwnFiles, kubeconfig: Option<PathBuf>) -> Self {
         Self {
-            node: node.to_owned(),
+            name,
             files,
             kubeconfig,
         }
@@ -57,10 +71,7 @@ impl NodeCertificate {
     pub async fn get(&self) -> Result<(), Error> {
         let mut pauses = Pauses::new();
         while let Standing::Bad(reason) = self.standing().await {
-            info!(
-                reason,
-                "requesting a certificate for this node through Kubernetes"
-            );
+            info!(reason, "requesting a certificate through Kubernetes");
             match self.renew().await {
                 Ok(()) => return Ok(()),
                 Err(denied @ Trouble::Denied { .. }) => {
@@ -72,16 +83,20 @@ impl NodeCertificate {
         Ok(())
     }
 
-    /// Keeps it good, and replaces it when the agent at this socket says that it is revoked: Berth has removed the node, and
+    /// Keeps it good, and replaces it when the probe says that it is revoked: Berth has removed the node, and
     /// its machine is back.
-    pub async fn keep(&self, socket: &Path) -> Infallible {
+    pub async fn keep(&self, probe: Probe<'_>) -> Infallible {
+        let ask_every = match probe {
+            Probe::Agent(_) => ASK_EVERY,
+            Probe::Servers { .. } => ASK_SERVERS_EVERY,
+        };
         let (mut pauses, mut ask_at) = (Pauses::new(), Instant::now() + LOOK_EVERY);
         loop {
             let asks = Instant::now() >= ask_at;
             if asks {
-                ask_at = Instant::now() + ASK_EVERY;
+                ask_at = Instant::now() + ask_every;
             }
-            let is_revoked = asks && self.is_revoked(socket).await;
+            let is_revoked = asks && self.is_revoked(probe).await;
             if !is_revoked && self.standing().await == Standing::Good {
                 sleep(LOOK_EVERY).await;
                 continue;
@@ -101,14 +116,17 @@ impl NodeCertificate {
         }
     }
 
-    async fn is_revoked(&self, socket: &Path) -> bool {
+    async fn is_revoked(&self, probe: Probe<'_>) -> bool {
+        let Some(node) = self.name.strip_prefix("node/") else {
+            return false;
+        };
         let options = Options {
             deadline: LOOK_EVERY,
             wait_for_server: false,
-            ..Options::socket(&socket.to_string_lossy())
+            ..self.options(probe)
         };
         let request = StatusRequest {
-            node: self.node.clone(),
+            node: node.to_owned(),
             ..StatusRequest::default()
         };
         let status = async { Client::new(options)?.status(request).await };
@@ -118,12 +136,27 @@ impl NodeCertificate {
         says_revoked(&reason)
     }
 
+    fn options(&self, probe: Probe<'_>) -> Options {
+        match probe {
+            Probe::Agent(socket) => Options::socket(&socket.to_string_lossy()),
+            Probe::Servers {
+                endpoints_file,
+                hosts_file,
+            } => Options {
+                tls: Some(TlsFiles {
+                    authority: self.files.authority.clone(),
+                    identity: Some((self.files.certificate.clone(), self.files.key.clone())),
+                    server_name: None,
+                }),
+                hosts_file: Some(hosts_file.to_owned()),
+                ..Options::endpoints(read(endpoints_file).split(','))
+            },
+        }
+    }
+
     async fn failed(&self, trouble: &Trouble, pause: Duration) {
         let trouble = chain(trouble);
-        warn!(
-            trouble,
-            "cannot get a new certificate for this node; trying again"
-        );
+        warn!(trouble, "cannot get a new certificate; trying again");
         sleep(pause).await;
     }
 
@@ -142,7 +175,7 @@ impl NodeCertificate {
 
     fn subject(&self) -> Subject {
         Subject {
-            name: format!("node/{}", self.node),
+            name: self.name.clone(),
             hosts: Vec::new(),
         }
     }
@@ -157,7 +190,7 @@ impl NodeCertificate {
             certificate,
             key: key.serialize_pem(),
         })?;
-        info!(file = %self.files.certificate.display(), "saved a new certificate for this node");
+        info!(file = %self.files.certificate.display(), "saved a new certificate");
         Ok(())
     }
 
@@ -207,7 +240,8 @@ impl NodeCertificate {
             .distinguished_name
             .push(DnType::CommonName, self.subject().name);
         let text = parameters.serialize_request(key)?.pem()?;
-        let node: String = self.node.chars().take(NAME_CHARS).collect();
+        let name = self.name.replace(['/', ':'], "-");
+        let name: String = name.chars().take(NAME_CHARS).collect();
         let id: String = request_id().chars().take(8).collect();
         let mut request = CertificateSigningRequest {
             spec: CertificateSigningRequestSpec {
@@ -218,7 +252,7 @@ impl NodeCertificate {
             },
             ..CertificateSigningRequest::default()
         };
-        request.metadata.name = Some(format!("berth-node-{node}-{id}"));
+        request.metadata.name = Some(format!("berth-{name}-{id}"));
         Ok(request)
     }
 }
