@@ -66,6 +66,8 @@ pub enum Name {
     Restore,
     /// With --long: the only server's folder is rolled back under pinged pods
     Rollback,
+    /// With --long: the example shim serves a cluster without agents
+    Shim,
     /// With --long: every worker is replaced under load
     ReplaceNodes,
     /// With --long: five minutes of overlapping faults on real kubelets
@@ -217,6 +219,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Allowlist => script("allowlist.sh"),
         Name::Restore => script("restore"),
         Name::Rollback => script("rollback"),
+        Name::Shim => script("shim"),
         Name::ReplaceNodes => script("replace-nodes"),
         Name::Soak => {
             let mut soak = Command::new(programs.join("xtask"));

@@ -23,10 +23,11 @@ const KUBECTL_PLUGIN: &str = "kubectl-berth";
 const UNITS: [&str; 2] = ["berth-agent.service", "berthd.service"];
 
 /// In `deploy`; of a folder, all files.
-const EXAMPLES: [&str; 7] = [
+const EXAMPLES: [&str; 8] = [
     "conflist.schema.json",
     "conflists",
     "monitoring",
+    "observer.example.yaml",
     "operator.yaml",
     "plan.example.toml",
     "ram-policy.json",
