@@ -321,6 +321,7 @@ calls! { Usage:
     unacknowledge_finding = UnacknowledgeFinding(UnacknowledgeFindingRequest, change) -> DeleteResponse, REPEATABLE;
     /// Who has the addresses of a range.
     list_holders = ListHolders(ListHoldersRequest) -> ListHoldersResponse, REPEATABLE;
+    /// Who held which address from when to when.
     list_holdings = ListHoldings(ListHoldingsRequest) -> ListHoldingsResponse, REPEATABLE;
     /// The pods that one replica has refused.
     list_refused_pods = ListRefusedPods(ListRefusedPodsRequest) -> ListRefusedPodsResponse, REPEATABLE;
