@@ -9,6 +9,9 @@ use crate::error::Error;
 use crate::output::Format;
 use crate::output::table;
 
+/// Fields that a released list has gained, oldest first. Scripts read CSV by position, so these go to the end.
+const ADDED_FIELDS: [&str; 1] = ["last_holding"];
+
 /// A list's table.
 #[derive(Debug, Default)]
 pub struct Rows {
@@ -42,6 +45,12 @@ impl Sheet {
             .collect();
         let mut others: BTreeSet<&String> = fields.iter().flat_map(BTreeMap::keys).collect();
         others.retain(|field| !rows.header.iter().any(|column| is_same(column, field)));
+        let mut others = Vec::from_iter(others);
+        others.sort_by_key(|field| {
+            ADDED_FIELDS
+                .iter()
+                .position(|added| field.starts_with(*added))
+        });
         let mut tables = rows.items.into_iter();
         let mut lines = Vec::new();
         for (item, fields) in fields.iter().enumerate() {
