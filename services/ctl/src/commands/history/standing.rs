@@ -7,8 +7,10 @@ use super::pages::Pages;
 use crate::commands::holdings::pages::{self as holdings, is_unknown_call};
 use crate::error::Error;
 use crate::output::Format;
+use crate::output::listing::Filter;
 use crate::output::view::event::{Events, standing_event};
 use crate::output::view::holding::with_local_times;
+use crate::output::view::moment;
 use crate::session::Session;
 use crate::time::Moment;
 
@@ -45,6 +47,9 @@ impl<'a> Standing<'a> {
         let is_about_events =
             !request.by.is_empty() || !request.words.is_empty() || session.format() == Format::Name;
         if !has_start || is_about_events || period.mistake().is_some() {
+            return standing;
+        }
+        if hides_all(session.listing().filters(), standing.start) {
             return standing;
         }
         let mut wanted = v1::ListHoldingsRequest {
@@ -153,4 +158,22 @@ impl<'a> Standing<'a> {
         self.add(found, events);
         Ok(())
     }
+}
+
+/// Whether a filter rejects a cell that all holders' rows share, so that the search can be saved.
+fn hides_all(filters: &[Filter], start: Moment) -> bool {
+    let time = moment(start.0);
+    let shared = [
+        ("revision", "0"),
+        ("time", time.as_str()),
+        ("cause", "standing"),
+        ("kind", "holding"),
+        ("principal", ""),
+        ("request_id", ""),
+        ("trace_id", ""),
+    ];
+    shared.into_iter().any(|(column, cell)| {
+        let mut own = filters.iter().filter(|one| one.is_on(column));
+        own.any(|one| one.verdicts(&[cell]).is_ok_and(|all| all.contains(&false)))
+    })
 }
