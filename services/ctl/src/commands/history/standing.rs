@@ -1,5 +1,7 @@
 //! Who already held an address when a period began. No event of the period says so.
 
+use std::time::{Duration, Instant};
+
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
@@ -14,6 +16,9 @@ use crate::output::view::moment;
 use crate::session::Session;
 use crate::time::Moment;
 
+/// Those who have left since are found in all events up to today, however short the period is.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
+
 pub(super) struct Standing<'a> {
     session: &'a Session,
     /// None = the answer names no holders.
@@ -21,6 +26,8 @@ pub(super) struct Standing<'a> {
     start: Moment,
     /// The user chose the start. Otherwise it is that of the kept history.
     is_asked: bool,
+    /// No further page is asked for after it.
+    deadline: Option<Instant>,
     left_out: Vec<String>,
 }
 
@@ -40,6 +47,7 @@ impl<'a> Standing<'a> {
             pages: None,
             start: period.until.map_or(start, |until| start.min(until)),
             is_asked: period.since.is_some(),
+            deadline: None,
             left_out: Vec::new(),
         };
         let has_start = standing.is_asked || start.0 > 0 && !events.answer.more;
@@ -89,10 +97,13 @@ impl<'a> Standing<'a> {
         self.pages.as_ref().is_none_or(holdings::Pages::is_read)
     }
 
-    /// The next ones that pass the filters: at least so many, or all that are left.
+    /// The next ones that pass the filters: at least so many, or all that are left, or those found by the deadline.
     pub async fn read(&mut self, count: usize) -> Result<Vec<v1::Holding>, Error> {
         let mut found = Vec::new();
         while found.len() < count
+            && self
+                .deadline
+                .is_none_or(|deadline| Instant::now() < deadline)
             && let Some(pages) = self.pages.as_mut().filter(|pages| !pages.is_read())
         {
             let is_first = !pages.is_begun();
@@ -146,13 +157,19 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Reads and adds at most so many.
+    /// Reads and adds at most so many. Only `usize::MAX` waits for a long search.
     pub async fn add_up_to(mut self, limit: usize, events: &mut Events) -> Result<(), Error> {
+        self.deadline = (limit < usize::MAX).then(|| Instant::now() + SEARCH_TIME);
         let mut found = self.read(limit.saturating_add(1)).await?;
         if found.len() > limit {
             found.truncate(limit);
             self.left_out.push(format!(
                 "only {limit} of the holders at the start of the period are shown; add --all, or use `berthctl holdings`"
+            ));
+        } else if !self.is_read() {
+            self.left_out.push(format!(
+                "the search for the holders at the start of the period was stopped after {} s, so some may be missing; add --all, or use `berthctl holdings`",
+                SEARCH_TIME.as_secs()
             ));
         }
         self.add(found, events);
