@@ -6,6 +6,8 @@ use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{self, RefusalCode};
 use futures::future::join_all;
 
+const NODE_ADDRESS: &str = "192.0.2.5";
+
 /// A vSwitch in each of the zones a and b, and no node.
 struct Site {
     berthd: Berthd,
@@ -57,6 +59,7 @@ impl Site {
         let node = Report::Node(v1::NodeFact {
             name: "worker-1".into(),
             labels: [("topology.kubernetes.io/zone".into(), zone.into())].into(),
+            addresses: vec![NODE_ADDRESS.into()],
             ..Default::default()
         });
         self.operator.say(node).await.expect("taken");
@@ -214,4 +217,27 @@ async fn a_node_follows_its_labels() {
         .expect("unused");
     site.until_in_zone("default").await;
     assert!(site.add("c3").await.expect("served").starts_with("10.0.3."));
+}
+
+/// Promise: a node holds the addresses of its Node since its registration, and not before (control).
+#[tokio::test]
+async fn a_reported_address_is_the_nodes() {
+    let mut site = Site::new().await;
+    site.report_node("a").await;
+    site.add("c1").await.expect("an address");
+    let mut usage = v1::usage_client::UsageClient::new(site.berthd.channel().await);
+    let mut holdings = async |until_wall_ms| {
+        let request = v1::ListHoldingsRequest {
+            address: NODE_ADDRESS.into(),
+            until_wall_ms,
+            with_nodes: true,
+            ..Default::default()
+        };
+        let page = usage.list_holdings(request).await.expect("answered");
+        page.into_inner().holdings
+    };
+    let held = holdings(0).await.pop().expect("a holding");
+    assert_eq!([held.kind, held.node], ["node", "worker-1"]);
+    assert!(!held.began_earlier);
+    assert_eq!(holdings(held.from_wall_ms - 1).await, []);
 }

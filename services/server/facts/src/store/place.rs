@@ -3,7 +3,7 @@
 use super::Facts;
 use berth_domain::id::{BootId, NodeIdentity, NodeName, NodePoolName, NodeUid, Zone};
 use berth_proto::v1;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// The label of a Node that names its zone.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -61,6 +61,17 @@ impl Facts {
         let mut lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
         let node = lists.find_map(|list| list.nodes.get(name.as_str()));
         node.map(|node| NodePlace::of(node, state.default_pool.as_ref()))
+    }
+
+    /// The internal and external addresses in the node's Node object.
+    pub fn node_addresses(&self, name: &NodeName) -> Vec<IpAddr> {
+        let now_ms = self.inner.clock.now_ms();
+        let state = self.state();
+        let lists = state.real_clusters().map(|(_, known)| known);
+        let mut lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
+        let node = lists.find_map(|list| list.nodes.get(name.as_str()));
+        let addresses = node.into_iter().flat_map(|node| &node.addresses);
+        addresses.filter_map(|text| text.parse().ok()).collect()
     }
 
     /// The instances that the Node objects of all clusters name.

@@ -76,6 +76,26 @@ pub(super) fn node_ids(
     Ok(ids)
 }
 
+/// None if that event is no longer kept.
+pub(super) fn registration_wall_ms(
+    store: &HistoryReader,
+    node: NodeId,
+) -> Result<Option<u64>, Failure> {
+    let oldest = history::Query {
+        order: Order::OldestFirst,
+        limit: 1,
+        ..history::Query::default()
+    };
+    let page = store
+        .by_key(&posting::node(node), &oldest)
+        .map_err(unreadable)?;
+    let registers = |change: &Change| matches!(change, Change::Node { before: None, .. });
+    let first = decode(&page.records)?.pop();
+    Ok(first
+        .filter(|group| group.changes.iter().any(registers))
+        .map(|group| group.wall_time_ms))
+}
+
 /// The first wanted event about a subject, in the order of the bounds.
 pub(super) fn find_first(
     store: &HistoryReader,

@@ -33,13 +33,17 @@ pub(super) async fn list(
         let query = Arc::clone(&query);
         move |ledger: &Ledger| Present::of(ledger, &query, cursor)
     };
-    let present = if query.is_small() {
+    let mut present = if query.is_small() {
         service.look(request.stale, read).await??
     } else {
         let _turn = service.walking.lock().await;
         let ledger = service.look(request.stale, Ledger::clone).await?;
         blocking(move || Ok(read(&ledger)?)).await?
     };
+    if request.with_nodes {
+        let reported = service.backend.reads.facts();
+        present.add_reported_addresses(|node| reported.node_addresses(node));
+    }
     let reader = service.backend.reads.history();
     let page = reader.holdings(Arc::clone(&query), present).await?;
     let kept_since_wall_ms = reader.kept_since().await?.unwrap_or(0);

@@ -4,7 +4,7 @@ use super::cursor::{Cursor, Stage};
 use super::holder::handovers;
 use super::{End, Holder, Holding, Page, Present, Query, coverage};
 use crate::failure::Failure;
-use crate::history::lookup::{address_keys, node_ids};
+use crate::history::lookup::{address_keys, node_ids, registration_wall_ms};
 use crate::history::who_has::changes_address;
 use crate::history::{Reader, posting, unreadable};
 use berth_domain::address::{address, number};
@@ -91,7 +91,7 @@ impl<'a> Listing<'a> {
     }
 
     fn timeline(&mut self, count: usize) -> Result<Stage, Failure> {
-        let all = match self
+        let mut all = match self
             .reader
             .timeline(self.present.revision, Some(self.deadline))?
         {
@@ -100,6 +100,7 @@ impl<'a> Listing<'a> {
             }
             None => return Ok(Stage::Timeline(count)),
         };
+        all.extend(self.reported_nodes()?);
         // Filtered before counting: without `with_nodes`, later changes could add nodes and shift the count.
         let query = self.query;
         let all = all.into_iter().filter(|one| query.admits(&one.holder));
@@ -110,6 +111,25 @@ impl<'a> Listing<'a> {
             self.push(holding);
         }
         Ok(Stage::Standing(0))
+    }
+
+    /// No event has these addresses, so they count as held since their node's registration.
+    fn reported_nodes(&self) -> Result<Vec<Holding>, Failure> {
+        let mut holdings = Vec::new();
+        for &(at, node) in &self.present.reported_addresses {
+            let mut holding = Holding::new(at, Holder::Node(node), self.oldest_wall_ms);
+            if self
+                .query
+                .addresses
+                .periods_in(holding.range)
+                .next()
+                .is_some()
+            {
+                holding.set_times(registration_wall_ms(&self.reader.store, node)?, None);
+                holdings.push(holding);
+            }
+        }
+        Ok(holdings)
     }
 
     fn standing(&mut self, first: u128) -> Result<Stage, Failure> {

@@ -4,10 +4,11 @@ use super::cursor::{Cursor, Stage};
 use super::{Holder, Query};
 use berth_domain::Ledger;
 use berth_domain::address::address;
-use berth_domain::id::{NodeId, Revision, VSwitchId};
+use berth_domain::id::{NodeId, NodeName, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Node, VSwitch};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -21,6 +22,8 @@ pub struct Present {
     pub(super) vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
     /// Empty unless the query is about nodes.
     pub(super) nodes: BTreeMap<NodeId, Arc<Node>>,
+    /// Nodes' addresses that Kubernetes reports, and the ledger lacks.
+    pub(super) reported_addresses: BTreeSet<(IpAddr, NodeId)>,
     /// The holders that may be wanted, by their addresses' numbers.
     pub(super) standing: BTreeMap<u128, Holder>,
     /// The first number that was not looked at.
@@ -46,6 +49,7 @@ impl Present {
                 .map(|row| (row.id, Arc::clone(row)))
                 .collect(),
             nodes: BTreeMap::new(),
+            reported_addresses: BTreeSet::new(),
             standing: BTreeMap::new(),
             rest: None,
         };
@@ -61,6 +65,18 @@ impl Present {
             Stage::Ended { .. } => {}
         }
         Ok(present)
+    }
+
+    /// The ledger has a node's addresses only if other nodes route to it, and never its external ones.
+    pub fn add_reported_addresses(&mut self, addresses_of: impl Fn(&NodeName) -> Vec<IpAddr>) {
+        for row in self.nodes.values() {
+            for address in addresses_of(&row.name) {
+                let endpoint = row.endpoint.as_ref();
+                if !endpoint.is_some_and(|endpoint| endpoint.addresses.contains(&address)) {
+                    self.reported_addresses.insert((address, row.id));
+                }
+            }
+        }
     }
 
     fn read_standing(&mut self, ledger: &Ledger, query: &Query, first: u128) {
