@@ -137,11 +137,15 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
                 .target(AtLeast(10.0)),
         ]);
     }
+    let log = format!(
+        "The log has {} lines of one day, with {} addresses of pods; {} lines got a name. The server's files are in the page cache.",
+        enrich.lines, enrich.addresses, enrich.named_lines
+    );
     let title = format!("A week of history, {} events", report.events);
     Ok(Section::new(title, rows)
         .note("One replica; 2,000 ADDs arrive per second. The map needs Node.js and Chromium.")
-.note(format!("The log has {} lines of one day, with {} addresses of pods; {} lines got a name. The server's files are in the page cache.", enrich.lines, enrich.addresses, enrich.named_lines))
-.with_faults(enrich.fault.clone())
+        .note(log)
+        .with_faults(enrich.fault.clone())
         .judged_if(report.events == EVENTS_JUDGED))
 }
 
