@@ -32,7 +32,20 @@ impl<'a> Input<'a> {
     }
 
     /// LEB128, at most ten bytes.
+    #[inline]
     pub(crate) fn varint(&mut self) -> Option<u64> {
+        // An index has numbers of one and of two bytes in random order, so a branch on the length is often mispredicted.
+        if let [low, high, ..] = *self.rest
+            && low & high < 0x80
+        {
+            let has_high = low >> 7;
+            self.rest = &self.rest[1 + usize::from(has_high)..];
+            return Some(u64::from(low & 0x7f) | u64::from(high & has_high.wrapping_neg()) << 7);
+        }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Option<u64> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8()?;
@@ -49,6 +62,7 @@ impl<'a> Input<'a> {
     }
 
     /// A count or a length that fits this machine.
+    #[inline]
     pub(crate) fn length(&mut self) -> Option<usize> {
         usize::try_from(self.varint()?).ok()
     }

@@ -292,8 +292,21 @@ impl<'a> Listing<'a> {
         let query = self.query;
         let store = &self.reader.store;
         if query.addresses.is_indexed {
-            let terms = query.addresses.spans.iter().map(|span| Term {
-                keys: address_keys(address(span.first)).collect(),
+            // Most addresses in a log are the internet's, and each would be looked up in every volume until today.
+            let in_subnets = match self
+                .reader
+                .timeline(self.present.revision, Some(self.deadline))?
+            {
+                Some(timeline) => timeline.in_subnets(&query.addresses, self.present),
+                None => vec![true; query.addresses.spans.len()],
+            };
+            let spans = query.addresses.spans.iter().zip(in_subnets);
+            let terms = spans.map(|(span, is_in_subnet)| Term {
+                keys: if is_in_subnet {
+                    address_keys(address(span.first)).collect()
+                } else {
+                    Vec::new()
+                },
                 wall_ms: from_wall_ms.min(span.period.from_wall_ms)..=u64::MAX,
             });
             return Ok(Box::new(store.index_scan(revisions, terms.collect())));

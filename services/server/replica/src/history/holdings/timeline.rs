@@ -5,12 +5,12 @@ use super::holder::{Handover, single};
 use super::{Addresses, End, Holder, Holding, Present};
 use crate::failure::Failure;
 use crate::history::{Reader, blocking, posting, unreadable};
-use berth_domain::address::AddressRange;
+use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{Revision, VSwitchId, VSwitchName};
 use berth_domain::row::{Change, Node, Reservation, VSwitch};
 use berth_store::history::{Scan, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -24,6 +24,8 @@ pub struct Timeline {
     /// Oldest first.
     changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
     deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
+    /// The spans of subnets before their vSwitches changed or were deleted.
+    former_subnets: BTreeSet<(u128, u128)>,
 }
 
 impl Reader {
@@ -92,6 +94,8 @@ impl Timeline {
         for change in &group.changes {
             let [before, after]: [Vec<_>; 2] = match change {
                 Change::VSwitch { id, before, after } => {
+                    let subnets = before.iter().flat_map(|row| row.subnets());
+                    self.former_subnets.extend(subnets.map(Subnet::span));
                     if let (Some(row), None) = (before, after) {
                         self.deleted_vswitches.insert(*id, row.name.clone());
                     }
@@ -121,6 +125,22 @@ impl Timeline {
             }
         }
         self.through = group.revision.0;
+    }
+
+    /// For each listed address, whether a subnet has had it in the kept time. No other address has events.
+    pub(super) fn in_subnets(&self, addresses: &Addresses, present: &Present) -> Vec<bool> {
+        let spans = &addresses.spans;
+        let mut found = vec![false; spans.len()];
+        let subnets = present.vswitches.values().flat_map(|row| row.subnets());
+        for (first, last) in subnets
+            .map(Subnet::span)
+            .chain(self.former_subnets.iter().copied())
+        {
+            let start = spans.partition_point(|span| span.last < first);
+            let count = spans[start..].partition_point(|span| span.first <= last);
+            found[start..][..count].fill(true);
+        }
+        found
     }
 
     /// Of these addresses, as of the cursor's revision, in an order that later changes leave alone.
