@@ -100,6 +100,8 @@ pub fn measure(
                 rounds.entry("ADD beside enrich").or_default().push(busy);
             }
         }
+        // The map in the browser comes next, and no scrape has kept the index up with these ADDs.
+        week::wait_for_index(&client).await?;
         for (name, mut all) in rounds {
             all.sort_by_key(|round| round.p99_us);
             latencies.insert(name, all.swap_remove(turns / 2));

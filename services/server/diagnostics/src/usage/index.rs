@@ -82,6 +82,14 @@ impl Index {
         Ok(true)
     }
 
+    /// How many events [`Self::cover`] would have to read.
+    pub(crate) fn missing(&self, after: u64, until: u64) -> u64 {
+        if self.segments.is_empty() {
+            return until.saturating_sub(after);
+        }
+        self.covers.0.saturating_sub(after) + until.saturating_sub(self.covers.1)
+    }
+
     /// How many events it has read.
     pub fn groups(&self) -> usize {
         self.segments.iter().map(|segment| segment.groups).sum()

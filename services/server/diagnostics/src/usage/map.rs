@@ -20,6 +20,8 @@ use std::time::{Duration, Instant};
 const BLOCK_BITS: u8 = 16;
 /// Below the call's deadline.
 const LOOKUP_TIME: Duration = Duration::from_secs(6);
+/// Indexing so many takes about as long as looking a /16 up on the disk, and serves the next map too.
+const CATCH_UP_EVENTS_MAX: u64 = 200_000;
 const BLOCKS_MAX: usize = 256;
 /// A caller's clock may be so far ahead of ours.
 const CLOCKS_DIFFER_MS: u64 = 60_000;
@@ -86,16 +88,18 @@ impl Map {
                 .map_err(unreadable)?
                 .unwrap_or(0)
                 .min(self.revision.0);
-            if index.cover(&store, then, self.revision.0)? {
-                self.undo(&index, then);
-                return Ok(self);
+            while index.missing(then, self.revision.0) <= CATCH_UP_EVENTS_MAX && Instant::now() < deadline {
+                if index.cover(&store, then, self.revision.0)? {
+                    self.undo(&index, then);
+                    return Ok(self);
+                }
             }
-            // It begins once this query has let go of the index.
+            let indexed = index.groups();
+            drop(index);
             forecaster.extend_index(then, self.revision.0);
             if !self.look_up(&store, then, deadline)? {
                 let reason = format!(
-                    "the history is still being indexed ({} events so far); try again shortly",
-                    index.groups()
+                    "the history is still being indexed ({indexed} events so far); try again shortly"
                 );
                 return Err(Failure::Unavailable { reason });
             }
