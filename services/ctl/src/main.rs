@@ -38,6 +38,10 @@ use crate::typed::Typed;
 use berth_client::output::note;
 use clap::{ArgMatches, FromArgMatches};
 
+// glibc's takes a quarter of the time of `enrich`.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The command was understood, and was refused or could not be done.
 const EXIT_REFUSED: u8 = 1;
 const WATCH_EVERY: Duration = Duration::from_secs(1);

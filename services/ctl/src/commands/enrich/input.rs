@@ -16,7 +16,7 @@ use crate::error::Error;
 
 const READ_BYTES: usize = 64 << 10;
 const CHUNK_RECORDS_MAX: usize = 512;
-const QUEUED_CHUNKS_MAX: usize = 64;
+const QUEUED_CHUNKS_MAX: usize = 128;
 const BATCH_BYTES_MAX: usize = 15 << 20;
 /// Records and their addresses together.
 const BATCH_ITEMS_MAX: usize = 240_000;

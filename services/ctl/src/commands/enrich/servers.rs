@@ -11,9 +11,8 @@ use super::cache::{Cache, Question};
 use crate::error::Error;
 use crate::time::Moment;
 
-/// As many as fit into a request of 896 KiB.
-const IPV4_PER_LISTING: usize = 25_000;
-const IPV6_PER_LISTING: usize = 14_000;
+/// The API's limit. A listing runs on one thread of the server.
+const ADDRESSES_PER_LISTING: usize = 10_000;
 const HOLDINGS_PER_PAGE: u32 = 10_000;
 /// A pipe cannot be read again, so a run that has begun waits for the servers.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
@@ -44,12 +43,7 @@ impl Servers<'_> {
 
     /// Two listings at a time: the server works on one while the other's page is read here.
     pub async fn ask(&self, mut questions: Vec<Question>, cache: &mut Cache) -> Result<(), Error> {
-        let first_ipv6 = questions.partition_point(|question| question.address.is_ipv4());
-        let (ipv4, ipv6) = questions.split_at_mut(first_ipv6);
-        let listings = RefCell::new(
-            ipv4.chunks_mut(IPV4_PER_LISTING)
-                .chain(ipv6.chunks_mut(IPV6_PER_LISTING)),
-        );
+        let listings = RefCell::new(questions.chunks_mut(ADDRESSES_PER_LISTING));
         let next = || listings.borrow_mut().next();
         let cache = RefCell::new(cache);
         let work = async || {
