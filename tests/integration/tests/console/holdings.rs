@@ -122,3 +122,15 @@ fn what_has_ended_is_named() {
         "10.0.3.5 on worker-1; `berthctl explain shop/web-1`",
     );
 }
+
+/// Promise: an address' holdings outlast its subnet.
+#[test]
+fn holdings_outlast_their_subnet() {
+    let world = World::new("10.0.3.0/24");
+    world.ctl("vswitch create old --zone b --cidr 10.0.9.0/24 --cooling 0s");
+    world.ctl("claim create bank/vault-0 --vswitch old --address 10.0.9.9");
+    world.ctl("claim delete bank/vault-0");
+    world.ctl("vswitch delete old");
+    let answer = world.json("holdings 10.0.9.9 --since 2020-01-01");
+    assert_eq!(column(&answer["items"], "vswitch"), ["old"]);
+}
