@@ -56,8 +56,6 @@ pub struct ClientCertificate {
     kubeconfig: Option<PathBuf>,
 }
 
-// === impl ClientCertificate ===
-
 impl ClientCertificate {
     pub fn new(name: String, files: OwnFiles, kubeconfig: Option<PathBuf>) -> Self {
         Self {

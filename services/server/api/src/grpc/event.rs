@@ -25,7 +25,7 @@ use std::sync::Arc;
 pub struct Names {
     /// Also of nodes that are gone, if the history still has them.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Likewise.
+    /// Also of deleted vSwitches, which old events still name.
     pub vswitches: BTreeMap<VSwitchId, String>,
     /// Of those that there are.
     pub pools: BTreeMap<NodePoolId, String>,
