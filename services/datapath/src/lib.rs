@@ -13,6 +13,7 @@ mod fast_path;
 mod fence;
 mod firewall;
 mod kernel;
+mod limits;
 mod links;
 mod masquerade;
 mod netfilter;
@@ -45,6 +46,7 @@ pub use firewall::Firewall;
 pub use kernel::bpf::take_refused_entries;
 pub use kernel::tc::QdiscWatch;
 pub use kernel::{DEVICE, EniMonitor, Namespace, RoutingMonitor, Wiring};
+pub use limits::{Limit, Source, Traffic};
 pub use networks::NodeNetworks;
 pub use node::{
     ClusterSubnets, Held, Node, PodLink, Shaping, pod_links, remove_terways_rules, terway_veths,

@@ -33,6 +33,7 @@ use crate::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE
 use crate::error::During;
 use crate::kernel::nftables::Nftables;
 use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, setting};
+use crate::limits::Limits;
 use crate::plan::{self, Items, NodeLinks};
 use crate::records::Records;
 use crate::{Error, Outside, Settings, Uplink, links, netfilter, survey};
@@ -78,6 +79,7 @@ pub struct Node {
     /// Kept open, because closing it waits for the kernel.
     nftables: Option<Nftables>,
     steering: steering::Steering,
+    limits: Limits,
     filters: Filters,
     fast_path: fast_path::State,
 }
@@ -114,6 +116,7 @@ impl Node {
             has_unrecorded: false,
             table: WrittenTable::Unknown,
             nftables: None,
+            limits: Limits::default(),
             filters: Filters::default(),
             fast_path: fast_path::State::default(),
         };

@@ -11,6 +11,7 @@ use super::Node;
 use crate::attachment::{Address, Attachment, Mode};
 use crate::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Role};
 use crate::kernel::{Kernel, Link};
+use crate::limits::{Limit, Source, Traffic};
 use crate::plan::NodeLinks;
 use crate::{DEVICE, Error, PolicyMode, Problem, services, survey};
 
@@ -64,7 +65,17 @@ impl Node {
         let State { loaded, error, .. } = &self.fast_path;
         let of_hooks = loaded.as_ref().and_then(|loaded| loaded.hooks.problem());
         let fault = error.as_deref().or(of_hooks).map(crate::steering::fallback);
-        fault.or_else(|| self.steering.cause.clone())
+        fault
+            .or_else(|| self.steering.cause.clone())
+            .or_else(|| self.limits.problem())
+    }
+
+    /// Replaces the limits from one source. Whether that changes anything.
+    pub fn set_limits(&mut self, source: Source, limits: Vec<Limit>) -> Result<bool, Error> {
+        if !self.limits.set(source, limits) {
+            return Ok(false);
+        }
+        self.write_fast_path().map(|()| true)
     }
 
     /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER), and shaped ones off it.
@@ -155,6 +166,7 @@ impl Node {
             // A pod that the maps lack would look like one on another node.
             is_enabled: !self.has_unrecorded
                 && self.knows_the_kernels_rules()
+                && !self.limits.has(Traffic::Node)
                 && self.steering.cause.is_none(),
             on_denied: match self.settings.policy {
                 Some(PolicyMode::Audit) => OnDenied::Pass,
@@ -163,8 +175,8 @@ impl Node {
             device: device.index,
             device_mac: device.mac,
             tunnel_source: device.vxlan.and_then(|vxlan| match vxlan.local {
-                IpAddr::V4(local) => Some(local),
-                IpAddr::V6(_) => None,
+                IpAddr::V4(local) if !self.limits.has(Traffic::Tunnel) => Some(local),
+                _ => None,
             }),
             tunnel_port: device.vxlan.map_or(0, |vxlan| vxlan.port),
         }
@@ -202,7 +214,8 @@ impl Node {
                 .all(|address| loaded.is_fast(address, veth.index)),
             false => !self.withdrawn.contains(&request.owner),
         };
-        if is_held && used().all(|link| loaded.hooks.is_usable(link)) {
+        let is_limited = request.ips().any(|address| self.limits.has_pod(address));
+        if is_held && !is_limited && used().all(|link| loaded.hooks.is_usable(link)) {
             pod.mode = self.fast_mode(one);
         }
         pod

@@ -1,0 +1,84 @@
+//! What the fast path leaves to the kernel so that the node's other settings hold, and why. Pure.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::Problem;
+
+/// What a limit applies to, the most costly first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Traffic {
+    /// All pods take the ordinary path.
+    Node,
+    /// Those with an address in this network do.
+    Pods(IpNet),
+    /// Those whose own packets cross the link with this index do.
+    Link(u32),
+    /// The VXLAN driver writes and reads the overlay's headers, so the outer packets pass the node's stack.
+    Tunnel,
+}
+
+/// One reason to use less of DataPath V2.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Limit {
+    pub traffic: Traffic,
+    /// It follows "because": what is set, and after a semicolon what to do.
+    pub cause: String,
+}
+
+/// Where a limit was found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Source {
+    Links,
+    Routing,
+    Netfilter,
+}
+
+#[derive(Debug, Default)]
+pub struct Limits(BTreeMap<Source, Vec<Limit>>);
+
+impl Limit {
+    /// For a setting that the administrator may well want to keep.
+    pub fn to_obey(traffic: Traffic, setting: &str) -> Self {
+        let cause = format!("{setting}; if that is not intended, undo it, and full speed returns");
+        Self { traffic, cause }
+    }
+}
+
+impl Limits {
+    /// Whether they differ from that source's last ones.
+    pub fn set(&mut self, source: Source, limits: Vec<Limit>) -> bool {
+        let known = self.0.entry(source).or_default();
+        let has_changed = *known != limits;
+        *known = limits;
+        has_changed
+    }
+
+    pub fn has(&self, traffic: Traffic) -> bool {
+        self.all().any(|limit| limit.traffic == traffic)
+    }
+
+    pub fn has_pod(&self, address: IpAddr) -> bool {
+        self.all()
+            .any(|limit| matches!(limit.traffic, Traffic::Pods(pods) if pods.contains(&address)))
+    }
+
+    /// Names the most costly one.
+    pub fn problem(&self) -> Option<Problem> {
+        let Limit { traffic, cause } = self.all().min()?;
+        let effect = match traffic {
+            Traffic::Node => "all pods to ordinary kernel routing".into(),
+            Traffic::Pods(pods) => format!("the pods in {pods} to ordinary kernel routing"),
+            Traffic::Link(_) => "the pods that use one interface to ordinary kernel routing".into(),
+            Traffic::Tunnel => "the overlay's tunnel to the kernel's slower VXLAN driver".into(),
+        };
+        let message = format!("DataPath V2 leaves {effect}, because {cause}");
+        Some(Problem::new(Problem::PAUSED, message))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Limit> {
+        self.0.values().flatten()
+    }
+}
