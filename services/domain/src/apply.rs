@@ -52,6 +52,7 @@ mod set_claim_template;
 mod set_cluster_version;
 mod set_node_endpoint;
 mod set_node_groups;
+mod set_node_identity;
 mod set_node_pool;
 mod set_node_uid;
 mod set_pod_networking;
@@ -161,6 +162,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::ExpireSession(command) => expire_session::decide(context, command),
         Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::SetNodeGroups(command) => set_node_groups::decide(context, command),
+        Command::SetNodeIdentity(command) => set_node_identity::decide(context, command),
         Command::SetNodeUid(command) => set_node_uid::decide(context, command),
         Command::Lend(command) => lend::decide(context, command),
         Command::BindLent(command) => bind::decide_lent(context, command),

@@ -47,7 +47,7 @@ pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodeGroups, SetNodePool};
 pub use release::{Proof, Release};
-pub use session::{ExpireSession, OpenSession, SetNodeEndpoint, SetNodeUid};
+pub use session::{ExpireSession, OpenSession, SetNodeEndpoint, SetNodeIdentity, SetNodeUid};
 pub use withhold::Withhold;
 
 stored! {
@@ -128,6 +128,8 @@ stored! {
         SetNodeGroups(command: SetNodeGroups) = 58 hashed 42,
         /// Records which Node object of Kubernetes a node's machine has.
         SetNodeUid(command: SetNodeUid) = 59 hashed 43,
+        /// A node's machine has another machine id now.
+        SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
         /// Warm addresses become the agent's of their node, or are warm as before.
         Lend(command: Lend) = 70 hashed 54,
         /// An attachment gets addresses that are lent to its node's agent: an ADD too.
@@ -511,6 +513,7 @@ pub const NAMES: &[&str] = &[
     "note-vswitch",
     "set-quota",
     "set-node-endpoint",
+    "set-node-identity",
     "set-node-uid",
     "set-node-groups",
     "set-revoked",
@@ -580,6 +583,7 @@ impl Command {
             Self::ExpireSession(_) => "expire-session",
             Self::SetNodeEndpoint(_) => "set-node-endpoint",
             Self::SetNodeGroups(_) => "set-node-groups",
+            Self::SetNodeIdentity(_) => "set-node-identity",
             Self::SetNodeUid(_) => "set-node-uid",
             Self::SetRevoked(_) => "set-revoked",
             Self::SetNodeCertificate(_) => "set-node-certificate",

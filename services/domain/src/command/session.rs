@@ -1,6 +1,6 @@
 //! The commands of a node's agent: its session, and its node's endpoint.
 
-use crate::id::{BootId, NodeId, NodeUid, Revision, SessionEpoch};
+use crate::id::{BootId, NodeId, NodeIdentity, NodeUid, Revision, SessionEpoch};
 use crate::row::NodeEndpoint;
 use crate::stored::stored;
 
@@ -53,5 +53,16 @@ stored! {
         pub node: NodeId = 1,
         /// Replaces the one before.
         pub uid: NodeUid = 2,
+    }
+}
+
+stored! {
+    /// See [`super::Command::SetNodeIdentity`]. Refused while the node has a session or a pool, or if another node has the identity.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SetNodeIdentity {
+        /// It keeps its settings and addresses.
+        pub node: NodeId = 1,
+        /// Replaces the one before.
+        pub identity: NodeIdentity = 2,
     }
 }

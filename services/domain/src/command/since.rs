@@ -139,6 +139,7 @@ impl Command {
             Self::NoteVSwitch(command) if matches!(command.note, Note::Namespaces(_)) => OVERLAY,
             Self::NoteVSwitch(command) if matches!(command.note, Note::Ranges(_)) => AUDIT,
             Self::NoteVSwitch(_) => MACHINES,
+            Self::SetNodeIdentity(_) => LIFE_CYCLE,
             Self::SetNodeGroups(_) => AUDIT,
             Self::SetNodeEndpoint(_) | Self::SetNodeUid(_) => OVERLAY,
             Self::SetRevoked(_) | Self::SetNodeCertificate(_) => OVERLAY,

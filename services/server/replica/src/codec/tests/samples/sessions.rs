@@ -78,7 +78,13 @@ pub fn session_command() -> impl Strategy<Value = Command> {
             security_groups,
         })
     });
-    let of_node = prop_oneof![uid, groups];
+    let identity = (session_row(), "[0-9a-f]{32}").prop_map(|(row, id)| {
+        Command::SetNodeIdentity(SetNodeIdentity {
+            node: row.node,
+            identity: NodeIdentity::new(&id).expect("an identity"),
+        })
+    });
+    let of_node = prop_oneof![uid, groups, identity];
     let others = reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
         (None, _) => Command::OpenSession(OpenSession {
             node: row.node,
