@@ -1339,6 +1339,12 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [list, watch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list, watch]
   - apiGroups: [apps]
     resources: [statefulsets, deployments]
     verbs: [list, watch]
@@ -1672,11 +1678,21 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+        - name: prepare
+          image: "localhost/berth:0.5.0"
+          imagePullPolicy: IfNotPresent
+          command: [berth-operator, prepare-node]
+          securityContext: {runAsUser: 0, privileged: true}
+          env:
+            - name: BERTH_AGENT_DATA_PATH
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
+            - name: BERTH_AGENT_IPAM_ONLY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
           image: "localhost/berth:0.5.0"
           imagePullPolicy: IfNotPresent
-          command: [berth-agent]
+          command: [berth-operator, run-agent]
           env:
             - name: BERTH_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -1707,25 +1723,30 @@ spec:
             - name: BERTH_AGENT_NETWORK_POLICY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_NETWORK_POLICY, optional: true}}
             - name: BERTH_AGENT_DATA_PATH
-              value: v1
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
+            - name: BERTH_AGENT_IPAM_ONLY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
             - name: BERTH_AGENT_BPF_DIR
               value: /host/sys/fs/bpf/berth
             - name: BERTH_AGENT_CGROUP
               value: "/host/cgroup"
-          resources: {"limits":{"memory":"256Mi"},"requests":{"cpu":"20m","memory":"32Mi"}}
+            - name: BERTH_AGENT_FIND_CGROUP
+              value: "true"
+          resources: {"limits":{"memory":"256Mi"},"requests":{"cpu":"20m","memory":"96Mi"}}
           # It enters pods' network namespaces, and loads eBPF programs.
           securityContext:
             runAsUser: 0
             privileged: true
           volumeMounts:
-            # Runtimes name pods' namespaces by either path.
             - {name: run, mountPath: /run, mountPropagation: HostToContainer}
             - {name: run, mountPath: /var/run, mountPropagation: HostToContainer}
-            # A bpffs that the container mounts must reach the host, or its pins would end with the pod.
+            - {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
+            - {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
             - {name: sys-fs, mountPath: /host/sys/fs}
             # Whether the node has Terway, and which pods that has set up.
             - {name: cni-state, mountPath: /var/lib/cni, readOnly: true}
-            - {name: machine-id, mountPath: /etc/machine-id, readOnly: true}
+            # For machine-id. Some nodes have none, and a missing file cannot be mounted.
+            - {name: etc, mountPath: /host/etc, readOnly: true}
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
@@ -1752,10 +1773,11 @@ spec:
             - {name: conf, mountPath: /host/conf}
       volumes:
         - {name: run, hostPath: {path: /run}}
+        - {name: netns, hostPath: {path: /var/run/netns, type: DirectoryOrCreate}}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
         - {name: socket, hostPath: {path: /run/berth, type: DirectoryOrCreate}}
         - {name: cni-state, hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}}
-        - {name: machine-id, hostPath: {path: /etc/machine-id, type: File}}
+        - {name: etc, hostPath: {path: /etc}}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
         - {name: conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}

@@ -36,11 +36,15 @@ network:
   # NetworkPolicies (../docs/network-policy.md): enforce, audit (report what would be denied) or off.
   # Empty: a new cluster enforces, and an existing one keeps its current setting. An upgrade never turns enforcement on.
   policy: ""
-  # v2: eBPF forwards pods' packets, translates Services and enforces policies (../docs/datapath-v2.md). Needs Linux 6.1.
-  dataPath: v1
-  # With v2: the cgroup that holds the node's pods and processes, below the root of cgroup v2. Change it only where
-  # several nodes share one kernel; $(NODE) is the node's name.
-  cgroup: /
+  # Whether eBPF forwards pods' packets, translates Services and enforces policies (../docs/datapath-v2.md):
+  #   auto      as far as that is safe on each node
+  #   v2        the same, but a node that cannot is an error
+  #   v1        no: kernel routes and nftables only
+  # Empty: a new cluster gets auto, and an existing one keeps its data path.
+  dataPath: ""
+  # For DataPath V2: the cgroup that holds the node's pods and processes, below the root of cgroup v2; $(NODE) is the node's name.
+  # Empty: each agent finds its own node's.
+  cgroup: ""
   # Whether traffic that leaves the cluster gets the node's address as its source. Default: true in overlay, direct and routed mode.
   #   masquerade: false
   # For nodes that run a routing daemon: an unused kernel table into which the agents write the routes to announce (../docs/bgp.md).
@@ -154,7 +158,8 @@ agent:
   # Name of a copy of Terway's ConfigMap eni-config in this namespace.
   eniConfig: ""
   resources:
-    requests: {cpu: 20m, memory: 32Mi}
+    # The eBPF maps count too. With network.dataPath=v1, 32Mi cover an idle agent.
+    requests: {cpu: 20m, memory: 96Mi}
     limits: {memory: 256Mi}
 
 operator:

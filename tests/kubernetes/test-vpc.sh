@@ -137,10 +137,11 @@ kubectl delete deployment fill --cascade=foreground >/dev/null
 step "berthctl check --cloud"
 retry "$PATIENCE" berthctl check --cloud || berthctl check --cloud
 
+has_bpf n1
 if is_long_run; then
-  step "DataPath V2"
-  switch_data_path v2
-  retry "$PATIENCE" has_bpf n1
+  step "DataPath V1"
+  switch_data_path v1
+  retry "$PATIENCE" lacks_bpf n1
   "$HARNESS/paths.sh"
 fi
 
@@ -148,6 +149,7 @@ step "helm uninstall warns of the ENIs"
 kubectl delete statefulset db pay --cascade=foreground >/dev/null
 end_pods
 helm uninstall berth --namespace berth --wait >"$STATE/uninstall.log" 2>&1
+retry "$PATIENCE" lacks_bpf n1
 grep "ENIs are left" "$STATE/uninstall.log"
 
 step "after another install, the guide's removal leaves none"

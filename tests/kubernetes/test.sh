@@ -2,13 +2,11 @@
 # Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
 #
 # test.sh FOLDER [HELM-ARGUMENT...]: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder.
-# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also switches DataPath V2 off and on again.
+# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also switches from V1 to V2.
 set -euo pipefail
 programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")
 values=(--set 'subnets[0].cidr=10.88.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:88::/64' "${@:2}")
 export NAME=${NAME:-test-$$} NODES=2 STRICT=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=120
-# The nodes share this machine's cgroup tree, and DataPath V2 must never attach to its root.
-values+=(--set "network.cgroup=/$NAME-\$(NODE)")
 if ! unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null; then
   echo "NOTE: this kernel has no VXLAN, so the nodes share a link and use direct routes"
   TOPOLOGY=lan
@@ -17,6 +15,21 @@ fi
 . "$(dirname "$0")/testing.sh"
 
 set_pod_security() { kubectl label --overwrite namespace berth "pod-security.kubernetes.io/enforce=$1" >/dev/null 2>&1; }
+
+# Like a node of k3d or one without systemd: no machine id, no shared mounts, and a /var/run that is not /run.
+strip_node() { # NODE
+  # shellcheck disable=SC2016 # the node's shell expands it
+  on "$1" sh -ec 'rm /etc/machine-id; mount --make-rprivate /
+    mkdir /run/var; mount -t tmpfs tmpfs /run/var; cd /run/var; mkdir run
+    for folder in $(find /var -mindepth 1 -maxdepth 1 -type d -not -name run -printf "%f "); do mkdir "$folder"; mount --rbind "/var/$folder" "$folder"; done
+    mount --move /run/var /var'
+}
+counts_fast_packets() { # NODE
+  local agent
+  agent=$(kubectl --namespace berth get pods --selector app.kubernetes.io/component=agent --field-selector "spec.nodeName=$1" --output name)
+  answers_from n2 client "${before%% *}"
+  kubectl --namespace berth exec "$agent" --container agent -- berth-agent inspect | grep -E '[1-9][0-9]* +fast path: '
+}
 
 start_static_pod() { # NODE
   kubectl apply --filename - >/dev/null <<END
@@ -87,6 +100,7 @@ check_without_operator() {
 step "three nodes in three zones, dual stack, topology $TOPOLOGY"
 start_cluster "$programs"
 for node in $(all_nodes); do kubectl label node "$node" "topology.kubernetes.io/zone=zone-$node" >/dev/null; done
+strip_node n2
 kubectl create namespace berth >/dev/null
 set_pod_security privileged
 
@@ -109,6 +123,9 @@ start_static_pod n2
 [ "$(static_addresses)" = "$before" ] || { echo "its addresses were $before, and are $(static_addresses)"; exit 1; }
 reach_static_pod n2
 
+step "the default data path is fast"
+in_parallel "n1 n2" retry "$PATIENCE" counts_fast_packets
+
 step "kubectl berth connectivity"
 berthctl connectivity --timeout "${PATIENCE}s"
 
@@ -122,12 +139,6 @@ try_policy
 
 step "a load test with real pods"
 run_load_test
-
-step "DataPath V2 on the running cluster"
-switch_data_path v2
-for node in $(all_nodes); do retry "$PATIENCE" has_bpf "$node"; done
-"$HARNESS/paths.sh"
-berthctl connectivity --timeout "${PATIENCE}s"
 
 step "Services without kube-proxy"
 start_opted_out_pod
@@ -143,20 +154,23 @@ start_kube_proxy n1
 # The uninstall's hooks need kube-proxy's rules to reach the API server.
 retry "$PATIENCE" answers_from ok opted-out "${services[0]}"
 
+step "V1 on the running cluster"
+switch_data_path v1
+for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
+"$HARNESS/paths.sh"
+
 if is_long_run; then
-  step "back to v1, and to V2 again"
-  switch_data_path v1
-  for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
-  "$HARNESS/paths.sh"
+  step "V2 on the running cluster"
   switch_data_path v2
   for node in $(all_nodes); do retry "$PATIENCE" has_bpf "$node"; done
+  "$HARNESS/paths.sh"
 fi
 
 if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
   step "kubectl berth check, without the operator and without a login"
   check_without_operator
 
-  step "helm uninstall with V2, after Pod Security was tightened"
+  step "helm uninstall, after Pod Security was tightened"
   finalizers() { kubectl get vswitches --output 'jsonpath={.items[*].metadata.finalizers}'; }
   [ -n "$(finalizers)" ]
   set_pod_security baseline

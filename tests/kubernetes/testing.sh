@@ -70,14 +70,14 @@ is_denied() { # CALLER ADDRESS
 }
 lists_denial() { [ -n "$(berthctl denials --pod default/near --filter to=default/far,port=80,action=dropped --output name)" ]; }
 
-switch_data_path() { # v1|v2
+switch_data_path() { # auto|v1|v2
   helm upgrade berth "$HARNESS/../../deploy/chart" --namespace berth --reuse-values --set "network.dataPath=$1" >/dev/null
   kubectl --namespace berth rollout status daemonset/berth-agent --timeout=300s >/dev/null
   kubectl --namespace berth rollout status deployment/berth-operator --timeout=300s >/dev/null
 }
 # Prints a node's pins and tc programs.
 bpf_of() { # NODE
-  on "$1" find /sys/fs/bpf -path '/sys/fs/bpf/berth/*'
+  on "$1" find /sys/fs/bpf -path '/sys/fs/bpf/berth/*' -not -name owner
   for link in $(on "$1" ls /sys/class/net); do
     for hook in ingress egress; do on "$1" tc filter show dev "$link" "$hook" 2>/dev/null | grep bpf || true; done
   done

@@ -18,8 +18,7 @@ env:
   - {name: BERTH_CNI_BIN_DIR, value: /host/bin}
 securityContext: {privileged: true}
 volumeMounts:
-  - {name: run, mountPath: /run, mountPropagation: HostToContainer}
-  - {name: run, mountPath: /var/run, mountPropagation: HostToContainer}
+  {{- include "berth.runMounts" . | nindent 2 }}
   - {name: state, mountPath: /var/lib/berth-agent}
   - {name: sys-fs, mountPath: /host/sys/fs}
   - {name: bin, mountPath: /host/bin}
@@ -109,6 +108,7 @@ spec:
           volumeMounts:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         {{- end }}
+        {{- include "berth.prepareContainer" . | nindent 8 }}
         # An agent that runs for longer belongs to a new install, and the stages then do nothing.
         - name: agent-end
           {{- include "berth.image" . | nindent 10 }}
@@ -143,7 +143,7 @@ spec:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         {{- end }}
       volumes:
-        - {name: run, hostPath: {path: /run}}
+        {{- include "berth.runVolumes" . | nindent 8 }}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
         - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}

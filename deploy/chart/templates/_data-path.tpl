@@ -1,23 +1,71 @@
-{{/* network.dataPath as v1 or v2. With `helm upgrade --reuse-values` it may be absent. */}}
+{{/* The main plugin's type, as far as the values or the record tell. */}}
+{{- define "berth.mainPlugin" }}
+{{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
+{{- $choice := include "berth.choice" . | fromJson | default $recorded }}
+{{- dig "plugin" "type" "berth-cni" $choice }}
+{{- end }}
+
+{{/* What an earlier release's values chose. Releases before 0.5.0 did not record it, but `helm upgrade` sees it in the agents. */}}
+{{- define "berth.runningDataPath" }}
+{{- range dig "spec" "template" "spec" "containers" list (lookup "apps/v1" "DaemonSet" .Release.Namespace "berth-agent") }}
+  {{- if eq .name "agent" }}
+    {{- $path := "" }}
+    {{- range .env }}
+      {{- if eq .name "BERTH_AGENT_DATA_PATH" }}{{ $path = .value | default "" }}{{ end }}
+    {{- end }}
+    {{- $path }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/* network.dataPath as auto, v1 or v2. Empty leaves it to the operator's record, because a template cannot tell an install from an upgrade. */}}
 {{- define "berth.dataPath" }}
-{{- $path := .Values.network.dataPath | default "v1" | toString | trim | lower }}
+{{- $path := .Values.network.dataPath | default (include "berth.runningDataPath" .) | toString | trim | lower }}
 {{- $path = get (dict "1" "v1" "2" "v2") $path | default $path }}
-{{- if not (has $path (list "v1" "v2")) }}
-  {{- fail (printf "network.dataPath cannot be %q; set it to v1 or v2" $path) }}
+{{- if not (has $path (list "" "auto" "v1" "v2")) }}
+  {{- fail (printf "network.dataPath cannot be %q; set it to auto, v1 or v2" $path) }}
 {{- end }}
 {{- if eq $path "v2" }}
-  {{- $recorded := dig "data" "choice" "{}" (lookup "v1" "ConfigMap" .Release.Namespace "berth-node") | fromJson }}
-  {{- $plugin := dig "plugin" "type" "berth-cni" (include "berth.choice" . | fromJson | default $recorded) }}
+  {{- $plugin := include "berth.mainPlugin" . }}
   {{- if ne $plugin "berth-cni" }}
-    {{- fail (printf "network.dataPath=v2 requires berth-cni as the main plugin, but this cluster's main plugin is %s; set network.dataPath=v1, or move to network.mode=overlay first" $plugin) }}
+    {{- fail (printf "network.dataPath=v2 requires berth-cni as the main plugin, but this cluster's main plugin is %s; set network.dataPath=auto, or move to network.mode=overlay first" $plugin) }}
   {{- end }}
 {{- end }}
 {{- $path }}
 {{- end }}
 
-{{/* Not empty with DataPath V2. */}}
-{{- define "berth.isV2" }}
-{{- if eq (include "berth.dataPath" .) "v2" }}true{{ end }}
+{{/* Empty if it is certain that no node uses DataPath V2. */}}
+{{- define "berth.mayUseV2" }}
+{{- $mayBeOurs := or (eq (include "berth.mainPlugin" .) "berth-cni") (include "berth.choice" . | fromJson).onlyIfBridge }}
+{{- if and $mayBeOurs (ne (include "berth.dataPath" .) "v1") }}true{{ end }}
+{{- end }}
+
+{{/* As in berth.agentVariable, a choice in the values restarts the agents. Without the record's key they use v1. */}}
+{{- define "berth.dataPathVariables" -}}
+- name: BERTH_AGENT_DATA_PATH
+{{- with include "berth.dataPath" . }}
+  value: {{ . }}
+{{- else }}
+  valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
+{{- end }}
+{{- include "berth.agentVariable" (list . "BERTH_AGENT_IPAM_ONLY") }}
+{{- end }}
+
+{{/* For NOTES.txt: what the agents will use. */}}
+{{- define "berth.effectiveDataPath" }}
+{{- $path := "auto" }}
+{{- range list "berth-ca" "berth-cluster" "berth-node" }}
+  {{- with lookup "v1" "ConfigMap" $.Release.Namespace . }}
+    {{- $path = dig "data" "BERTH_AGENT_DATA_PATH" "v1" . }}
+  {{- end }}
+{{- end }}
+{{- eq (include "berth.mainPlugin" .) "berth-cni" | ternary (include "berth.dataPath" . | default $path) "v1" }}
+{{- end }}
+
+{{/* Not empty if the agent looks for its node's cgroup. `--reuse-values` carries the former default "/" along, which only v2 takes at its word. */}}
+{{- define "berth.findsCgroup" }}
+{{- $path := .Values.network.cgroup | default "" | trim }}
+{{- if or (not $path) (and (eq $path "/") (ne (include "berth.dataPath" .) "v2")) }}true{{ end }}
 {{- end }}
 
 {{/* network.cgroup as a folder of the agent's container. The kubelet puts the node's name in. */}}

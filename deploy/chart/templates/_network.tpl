@@ -152,6 +152,9 @@ upgrade of a bridge cluster, whose agents need none of these variables.
   valueFrom: {configMapKeyRef: {name: berth-node, key: {{ $name }}, optional: true}}
 {{- else }}
   {{- $values := dict "BERTH_AGENT_OVERLAY" $choice.overlay }}
+  {{- if ne $choice.plugin.type "berth-cni" }}
+    {{- $_ := set $values "BERTH_AGENT_IPAM_ONLY" "true" }}
+  {{- end }}
   {{- if eq $choice.plugin.type "none" }}
     {{- $_ := set $values "BERTH_AGENT_SECONDARY_ONLY" "true" }}
   {{- else if eq $choice.plugin.type "berth-cni" }}

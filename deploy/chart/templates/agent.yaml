@@ -127,14 +127,13 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+        {{- include "berth.prepareContainer" . | nindent 8 }}
+          env:
+            {{- include "berth.dataPathVariables" . | nindent 12 }}
       containers:
         - name: agent
           {{- include "berth.image" . | nindent 10 }}
-          {{- if include "berth.isV2" . }}
-          command: [berth-operator, mount-bpf, berth-agent]
-          {{- else }}
-          command: [berth-agent]
-          {{- end }}
+          command: [berth-operator, run-agent]
           env:
             - name: BERTH_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
@@ -168,11 +167,14 @@ spec:
             {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
             {{- end }}
             {{- include "berth.policyVariable" . | nindent 12 }}
-            - name: BERTH_AGENT_DATA_PATH
-              value: {{ include "berth.dataPath" . }}
+            {{- include "berth.dataPathVariables" . | nindent 12 }}
             {{- include "berth.bpfDirVariable" . | nindent 12 }}
             - name: BERTH_AGENT_CGROUP
               value: {{ include "berth.cgroup" . | quote }}
+            {{- if include "berth.findsCgroup" . }}
+            - name: BERTH_AGENT_FIND_CGROUP
+              value: "true"
+            {{- end }}
             {{- if .Values.agent.eniConfig }}
             - name: BERTH_AGENT_ENI_CONFIG
               value: /etc/berth/eni-config
@@ -192,14 +194,12 @@ spec:
             runAsUser: 0
             privileged: true
           volumeMounts:
-            # Runtimes name pods' namespaces by either path.
-            - {name: run, mountPath: /run, mountPropagation: HostToContainer}
-            - {name: run, mountPath: /var/run, mountPropagation: HostToContainer}
-            # A bpffs that the container mounts must reach the host, or its pins would end with the pod.
-            - {name: sys-fs, mountPath: /host/sys/fs{{ if include "berth.isV2" . }}, mountPropagation: Bidirectional{{ end }}}
+            {{- include "berth.runMounts" . | nindent 12 }}
+            - {name: sys-fs, mountPath: /host/sys/fs}
             # Whether the node has Terway, and which pods that has set up.
             - {name: cni-state, mountPath: /var/lib/cni, readOnly: true}
-            - {name: machine-id, mountPath: /etc/machine-id, readOnly: true}
+            # For machine-id. Some nodes have none, and a missing file cannot be mounted.
+            - {name: etc, mountPath: /host/etc, readOnly: true}
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             {{- if .Values.agent.eniConfig }}
@@ -228,11 +228,11 @@ spec:
             - {name: bin, mountPath: /host/bin}
             - {name: conf, mountPath: /host/conf}
       volumes:
-        - {name: run, hostPath: {path: /run}}
+        {{- include "berth.runVolumes" . | nindent 8 }}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
         - {name: socket, hostPath: {path: /run/berth, type: DirectoryOrCreate}}
         - {name: cni-state, hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}}
-        - {name: machine-id, hostPath: {path: /etc/machine-id, type: File}}
+        - {name: etc, hostPath: {path: /etc}}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}
         - {name: conf, hostPath: {path: {{ .Values.network.confDir }}, type: DirectoryOrCreate}}

@@ -37,6 +37,9 @@ data:
   {{- $enabled := (.Values.scheduling).enabled }}
   scheduling: {{ kindIs "bool" $enabled | ternary $enabled "" | quote }}
   {{- end }}
+  {{- with include "berth.dataPath" . }}
+  dataPath: {{ . }}
+  {{- end }}
   network.json: |
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}
     {{- if ne .Values.operator.cluster "default" }}

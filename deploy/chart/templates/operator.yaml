@@ -19,7 +19,7 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  {{- if include "berth.isV2" . }}
+  {{- if include "berth.mayUseV2" . }}
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
@@ -276,9 +276,10 @@ spec:
               value: /var/lib/berth-operator/key.pem
             - name: BERTH_NETWORK
               value: berth-network
-            {{- if include "berth.isV2" . }}
+            {{- /* Otherwise the operator goes by its record when it starts. So whatever changes that must change this variable too. */}}
+            {{- if or (include "berth.dataPath" .) (not (include "berth.mayUseV2" .)) }}
             - name: BERTH_SERVICES
-              value: "true"
+              value: {{ include "berth.mayUseV2" . | default "false" | quote }}
             {{- end }}
             {{- if include "berth.canSchedule" . }}
             - name: BERTH_ADMISSION_LISTEN

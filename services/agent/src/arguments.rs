@@ -109,6 +109,9 @@ pub struct Arguments {
     /// How the node forwards the packets of pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_DATA_PATH", value_enum, ignore_case = true, default_value_t = DataPath::V1)]
     pub data_path: DataPath,
+    /// Another plugin than berth-cni is the main plugin, so --data-path auto means v1
+    #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
+    pub ipam_only: bool,
     /// A directory on a bpf file system, for the maps of DataPath V2. It must persist across restarts of the agent
     #[arg(
         long,
@@ -234,8 +237,10 @@ pub enum Stage {
 pub enum DataPath {
     /// Kernel routes and nftables. Removes the eBPF programs of an earlier run with v2
     V1,
-    /// eBPF where possible, including Service load balancing at the socket
+    /// eBPF where possible, including Service load balancing at the socket. A node that cannot use it reports an error
     V2,
+    /// As much of v2 as is safe on this node. A node that uses less is healthy, and says why
+    Auto,
 }
 
 /// See `--network-policy`.
@@ -287,12 +292,20 @@ impl Arguments {
             servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
             node_ips,
             overlay,
-            bpf_dir: (self.data_path == DataPath::V2).then(|| self.bpf_dir.clone()),
+            bpf_dir: self.uses_v2().then(|| self.bpf_dir.clone()),
             policy: match self.network_policy {
                 NetworkPolicy::Off => None,
                 NetworkPolicy::Audit => Some(PolicyMode::Audit),
                 NetworkPolicy::Enforce => Some(PolicyMode::Enforce),
             },
+        }
+    }
+
+    fn uses_v2(&self) -> bool {
+        match self.data_path {
+            DataPath::V1 => false,
+            DataPath::V2 => true,
+            DataPath::Auto => !self.ipam_only && !self.secondary_only,
         }
     }
 
@@ -316,9 +329,26 @@ fn resolve(endpoint: &str) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use clap::{CommandFactory, Parser};
 
     use super::Arguments;
+
+    /// Promise: an agent uses V1 unless it is told otherwise, and `auto` means V1 under another main plugin.
+    #[test]
+    fn only_the_main_plugin_gets_v2() {
+        for (line, uses_v2) in [
+            ("agent", false),
+            ("agent --data-path=Auto", true),
+            ("agent --data-path=auto --ipam-only", false),
+            ("agent --data-path=auto --secondary-only", false),
+        ] {
+            assert_eq!(
+                Arguments::parse_from(line.split(' ')).uses_v2(),
+                uses_v2,
+                "{line}"
+            );
+        }
+    }
 
     /// Promise: the grammar is consistent: no flag twice, no missing value name.
     #[test]

@@ -1,10 +1,12 @@
 //! Finds out whether the node's network works: it probes a few peers in each round, and looks at the firewall.
 
 mod diagnose;
+pub mod limits;
 mod probes;
 mod unrouted;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use berth_datapath::{Firewall, NodeNetworks, Problem, Uplink};
@@ -46,6 +48,9 @@ pub struct Health {
     pub services: &'static Services,
     pub streams: &'static Streams,
     pub session: &'static Session,
+    pub state_dir: &'static Path,
+    /// `--data-path auto`
+    pub is_auto: bool,
 }
 
 impl Health {
@@ -70,7 +75,11 @@ impl Health {
             .iter()
             .filter(|one| !before.problems.contains(one))
         {
-            warn!(reason = problem.reason, "{}", problem.message);
+            if problem.reason == limits::LIMITED {
+                info!(reason = problem.reason, "{}", problem.message);
+            } else {
+                warn!(reason = problem.reason, "{}", problem.message);
+            }
         }
         if report.problems.is_empty() && !before.problems.is_empty() {
             info!("all network problems of this node are resolved");
@@ -97,7 +106,14 @@ impl Health {
                     "its Service backends may be outdated (it has no kube-proxy to take over)"
                 }
             };
-            self.streams.problem(resource, consequence)
+            let mut problem = self.streams.problem(resource, consequence)?;
+            if self.is_auto
+                && matches!(resource, Resource::Services)
+                && self.services.has_kube_proxy()
+            {
+                problem.reason = limits::LIMITED;
+            }
+            Some(problem)
         })
     }
 }
@@ -128,6 +144,16 @@ impl Checker {
                     .push(Problem::new("NoUplink", reason.to_string())),
             }
         }
+        for problem in &mut report.problems {
+            if health.is_auto && limits::is_limit(problem) {
+                problem.reason = limits::LIMITED;
+            }
+        }
+        limits::save(health.state_dir, &report.problems);
+        // Notes must not crowd out faults.
+        report
+            .problems
+            .sort_by_key(|one| one.reason == limits::LIMITED);
         report.problems.truncate(PROBLEMS_MAX);
         report
     }

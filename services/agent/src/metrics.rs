@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::bgp;
 use crate::clock::boot_time_ms;
-use crate::health::Health;
+use crate::health::{Health, limits};
 use crate::mutex::Mutex;
 use crate::session::state::Right;
 use crate::watch::Resource;
@@ -137,7 +137,7 @@ impl Metrics {
                 Unit::None,
                 "1 if the latest NetworkPolicy rules could not be installed; the agent's log has the cause",
             ),
-            datapath_v2_paused: gauge("agent_datapath_v2_paused", Unit::None, "1 if DataPath V2 is paused because the node leads pod traffic elsewhere, such as into an encrypted tunnel"),
+            datapath_v2_paused: gauge("agent_datapath_v2_paused", Unit::None, "1 if DataPath V2 is paused because the node leads pod traffic elsewhere, such as into an encrypted tunnel; with the data path auto, for any cause"),
             datapath_v2: gauge("agent_datapath_v2", Unit::None, "1 if the node forwards packets with DataPath V2; 0 if that is off, or the node fell back to ordinary routing"),
             map_errors: registry.counter_family("agent_bpf_map_errors", "Entries that did not fit into an eBPF map", &["map"]),
             fast_path: registry.counter_family("agent_fast_path_packets", "Pod packets that DataPath V2 forwarded, passed to ordinary kernel routing, or dropped", &["verdict"]),
@@ -170,7 +170,8 @@ impl Metrics {
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));
         let problems = health.cluster.for_renewal().1.into_iter();
-        let faults = problems.filter(|one| one.reason != Problem::PAUSED);
+        let faults =
+            problems.filter(|one| one.reason != Problem::PAUSED && one.reason != limits::LIMITED);
         self.problems.set(faults.count() as f64);
         self.policy_errors
             .set(f64::from(health.policy.error().is_some()));
@@ -203,7 +204,7 @@ impl Metrics {
         let is_paused = links
             .fast_path_problem
             .iter()
-            .any(|one| one.reason == Problem::PAUSED);
+            .any(|one| health.is_auto || one.reason == Problem::PAUSED);
         self.datapath_v2_paused.set(f64::from(is_paused));
         for (map, count) in berth_datapath::take_refused_entries() {
             self.map_errors.with(&[map]).add(count);

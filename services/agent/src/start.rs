@@ -13,13 +13,13 @@ use tonic::transport::Server;
 use tracing::{info, warn};
 
 use crate::announce::{self, Announcer};
-use crate::arguments::{Arguments, Command, LogFormat};
+use crate::arguments::{Arguments, Command, DataPath, LogFormat};
 use crate::bgp::Bgp;
 use crate::cluster::stream::RouteHandler;
 use crate::cluster::{Cluster, routes};
 use crate::cni::spool::Spool;
 use crate::cni::{PodNetwork, Service, socket};
-use crate::health::Health;
+use crate::health::{Health, limits};
 use crate::journal::{FileError, at};
 use crate::keepalive::Keepalive;
 use crate::keepalive::recovery::{LastReport, Recovery};
@@ -95,7 +95,9 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
 fn one_off(arguments: &Arguments) -> Result<Option<String>, Error> {
     Ok(Some(match &arguments.command {
         Some(Command::CleanUp(options)) => cleanup::run(arguments, options)?,
-        Some(Command::Inspect) => fast_path::inspect(&arguments.bpf_dir)?,
+        Some(Command::Inspect) => {
+            fast_path::inspect(&arguments.bpf_dir, &limits::saved(&arguments.state_dir))?
+        }
         None if arguments.remove_data_path => fast_path::remove(&arguments.bpf_dir)?.to_owned(),
         None if arguments.explain => eni_config(arguments)?.report.join("\n"),
         None => return Ok(None),
@@ -291,6 +293,8 @@ impl Agent {
     /// Serves the metrics, and checks the network's health.
     fn spawn_reporters(&self, arguments: &Arguments) {
         let health = Health {
+            state_dir: leak(arguments.state_dir.clone()).as_path(),
+            is_auto: arguments.data_path == DataPath::Auto,
             bgp: self.bgp,
             announcer: self.announcer,
             cluster: self.cluster,

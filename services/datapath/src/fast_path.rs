@@ -62,6 +62,9 @@ pub fn folder(bpf_dir: &Path) -> PathBuf {
 pub fn remove(bpf_dir: &Path) -> Result<bool, Error> {
     let mut was_there = remove_forwarding(bpf_dir)?;
     was_there |= remove_pins(&bpf_dir.join(FOLDERS[1]))?;
+    // `berth-operator prepare-node` notes there whose pins these are.
+    was_there |=
+        bpf::is_on_bpf_file_system(bpf_dir) && fs::remove_file(bpf_dir.join("owner")).is_ok();
     // It stays if it is a mount point, or has somebody else's pins.
     if was_there {
         drop(fs::remove_dir(bpf_dir));

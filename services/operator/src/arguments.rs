@@ -12,7 +12,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 
 use crate::certificates::Clients;
 use crate::credentials::Credentials;
-use crate::data_path::Awaited;
+use crate::data_path::{Awaited, DataPath};
 use crate::files::OwnFiles;
 pub use crate::network::PolicyMode;
 use crate::node::Node;
@@ -83,7 +83,7 @@ pub struct Arguments {
         help_heading = "Kubernetes"
     )]
     pub network_policy: Option<PolicyMode>,
-    /// Report Services and EndpointSlices, for agents with --data-path v2; requires permission to list and watch both
+    /// Report Services and EndpointSlices, for agents with --data-path auto or v2; requires permission to list and watch both
     #[arg(long, env = "BERTH_SERVICES", value_parser = BoolishValueParser::new(), help_heading = "Kubernetes")]
     pub services: bool,
     /// Who else gets certificates.
@@ -130,7 +130,12 @@ pub enum Command {
         /// The namespace in which Berth was installed
         namespace: String,
     },
-    /// Mount a bpffs on the host if it has none, mount cgroup v2 at /host/cgroup, then run a program. For the agent's container,
+    /// Make the node's /run a shared mount, and mount a bpffs for DataPath V2 if it has none. For a privileged init container that
+    /// sees the node's processes
+    PrepareNode(DataPath),
+    /// Give the container the node's machine ID and cgroups, then run berth-agent. Needs the node's /etc and /sys/fs below /host
+    RunAgent(DataPath),
+    /// Mount a bpffs on the host if it has none, mount cgroup v2 at /host/cgroup, then run a program. For the chart of 0.4.0,
     /// with the host's /sys/fs mounted at /host/sys/fs
     MountBpf {
         /// The program to run, such as berth-agent

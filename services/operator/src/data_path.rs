@@ -1,8 +1,30 @@
-//! What the chart needs around the agent: two file systems for DataPath V2 before it starts, and an order for `helm uninstall`.
+//! What the chart needs around the agent: mounts before it starts, and an order for `helm uninstall`.
 
 mod cleanup;
 mod mounts;
+mod prepare;
 mod wait;
 
-pub use mounts::mount_and_run;
+use clap::Args;
+
+pub use mounts::{mount_and_run, run_agent};
+pub use prepare::prepare_node;
 pub use wait::{Awaited, wait};
+
+/// The agent's options that decide its data path.
+#[derive(Clone, Debug, Args)]
+pub struct DataPath {
+    /// The --data-path value that the agent runs with
+    #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", default_value = "v1", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
+    pub name: String,
+    /// Whether the agent runs with --ipam-only
+    #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
+    pub ipam_only: bool,
+}
+
+impl DataPath {
+    pub(crate) fn uses_v2(&self) -> bool {
+        let name = self.name.to_lowercase();
+        name == "v2" || name == "auto" && !self.ipam_only
+    }
+}

@@ -35,8 +35,8 @@ pub enum Error {
         "cannot remove Berth's finalizer from some of its custom resources (run this command again)"
     )]
     Finalizers(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// `mount-bpf` cannot become its program.
-    #[error("cannot run {}, the program given to `berth-operator mount-bpf` (check its name and PATH)", program.display())]
+    /// `run-agent` or `mount-bpf` cannot become its program.
+    #[error("cannot run {} (check its name and PATH)", program.display())]
     Program {
         /// As given.
         program: PathBuf,

@@ -87,6 +87,7 @@ impl Feed {
         mode: watch::Receiver<NetworkPolicyMode>,
         restores: watch::Receiver<()>,
         arguments: &Arguments,
+        follows_services: bool,
     ) -> Self {
         let (tell, told) = mpsc::channel(AHEAD);
         let mut feed = Self {
@@ -106,7 +107,7 @@ impl Feed {
         feed.follow::<Deployment>(kubernetes, &tell);
         feed.follow::<Pod>(kubernetes, &tell);
         feed.follow::<NetworkPolicy>(kubernetes, &tell);
-        if arguments.services {
+        if follows_services {
             feed.follow::<Service>(kubernetes, &tell);
             feed.follow::<EndpointSlice>(kubernetes, &tell);
         }

@@ -22,6 +22,10 @@ fn main() -> ExitCode {
 }
 
 fn start(arguments: &Arguments) -> Result<(), Error> {
+    // Before any thread starts.
+    if let Some(Command::PrepareNode(options)) = &arguments.command {
+        data_path::prepare_node(options);
+    }
     // Before the runtime, which is dropped first: sending the last spans may take a while.
     let _telemetry = berth_telemetry::init(arguments.telemetry.options())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -36,6 +40,8 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         Some(Command::WarnOfEnis { namespace }) => {
             runtime.block_on(remaining_enis::warn(arguments, namespace))
         }
+        Some(Command::PrepareNode(_)) => Ok(()),
+        Some(Command::RunAgent(options)) => Err(data_path::run_agent(options)),
         Some(Command::MountBpf { program, arguments }) => {
             Err(data_path::mount_and_run(program, arguments))
         }

@@ -53,15 +53,16 @@ pub async fn watch_qdiscs(links: &'static Links) {
     }
 }
 
-/// `berth-agent inspect`
-pub fn inspect(bpf_dir: &Path) -> Result<String, Error> {
+/// `berth-agent inspect`. `limits`: why the node uses less than all of V2.
+pub fn inspect(bpf_dir: &Path, limits: &str) -> Result<String, Error> {
     let forwarding = match berth_datapath::describe_fast_path(bpf_dir) {
         // Forwarding may have fallen back by itself.
         Err(reason) if berth_datapath::services::is_in_use(bpf_dir) => reason.to_string(),
+        Err(_) if !limits.is_empty() => return Ok(limits.to_owned()),
         described => described?,
     };
     let services = berth_datapath::services::describe(bpf_dir)?;
-    Ok(format!("{}\n\n{services}", forwarding.trim_end()))
+    Ok(format!("{limits}{}\n\n{services}", forwarding.trim_end()))
 }
 
 /// `berth-agent --remove-data-path`

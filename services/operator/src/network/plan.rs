@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::PolicyMode;
+use crate::data_path::DataPath;
 
 /// Of a ConfigMap.
 pub type Data = BTreeMap<String, String>;
@@ -21,6 +22,10 @@ const POLICY: &str = "BERTH_AGENT_NETWORK_POLICY";
 /// In the record "true" or "false", and absent while nobody has chosen. The chart's ConfigMap has it only with a cloud, and empty
 /// if the values choose nothing. It is not in `network.json`, where an older operator would refuse it.
 const SCHEDULING: &str = "scheduling";
+/// Absent in a cluster that an older release installed, until somebody chooses. The agents' default is v1.
+const DATA_PATH: &str = "BERTH_AGENT_DATA_PATH";
+/// Present under another main plugin.
+const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin's type for `network.mode=secondary`: the main plugin is somebody else's.
 const NO_PLUGIN: &str = "none";
@@ -63,6 +68,9 @@ pub struct Values {
     pod_cidrs: Vec<String>,
     #[serde(skip)]
     scheduling: Option<String>,
+    /// A key of its own, for the same reason as [`SCHEDULING`].
+    #[serde(skip)]
+    data_path: Option<String>,
 }
 
 /// The Service CIDRs that were found last.
@@ -79,6 +87,17 @@ pub fn recorded_policy(record: &Data) -> Option<PolicyMode> {
 /// Whether the scheduler is told the nodes' limits; none = nobody has chosen.
 pub fn recorded_scheduling(record: &Data) -> Option<bool> {
     record.get(SCHEDULING)?.parse().ok()
+}
+
+/// Whether the agents may use DataPath V2.
+pub fn uses_v2(record: &Data) -> bool {
+    record.get(DATA_PATH).is_some_and(|path| {
+        let options = DataPath {
+            name: path.clone(),
+            ipam_only: record.contains_key(IPAM_ONLY),
+        };
+        options.uses_v2()
+    })
 }
 
 fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
@@ -179,6 +198,7 @@ impl Values {
         Ok(Self {
             pod_cidrs: cidrs.filter_map(Value::as_str).map(str::to_owned).collect(),
             scheduling: data.get(SCHEDULING).cloned(),
+            data_path: data.get("dataPath").cloned(),
             ..read_key(data, "network.json")?
         })
     }
@@ -211,6 +231,15 @@ impl Values {
             .or(recorded_scheduling(record))
             .or((!has_run).then_some(true))?;
         Some((SCHEDULING.to_owned(), is_on.to_string()))
+    }
+
+    /// The record's entry. The values win, then the record. Only a new cluster gets `auto`, so an upgrade never switches.
+    pub fn choose_data_path(&self, record: &Data, has_run: bool) -> Option<(String, String)> {
+        let chosen = self.data_path.as_ref().or(record.get(DATA_PATH));
+        let path = chosen
+            .map(String::as_str)
+            .or((!has_run).then_some("auto"))?;
+        Some((DATA_PATH.to_owned(), path.to_owned()))
     }
 
     /// What to tell the user about values that do nothing. `helm upgrade` refuses them, but `helm template` cannot know.
@@ -250,6 +279,7 @@ impl Values {
                 "BERTH_AGENT_SECONDARY_ONLY",
                 is_secondary.then(|| "true".to_owned()),
             ),
+            (IPAM_ONLY, (!is_ours).then(|| "true".to_owned())),
             ("BERTH_AGENT_OVERLAY", overlay),
             (POLICY, policy.map(|policy| policy.as_str().to_owned())),
             ("BERTH_AGENT_POD_CIDRS", pod_cidrs),

@@ -1,5 +1,6 @@
 //! DataPath V2's forwarding, by real packets. A node whose stack forwards nothing shows that they bypass it.
 
+mod auto;
 mod conntrack;
 pub mod life;
 mod steering;

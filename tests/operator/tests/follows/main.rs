@@ -5,4 +5,5 @@ mod certificates;
 mod events;
 mod facts;
 mod leader;
+mod mounts;
 mod rights;

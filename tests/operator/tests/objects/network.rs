@@ -32,6 +32,10 @@ async fn outcome(api: &Api) -> (String, Value) {
     (text("BERTH_AGENT_OVERLAY"), conflist["plugins"][0].take())
 }
 
+async fn data_path(api: &Api) -> Value {
+    api.kubernetes.get(RECORD).await.expect("a record")["data"]["BERTH_AGENT_DATA_PATH"].take()
+}
+
 async fn upgrade(api: &Api, values: &[&str]) -> (String, Value) {
     api.helm(values).expect("accepted");
     outcome(api).await
@@ -83,10 +87,11 @@ async fn a_new_cluster_gets_the_overlay() {
         api.kubectl("create configmap --namespace=berth berth-ca");
         assert_eq!(outcome(&api).await, first);
         assert_eq!(upgrade(&api, &["network.mode=overlay"]).await, first);
+        assert_eq!(data_path(&api).await, "auto");
     }
 }
 
-/// Promise: a cluster of a release without the record keeps its bridge until the values choose, and then keeps that choice.
+/// Promise: a cluster of a release without the record keeps its bridge and its data path until the values choose, and then keeps that choice.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgrade_keeps_the_network() {
     let api = Api::start().await;
@@ -118,6 +123,12 @@ async fn an_upgrade_keeps_the_network() {
     let (overlay, routed) = upgrade(&api, &["network.plugin.type=berth-cni"]).await;
     assert_eq!((&*overlay, &routed["mode"]), ("off", &Value::Null));
     assert_eq!(routed["ipMasq"], false);
+
+    assert_eq!(data_path(&api).await, Value::Null);
+    // No operator records this choice, as none did before 0.5.0.
+    api.helm(&["network.dataPath=v2"]).expect("accepted");
+    upgrade(&api, &[]).await;
+    assert_eq!(data_path(&api).await, "v2");
 }
 
 /// Promise: `helm upgrade` from a release without the record keeps a plugin that the new values no longer name.

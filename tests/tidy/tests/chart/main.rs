@@ -211,10 +211,10 @@ fn the_policy_mode_is_read_as_people_write_it() {
     }
 }
 
-/// Promise: only DataPath V2 gets the rights for Services and mounts on the host. V1 keeps the pins' folder, to clean it up.
+/// Promise: only DataPath V2 gets the rights for Services. V1 keeps the pins' folder, to clean it up.
 #[test]
 fn the_data_path_is_read_as_people_write_it() {
-    for (written, meant) in [("V2", "v2"), ("2", "v2"), ("v1", "v1"), ("null", "v1")] {
+    for (written, meant) in [("V2", "v2"), ("2", "v2"), ("v1", "v1"), ("Auto", "auto")] {
         let path = format!("network.dataPath={written}");
         let rendered = rendered(&[PLAIN[0], &path, "network.cgroup=test-$(NODE)/"]);
         let rendered = rendered.expect("it renders");
@@ -228,12 +228,31 @@ fn the_data_path_is_read_as_people_write_it() {
         }
         for part in [
             "endpointslices",
-            "BERTH_SERVICES",
-            "mount-bpf",
-            "Bidirectional",
+            "BERTH_SERVICES\n              value: \"true\"",
         ] {
-            assert_eq!(rendered.contains(part), meant == "v2", "{written}: {part}");
+            assert_eq!(rendered.contains(part), meant != "v1", "{written}: {part}");
         }
+        assert!(rendered.contains(&format!("dataPath: {meant}\n")));
+        assert!(!rendered.contains("FIND_CGROUP"));
+    }
+}
+
+/// Promise: default values leave the data path to the cluster's record, so a manifest that is applied over an older one switches nothing.
+#[test]
+fn default_values_choose_no_data_path() {
+    let plain = plain();
+    assert!(plain.contains("key: BERTH_AGENT_DATA_PATH, optional: true"));
+    assert!(plain.contains("endpointslices") && plain.contains("FIND_CGROUP"));
+    assert!(!plain.contains("dataPath:") && !plain.contains("BERTH_SERVICES"));
+}
+
+/// Promise: under another main plugin `auto` is accepted, and means V1.
+#[test]
+fn another_main_plugin_gets_v1() {
+    for mode in ["network.mode=bridge", "network.mode=secondary"] {
+        let rendered = rendered(&[PLAIN[0], mode, "network.dataPath=auto"]).expect("it renders");
+        assert!(rendered.contains("IPAM_ONLY\n              value: \"true\""));
+        assert!(!rendered.contains("endpointslices"));
     }
 }
 

@@ -2,10 +2,12 @@
 
 use berth_proto::v1;
 use clap::Args;
+use serde::Serialize;
 
 use crate::commands::options::freshness::Freshness;
 use crate::error::Error;
 use crate::output::Document;
+use crate::output::listing::Rows;
 use crate::session::Session;
 
 /// Show a node's identity, limits and address usage
@@ -18,6 +20,15 @@ pub struct Show {
     freshness: Freshness,
 }
 
+#[derive(Serialize)]
+#[serde(transparent)]
+struct Shown {
+    node: v1::Node,
+    /// What its agent says about its network.
+    #[serde(skip)]
+    notes: Vec<v1::Trouble>,
+}
+
 // === impl Show ===
 
 impl Show {
@@ -26,7 +37,29 @@ impl Show {
             name: self.name,
             stale: self.freshness.stale,
         };
-        let found = session.client().get_node(request).await?;
-        Ok(Box::new(found))
+        let node = session.client().get_node(request).await?;
+        let mut notes = Vec::new();
+        // Only the leader has them, and the node is worth showing without.
+        if !self.freshness.stale
+            && let Ok(listed) = session.client().list_warnings(Default::default()).await
+        {
+            let all = listed.warnings.into_iter().chain(listed.notes);
+            notes.extend(all.filter(|one| one.from_agent && one.name == node.name));
+        }
+        Ok(Box::new(Shown { node, notes }))
+    }
+}
+
+impl Document for Shown {
+    fn text(&self) -> String {
+        let mut text = self.node.text();
+        for note in &self.notes {
+            text += &format!("\n\n{}: {}", note.reason, note.message);
+        }
+        text
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        self.node.listed()
     }
 }

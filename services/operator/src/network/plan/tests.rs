@@ -173,3 +173,24 @@ fn an_upgrade_does_not_switch_scheduling_on() {
         );
     }
 }
+
+/// Promise: only a new cluster gets `auto`, and only the values change a cluster's data path, however many upgrades follow.
+#[test]
+fn only_a_choice_changes_the_data_path() {
+    let silent = values(&json!({})).expect("good values");
+    let upgraded = |record: &Data| Data::from_iter(silent.choose_data_path(record, true));
+    let new = Data::from_iter(silent.choose_data_path(&Data::new(), false));
+    assert_eq!(new["BERTH_AGENT_DATA_PATH"], "auto");
+    assert_eq!(upgraded(&new), new);
+    assert_eq!(upgraded(&Data::new()), Data::new());
+    for (path, before) in [("auto", &Data::new()), ("v1", &new), ("v2", &new)] {
+        let mut chosen = values(&json!({})).expect("good values");
+        chosen.data_path = Some(path.to_owned());
+        let after = upgraded(&Data::from_iter(chosen.choose_data_path(before, true)));
+        assert_eq!(after["BERTH_AGENT_DATA_PATH"], path);
+        assert_eq!(super::uses_v2(&after), path != "v1");
+    }
+    let mut bridge = silent.record(&Choice::bridge(), None, &[]);
+    bridge.extend(new);
+    assert!(!super::uses_v2(&bridge));
+}

@@ -218,10 +218,13 @@ reasons! {
             "check that berth-operator runs, and that the node reaches the servers";
         DataPathFallback(Node: Error) alert "BerthNetworkBroken",
             "the node cannot use DataPath V2",
-            "supply what the message names, or set the Helm value `network.dataPath=v1`";
+            "supply what the message names, or set the Helm value `network.dataPath=auto`";
         DataPathPaused(Node: Warning) alert "",
             "the node leads pods' packets into a tunnel, so they take the ordinary path",
             "acknowledge it if the tunnel is wanted";
+        DataPathLimited(Node: Note) alert "",
+            "with the data path `auto`, the node uses only a part of DataPath V2, or none",
+            "nothing is broken; for more speed, change what the message names";
         NetworkProblem(Node: Error) alert "BerthNetworkBroken",
             "an agent reports a problem without a reason. A newer agent's unknown reason counts the same",
             "see the agent's log";

@@ -1,0 +1,23 @@
+{{/* An init container for pods with berth.runMounts. A runtime refuses those unless the node's mounts are shared. */}}
+{{- define "berth.prepareContainer" -}}
+- name: prepare
+  {{- include "berth.image" . | nindent 2 }}
+  command: [berth-operator, prepare-node]
+  securityContext: {runAsUser: 0, privileged: true}
+{{- end }}
+
+{{/*
+Runtimes keep pods' namespaces in /var/run/netns, and name them by either path. On a node /var/run may be a file system of its own,
+while in the image it may be a link to /run. So only that folder comes from the node's /var/run.
+*/}}
+{{- define "berth.runMounts" -}}
+- {name: run, mountPath: /run, mountPropagation: HostToContainer}
+- {name: run, mountPath: /var/run, mountPropagation: HostToContainer}
+- {name: netns, mountPath: /run/netns, mountPropagation: HostToContainer}
+- {name: netns, mountPath: /var/run/netns, mountPropagation: HostToContainer}
+{{- end }}
+
+{{- define "berth.runVolumes" -}}
+- {name: run, hostPath: {path: /run}}
+- {name: netns, hostPath: {path: /var/run/netns, type: DirectoryOrCreate}}
+{{- end }}
