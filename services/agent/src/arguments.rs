@@ -132,6 +132,9 @@ pub struct Arguments {
         default_value = "/sys/fs/cgroup"
     )]
     pub cgroup: PathBuf,
+    /// If the node shares its kernel, as in kind, uses only the node's own cgroup below --cgroup. For an agent in a pod with hostPID
+    #[arg(long, env = "BERTH_AGENT_FIND_CGROUP")]
+    pub find_cgroup: bool,
     /// Terway's ConfigMap eni-config: its mounted directory, its JSON, or only its eni_conf. The log shows how each key is handled
     #[arg(long, env = "BERTH_AGENT_ENI_CONFIG", value_name = "PATH")]
     pub eni_config: Option<PathBuf>,

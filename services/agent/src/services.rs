@@ -2,9 +2,8 @@
 
 pub mod stream;
 
-use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use berth_datapath::{Problem, Settings, services};
 use berth_proto::v1::ServiceUpdate;
@@ -13,12 +12,16 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use crate::Arguments;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::kernel::links::{Links, UPKEEP_EVERY};
 use crate::watch::{Batch, CURRENT_FOR_MS, Streams};
 
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const RESET_EVERY: Duration = Duration::from_millis(200);
+/// With very many connections, a search for lost ones is followed by a pause that is so many times as long.
+const PAUSE_FACTOR: u32 = 20;
 
 pub struct Services {
     streams: &'static Streams,
@@ -31,8 +34,18 @@ pub struct Services {
 }
 
 impl Services {
-    /// Attaches the programs. The entries of an earlier run stay until they expire, or the servers send a snapshot.
-    pub fn open(settings: &Settings, cgroup: &Path, node: &str, streams: &'static Streams) -> Self {
+    /// Attaches the programs. Until the servers send a snapshot, an earlier run's entries serve only callers without kube-proxy.
+    pub fn open(
+        settings: &Settings,
+        arguments: &Arguments,
+        node: &str,
+        streams: &'static Streams,
+    ) -> Self {
+        let cgroup = if arguments.find_cgroup {
+            services::Cgroup::Within(&arguments.cgroup)
+        } else {
+            services::Cgroup::At(&arguments.cgroup)
+        };
         let open = |bpf_dir| services::Services::open(bpf_dir, cgroup, node);
         let opened = settings.bpf_dir.as_deref().map(open).transpose();
         Self {
@@ -55,6 +68,14 @@ impl Services {
         problems
     }
 
+    fn translate_until(&self, at_ms: u64) {
+        if let Some(kernel) = &self.kernel
+            && let Err(reason) = kernel.translate_until(at_ms)
+        {
+            warn!(%reason, "cannot renew the translation of Services, so kube-proxy takes over; retrying");
+        }
+    }
+
     /// Whether kube-proxy takes over when the Services are old.
     pub fn has_kube_proxy(&self) -> bool {
         self.kernel
@@ -68,13 +89,12 @@ pub fn spawn(services: &'static Services, links: &'static Links, cluster: &'stat
     let Some(kernel) = &services.kernel else {
         return;
     };
-    // So that the first snapshot translates nothing that is kube-proxy's. The task below reports a failure.
-    drop(kernel.renew(freshness(services), CURRENT_FOR_MS));
-    tokio::spawn(renew(services, kernel));
+    tokio::spawn(find_kube_proxy(kernel));
     tokio::spawn(keep_up(services, links, cluster, kernel));
     tokio::spawn(disconnect_udp(services));
+    thread::spawn(|| reset_tcp(services, cluster, kernel));
     thread::spawn(|| repeat(Duration::ZERO, || kernel.watch_pods()));
-    thread::spawn(|| repeat(RENEW_EVERY, || kernel.find_diversions()));
+    thread::spawn(|| repeat(LOOK_EVERY, || kernel.find_diversions()));
 }
 
 /// For ever, on a thread of its own: the runtime would wait for a blocking task when the agent stops.
@@ -129,16 +149,15 @@ async fn apply(
     Ok(())
 }
 
-/// Moves the kernel's expiry on as confirmations arrive, for ever.
-async fn renew(services: &Services, kernel: &'static services::Services) {
+/// For ever. It also logs who has the Services.
+async fn find_kube_proxy(kernel: &'static services::Services) {
     let mut logged = Ok(false);
     loop {
-        let freshness = freshness(services);
-        let has_expired =
-            match spawn_blocking(move || kernel.renew(freshness, CURRENT_FOR_MS)).await {
-                Ok(renewed) => renewed.map_err(|error| error.to_string()),
-                Err(panic) => Err(panic.to_string()),
-            };
+        sleep(LOOK_EVERY).await;
+        let has_expired = match spawn_blocking(|| kernel.find_kube_proxy()).await {
+            Ok(found) => found.map_err(|error| error.to_string()),
+            Err(panic) => Err(panic.to_string()),
+        };
         match &has_expired {
             _ if has_expired == logged => {}
             Ok(true) => info!(
@@ -151,7 +170,6 @@ async fn renew(services: &Services, kernel: &'static services::Services) {
             ),
         }
         logged = has_expired;
-        sleep(RENEW_EVERY).await;
     }
 }
 
@@ -200,5 +218,26 @@ async fn disconnect_udp(services: &'static Services) {
                 looks_again = true;
             }
         }
+    }
+}
+
+/// For ever, on a thread of its own.
+fn reset_tcp(services: &Services, cluster: &Cluster, kernel: &services::Services) {
+    let mut resets = services::Resets::default();
+    let is_released = |backend| services.streams.routes.is_current() && cluster.is_unused(backend);
+    loop {
+        let begun = Instant::now();
+        match kernel.reset_tcp(&mut resets, is_released) {
+            Ok(0) => {}
+            Ok(connections) => info!(
+                connections,
+                "reset TCP connections to Service backends that are gone"
+            ),
+            Err(reason) => {
+                warn!(%reason, "cannot reset TCP connections to deleted Service backends; retrying");
+                thread::sleep(UPKEEP_EVERY);
+            }
+        }
+        thread::sleep((begun.elapsed() * PAUSE_FACTOR).clamp(RESET_EVERY, UPKEEP_EVERY));
     }
 }

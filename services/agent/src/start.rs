@@ -219,7 +219,7 @@ impl Agent {
             settings.clone(),
             arguments.bgp_route_table,
         )?);
-        let services = Services::open(&settings, &arguments.cgroup, node, streams);
+        let services = Services::open(&settings, arguments, node, streams);
         let (mode, config) = (settings.policy, eni_config(arguments)?);
         let kernel = leak(Kernel::open(arguments, settings, config, pods)?);
         let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);

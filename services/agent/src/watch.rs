@@ -59,6 +59,9 @@ pub trait Handler {
     /// Brings a batch into the kernel.
     async fn apply(&self, updates: Batch<Self::Update>) -> Result<(), JoinError>;
 
+    /// A batch is in the kernel: when the server sent it, and when its source last confirmed it. None = the server has no source.
+    fn confirmed(&self, _sent_at_ms: u64, _confirmed_at_ms: Option<u64>) {}
+
     /// The stream has ended, or could not be opened.
     fn interrupted(&self) {}
 }
@@ -139,6 +142,7 @@ async fn follow<H: Handler>(
             .apply(batch)
             .await
             .map_err(|panic| panic.to_string())?;
+        handler.confirmed(updates.arrivals.sent_at_ms, confirmed_at_ms);
         status.confirm(confirmed_at_ms);
     }
 }

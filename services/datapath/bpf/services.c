@@ -1,132 +1,28 @@
 // Translates Services at the socket: a connection goes straight to a backend, and the caller still sees the
-// Service's address. src/services/layout.rs has the same layouts.
+// Service's address.
 //
 // Where kube-proxy can take a call, only those are translated whose result is the same either way.
 
 #include <linux/errno.h>
 #include <linux/in.h>
 
-#include "common.h"
+#include "service_maps.h"
 
 #define ALLOW 1
 #define REFUSE 0
-#define NAME_BYTES 128
 // A try fails only if the agent changes this very frontend during it.
 #define TRIES 8
 // As long as conntrack keeps an idle UDP flow.
 #define FLOW_SECONDS 120
-// So many fit into 256 bytes with the key and the kernel's header. An entry for each would take 128.
-#define PAGE_SLOTS 7
 // So many of a Service's backends are compared with the caller, beside the chosen one.
 #define HAIRPIN_SLOTS (4 * PAGE_SLOTS)
+#define AF_INET6 10
 #define SOL_SOCKET 1
 #define SO_REUSEADDR 2
 #define SO_REUSEPORT 15
 
-struct endpoint {
-    struct address address;
-    __u16 port;
-    // Both are zero in a backend.
-    __u8 protocol;
-    __u8 is_node_port;
-};
-
-struct frontend {
-    __u32 backends;
-    __u32 affinity_seconds;
-    __u32 checksum;
-    char service[NAME_BYTES];
-};
-
-struct slot {
-    struct endpoint frontend;
-    __u32 number;
-};
-
-struct backend {
-    struct endpoint endpoint;
-    __u32 checksum;
-};
-
-// An unused slot is all zeros.
-struct backend_page {
-    struct backend slots[PAGE_SLOTS];
-};
-
-struct member {
-    struct endpoint frontend;
-    struct endpoint backend;
-};
-
-// With the cookie of a socket or a network namespace.
-struct client {
-    __u64 cookie;
-    struct endpoint peer;
-    __u32 padding;
-};
-
-struct choice {
-    __u64 used_at_ns;
-    struct endpoint backend;
-    __u32 padding;
-};
-
-struct translation {
-    struct endpoint frontend;
-    struct endpoint backend;
-    struct endpoint dialed;
-    __u32 load_id;
-};
-
-struct probe {
-    __u64 socket;
-    __u64 namespace;
-};
-
-struct expiry {
-    // On the boot-time clock.
-    __u32 at_seconds;
-    __u32 has_kube_proxy;
-};
-
-struct pod_addresses {
-    struct address ipv4, ipv6;
-};
-
-struct destination {
-    __u32 prefix_bits;
-    // 0 = all.
-    __u32 port;
-    struct address address;
-};
-
-// The agent writes these.
-MAP(namespaces, HASH, __u64, char[NAME_BYTES], 4096, BPF_F_NO_PREALLOC);
-MAP(node_addresses, HASH, struct address, __u32, 32768, BPF_F_NO_PREALLOC);
-MAP(frontends, HASH, struct endpoint, struct frontend, 65536, BPF_F_NO_PREALLOC);
-// By the first slot of the page.
-MAP(backend_pages, HASH, struct slot, struct backend_page, 131072, BPF_F_NO_PREALLOC);
-// The backends again, as a set, where clients stay with one.
-MAP(members, HASH, struct member, __u32, 262144, BPF_F_NO_PREALLOC);
-MAP(probe, ARRAY, __u32, struct probe, 1, 0);
-MAP(expiry, ARRAY, __u32, struct expiry, 1, 0);
-// The namespaces whose packets do not pass kube-proxy's rules.
-MAP(no_fallback, HASH, __u64, __u32, 4096, BPF_F_NO_PREALLOC);
-// Beside kube-proxy: the pods without rules or routes of their own, the cluster IPs' TCP ports without
-// affinity, and what something else on the node may take first.
-MAP(plain_pods, HASH, __u64, struct pod_addresses, 4096, BPF_F_NO_PREALLOC);
-MAP(cluster_ips, HASH, struct endpoint, __u32, 65536, BPF_F_NO_PREALLOC);
-MAP(diverted, LPM_TRIE, struct destination, __u32, 4096, BPF_F_NO_PREALLOC);
-
-// The programs write these, and src/services/hooks.rs sizes the LRU maps. By namespace and frontend:
-MAP(affinities, LRU_HASH, struct client, struct choice, 32768, 0);
-// By unconnected UDP socket, and frontend or backend:
-MAP(udp_flows, LRU_HASH, struct client, struct choice, 32768, 0);
-MAP(udp_replies, LRU_HASH, struct client, struct translation, 32768, 0);
-// A connected socket carries its own, so nothing evicts it.
-MAP(connections, SK_STORAGE, int, struct translation, 0, BPF_F_NO_PREALLOC);
-// The same by the cookie of a connected UDP socket, for the agent, which cannot read a socket's storage.
-MAP(udp_connections, LRU_HASH, __u64, struct member, 32768, 0);
+// The verifier skips the call where the kernel lacks that helper.
+const volatile __u32 has_set_retval;
 
 // While an agent starts, its programs run behind the last agent's for a moment. They see a backend's address
 // then, and must not take that for a direct call. So a new load forgets only its own translations.
@@ -144,24 +40,6 @@ enum outcome {
     CHOSEN,
     CHANGED_MEANWHILE
 };
-
-INLINE bool is_same_peer(const struct endpoint *one, const struct endpoint *other) {
-    return one->port == other->port && is_same(&one->address, &other->address);
-}
-
-// The kernel may reuse a replaced entry's memory for another key while a program still reads it. So the agent
-// adds a checksum of key and value, and the program checks its copy.
-INLINE __u32 mix(__u32 sum, __u32 word) {
-    sum = (sum ^ word) * 0x9e3779b1;
-    return sum ^ sum >> 15;
-}
-
-INLINE __u32 mix_endpoint(__u32 sum, const struct endpoint *endpoint) {
-#pragma unroll
-    for (int i = 0; i < 4; i++)
-        sum = mix(sum, endpoint->address.words[i]);
-    return mix(sum, endpoint->port | endpoint->protocol << 16 | (__u32)endpoint->is_node_port << 24);
-}
 
 INLINE struct endpoint read_peer(struct bpf_sock_addr *ctx, bool is_ipv6) {
     struct endpoint peer = {.port = bpf_ntohs(ctx->user_port)};
@@ -331,16 +209,33 @@ INLINE bool may_hairpin(const struct translation *t, const struct pod_addresses 
     return is_own(pod, &t->backend);
 }
 
+// False if the map is full. A program may call `connect` again on an open connection, which changes nothing.
+INLINE bool track_tcp(struct bpf_sock_addr *ctx, const struct translation *t, __u64 namespace) {
+    if (ctx->protocol != IPPROTO_TCP || ctx->sk->state != BPF_TCP_CLOSE)
+        return true;
+    __u64 socket = bpf_get_socket_cookie(ctx);
+    struct tcp_connection connection = {namespace, t->frontend, t->backend, {}, 0};
+    return !bpf_map_update_elem(&tcp_connections, &socket, &connection, BPF_ANY);
+}
+
 INLINE enum outcome choose_for_connect(struct bpf_sock_addr *ctx, struct translation *t) {
     __u64 namespace = bpf_get_netns_cookie(ctx);
     enum scope scope = scope_of(namespace, ctx->protocol);
-    if (scope != PLAIN_CALLS)
-        return scope == ALL_CALLS ? choose(t, ctx->protocol, namespace, 0) : NO_SERVICE;
+    if (scope == NO_CALLS)
+        return NO_SERVICE;
+    if (scope == ALL_CALLS) {
+        enum outcome outcome = choose(t, ctx->protocol, namespace, 0);
+        if (outcome == CHOSEN)
+            track_tcp(ctx, t, namespace);
+        return outcome;
+    }
     const struct pod_addresses *pod = bpf_map_lookup_elem(&plain_pods, &namespace);
     if (!pod || !is_plain_frontend(&t->dialed) || !is_plain_socket(ctx))
         return NO_SERVICE;
     // Without a backend, kube-proxy rejects or drops the packet.
-    return choose(t, IPPROTO_TCP, namespace, 0) == CHOSEN && !may_hairpin(t, pod) ? CHOSEN : NO_SERVICE;
+    if (choose(t, IPPROTO_TCP, namespace, 0) != CHOSEN || may_hairpin(t, pod))
+        return NO_SERVICE;
+    return track_tcp(ctx, t, namespace) ? CHOSEN : NO_SERVICE;
 }
 
 INLINE enum outcome choose_for_send(struct bpf_sock_addr *ctx, struct translation *t, __u64 socket) {
@@ -349,8 +244,10 @@ INLINE enum outcome choose_for_send(struct bpf_sock_addr *ctx, struct translatio
                                                            : NO_SERVICE;
 }
 
+// The default error is EPERM.
 INLINE int refuse(void) {
-    bpf_set_retval(-ECONNREFUSED);
+    if (has_set_retval)
+        bpf_set_retval(-ECONNREFUSED);
     return REFUSE;
 }
 
@@ -446,7 +343,7 @@ INLINE int on_getpeername(struct bpf_sock_addr *ctx, bool is_ipv6) {
     return ALLOW;
 }
 
-// It does not run for the kernel's own sockets.
+// It does not run for the kernel's own sockets, and it ends with the agent's process.
 SEC("cgroup/sock_create") int sock_create(struct bpf_sock *ctx) {
     __u64 namespace = bpf_get_netns_cookie(ctx);
     // iptables-legacy opens such a socket, and the kernel sends no notification of its changes.
@@ -458,10 +355,32 @@ SEC("cgroup/sock_create") int sock_create(struct bpf_sock *ctx) {
 }
 
 SEC("cgroup/sock_release") int sock_release(struct bpf_sock *ctx) {
-    if (ctx->protocol == IPPROTO_UDP) {
-        __u64 socket = bpf_get_socket_cookie(ctx);
+    __u64 socket = bpf_get_socket_cookie(ctx);
+    if (ctx->protocol == IPPROTO_UDP)
         bpf_map_delete_elem(&udp_connections, &socket);
+    else
+        bpf_map_delete_elem(&tcp_connections, &socket);
+    return ALLOW;
+}
+
+// A reset needs the exact sequence number, and sock_diag shows only how many bytes have arrived.
+SEC("sockops") int established(struct bpf_sock_ops *ctx) {
+    if (ctx->op != BPF_SOCK_OPS_ACTIVE_ESTABLISHED_CB)
+        return ALLOW;
+    __u64 socket = bpf_get_socket_cookie(ctx);
+    struct tcp_connection *connection = bpf_map_lookup_elem(&tcp_connections, &socket);
+    if (!connection)
+        return ALLOW;
+    connection->first_sequence = ctx->rcv_nxt - *(volatile __u64 *)&ctx->bytes_received;
+    connection->local.address = from_ipv4(ctx->local_ip4);
+    barrier();
+    if (ctx->family == AF_INET6) {
+#pragma unroll
+        for (int i = 0; i < 4; i++)
+            connection->local.address.words[i] = ctx->local_ip6[i];
     }
+    barrier();
+    connection->local.port = *(volatile __u32 *)&ctx->local_port;
     return ALLOW;
 }
 

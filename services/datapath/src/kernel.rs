@@ -20,6 +20,7 @@ pub mod netlink;
 pub mod nftables;
 pub mod sockets;
 pub mod tc;
+pub mod tcp;
 mod wiring;
 pub mod xfrm;
 

@@ -2,6 +2,7 @@
 
 mod backends;
 mod catalog;
+mod cgroup;
 mod cluster_ips;
 mod describe;
 mod diversions;
@@ -14,17 +15,23 @@ mod namespaces;
 mod packed;
 mod plain_pods;
 mod plan;
+mod resets;
 mod table;
+mod verdict;
 
+pub use cgroup::Cgroup;
 pub(crate) use describe::addresses;
 pub use describe::{describe, is_in_use};
+pub use resets::Resets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
+use aya::programs::links::FdLink;
 use berth_proto::v1::ServiceUpdate;
 
 use crate::error::{During, Error};
@@ -34,7 +41,7 @@ use catalog::Catalog;
 use cluster_ips::ClusterIps;
 use diversions::Diversions;
 use kube_proxy::Detector;
-use layout::{EXPIRY, Expiry, UDP_CONNECTIONS};
+use layout::{Expiry, UDP_CONNECTIONS};
 use maps::Maps;
 use namespaces::Namespaces;
 use plain_pods::PlainPods;
@@ -45,7 +52,7 @@ use table::Table;
 const FOLDER: &str = "services";
 const FALLBACK: &str = "DataPathFallback";
 
-/// The translation for the calling thread's network namespace and its pods. Dropping it changes nothing in the kernel.
+/// The translation for the calling thread's network namespace and its pods. Dropping it leaves new calls to kube-proxy, if there is one.
 #[derive(Debug)]
 pub struct Services {
     folder: PathBuf,
@@ -53,6 +60,10 @@ pub struct Services {
     detector: Mutex<Detector>,
     diversions: Mutex<Diversions>,
     plain_pods: PlainPods,
+    /// What the map of that name holds.
+    expiry: Mutex<Expiry>,
+    can_reset_tcp: bool,
+    _unpinned_link: FdLink,
 }
 
 /// How current the caller's updates are. Times are on the boot-time clock.
@@ -84,6 +95,10 @@ struct State {
     /// What the maps hold.
     table: Table,
     node_addresses: BTreeSet<IpAddr>,
+    pod_addresses: BTreeSet<IpAddr>,
+    /// News for [`Services::reset_tcp`]: the addresses whose pods have left, and when.
+    departed: BTreeMap<IpAddr, Instant>,
+    backends_changed: bool,
     /// Why UDP is left to kube-proxy.
     udp_error: Option<String>,
     /// The frontends that did not fit, and what the first of them was told.
@@ -94,47 +109,47 @@ struct State {
 impl Services {
     /// Replaces the programs of an earlier run, and keeps its entries. After an error kube-proxy has all Services, because nobody
     /// would update those entries.
-    pub fn open(bpf_dir: &Path, cgroup: &Path, node: &str) -> Result<Self, Problem> {
+    pub fn open(bpf_dir: &Path, cgroup: Cgroup<'_>, node: &str) -> Result<Self, Problem> {
         let folder = bpf_dir.join(FOLDER);
         let open = || {
-            let opened = State::open(&folder, cgroup, node)
-                .and_then(|state| Ok((state, PlainPods::open(&folder)?)));
+            let opened = Self::attach(&folder, cgroup, node);
             if opened.is_err() && bpf::is_on_bpf_file_system(&folder) {
                 drop(fs::remove_dir_all(&folder));
             }
             opened
         };
         // The second try has new maps, in case another release made the old ones in another shape.
-        let (state, plain_pods) = open().or_else(|_| open()).map_err(|reason| {
+        open().or_else(|_| open()).map_err(|error| {
+            let subject = if matches!(error, Error::System { .. }) {
+                "the agent "
+            } else {
+                ""
+            };
             Problem::new(
                 FALLBACK,
-                format!("DataPath V2 cannot handle Services on this node, so they are left to kube-proxy: {reason}"),
+                format!("Services on this node are left to kube-proxy, because {subject}{error}"),
             )
-        })?;
-        let state = Mutex::new(state);
-        Ok(Self {
-            folder,
-            state,
-            detector: Mutex::default(),
-            diversions: Mutex::default(),
-            plain_pods,
         })
     }
 
-    /// Lets the translation expire `lasts_ms` after its confirmation, if the node has kube-proxy. Returns whether it has expired.
-    pub fn renew(&self, freshness: Freshness, lasts_ms: u64) -> Result<bool, Error> {
-        let mut detector = self.detector.lock().unwrap_or_else(PoisonError::into_inner);
-        let (found, mut expiry) = (detector.has_kube_proxy(), Expiry::load(&self.folder));
-        // An earlier run's time stands, so that an agent that keeps crashing prolongs nothing. An older release set none.
-        let first_ms = (expiry.at_seconds == 0).then_some(freshness.started_at_ms);
-        if let Some(at_ms) = freshness.confirmed_at_ms.or(first_ms) {
-            expiry.at_seconds = ((at_ms + lasts_ms) / 1_000) as u32;
-        }
-        if let Ok(has_kube_proxy) = found {
-            expiry.has_kube_proxy = has_kube_proxy.into();
-        }
-        EXPIRY.write(&self.folder, expiry)?;
-        found.map(|_| expiry.has_passed())
+    fn attach(folder: &Path, cgroup: Cgroup<'_>, node: &str) -> Result<Self, Error> {
+        let mut detector = Detector::default();
+        let found = detector.has_kube_proxy();
+        let has_kube_proxy = found.unwrap_or_else(|_| Expiry::load(folder).has_kube_proxy != 0);
+        let cgroup = cgroup.resolve()?;
+        let link = hooks::attach(folder, &cgroup, has_kube_proxy)?;
+        let state = State::open(folder, node)?;
+        tracing::info!(cgroup = %cgroup.display(), "attached the programs for Services");
+        Ok(Self {
+            folder: folder.to_owned(),
+            state: Mutex::new(state),
+            detector: Mutex::new(detector),
+            diversions: Mutex::default(),
+            plain_pods: PlainPods::open(folder)?,
+            expiry: Mutex::new(Expiry::load(folder)),
+            can_reset_tcp: sockets::has_tcp_listener(0).is_ok(),
+            _unpinned_link: link,
+        })
     }
 
     /// Leaves to kube-proxy the addresses that are local to the node, or that another program's rules name.
@@ -154,11 +169,6 @@ impl Services {
         self.plain_pods.watch()
     }
 
-    /// As [`Services::renew`] last found it.
-    pub fn has_kube_proxy(&self) -> bool {
-        Expiry::load(&self.folder).has_kube_proxy != 0
-    }
-
     /// Updates up to a `synced` one. The first call must bring a snapshot.
     pub fn apply(&self, updates: impl IntoIterator<Item = ServiceUpdate>) -> FollowUp {
         let state = &mut *self.state();
@@ -166,6 +176,7 @@ impl Services {
         if changes.is_snapshot {
             changes.frontends.extend(state.table.0.keys());
         }
+        state.backends_changed |= changes.is_snapshot || !changes.frontends.is_empty();
         state.write_frontends(changes.frontends);
         if changes.nodes || changes.is_snapshot {
             state.write_node_addresses();
@@ -194,6 +205,8 @@ impl Services {
         freshness: Freshness,
     ) -> Result<(), Error> {
         let state = &mut *self.state();
+        let pods = Vec::from_iter(pods);
+        state.note_departures(&pods);
         let (catalog, has_kube_proxy) = (&state.catalog, self.has_kube_proxy());
         if !catalog.has_snapshot && state.table.0.is_empty() {
             return Ok(());
@@ -212,7 +225,7 @@ impl Services {
                 || !has_fallback && is_undecided
         };
         // Where Berth makes only a further interface, Services are another plugin's matter.
-        let served = pods.filter(|pod| {
+        let served = pods.into_iter().filter(|pod| {
             pod.request.owner.is_first() && !catalog.opt_outs.contains(&pod.request.pod)
         });
         let listed = state.namespaces.set(&mut state.maps, served, may_join);
@@ -268,10 +281,18 @@ impl Services {
                 `modprobe udp_diag` or use a kernel with CONFIG_INET_DIAG_DESTROY, and restart the agent")
         });
         let full = state.map_error.iter().map(|reason| {
-            format!("some Services on this node are left to kube-proxy, because an eBPF map or the agent's memory is full: {reason}. \
-                `berth-agent inspect` lists those that DataPath V2 handles; the agent retries the others by itself")
+            format!("some Services on this node are left to kube-proxy, because an eBPF map or the agent's memory is full, \
+                so the agent {reason}")
         });
-        let messages = udp.chain(full);
+        let tcp = (!self.can_reset_tcp).then(|| {
+            let effect = if self.has_kube_proxy() {
+                "Services on this node are left to kube-proxy"
+            } else {
+                "TCP connections to a Service's deleted backend are not reset"
+            };
+            format!("{effect}, because the kernel cannot list TCP sockets; run `modprobe tcp_diag`, and restart the agent")
+        });
+        let messages = udp.chain(tcp).chain(full);
         messages
             .map(|message| Problem::new(FALLBACK, message))
             .collect()
@@ -284,8 +305,7 @@ impl Services {
 }
 
 impl State {
-    fn open(folder: &Path, cgroup: &Path, node: &str) -> Result<Self, Error> {
-        hooks::attach(folder, cgroup)?;
+    fn open(folder: &Path, node: &str) -> Result<Self, Error> {
         let maps = Maps::open(folder)?;
         Ok(Self {
             catalog: Catalog::new(node.to_owned()),
@@ -293,6 +313,9 @@ impl State {
             namespaces: Namespaces::new(folder)?,
             table: maps.read_table(),
             node_addresses: maps.read_node_addresses(),
+            pod_addresses: BTreeSet::new(),
+            departed: BTreeMap::new(),
+            backends_changed: false,
             udp_error: sockets::check_support()
                 .err()
                 .map(|error| error.to_string()),
@@ -300,6 +323,15 @@ impl State {
             map_error: None,
             maps,
         })
+    }
+
+    fn note_departures(&mut self, pods: &[&Attachment]) {
+        let present = BTreeSet::from_iter(pods.iter().flat_map(|pod| pod.request.ips()));
+        for address in self.pod_addresses.difference(&present) {
+            self.departed.insert(*address, Instant::now());
+            self.backends_changed = true;
+        }
+        self.pod_addresses = present;
     }
 
     fn write_frontends(&mut self, frontends: BTreeSet<Frontend>) {

@@ -27,6 +27,8 @@ const AHEAD: usize = 64;
 const END_WITHIN: Duration = Duration::from_secs(2);
 /// Facts that nobody has taken for so long are worth a line in the log.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
+/// From this age on, nodes leave their Services to kube-proxy.
+const OUTDATED: Duration = Duration::from_secs(25);
 
 /// Follows, and tells.
 pub struct Feed {
@@ -64,6 +66,16 @@ impl Followed {
             .into_iter()
             .filter_map(|kind| self.0.get(kind).copied());
         times.fold(Instant::now(), Instant::min)
+    }
+
+    /// Withdraws the last confirmation of Services, because kube-proxy's own watch may still work.
+    fn interrupt(&mut self, kind: &str) {
+        if [Service::KIND, EndpointSlice::KIND].contains(&kind)
+            && let Some(at) = self.0.get_mut(kind)
+            && let Some(outdated) = Instant::now().checked_sub(OUTDATED)
+        {
+            *at = outdated.min(*at);
+        }
     }
 
     fn policies(&self, mode: NetworkPolicyMode) -> PolicyReporting {
@@ -162,19 +174,20 @@ impl Feed {
         let mut everything = Facts::default();
         while answered.len() < self.followers.len() {
             tokio::select! {
-                error = ended(&mut self.followers) => return Err(error),
-                Some(told) = self.told.recv() => match told {
-                    Told::Facts(facts) => everything.extend(facts),
-                    Told::Confirmed(kind, at) => {
-                        answered.insert(kind);
-                        self.followed.0.insert(kind, at);
-                    }
-                    Told::Forbidden(kind) => {
-                        answered.insert(kind);
-                        self.followed.0.remove(kind);
-                    }
-                },
-            }
+                            error = ended(&mut self.followers) => return Err(error),
+                            Some(told) = self.told.recv() => match told {
+                                Told::Facts(facts) => everything.extend(facts),
+                                Told::Confirmed(kind, at) => {
+                                    answered.insert(kind);
+                                    self.followed.0.insert(kind, at);
+                                }
+            Told::Interrupted(kind) => self.followed.interrupt(kind),
+                                Told::Forbidden(kind) => {
+                                    answered.insert(kind);
+                                    self.followed.0.remove(kind);
+                                }
+                            },
+                        }
         }
         Ok(everything)
     }
@@ -207,6 +220,7 @@ async fn forward<T>(
             Some(told) = told.recv() => match told {
                 Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
                 Told::Confirmed(kind, at) => _ = followed.0.insert(kind, at),
+                Told::Interrupted(kind) => followed.interrupt(kind),
                 Told::Forbidden(kind) => _ = followed.0.remove(kind),
             },
             Ok(()) = mode.changed() => {}

@@ -40,6 +40,8 @@ pub enum Told {
     Facts(Vec<Report>),
     /// Every change of this kind up to that time has been told. The first follows a complete list.
     Confirmed(&'static str, Instant),
+    /// Changes of this kind do not arrive until its next confirmation.
+    Interrupted(&'static str),
     /// This optional kind may not be followed now.
     Forbidden(&'static str),
 }
@@ -181,6 +183,7 @@ impl Follower {
                         kind = self.kind.name,
                         "the watch neither spoke nor ended; listing the objects again"
                     );
+                    self.tell(Told::Interrupted(self.kind.name)).await;
                     return Ok(Next::List);
                 }
                 Err(failure) => return Err(failure),
@@ -252,6 +255,7 @@ impl Follower {
             self.forbidden().await;
             return Ok(());
         }
+        self.tell(Told::Interrupted(self.kind.name)).await;
         let for_so_long = self.heard_at.elapsed();
         if for_so_long > BLIND_AFTER {
             return Err(Error::Blind {

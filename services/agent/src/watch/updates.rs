@@ -16,7 +16,7 @@ use crate::clock::boot_time_ms;
 const SILENT_AT_MOST: Duration = Duration::from_secs(35);
 /// Updates that have queued up reach the kernel together.
 const UPDATES_AT_ONCE: usize = 256;
-/// Ages come every 3 s. After a longer gap, updates may have waited in a buffer, for example while the agent was frozen.
+/// Ages come at least every 3 s. After a longer gap, updates may have waited in a buffer, for example while the agent was frozen.
 const GAP_MS: u64 = 5_000;
 const BUFFERS_DRAIN_MS: u64 = 1_000;
 
@@ -43,7 +43,7 @@ pub struct Batch<T>(Vec<Received<T>>);
 pub struct Arrivals {
     read_at_ms: u64,
     /// When the updates that were read last count as sent.
-    sent_at_ms: u64,
+    pub sent_at_ms: u64,
     drained_at_ms: u64,
 }
 

@@ -136,6 +136,21 @@ impl Catalog {
         target.is_some_and(|(_, target)| target.serving.binary_search(&backend).is_ok())
     }
 
+    /// The addresses of all endpoints of the frontend's Service, in any condition. None before the first snapshot.
+    pub fn endpoints(&self, frontend: Frontend) -> Option<BTreeSet<IpAddr>> {
+        let service = self.target(frontend).map(|(name, _)| Name::from(name));
+        let slices = service.iter().flat_map(|name| self.slices_of(name));
+        let endpoints = slices.flat_map(|slice| slice.endpoints);
+        let addresses = endpoints.filter_map(|one| parse_address(&one.address));
+        self.has_snapshot.then(|| addresses.collect())
+    }
+
+    fn slices_of(&self, name: &Name) -> Vec<EndpointSliceFact> {
+        let slices = self.slices.range((name.clone(), Name::default())..);
+        let slices = slices.take_while(|((service, _), _)| service == name);
+        slices.map(|(_, slice)| slice.decode()).collect()
+    }
+
     pub fn node_addresses(&self) -> BTreeSet<IpAddr> {
         let all = self.topology.addresses.values();
         all.flatten().copied().collect()
@@ -201,9 +216,7 @@ impl Catalog {
     }
 
     fn plan_again(&mut self, name: Name, changes: &mut Changes) {
-        let slices = self.slices.range((name.clone(), Name::default())..);
-        let slices = slices.take_while(|((service, _), _)| *service == name);
-        let slices = Vec::from_iter(slices.map(|(_, slice)| slice.decode()));
+        let slices = self.slices_of(&name);
         let slices = Vec::from_iter(&slices);
         let service = self.services.get(&name);
         let planned = service.map(|service| plan(&service.decode(), &slices, &self.topology));

@@ -15,11 +15,22 @@ use crate::firewall::{has_legacy_table, run_legacy};
 use crate::kernel::nftables::{Family, Nftables, Summary, TableId};
 use crate::kernel::{IPVS_LINK, Kernel};
 
-const IPTABLES_TABLES: [&str; 3] = ["raw", "mangle", "nat"];
-const PREROUTING: &str = "PREROUTING";
-/// The targets of iptables that are usual in these tables. They are not chains.
-const TARGETS: [&str; 8] = [
-    "ACCEPT", "DROP", "RETURN", "CT", "NOTRACK", "MARK", "CONNMARK", "LOG",
+/// Each with the hooks that a pod's call passes there.
+const IPTABLES_TABLES: [(&str, &[Hook]); 4] = [
+    ("raw", &[Hook::Prerouting]),
+    ("mangle", &Hook::ALL),
+    ("nat", &[Hook::Prerouting, Hook::Postrouting]),
+    ("filter", &[Hook::Input, Hook::Forward]),
+];
+/// The usual targets of iptables' table nat. They are not chains.
+const TARGETS: [&str; 7] = [
+    "ACCEPT",
+    "RETURN",
+    "MARK",
+    "CONNMARK",
+    "LOG",
+    "MASQUERADE",
+    "SNAT",
 ];
 /// Half of the map, which holds the old and the new ones for a moment.
 const DESTINATIONS_MAX: usize = 2_048;
@@ -37,6 +48,55 @@ struct Source {
     next_read: Option<Instant>,
 }
 
+/// With netfilter's numbers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hook {
+    Prerouting = 0,
+    Input = 1,
+    Forward = 2,
+    Postrouting = 4,
+}
+
+/// What a rule asks of a packet, and of its connection's original destination.
+#[derive(Clone)]
+struct Rule {
+    packet: Summary,
+    original: Summary,
+}
+
+impl Rule {
+    fn of_line(line: &str) -> Self {
+        Self {
+            packet: Summary::of_line(line),
+            original: Summary::original_of_line(line),
+        }
+    }
+}
+
+impl Hook {
+    const ALL: [Self; 4] = [
+        Self::Prerouting,
+        Self::Input,
+        Self::Forward,
+        Self::Postrouting,
+    ];
+
+    fn iptables_chain(self) -> &'static str {
+        match self {
+            Self::Prerouting => "PREROUTING",
+            Self::Input => "INPUT",
+            Self::Forward => "FORWARD",
+            Self::Postrouting => "POSTROUTING",
+        }
+    }
+
+    /// Only IPVS takes calls of Services through the input hook.
+    fn sees_services(self) -> bool {
+        let ipvs = || Kernel::open().and_then(|mut kernel| kernel.link(IPVS_LINK));
+        self != Self::Input || !matches!(ipvs(), Ok(None))
+    }
+}
+
 impl Diversions {
     /// Reads the sources that are due, and makes the map equal to them.
     pub fn update(&mut self, folder: &Path) -> Result<(), Error> {
@@ -44,7 +104,7 @@ impl Diversions {
         let outcomes = [
             routing.read(ClockId::ThreadCPUTime, PAUSE_MAX, in_routing),
             iptables.read(ClockId::ThreadCPUTime, PAUSE_MAX, || {
-                in_iptables(&mut Nftables::open()?).during("list iptables' prerouting rules")
+                in_iptables(&mut Nftables::open()?).during("list iptables' rules")
             }),
             // Other processes do this work.
             legacy.read(ClockId::Monotonic, PAUSE_MAX, || {
@@ -52,12 +112,12 @@ impl Diversions {
             }),
             inet.read(ClockId::ThreadCPUTime, PAUSE_MAX, || {
                 in_nftables(&mut Nftables::open()?, &[Family::Inet])
-                    .during("list the node's prerouting rules")
+                    .during("list the node's nftables rules")
             }),
             // In these families kube-proxy has a chain for each endpoint, so the list can take seconds.
             ip.read(ClockId::ThreadCPUTime, Duration::MAX, || {
                 in_nftables(&mut Nftables::open()?, &FAMILIES)
-                    .during("list the node's prerouting rules")
+                    .during("list the node's nftables rules")
             }),
         ];
         let mut wanted = BTreeSet::from_iter(self.0.iter().flat_map(|one| &one.found).copied());
@@ -122,28 +182,33 @@ fn has_other_scheduler(servers: impl BufRead) -> bool {
 fn in_iptables(nftables: &mut Nftables) -> io::Result<Vec<Destination>> {
     let mut found = Vec::new();
     for family in FAMILIES {
-        for table in IPTABLES_TABLES {
-            found.extend(in_chain(
-                nftables,
-                &TableId::new(family, table),
-                PREROUTING.into(),
-            )?);
+        for (table, hooks) in IPTABLES_TABLES {
+            let table = TableId::new(family, table);
+            for hook in hooks.iter().filter(|hook| hook.sees_services()) {
+                found.extend(in_chain(nftables, &table, hook.iptables_chain(), *hook)?);
+            }
         }
     }
     Ok(found)
 }
 
 fn in_nftables(nftables: &mut Nftables, families: &[Family]) -> io::Result<Vec<Destination>> {
-    let (mut tables, mut found) = (nftables.foreign_tables()?, Vec::new());
+    let mut tables = nftables.foreign_tables()?;
+    let mut found = Vec::new();
     tables.retain(|table| table.name != NFTABLES_TABLE);
     let is_used = |family: &&Family| tables.iter().any(|table| table.family == **family);
     for family in families.iter().filter(is_used) {
-        for (table, chain) in nftables.prerouting_chains(*family)? {
+        for (table, chain, number) in nftables.hooked_chains(*family)? {
+            let Some(hook) = Hook::ALL.into_iter().find(|hook| *hook as u32 == number) else {
+                continue;
+            };
             let is_iptables = FAMILIES.contains(family)
-                && IPTABLES_TABLES.contains(&&*table.name)
-                && chain == PREROUTING;
-            if tables.contains(&table) && !is_iptables {
-                found.extend(in_chain(nftables, &table, chain)?);
+                && IPTABLES_TABLES
+                    .iter()
+                    .any(|(name, hooks)| table.name == *name && hooks.contains(&hook))
+                && chain == hook.iptables_chain();
+            if tables.contains(&table) && !is_iptables && hook.sees_services() {
+                found.extend(in_chain(nftables, &table, &chain, hook)?);
             }
         }
     }
@@ -154,20 +219,25 @@ fn in_nftables(nftables: &mut Nftables, families: &[Family]) -> io::Result<Vec<D
 fn in_chain(
     nftables: &mut Nftables,
     table: &TableId,
-    chain: String,
+    chain: &str,
+    hook: Hook,
 ) -> io::Result<Vec<Destination>> {
-    follow(chain, |chain| {
+    follow(chain, hook, |chain| {
         let mut all = Vec::new();
-        for rule in nftables.rules(table, Some(chain))? {
-            let summary = rule.summary();
-            if let Some(map) = rule.verdict_map() {
-                let chains = nftables.chains_of_map(table, map)?.into_iter();
-                all.extend(chains.map(|chain| Summary {
-                    jump: Some(chain),
-                    ..summary.clone()
-                }));
+        for listed in nftables.rules(table, Some(chain))? {
+            let mut rule = Rule {
+                packet: listed.summary(),
+                original: listed.original(table.family),
+            };
+            let chains = listed
+                .verdict_map()
+                .map(|map| nftables.chains_of_map(table, map));
+            for chain in chains.transpose()?.into_iter().flatten() {
+                rule.packet.jump = Some(chain);
+                rule.packet.tests_port = false;
+                all.push(rule.clone());
             }
-            all.push(summary);
+            all.push(rule);
         }
         Ok(all)
     })
@@ -176,32 +246,56 @@ fn in_chain(
 fn in_legacy() -> io::Result<Vec<Destination>> {
     let mut found = Vec::new();
     for family in FAMILIES {
-        for table in IPTABLES_TABLES
-            .into_iter()
-            .filter(|table| has_legacy_table(family, table))
-        {
-            found.extend(follow(PREROUTING.into(), |chain| {
-                match run_legacy(family, &format!("--table {table} --list-rules {chain}")) {
-                    Some(listed) => Ok(listed.lines().map(Summary::of_line).collect()),
-                    None if chain == PREROUTING => Err(io::Error::other(
-                        "it is missing, or another program holds its lock",
-                    )),
-                    // It was a target.
-                    None => Ok(Vec::new()),
-                }
-            })?);
+        for (table, hooks) in IPTABLES_TABLES {
+            if !has_legacy_table(family, table) {
+                continue;
+            }
+            let list = |chain: &str| {
+                run_legacy(
+                    family,
+                    format!("--table {table} --list-rules {chain}").trim_end(),
+                )
+            };
+            let failed = || io::Error::other("it is missing, or another program holds its lock");
+            // A firewall has many chains, and kube-proxy's table is too large to print.
+            let whole = (table != "nat")
+                .then(|| list("").ok_or_else(failed))
+                .transpose()?;
+            for hook in hooks.iter().filter(|hook| hook.sees_services()) {
+                let first = hook.iptables_chain();
+                found.extend(match &whole {
+                    Some(listed) => in_listing(listed, *hook),
+                    None => follow(first, *hook, |chain| match list(chain) {
+                        Some(listed) => Ok(listed.lines().map(Rule::of_line).collect()),
+                        None if chain == first => Err(failed()),
+                        // It was a target.
+                        None => Ok(Vec::new()),
+                    }),
+                }?);
+            }
         }
     }
     Ok(found)
 }
 
-/// The destinations that the rules of this chain, and of those that it jumps to, name or send elsewhere.
+fn in_listing(listed: &str, hook: Hook) -> io::Result<Vec<Destination>> {
+    follow(hook.iptables_chain(), hook, |chain| {
+        let own = listed
+            .lines()
+            .filter(|line| line.split(' ').nth(1) == Some(chain));
+        Ok(own.map(Rule::of_line).collect())
+    })
+}
+
+/// The destinations that the rules of this chain, and of those that it jumps to, tell from a backend or send elsewhere.
 fn follow(
-    chain: String,
-    mut rules: impl FnMut(&str) -> io::Result<Vec<Summary>>,
+    chain: &str,
+    hook: Hook,
+    mut rules: impl FnMut(&str) -> io::Result<Vec<Rule>>,
 ) -> io::Result<Vec<Destination>> {
-    let mut pending = vec![(chain, None)];
-    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    let mut pending = vec![(chain.to_owned(), None)];
+    let mut seen = BTreeSet::new();
+    let mut found = Vec::new();
     while let Some((chain, port)) = pending.pop() {
         if chain.starts_with("KUBE-")
             || TARGETS.contains(&&*chain)
@@ -209,11 +303,26 @@ fn follow(
         {
             continue;
         }
-        for rule in rules(&chain)?.into_iter().filter(|rule| !rule.is_for_host) {
-            let port = rule.port.or(port);
-            match rule.diverts || rule.network.is_some() {
-                true => found.push(Destination::new(rule.network, port)),
-                false => pending.extend(rule.jump.map(|chain| (chain, port))),
+        for Rule { packet, original } in rules(&chain)? {
+            if packet.is_for_host {
+                continue;
+            }
+            let tests =
+                |one: &Summary| (one.tests_address || one.tests_port) && !packet.excludes_tcp;
+            if tests(&original) {
+                found.push(Destination::new(original.network, original.port));
+            }
+            let sees_service = match hook {
+                Hook::Prerouting => packet.diverts || packet.network.is_some() || tests(&packet),
+                // Every firewall names ports here, and means the node's own.
+                Hook::Input => packet.network.is_some(),
+                Hook::Forward | Hook::Postrouting => false,
+            };
+            let port = packet.port.or(port);
+            if sees_service {
+                found.push(Destination::new(packet.network, port));
+            } else {
+                pending.extend(packet.jump.map(|chain| (chain, port)));
             }
         }
     }
@@ -221,37 +330,4 @@ fn follow(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Promise: rules count by what they match, also behind a jump. Those of kube-proxy and of host ports do not.
-    #[test]
-    fn only_foreign_rules_divert() {
-        let listed = r#"-A PREROUTING -m comment --comment "not -d 1.1.1.1/32 at all" -j KUBE-SERVICES
--A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
--A PREROUTING -d 10.96.0.10/32 -j NOTRACK
--A PREROUTING -p tcp -m tcp --dport 80 -m addrtype ! --dst-type LOCAL -g PROXY
--A KUBE-SERVICES -d 10.96.0.1/32 -j DNAT --to-destination 10.0.0.1
--A DOCKER -j DNAT --to-destination 172.17.0.2
--A PROXY ! -d 10.0.0.0/24 -j REDIRECT"#;
-        let found = follow(PREROUTING.into(), |chain| {
-            let own = listed
-                .lines()
-                .filter(|line| line.split(' ').nth(1) == Some(chain));
-            Ok(own.map(Summary::of_line).collect())
-        });
-        let found = Vec::from_iter(found.expect("listed").iter().map(ToString::to_string));
-        assert_eq!(found, ["10.96.0.10/32", "any address port 80"]);
-    }
-
-    /// Promise: IPVS keeps its Services unless it takes the backends in turn.
-    #[test]
-    fn a_scheduler_is_kept() {
-        let kept = ["", "TCP  0A600001:01BB rr ", "TCP  0A600001:01BB sh "].map(|line| {
-            has_other_scheduler(
-                format!("Prot LocalAddress:Port Scheduler Flags\n{line}").as_bytes(),
-            )
-        });
-        assert_eq!(kept, [false, false, true]);
-    }
-}
+mod tests;

@@ -18,6 +18,7 @@ pub const BACKEND_PAGES: Pinned<SlotKey, BackendPage> = Pinned::new("backend_pag
 pub const UNPAGED_BACKENDS: Pinned<SlotKey, BackendValue> = Pinned::new("backends");
 pub const MEMBERS: Pinned<Member, u32> = Pinned::new("members");
 pub const UDP_CONNECTIONS: Pinned<Cookie, Member> = Pinned::new("udp_connections");
+pub const TCP_CONNECTIONS: Pinned<Cookie, TcpConnection> = Pinned::new("tcp_connections");
 pub const PLAIN_PODS: Pinned<Cookie, PodAddresses> = Pinned::new("plain_pods");
 pub const CLUSTER_IPS: Pinned<Endpoint, u32> = Pinned::new("cluster_ips");
 pub const DIVERTED: Pinned<Destination, u32> = Pinned::new("diverted");
@@ -66,6 +67,16 @@ c_structs! {
         backend: Endpoint,
     }
 
+    struct TcpConnection {
+        namespace: Cookie,
+        frontend: Endpoint,
+        backend: Endpoint,
+        /// Its port is 0 until the connection is established.
+        local: Endpoint,
+        /// The sequence number of the backend's first byte.
+        first_sequence: u32,
+    }
+
     struct PodAddresses {
         ipv4: Ipv6Addr,
         ipv6: Ipv6Addr,
@@ -87,7 +98,7 @@ c_structs! {
     /// When the programs leave Services to kube-proxy, unless the agent moves that time on.
     #[derive(Default)]
     struct Expiry {
-        /// On the boot-time clock. 0 = no agent has set it.
+        /// On the boot-time clock.
         at_seconds: u32,
         /// Without it nothing expires.
         has_kube_proxy: u32,

@@ -101,6 +101,15 @@ impl Namespaces {
         pods.filter(|(_, pod)| pod.request.mode.direct().is_none())
     }
 
+    /// Call it in the node's namespace.
+    pub fn by_cookie(&self, cookie: Cookie) -> Option<Namespace> {
+        if cookie == self.node_cookie {
+            return Namespace::current().ok();
+        }
+        let (pod, _) = self.pods.values().find(|(_, own)| *own == cookie)?;
+        pod.namespace()
+    }
+
     pub fn pods(&self) -> Vec<Attachment> {
         self.pods.values().map(|(pod, _)| pod.clone()).collect()
     }
@@ -131,8 +140,8 @@ fn cookie(folder: &Path) -> Result<Cookie, Error> {
     drop(socket.connect((Ipv4Addr::LOCALHOST, 0)));
     match PROBE.read(folder)?.namespace {
         0 => Err(Error::Config(
-            "berth-agent runs outside the cgroup that --cgroup names (Helm value network.cgroup); choose a cgroup that contains all of the \
-             node's pods and processes".into(),
+            "berth-agent runs outside the cgroup that --cgroup names, or cgroup v1 hides its sockets (before Linux 5.15); set the Helm \
+             value network.cgroup to one that contains all of the node's pods and processes".into(),
         )),
         cookie => Ok(cookie),
     }

@@ -118,6 +118,16 @@ impl PlainPods {
         Ok(())
     }
 
+    /// For the agent's own raw socket in a pod, which the programs take for iptables-legacy.
+    pub fn keeping<T>(&self, cookie: Cookie, open: impl FnOnce() -> T) -> T {
+        let map = &mut self.state().map;
+        let before = map.get(&cookie);
+        let opened = open();
+        // A failure only leaves the pod to kube-proxy.
+        drop(before.map(|addresses| map.insert(&cookie, &addresses)));
+        opened
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -667,6 +667,7 @@ impl Drop for Session {
             && known.session == self.number
         {
             known.speaks = false;
+            known.services.wake();
             if self.cluster.is_load_test() {
                 state.end_load_test(&self.cluster, self.facts.now_ms());
             }

@@ -325,6 +325,7 @@ async fn a_new_leader_waits_for_services() {
 }
 
 /// Promise: a node gets the age that the operator reports. Neither changes nor heartbeats make it younger, only a confirmation does.
+/// The node also learns when the operator withdraws its confirmation, or goes.
 #[tokio::test]
 async fn the_age_covers_the_operator() {
     const HOUR_MS: u64 = 3_600_000;
@@ -343,4 +344,12 @@ async fn the_age_covers_the_operator() {
     session.confirm(Instant::now());
     let is_young = async { while node.next().await.age_ms.expect("an age") >= HOUR_MS {} };
     timeout(PATIENCE, is_young).await.expect("in time");
+
+    session.confirm(Instant::now() - Duration::from_millis(2 * HOUR_MS));
+    let is_withdrawn =
+        async { while !(Some(HOUR_MS)..Some(u64::MAX)).contains(&node.next().await.age_ms) {} };
+    timeout(PATIENCE, is_withdrawn).await.expect("in time");
+    session.end(PATIENCE).await;
+    let has_no_source = async { while node.next().await.age_ms != Some(u64::MAX) {} };
+    timeout(PATIENCE, has_no_source).await.expect("in time");
 }

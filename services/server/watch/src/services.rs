@@ -3,7 +3,7 @@
 use berth_client::http2::encode;
 use berth_domain::id::NodeName;
 use berth_proto::v1::{ScheduledPods, ServiceUpdate};
-use berthd_facts::{AGE_EVERY, Facts, ServiceLogs};
+use berthd_facts::{Facts, ServiceLogs};
 use berthd_leader::Reads;
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+/// A node that misses two of these updates leaves its Services to kube-proxy.
+const AGE_EVERY: Duration = Duration::from_secs(1);
 /// A change costs one update per watcher, so the pause after an update grows with their number. Changes during the pause coalesce.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(100);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
@@ -32,6 +34,8 @@ struct Reader {
     /// In the common log, and in that of the opt-outs. None = a snapshot is due.
     positions: Option<(u64, u64)>,
     is_synced: bool,
+    /// As the node was last told.
+    has_source: bool,
     pause_until: Instant,
     /// The node's pods may have changed.
     are_pods_due: bool,
@@ -104,6 +108,7 @@ impl Reader {
             logs,
             positions: None,
             is_synced: false,
+            has_source: false,
             pause_until: Instant::now(),
             are_pods_due: true,
             pods: None,
@@ -140,7 +145,9 @@ impl Reader {
     /// Empty if the node lacks nothing.
     fn pull(&mut self, facts: &Facts, node: &NodeName) -> Vec<Bytes> {
         // Both before the logs, so that the node has all the changes and opt-outs that they vouch for.
-        let age_ms = facts.age_ms(&self.logs.cluster).unwrap_or(u64::MAX);
+        let age_ms = facts.live_age_ms(&self.logs.cluster);
+        self.is_synced &= self.has_source == age_ms.is_some();
+        self.has_source = age_ms.is_some();
         let has_new_pods = self.refresh_pods(facts, node);
         let common = self.logs.common.borrow_and_update();
         let opt_outs = self.logs.opt_outs.borrow();
@@ -162,7 +169,7 @@ impl Reader {
         self.is_synced = self.positions == last;
         messages.push(encode(&ServiceUpdate {
             synced: self.is_synced,
-            age_ms: self.is_synced.then_some(age_ms),
+            age_ms: self.is_synced.then_some(age_ms.unwrap_or(u64::MAX)),
             scheduled,
             ..ServiceUpdate::default()
         }));

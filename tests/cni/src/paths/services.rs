@@ -96,7 +96,16 @@ pub fn is_translated(host: &Namespace) -> bool {
 /// Whether the translation refuses this address.
 pub fn is_refused(host: &Namespace, at: SocketAddr) -> bool {
     let connected = udp_socket(host, at).connect(at);
-    connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    connected.is_err_and(|error| error.kind() == refusal())
+}
+
+/// What a call of a Service without endpoints gets, on a node without kube-proxy.
+pub fn refusal() -> io::ErrorKind {
+    if super::bpf::kernel_is_at_least(6, 0) {
+        io::ErrorKind::ConnectionRefused
+    } else {
+        io::ErrorKind::PermissionDenied
+    }
 }
 
 /// Not connected; of the family of `like`.

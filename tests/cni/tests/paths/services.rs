@@ -5,6 +5,7 @@ mod expiry;
 mod life;
 pub mod own_eni;
 mod pages;
+mod resets;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -175,7 +176,7 @@ fn every_address_of_a_service_answers() {
             ask_by_udp(&udp_socket(&client, at), Some(at)),
         ];
         let kinds = errors.map(|error| error.expect_err("no endpoint").kind());
-        assert_eq!(kinds, [ErrorKind::ConnectionRefused; 2], "{at}");
+        assert_eq!(kinds, [refusal(); 2], "{at}");
     }
 }
 

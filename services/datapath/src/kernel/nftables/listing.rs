@@ -20,7 +20,6 @@ const FORWARD_HOOK: [u8; 4] = 2u32.to_be_bytes();
 const DORMANT: u32 = 1;
 /// The kernel's time to list a set grows with the square of its size.
 const COUNTED_MAX: usize = 1_024;
-const PREROUTING_HOOK: [u8; 4] = [0; 4];
 const DROP: [u8; 4] = [0; 4];
 
 /// A chain that sees forwarded packets, or those for the node itself.
@@ -67,12 +66,12 @@ impl Nftables {
         })
     }
 
-    /// Each with its table. The kernel lists chains only for a whole family.
-    pub fn prerouting_chains(&mut self, family: Family) -> io::Result<Vec<(TableId, String)>> {
+    /// Each with its table and its hook's number. The kernel lists chains only for a whole family.
+    pub fn hooked_chains(&mut self, family: Family) -> io::Result<Vec<(TableId, String, u32)>> {
         self.list(GET_CHAIN, family as u8, Attributes::new(), |_, chain| {
-            find(chain, &[4, 1]).filter(|hook| *hook == PREROUTING_HOOK)?;
+            let hook = u32::from_be_bytes(*find(chain, &[4, 1])?.first_chunk()?);
             let table = TableId::new(family, find_text(chain, &[1])?);
-            Some((table, find_text(chain, &[3])?.to_owned()))
+            Some((table, find_text(chain, &[3])?.to_owned(), hook))
         })
     }
 
@@ -199,6 +198,14 @@ impl ListedRule {
 
     pub fn summary(&self) -> Summary {
         Summary::of_expressions(find(&self.0, &[4]).unwrap_or_default())
+    }
+
+    /// Of the connection's original destination.
+    pub fn original(&self, family: Family) -> Summary {
+        Summary::original_of_expressions(
+            find(&self.0, &[4]).unwrap_or_default(),
+            family == Family::Ip6,
+        )
     }
 
     pub fn handle(&self) -> Option<u64> {

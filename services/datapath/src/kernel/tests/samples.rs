@@ -321,8 +321,8 @@ fn additions() -> Vec<Sample> {
         sample(&answer(0xa03, &[1], chain), || {
             let table = nftables().foreign_tables().ok()?.pop()?;
             Some(
-                nftables().prerouting_chains(table.family).ok()?
-                    == [(table.clone(), "early".into())],
+                nftables().hooked_chains(table.family).ok()?
+                    == [(table.clone(), "early".into(), 0)],
             )
         }),
         sample(&answer(0xa06, &[1], list().nested(4, steps)), || {

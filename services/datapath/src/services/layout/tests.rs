@@ -51,6 +51,7 @@ fn the_types_match_the_object() {
     object.assert_matches(BACKEND_PAGES);
     object.assert_matches(MEMBERS);
     object.assert_matches(UDP_CONNECTIONS);
+    object.assert_matches(TCP_CONNECTIONS);
     object.assert_matches(PLAIN_PODS);
     object.assert_matches(CLUSTER_IPS);
     object.assert_matches(DIVERTED);

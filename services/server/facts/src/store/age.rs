@@ -5,14 +5,18 @@ use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
 use std::time::Duration;
 
-/// How often a stream tells its node the age.
+/// How often a stream of policies tells its node the age.
 pub const AGE_EVERY: Duration = Duration::from_secs(3);
+/// A source that says ages does so every 2 s.
+const SILENT_AT_MOST_MS: u64 = 3_500;
 
 /// Times are on this server's monotonic clock, and may lie before its start.
 #[derive(Default)]
 pub(super) struct Age {
     /// Of the list that the open stream reports. None = its source says no ages.
     reported_at_ms: Option<i64>,
+    /// What the source said last. It goes back when the source has lost its watch.
+    latest_at_ms: Option<i64>,
     /// Of the list that decides.
     confirmed_at_ms: Option<i64>,
 }
@@ -26,6 +30,22 @@ impl Facts {
         known.is_some_and(|known| known.usable(now_ms).is_err())
     }
 
+    /// The age by the source's latest word. None unless a change would arrive now: the source is connected, synced and not silent.
+    pub fn live_age_ms(&self, cluster: &ClusterName) -> Option<u64> {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let known = state.clusters.get(cluster)?;
+        let list = known
+            .current
+            .as_ref()
+            .filter(|_| known.speaks && known.coming.is_none())?;
+        let Some(at_ms) = known.age.latest_at_ms else {
+            return known.age.ms(now_ms);
+        };
+        (now_ms <= list.heard_at_ms + SILENT_AT_MOST_MS)
+            .then(|| now_ms.saturating_sub_signed(at_ms))
+    }
+
     /// None while the cluster has no complete list.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.state().clusters.get(cluster)?.age.ms(self.now_ms())
@@ -35,6 +55,7 @@ impl Facts {
 impl Age {
     pub(super) fn begin(&mut self, age_ms: Option<u64>, now_ms: u64) {
         self.reported_at_ms = age_ms.map(|age_ms| (now_ms as i64).saturating_sub_unsigned(age_ms));
+        self.latest_at_ms = self.reported_at_ms;
     }
 
     /// Takes a report that completes the list, or follows its completion.
@@ -43,6 +64,7 @@ impl Age {
         if let Report::Heartbeat(heartbeat) = report {
             let at_ms = heartbeat.confirmed_at_ms.map(|at_ms| at_ms.min(now_ms));
             self.reported_at_ms = self.reported_at_ms.max(at_ms);
+            self.latest_at_ms = at_ms.or(self.latest_at_ms);
         }
         self.confirmed_at_ms = self.reported_at_ms.or(Some(now_ms));
     }

@@ -107,6 +107,13 @@ impl Services {
         });
     }
 
+    /// Makes the watchers look at the source's state.
+    pub(super) fn wake(&self) {
+        if let Some(logs) = &self.current {
+            logs.common.send_modify(|_| ());
+        }
+    }
+
     pub(super) fn take(&mut self, report: &Report) -> Result<(), Failure> {
         let count = match (&mut self.coming, &mut self.current) {
             (Some(_), _) if matches!(report, Report::Synced(_)) => {

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use berth_cni_tests::admin::{patience, until, until_within};
+use berth_cni_tests::paths::bpf::kernel_is_at_least;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, pod};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::packets::PORT;
@@ -37,15 +38,23 @@ pub fn proxy_to(node: &Node, backend: &Backend) {
     }
 }
 
+/// Like [`World::translate`], but a stall of the machine does not hand the Services to kube-proxy.
+pub fn translate_patiently(world: &mut World) -> Kubernetes {
+    for node in &mut world.nodes {
+        node.agent.run_through(&["env", "BERTH_TEST_PATIENT=1"]);
+    }
+    world.translate()
+}
+
 pub fn is_answered_by(name: &str, from: &Namespace, at: SocketAddr) -> bool {
     ask(from, at).is_ok_and(|answer| answer.backend == name)
 }
 
 /// One node, with the backends "berth" and "proxy".
-fn cluster() -> (World, Kubernetes, [Backend; 2]) {
+pub fn cluster() -> (World, Kubernetes, [Backend; 2]) {
     let mut world = World::routed(1);
     world.nodes[0].nft(KUBE_PROXY);
-    let kubernetes = world.translate();
+    let kubernetes = translate_patiently(&mut world);
     let backends = ["berth", "proxy"].map(|name| Backend::start(&world, 0, name));
     proxy_to(&world.nodes[0], &backends[1]);
     let slice = endpoints("web", [backends[0].ready()]);
@@ -57,7 +66,7 @@ fn cluster() -> (World, Kubernetes, [Backend; 2]) {
     (world, kubernetes, backends)
 }
 
-fn translated_pod(world: &World, kubernetes: &Kubernetes, name: &str) -> Running {
+pub fn translated_pod(world: &World, kubernetes: &Kubernetes, name: &str) -> Running {
     kubernetes.report([pod(0, name, &[])]);
     let client = world.nodes[0].run(name);
     until("it is translated", || {
@@ -111,7 +120,12 @@ fn only_plain_calls_are_translated() {
         answerer(&client, |one| sockopt::set_socket_reuseaddr(one, true)),
         answerer(&client, |one| sockopt::set_socket_reuseport(one, true)),
     ];
-    assert_eq!(answers, ["berth", "proxy", "proxy", "proxy"]);
+    // Older kernels do not show these options to a program.
+    let known = if kernel_is_at_least(6, 1) { 4 } else { 2 };
+    assert_eq!(
+        answers[..known],
+        ["berth", "proxy", "proxy", "proxy"][..known]
+    );
 
     let (other, external) = (Backend::start(&world, 0, "other"), frontends(4)[0]);
     let mut exposed = ServiceFact {
@@ -201,14 +215,14 @@ fn the_node_keeps_the_addresses_that_it_takes() {
         &world.nodes[0],
         translated_pod(&world, &kubernetes, "client"),
     );
-    for number in [3, 4, 9, 256] {
+    for number in [3, 4, 9, 10, 11, 256, 512] {
         let name = format!("web-{number}");
         kubernetes.report([
             Report::Service(service(&name, number)),
             endpoints(&name, [berth.ready()]),
         ]);
     }
-    let taken = [3, 4, 9, 256].map(frontends).concat();
+    let taken = [3, 4, 9, 10, 11, 256, 512].map(frontends).concat();
     let all_reach = |name| {
         for at in &taken {
             // The agent pauses for up to a minute after a slow run of iptables-legacy.
@@ -233,6 +247,13 @@ fn the_node_keeps_the_addresses_that_it_takes() {
          nft 'table ip raw {{ chain pre {{ type filter hook prerouting priority -300; ip daddr 172.16.0.9 counter; }}; }}'
          nft 'table ip6 raw {{ chain web {{ ip6 daddr fd00:16::9 counter; }}; \
              chain pre {{ type filter hook prerouting priority -300; tcp dport vmap {{ 80 : jump web, 81 : accept }}; }}; }}'
+         iptables-nft -A FORWARD -m conntrack --ctorigdst 172.16.0.10 --ctorigdstport 80
+         ip6tables-nft -A FORWARD -m conntrack --ctorigdst fd00:16::a/127
+         iptables-legacy -w -A FORWARD -m conntrack --ctorigdst 172.16.0.11
+         iptables-nft -t raw -A PREROUTING -p tcp --dport 81 -j DROP
+         iptables-nft -t raw -A PREROUTING -p udp -m multiport --dports 80,81 -j DROP
+         nft 'table inet late {{ chain post {{ type filter hook postrouting priority 0; ip daddr 172.16.0.{WEB} counter; \
+             ct original ip daddr 172.16.2.0/24 counter; ct original ip6 daddr fd00:16::200 counter; }}; }}'
          ip6tables-nft -t mangle -A PREROUTING -d fd00:16::100/120 -j ACCEPT"
     );
     shell(&node.namespace, &script);
@@ -251,6 +272,10 @@ fn the_node_keeps_the_addresses_that_it_takes() {
     shell(&node.namespace, "ip address delete 172.16.0.3/32 dev lo");
     until("it is translated again", || {
         is_answered_by("berth", &client, taken[0])
+    });
+    node.nft("add rule ip raw pre ip daddr { 172.16.0.3, 172.16.7.7 } counter");
+    until("a set counts too", || {
+        is_answered_by("proxy", &client, taken[0])
     });
 }
 

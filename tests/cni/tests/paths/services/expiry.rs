@@ -3,20 +3,24 @@
 use std::process::Command;
 use std::time::Duration;
 
-use berth_cni_tests::admin::{patience, until, until_within};
+use berth_cni_tests::admin::{until, until_within};
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, opted_out, pod};
 use berth_cni_tests::paths::services::*;
 use berth_cni_tests::paths::{World, ip};
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
+use rustix::process::Signal;
 use serde_json::json;
 
-use super::beside_kube_proxy::{KUBE_PROXY, is_answered_by, proxy_to};
+use super::beside_kube_proxy::{
+    KUBE_PROXY, cluster, is_answered_by, proxy_to, translate_patiently, translated_pod,
+};
 use super::{WEB, answerers, apply, connected, in_every_form, wait_for_fast_path, web};
 
 fn until_expired(pod: &Namespace) {
-    let limit = Duration::from_secs(30) + patience();
+    // Well below the 25 s after which they would expire by age.
+    let limit = Duration::from_secs(15);
     until_within(limit, "kube-proxy has the Services", || {
         is_answered_by("proxy", pod, frontends(WEB)[0])
     });
@@ -28,7 +32,7 @@ fn until_expired(pod: &Namespace) {
 fn services_leave_with_the_operator_and_return() {
     let mut world = World::routed(2);
     world.nodes[0].nft(KUBE_PROXY);
-    let kubernetes = world.translate();
+    let kubernetes = translate_patiently(&mut world);
     let (node, bare) = (&world.nodes[0], &world.nodes[1]);
     let [by_berth, by_proxy] = ["berth", "proxy"].map(|name| Backend::start(&world, 1, name));
     let facts = [
@@ -141,4 +145,41 @@ fn services_expire_without_the_agent() {
     until("the other node still translates", || reaches_berth(&kept));
     world.nodes[3].restart_agent();
     until("the Services are back", || reaches_berth(&client));
+}
+
+/// Promise: kube-proxy has the Services as soon as the agent or the server has ended or is silent, and until they are current again.
+#[test]
+fn services_leave_with_their_source() {
+    let (mut world, kubernetes, _backends) = cluster();
+    let client = translated_pod(&world, &kubernetes, "client");
+    let at = frontends(WEB)[0];
+    let until_back = || {
+        until("the Services are back", || {
+            is_answered_by("berth", &client, at)
+        })
+    };
+    let node = &mut world.nodes[0];
+    let server = &mut world.cluster.members()[0];
+
+    server.kill().expect("it is ours");
+    until_expired(&client);
+    world
+        .outside
+        .inside(|| server.restart())
+        .expect("it starts");
+    until_back();
+
+    node.agent.kill();
+    until_expired(&client);
+    server.signal(Signal::STOP).expect("it is ours");
+    node.agent.run_through(&[]);
+    node.restart_agent();
+    assert_eq!(answerers(&client, at), "proxy", "without a snapshot");
+    server.signal(Signal::CONT).expect("it is ours");
+    until_back();
+
+    node.agent.signal(Signal::STOP);
+    until_expired(&client);
+    node.agent.signal(Signal::CONT);
+    until_back();
 }

@@ -184,3 +184,33 @@ fn a_wrong_cgroup_is_named() {
     std::fs::remove_dir(empty).expect("it is empty");
     node.run("starts-anyway");
 }
+
+/// Promise: an agent that shares its kernel attaches to the cgroup of its node's pods and not above it, or says why it cannot.
+#[test]
+fn an_agent_finds_its_own_cgroup() {
+    let mut world = World::routed(1);
+    let _kubernetes = world.translate();
+    let node = &mut world.nodes[0];
+    let own = tempfile::tempdir_in(node.bpf.cgroup())
+        .expect("root may make groups")
+        .keep();
+    let pods = own.join("kubepods");
+    std::fs::create_dir(&pods).expect("it is new");
+    let enter = r#"echo 0 >"$0/cgroup.procs" && exec "$@" --find-cgroup"#;
+    let attached = format!("cgroup={}\n", own.display());
+    for (cgroup, words) in [(&own, "the node shares its kernel"), (&pods, &attached)] {
+        node.agent.stop();
+        node.agent
+            .run_through(&["sh", "-c", enter, &cgroup.to_string_lossy()]);
+        node.restart_agent();
+        until(words, || node.agent.log().contains(words));
+    }
+    until("it translates", || node.inspect().contains("load-balanced"));
+    until("but not for this process, which is above", || {
+        !is_translated(&node.namespace)
+    });
+    node.agent.stop();
+    for cgroup in [pods, own] {
+        until("it is empty", || std::fs::remove_dir(&cgroup).is_ok());
+    }
+}

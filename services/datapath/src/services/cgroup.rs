@@ -1,0 +1,109 @@
+//! Chooses the cgroup for the programs. Nodes that are containers share a kernel, and may see each other's cgroups.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::Error;
+
+/// PROC_PID_INIT_INO
+const MACHINE_PID_NAMESPACE: u64 = 0xefff_fffc;
+/// How `cgroup.procs` lists a process outside the reader's PID namespace.
+const FOREIGN_PID: &str = "0";
+
+/// Where the programs attach.
+#[derive(Clone, Copy, Debug)]
+pub enum Cgroup<'a> {
+    /// To this folder.
+    At(&'a Path),
+    /// To the node's own part of this tree. The agent must be a pod in the node's PID namespace.
+    Within(&'a Path),
+}
+
+impl Cgroup<'_> {
+    pub(super) fn resolve(self) -> Result<PathBuf, Error> {
+        match self {
+            Self::Within(tree) if !is_whole_machine() => find(tree, std::process::id()).ok_or_else(|| {
+                Error::Config(
+                    "the node shares its kernel, and its pods have no cgroup v2 of their own; run it on a host with cgroup v2 and \
+                     private cgroup namespaces, or set the Helm value network.cgroup".into(),
+                )
+            }),
+            Self::At(folder) | Self::Within(folder) => Ok(folder.to_owned()),
+        }
+    }
+}
+
+fn is_whole_machine() -> bool {
+    let inode = |path| fs::metadata(path).ok().map(|found| found.ino());
+    inode("/proc/self/ns/pid") == Some(MACHINE_PID_NAMESPACE)
+        && inode("/proc/thread-self/ns/net") == inode("/proc/1/ns/net")
+}
+
+/// The kubelet's cgroup root. It searches, because /proc/self/cgroup is relative to a namespace that need not be the mount's.
+fn find(tree: &Path, pid: u32) -> Option<PathBuf> {
+    let pid = pid.to_string();
+    let own = search(tree, &|pids| pids.lines().any(|one| one == pid))?;
+    let mut above = own.ancestors().take_while(|one| *one != tree);
+    let pods = above.find(|one| is_kubepods(one))?;
+    let node = pods.parent()?;
+    // Only the machine's root lacks this file.
+    let is_machine = !node.join("cgroup.events").exists();
+    let is_foreign = |pids: &str| !pids.is_empty() && pids.lines().all(|one| one == FOREIGN_PID);
+    (!is_machine && search(pods, &is_foreign).is_none()).then(|| node.to_owned())
+}
+
+/// With systemd, a slice's name begins with those of its parents.
+fn is_kubepods(cgroup: &Path) -> bool {
+    let name = cgroup.file_name().unwrap_or_default().to_string_lossy();
+    name == "kubepods" || name.ends_with("kubepods.slice")
+}
+
+/// The first cgroup from here down whose list of processes fits.
+fn search(cgroup: &Path, fits: &dyn Fn(&str) -> bool) -> Option<PathBuf> {
+    if fs::read_to_string(cgroup.join("cgroup.procs")).is_ok_and(|pids| fits(&pids)) {
+        return Some(cgroup.to_owned());
+    }
+    let entries = fs::read_dir(cgroup).ok()?.flatten();
+    let mut children = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    children.find_map(|child| search(&child.path(), fits))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: the cgroup that is found is never the machine's root, and holds no other node's pod.
+    #[test]
+    fn a_node_takes_only_its_own_cgroup() {
+        let kind = "n1/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-burstable.slice/a";
+        // What is mounted, the agent's cgroup, that of another node's pod, and the result.
+        for (mount, own, foreign, expected) in [
+            ("", "n1/kubepods/a", "n2/kubepods/b", Some("n1")),
+            ("n1", "n1/kubepods/a", "n2/kubepods/b", Some("n1")),
+            ("n1", kind, "n2", Some("n1/kubelet.slice")),
+            (
+                "",
+                "kubepods/n1/kubepods/a",
+                "kubepods/b",
+                Some("kubepods/n1"),
+            ),
+            ("", "kubepods/a", "n2", None),
+            ("", "kubelet/kubepods/a", "kubelet/kubepods/b", None),
+            ("", "docker.service", "n2", None),
+        ] {
+            let root = tempfile::tempdir().expect("a folder");
+            let root = root.path();
+            for (cgroup, pids) in [(own, "0\n7\n"), (foreign, "0\n")] {
+                let cgroup = root.join(cgroup);
+                fs::create_dir_all(&cgroup).expect("made");
+                fs::write(cgroup.join("cgroup.procs"), pids).expect("written");
+                for one in cgroup.ancestors().take_while(|one| *one != root) {
+                    fs::write(one.join("cgroup.events"), "").expect("written");
+                }
+            }
+            let expected = expected.map(|node| root.join(node));
+            assert_eq!(find(&root.join(mount), 7), expected, "{own}");
+        }
+    }
+}
