@@ -34,9 +34,4 @@ INLINE bool is_same(const struct address *one, const struct address *other) {
              (one->words[2] ^ other->words[2]) | (one->words[3] ^ other->words[3]));
 }
 
-// Since the boot.
-INLINE __u32 now_seconds(void) {
-    return bpf_ktime_get_coarse_ns() / 1000000000;
-}
-
 char LICENSE[] SEC("license") = "Apache-2.0";

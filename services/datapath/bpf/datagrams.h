@@ -2,6 +2,7 @@
 // while the node's stack keeps forwarding these samples unchanged.
 #pragma once
 
+#include "fingerprint.h"
 #include "flows.h"
 
 #define MILLISECOND_NS 1000000ull
@@ -52,13 +53,6 @@ INLINE bool is_still_allowed(struct lease *lease, const struct packet *packet, c
     return true;
 }
 
-// A packet carries it through the stack, to show whether it was translated there. Never 0.
-INLINE __u16 fingerprint(const struct packet *packet) {
-    __u32 sum = packet->source.words[3] * 31 + packet->destination.words[3];
-    sum = (sum * 31 + packet->destination_port) * 0x9e3779b1;
-    return (__u16)(sum >> 16 ^ packet->source_port) ?: 1;
-}
-
 INLINE void send_sample(struct __sk_buff *skb) {
     __u32 hash = bpf_get_hash_recalc(skb);
     bpf_set_hash(skb, SAMPLE_HASH);
@@ -67,13 +61,14 @@ INLINE void send_sample(struct __sk_buff *skb) {
 }
 
 // Returns ADMITTED, or why not.
-__noinline int track_datagram(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends) {
+static __noinline int track_datagram(struct __sk_buff *skb, const struct packet *packet,
+                                     const struct ends *ends) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
-    if (!packet || !ends || !settings || !settings->is_enabled)
+    if (!settings || !settings->is_enabled)
         return ORDINARY_POD;
     struct flow_key key = lease_key(packet);
     struct lease *lease = bpf_map_lookup_elem(&udp_leases, &key);
-    __u64 now = bpf_ktime_get_coarse_ns();
+    __u64 now = now_ns();
     if (!lease || lease->expires_ns <= now || lease->source_link != ends->source_link ||
         lease->destination_link != ends->destination_link ||
         !is_still_allowed(lease, packet, ends, settings)) {
@@ -100,18 +95,16 @@ __noinline int track_datagram(struct __sk_buff *skb, const struct packet *packet
         }
         return ADMITTED;
     }
-    skb->tc_index = fingerprint(packet);
+    if (!ends->is_wrapped)
+        set_fingerprint(skb, packet, ends->out);
     return ORDINARY_CONNECTION;
 }
 
-// For a datagram that the stack sends where the fast path would.
-INLINE void renew_lease(struct __sk_buff *skb, const struct packet *packet) {
-    if (skb->tc_index != fingerprint(packet))
-        return;
-    skb->tc_index = 0;
+// For a datagram that the stack has forwarded unchanged.
+INLINE void renew_lease(const struct packet *packet) {
     struct flow_key key = lease_key(packet);
     struct lease *lease = bpf_map_lookup_elem(&udp_leases, &key);
-    __u64 now = bpf_ktime_get_coarse_ns();
+    __u64 now = now_ns();
     if (!lease)
         return;
     lease->expires_ns = now + LEASE_NS;

@@ -1,7 +1,7 @@
-// Tracks TCP connections and pings. Both directions of a flow take the same path, or the node's own tracking
-// would see half of it.
+// The table of TCP connections and pings.
 #pragma once
 
+#include "clock.h"
 #include "packet.h"
 #include "policy.h"
 #include "ports.h"
@@ -10,14 +10,15 @@
 #define ESTABLISHED_SECONDS (5 * 24 * 3600)
 #define HALF_CLOSED_SECONDS 3600
 #define RECENT_SECONDS 120
-#define RESET_SECONDS 10
+#define PING_SECONDS 30
 
 enum state {
     FLOW_FAST,
     // Its request is on the ordinary path. The flow becomes fast if that leaves the node unchanged.
     FLOW_PENDING,
-    // The node's stack carries it. The key has the ends that its server sees, which no fast flow may take.
-    FLOW_ORDINARY,
+    // Conntrack has carried it since before its pod was fast. The agent adopts it once a packet of each
+    // direction has left the node unchanged. Release 0.4.0 used the number 2.
+    FLOW_CANDIDATE = 3,
 };
 
 enum progress {
@@ -25,7 +26,9 @@ enum progress {
     SEEN_HANDSHAKE = 2,
     SEEN_CLIENT_FIN = 4,
     SEEN_SERVER_FIN = 8,
-    SEEN_SERVER_RESET = 16,
+    // Of a candidate.
+    PASSED_REQUEST = 32,
+    PASSED_REPLY = 64,
 };
 
 // The lower end comes first, so both directions have one key.
@@ -47,15 +50,13 @@ struct flow {
 
 // Established TCP connections have their own map, which evicts nothing.
 MAP(connections, HASH, struct flow_key, struct flow, 1 << 17, BPF_F_NO_PREALLOC);
-// Each processor may hold back 128 free entries, so 256 of them leave half.
-MAP(recent, LRU_HASH, struct flow_key, struct flow, 1 << 16, 0);
-// Fast connections that the agent must hand over to conntrack.
+// The agent adds room for each processor.
+MAP(recent, LRU_HASH, struct flow_key, struct flow, 1 << 14, 0);
+// Fast connections that the agent must hand over to conntrack, and candidates that it may take from there.
 MAP(handovers, HASH, struct flow_key, __u32, 1 << 14, BPF_F_NO_PREALLOC);
 
 // Returns the side of the packet's source.
-__noinline int make_key(const struct packet *packet, struct flow_key *key) {
-    if (!packet || !key)
-        return 0;
+static __noinline int make_key(const struct packet *packet, struct flow_key *key) {
     bool is_swapped = packet->source_port > packet->destination_port;
 #pragma unroll
     for (int at = 0; at < 4; at++)
@@ -95,17 +96,21 @@ INLINE bool is_established(__u8 progress) {
     return progress & SEEN_HANDSHAKE && is_open(progress);
 }
 
-INLINE __u32 idle_seconds(__u8 progress) {
+INLINE __u32 idle_seconds(const struct flow_key *key, __u8 progress) {
     if (progress == (SEEN_REPLY | SEEN_HANDSHAKE))
         return ESTABLISHED_SECONDS;
+    if (key->protocol != IPPROTO_TCP)
+        return PING_SECONDS;
     return is_established(progress) ? HALF_CLOSED_SECONDS : RECENT_SECONDS;
 }
 
 // Claims or releases the client's port of a fast flow. False if there is no room.
-__noinline int set_port_use(const struct flow_key *key, __u32 client_side, __u32 is_used) {
-    if (!key || key->protocol != IPPROTO_TCP)
+static __noinline int set_port_use(const struct flow_key *key, __u32 client_side, __u32 is_used) {
+    if (key->protocol != IPPROTO_TCP)
         return true;
-    struct client client = {key->addresses[client_side & 1], key->ports[client_side & 1], 0};
+    struct client client = {key->addresses[0], key->ports[0], 0};
+    if (client_side)
+        client = (struct client){key->addresses[1], key->ports[1], 0};
     if (is_used)
         return claim_port(&client, now_seconds());
     release_port(&client);
@@ -119,22 +124,14 @@ INLINE void forget_flow(const struct flow_key *key, const struct flow *flow) {
     bpf_map_delete_elem(&recent, key);
 }
 
-INLINE bool add_flow(const struct flow_key *key, const struct flow *flow) {
-    // An expired one would hide it.
-    if (key->protocol == IPPROTO_TCP)
-        bpf_map_delete_elem(&connections, key);
-    return !bpf_map_update_elem(&recent, key, flow, BPF_ANY);
-}
-
-// Moves a flow to the map that its new progress needs. It is static, because Linux 6.1 takes no argument of a
-// global function as a map's key.
+// Moves a fast flow to the map that its new progress needs.
 static __noinline int set_progress(const struct flow_key *key, struct flow *flow, __u32 before, __u32 after) {
-    __u32 is_fast = flow->state == FLOW_FAST, client_side = flow->client_side;
+    __u32 client_side = flow->client_side;
     flow->progress = after;
     if (is_established(after) && !is_established(before)) {
         if (!bpf_map_update_elem(&connections, key, flow, BPF_ANY))
             bpf_map_delete_elem(&recent, key);
-        else if (is_fast)
+        else
             request_handover(key);
     } else if (is_established(before) && !is_established(after)) {
         bpf_map_update_elem(&recent, key, flow, BPF_ANY);
@@ -142,7 +139,7 @@ static __noinline int set_progress(const struct flow_key *key, struct flow *flow
         if (bpf_map_delete_elem(&connections, key))
             return 0;
     }
-    if (is_fast && is_open(before) && !is_open(after))
+    if (is_open(before) && !is_open(after))
         set_port_use(key, client_side, false);
     return 0;
 }
@@ -158,10 +155,9 @@ INLINE void advance(const struct flow_key *key, struct flow *flow, __u8 tcp_flag
     if (tcp_flags & TCP_FIN)
         after |= is_request ? SEEN_CLIENT_FIN : SEEN_SERVER_FIN;
     if (tcp_flags & TCP_RST)
-        after |= SEEN_CLIENT_FIN | SEEN_SERVER_FIN |
-                 (!is_request && is_established(before) ? SEEN_SERVER_RESET : 0);
+        after |= SEEN_CLIENT_FIN | SEEN_SERVER_FIN;
     // Written only when they change, because both directions may run on different processors.
-    __u32 expires = now + idle_seconds(after);
+    __u32 expires = now + idle_seconds(key, after);
     if (flow->expires_seconds != expires)
         flow->expires_seconds = expires;
     if (after != before)
@@ -173,31 +169,35 @@ struct ends {
     __u32 source_link, destination_link;
     // The source's lists, and the destination's.
     __u64 source_ingress, source_egress, destination_ingress, destination_egress;
-    // Only the node's stack knows whether it would translate a new flow.
-    __u8 must_ask_stack;
-    // Nothing says that a pod has the destination address.
-    __u8 is_peer_unknown;
+    // The link by which the stack should send the packet.
+    __u32 out;
     // The packet is still in VXLAN, or it shows that only the driver may unwrap its flow.
     __u8 is_wrapped, needs_driver;
 };
 
-INLINE bool is_allowed(const struct packet *packet, const struct ends *ends, bool is_request) {
+static __noinline bool is_allowed(const struct packet *packet, const struct ends *ends, bool is_request) {
     __u64 of_source = is_request ? ends->source_egress : ends->source_ingress;
     __u64 of_destination = is_request ? ends->destination_ingress : ends->destination_egress;
     __be16 port = is_request ? packet->destination_port : packet->source_port;
-    struct question question = {packet->destination, packet->is_ipv6, packet->protocol, bpf_ntohs(port)};
+    union question question = {{packet->destination, bpf_ntohs(port), packet->is_ipv6, packet->protocol}};
     if (of_source && !allows(of_source, &question))
         return false;
     question.peer = packet->source;
     return !of_destination || allows(of_destination, &question);
 }
 
-INLINE struct flow new_flow(const struct ends *ends, __u32 side, enum state state, __u32 now) {
-    return (struct flow){.expires_seconds = now + RECENT_SECONDS,
-                         .links = {side ? ends->destination_link : ends->source_link,
-                                   side ? ends->source_link : ends->destination_link},
-                         .state = state,
-                         .client_side = side};
+INLINE void add_pending_flow(const struct flow_key *key, const struct ends *ends, __u32 side,
+                             __u32 generation) {
+    struct flow flow = {.expires_seconds = now_seconds() + idle_seconds(key, 0),
+                        .generation = generation,
+                        .links = {side ? ends->destination_link : ends->source_link,
+                                  side ? ends->source_link : ends->destination_link},
+                        .state = FLOW_PENDING,
+                        .client_side = side};
+    // An expired one would hide it.
+    if (key->protocol == IPPROTO_TCP)
+        bpf_map_delete_elem(&connections, key);
+    bpf_map_update_elem(&recent, key, &flow, BPF_ANY);
 }
 
 INLINE bool has_ends(const struct flow *flow, const struct ends *ends, __u32 side) {
@@ -205,67 +205,12 @@ INLINE bool has_ends(const struct flow *flow, const struct ends *ends, __u32 sid
            flow->links[1] == (side ? ends->source_link : ends->destination_link);
 }
 
-// After a server's reset, conntrack reuses its entry for the next connection without choosing a port again.
-INLINE bool holds_its_ends(const struct flow *flow, __u32 now) {
-    return is_open(flow->progress) || (flow->progress & SEEN_SERVER_RESET &&
-                                       flow->expires_seconds - now >= RECENT_SECONDS - RESET_SECONDS);
+// 0 = no pod of this node has the address.
+INLINE __u32 veth_of(const struct address *address) {
+    const struct pod *pod = bpf_map_lookup_elem(&pods, address);
+    return pod ? pod->link : 0;
 }
 
-// Finds or begins the packet's flow, and judges it. Returns ADMITTED, or why not.
-__noinline int track_connection(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends) {
-    const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
-    if (!packet || !ends || !settings || !settings->is_enabled)
-        return ORDINARY_POD;
-    struct flow_key key = {};
-    __u32 side = make_key(packet, &key) & 1, now = now_seconds(), generation = settings->generation;
-    struct flow *flow = find_flow(&key, now);
-    bool is_known = flow && has_ends(flow, ends, side), is_tcp = packet->protocol == IPPROTO_TCP;
-    if (packet->may_open && (!is_known || is_tcp)) {
-        if (is_tcp && !may_be_fast(packet->source_port))
-            return ORDINARY_CONNECTION;
-        if (is_known && flow->state == FLOW_ORDINARY && holds_its_ends(flow, now)) {
-            if (!ends->is_wrapped)
-                skb->mark |= PORT_TAKEN_MARK;
-            return ORDINARY_CONNECTION;
-        }
-        // The stack gets a repeated SYN, so that it can answer "No route to host".
-        bool must_ask = ends->must_ask_stack || (is_known && ends->is_peer_unknown && !flow->progress);
-        if (flow)
-            forget_flow(&key, flow);
-        if (!is_allowed(packet, ends, true))
-            return ORDINARY_POLICY;
-        if (!must_ask && !set_port_use(&key, side, true))
-            return ORDINARY_CONNECTION;
-        struct flow new = new_flow(ends, side, must_ask ? FLOW_PENDING : FLOW_FAST, now);
-        new.generation = generation;
-        return add_flow(&key, &new) && !must_ask ? ADMITTED : ORDINARY_CONNECTION;
-    }
-    if (!flow || !is_known)
-        return ORDINARY_CONNECTION;
-    bool is_request = flow->client_side == side;
-    if (flow->state != FLOW_FAST) {
-        // A request is not translated yet, so it may be another connection's. `from_stack` notes those.
-        if (flow->state == FLOW_ORDINARY && !is_request)
-            advance(&key, flow, packet->tcp_flags, false, now);
-        return ORDINARY_CONNECTION;
-    }
-    if (ends->is_wrapped && flow->needs_driver)
-        return ORDINARY_CONNECTION;
-    if (ends->needs_driver && !flow->needs_driver)
-        flow->needs_driver = true;
-    if (flow->generation != generation) {
-        if (is_allowed(packet, ends, is_request)) {
-            flow->generation = generation;
-        } else if (settings->on_denied == DENIED_DROP) {
-            // nftables does not know the flow, and would take its reply for a request.
-            return is_request ? ORDINARY_POLICY : DROPPED_POLICY;
-        } else {
-            request_handover(&key);
-            // In an audit a connection goes on until conntrack knows it.
-            if (settings->on_denied == DENIED_ORDINARY || (is_request && !is_tcp))
-                return ORDINARY_POLICY;
-        }
-    }
-    advance(&key, flow, packet->tcp_flags, is_request, now);
-    return ADMITTED;
+INLINE bool has_current_pods(const struct flow_key *key, const struct flow *flow) {
+    return flow->links[0] == veth_of(&key->addresses[0]) && flow->links[1] == veth_of(&key->addresses[1]);
 }

@@ -4,14 +4,14 @@
 #include <linux/if_packet.h>
 #include <linux/pkt_cls.h>
 
+#include "connections.h"
 #include "datagrams.h"
-#include "flows.h"
 #include "next_hop.h"
 #include "tunnel.h"
 
 #define AF_INET 2
 #define AF_INET6 10
-// Of the programs that an upgrade replaces link by link.
+// Of release 0.3.0.
 #define FORMER_FAST_MARK 0x20
 
 // Before Linux 6.7, a pod's counters of received bytes miss what `bpf_redirect_peer` delivers.
@@ -27,6 +27,16 @@ INLINE void count(enum verdict verdict) {
 INLINE int finish(enum verdict verdict) {
     count(verdict);
     return verdict == DROPPED_POLICY || verdict == DROPPED_INTERNAL ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+}
+
+// For a packet that `admit` has not admitted.
+INLINE int pass_on(const struct __sk_buff *skb, enum verdict verdict) {
+    return verdict == REQUEUED ? bpf_redirect(skb->ifindex, BPF_F_INGRESS) : finish(verdict);
+}
+
+INLINE __u32 tunnel_device(void) {
+    const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
+    return settings ? settings->device : 0;
 }
 
 // A frame with a VLAN tag is for a pod's own link on a trunk.
@@ -46,6 +56,18 @@ INLINE bool is_broadcast(const struct pod *pod, const struct address *address) {
     return (address->words[3] | pod->mask.words[3]) == ~0u;
 }
 
+// For a fast packet that is redirected to a link's egress.
+INLINE void prepare_egress(struct __sk_buff *skb, const struct packet *packet) {
+    skb->tc_index = FAST_INDEX;
+    skb->priority = forwarding_priority(packet);
+}
+
+// For a packet of a fast flow that needs the stack.
+INLINE void hide_from_conntrack(struct __sk_buff *skb) {
+    skb->tc_index = FAST_INDEX;
+    skb->mark |= FAST_MARK;
+}
+
 INLINE int to_neighbour(__u32 link, const struct address *neighbour, bool is_ipv6) {
     struct bpf_redir_neigh next = {.nh_family = is_ipv6 ? AF_INET6 : AF_INET};
     if (is_ipv6)
@@ -60,7 +82,7 @@ INLINE int to_pod(struct __sk_buff *skb, const struct packet *packet, const stru
         return finish(DROPPED_INTERNAL);
     count(FAST_TO_POD);
     if (is_same_mac(pod->mac, (const __u8 *)(__u16[3]){})) {
-        skb->mark |= FAST_MARK;
+        prepare_egress(skb, packet);
         return to_neighbour(link, &packet->destination, packet->is_ipv6);
     }
     // A virtual machine behind a bridge needs the right addresses.
@@ -68,7 +90,7 @@ INLINE int to_pod(struct __sk_buff *skb, const struct packet *packet, const stru
         return TC_ACT_SHOT;
     if (counts_peer_redirects)
         return bpf_redirect_peer(link, 0);
-    skb->mark |= FAST_MARK;
+    prepare_egress(skb, packet);
     return bpf_redirect(link, 0);
 }
 
@@ -88,19 +110,17 @@ INLINE int to_tunnel(struct __sk_buff *skb, const struct packet *packet, __u32 u
     return bpf_redirect(settings->device, 0);
 }
 
-// An ICMP error about a fast flow would be invalid to the node's tracking, which does not know that flow.
-__noinline int pass_icmp_error(struct __sk_buff *skb, const struct packet *error) {
+// An ICMP error about a fast flow would be invalid to the node's tracking, which knows only its beginning.
+static __noinline int pass_icmp_error(struct __sk_buff *skb, const struct packet *error) {
     struct packet quoted = {};
     struct flow_key key = {};
-    if (!error)
-        return ORDINARY_PROTOCOL;
     int kind = parse(skb, error->transport + 8, skb->protocol, &quoted);
     if ((kind != KIND_WHOLE && kind != KIND_SPECIAL) || !is_same(&quoted.source, &error->destination))
         return ORDINARY_PROTOCOL;
     make_key(&quoted, &key);
     const struct flow *flow = find_flow(&key, now_seconds());
-    if (flow && flow->state == FLOW_FAST)
-        skb->mark |= FAST_MARK;
+    if (flow && flow->state == FLOW_FAST && flow->progress)
+        hide_from_conntrack(skb);
     return ORDINARY_PROTOCOL;
 }
 
@@ -125,10 +145,6 @@ INLINE enum verdict track(struct __sk_buff *skb, const struct packet *packet, co
                                            : track_connection(skb, packet, ends);
 }
 
-INLINE bool is_syn(const struct packet *packet) {
-    return packet->may_open && packet->protocol == IPPROTO_TCP;
-}
-
 INLINE void mark_shared_port(struct __sk_buff *skb, const struct packet *packet) {
     if (is_syn(packet) &&
         bpf_map_lookup_elem(&client_ports, &(struct client){packet->source, packet->source_port, 0}))
@@ -142,9 +158,9 @@ INLINE enum verdict admit(struct __sk_buff *skb, const struct packet *packet, co
         return shape;
     enum verdict verdict = track(skb, packet, ends);
     if (verdict != ADMITTED)
-        return verdict;
+        return verdict == ORDINARY_CONNECTION && shape != ADMITTED ? shape : verdict;
     if (shape != ADMITTED)
-        skb->mark |= FAST_MARK;
+        hide_from_conntrack(skb);
     return shape;
 }
 
@@ -158,7 +174,7 @@ INLINE bool set_source(struct ends *ends, const struct pod *pod, const struct pa
 }
 
 INLINE bool set_destination(struct ends *ends, const struct pod *pod, const struct packet *packet) {
-    ends->destination_link = pod->link;
+    ends->destination_link = ends->out = pod->link;
     ends->destination_ingress = pod->ingress;
     ends->destination_egress = pod->egress;
     barrier();
@@ -187,12 +203,12 @@ INLINE void note_arp(struct __sk_buff *skb) {
 }
 
 INLINE int to_local_pod(struct __sk_buff *skb, const struct packet *packet, int kind, struct ends *ends,
-                        const struct pod *pod) {
+                        const struct pod *pod, __u32 mtu) {
     if (!set_destination(ends, pod, packet))
         return finish(DROPPED_INTERNAL);
     enum verdict verdict =
-        admit(skb, packet, ends, check_shape(packet, kind, size_bytes(skb, packet, ETH_HLEN), pod->mtu));
-    return verdict == ADMITTED ? to_pod(skb, packet, pod, ends->destination_link) : finish(verdict);
+        admit(skb, packet, ends, check_shape(packet, kind, size_bytes(skb, packet, ETH_HLEN), mtu));
+    return verdict == ADMITTED ? to_pod(skb, packet, pod, ends->destination_link) : pass_on(skb, verdict);
 }
 
 INLINE int to_outside(struct __sk_buff *skb, const struct packet *packet, int kind, struct ends *ends,
@@ -203,15 +219,14 @@ INLINE int to_outside(struct __sk_buff *skb, const struct packet *packet, int ki
                                   : pod->mode == MODE_ROUTED && !is_near)
         return finish(ORDINARY_PEER);
     ends->needs_driver = route && is_relayed_tcp(skb, packet);
-    ends->must_ask_stack = !route && !(is_near && pod->has_own_subnet);
-    ends->is_peer_unknown = !route;
+    ends->out = route && route->path != PATH_DIRECT ? tunnel_device() : pod->out;
     enum verdict verdict =
         admit(skb, packet, ends, check_shape(packet, kind, size_bytes(skb, packet, ETH_HLEN), pod->mtu));
     if (verdict != ADMITTED)
-        return finish(verdict);
+        return pass_on(skb, verdict);
     if (lower_hop_limit(skb, packet))
         return finish(DROPPED_INTERNAL);
-    skb->mark |= FAST_MARK;
+    prepare_egress(skb, packet);
     if (route && route->path != PATH_DIRECT)
         return to_tunnel(skb, packet, pod->out, route);
     count(FAST_TO_LINK);
@@ -246,7 +261,7 @@ SEC("classifier") int from_pod(struct __sk_buff *skb) {
         return to_outside(skb, &packet, kind, &ends, from);
     if (to->mode != from->mode || to->link == from->link)
         return finish(ORDINARY_POD);
-    return to_local_pod(skb, &packet, kind, &ends, to);
+    return to_local_pod(skb, &packet, kind, &ends, to, from->mtu < to->mtu ? from->mtu : to->mtu);
 }
 
 // Whether the packet came by the way on which its answer will leave.
@@ -271,7 +286,7 @@ INLINE bool is_from_peer(struct __sk_buff *skb, const struct packet *packet, con
 // What this does not deliver goes to the driver, and passes `from_link` again on the device.
 INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet) {
     __be32 node = packet->source.words[3];
-    if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE ||
+    if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE || is_syn(packet) ||
         (skb->gso_size && !is_merged_tcp(skb, packet)))
         return TC_ACT_UNSPEC;
     const struct pod *pod = bpf_map_lookup_elem(&pods, &packet->destination);
@@ -307,78 +322,15 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
     if (verdict == ADMITTED && !is_from_peer(skb, &packet, to))
         verdict = ORDINARY_PEER;
     struct ends ends = {.needs_driver = to->mode == MODE_OVERLAY && skb->gso_size};
-    return verdict == ADMITTED ? to_local_pod(skb, &packet, kind, &ends, to) : finish(verdict);
+    return verdict == ADMITTED ? to_local_pod(skb, &packet, kind, &ends, to, to->mtu) : finish(verdict);
 }
 
-// Whether the fast path carries connections between this pod and an address that no local pod has.
-INLINE bool is_fast_peer(const struct pod *pod, const struct address *peer) {
-    if (pod->mode == MODE_OVERLAY)
-        return bpf_map_lookup_elem(&routes, peer);
-    return pod->mode == MODE_SHARED || (pod->mode == MODE_ROUTED && is_in_subnet(pod, peer));
-}
-
-// For a TCP segment or a ping that the stack sends. `is_way_out`: it leaves by the link of its pod.
-__noinline int note_connection(const struct packet *packet, const struct ends *ends, __u32 is_way_out,
-                               __u32 could_be_fast) {
-    const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
-    if (!packet || !ends || !settings || !settings->is_enabled)
-        return TC_ACT_UNSPEC;
-    struct flow_key key = {};
-    __u32 side = make_key(packet, &key) & 1, now = now_seconds();
-    struct flow *flow = find_flow(&key, now);
-    if (flow && has_ends(flow, ends, side)) {
-        bool is_request = flow->client_side == side;
-        if (flow->state == FLOW_PENDING && is_way_out && (is_request || is_established(flow->progress))) {
-            if (set_port_use(&key, flow->client_side, true))
-                flow->state = FLOW_FAST;
-            advance(&key, flow, packet->tcp_flags, is_request, now);
-            return TC_ACT_UNSPEC;
-        }
-        // Conntrack has drawn a fast connection's port. It draws again for a later SYN, once it knows both.
-        if (flow->state == FLOW_FAST && is_syn(packet) && is_open(flow->progress)) {
-            request_handover(&key);
-            return finish(DROPPED_INTERNAL);
-        }
-        if (flow->state == FLOW_ORDINARY && is_request)
-            advance(&key, flow, packet->tcp_flags, true, now);
-    }
-    if (flow && (packet->may_open || packet->protocol != IPPROTO_TCP))
-        forget_flow(&key, flow);
-    if (could_be_fast) {
-        struct flow new = new_flow(ends, side, FLOW_ORDINARY, now);
-        add_flow(&key, &new);
-    }
-    return TC_ACT_UNSPEC;
-}
-
-INLINE int note_packet(struct __sk_buff *skb, const struct packet *packet) {
-    const struct pod *from = bpf_map_lookup_elem(&pods, &packet->source);
-    const struct pod *to = bpf_map_lookup_elem(&pods, &packet->destination);
-    struct ends ends = {};
-    bool is_way_out = false,
-         could_be_fast = is_syn(packet) && skb->ingress_ifindex && may_be_fast(packet->source_port);
-    if (to) {
-        ends.destination_link = to->link;
-        ends.source_link = from ? from->link : 0;
-        could_be_fast = could_be_fast && to->mode != MODE_ORDINARY &&
-                        (from ? from->mode == to->mode : is_fast_peer(to, &packet->source));
-    } else if (from) {
-        ends.source_link = from->link;
-        is_way_out = from->mode == MODE_OVERLAY || from->out == skb->ifindex;
-        could_be_fast = could_be_fast && is_way_out && is_fast_peer(from, &packet->destination);
-    } else {
-        return TC_ACT_UNSPEC;
-    }
-    if (packet->protocol != IPPROTO_UDP)
-        return note_connection(packet, &ends, is_way_out, could_be_fast);
-    if (is_way_out || ends.destination_link == skb->ifindex)
-        renew_lease(skb, packet);
-    return TC_ACT_UNSPEC;
-}
-
-// On the egress of all these links. It changes no packet, and notes which flows the node's stack carries.
+// On the egress of all these links. It notes what the node's stack has done to a packet.
 SEC("classifier") int from_stack(struct __sk_buff *skb) {
-    if (skb->mark & FAST_MARK) {
+    if (skb->tc_index == FAST_INDEX) {
+        // Later filters, the qdisc and the driver's outer packet must see nothing of Berth's.
+        skb->tc_index = 0;
+        skb->mark &= ~FAST_MARK;
         learn_next_hop(skb);
         return TC_ACT_UNSPEC;
     }
@@ -386,6 +338,20 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
     int kind = parse(skb, ETH_HLEN, skb->protocol, &packet);
     if (kind != KIND_WHOLE && kind != KIND_SPECIAL)
         return TC_ACT_UNSPEC;
-    int action = skb->mark == FORMER_FAST_MARK ? TC_ACT_UNSPEC : note_packet(skb, &packet);
-    return packet.protocol == IPPROTO_UDP && skb->hash == SAMPLE_HASH ? TC_ACT_SHOT : action;
+    if (is_own_reset(skb, &packet))
+        return TC_ACT_SHOT;
+    bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE;
+    if (packet.protocol == IPPROTO_UDP) {
+        if (is_unchanged)
+            renew_lease(&packet);
+        return skb->hash == SAMPLE_HASH ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+    }
+    // Most packets of the node and of ordinary connections say nothing about any flow.
+    if (!is_unchanged && packet.protocol == IPPROTO_TCP &&
+        !(packet.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
+        return TC_ACT_UNSPEC;
+    // An upgrade replaces the programs link by link, and the former ones marked all fast packets.
+    if (skb->mark == FAST_MARK || skb->mark == FORMER_FAST_MARK)
+        return TC_ACT_UNSPEC;
+    return note_connection(&packet, is_unchanged) ? TC_ACT_UNSPEC : finish(DROPPED_INTERNAL);
 }

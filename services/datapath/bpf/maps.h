@@ -7,6 +7,10 @@
 
 // On packets of a fast flow that the node's stack must neither track nor judge.
 #define FAST_MARK 0x10
+// Values of `tc_index` above all fingerprints: a packet of a fast flow, and a reset that is only for
+// conntrack.
+#define FAST_INDEX 0xfffe
+#define OWN_RESET_INDEX 0xffff
 
 // What happens to a reply whose flow no rule allows any more.
 enum on_denied {
@@ -45,8 +49,7 @@ struct pod {
     // Lists in the map `rules`; 0 = everything passes.
     __u64 ingress, egress;
     struct address gateway, subnet, mask;
-    // The node translates no address in the subnet, and has none there.
-    __u32 has_own_subnet;
+    __u32 unused;
     // The Ethernet addresses of a frame to the pod. The programs learn the first, because it may change.
     __u8 mac[ETH_ALEN], link_mac[ETH_ALEN];
     // The key again. The kernel may give a replaced entry's memory to another key while a program reads it.
@@ -90,11 +93,13 @@ enum verdict {
     VERDICTS,
     // It may go on. Never counted.
     ADMITTED,
+    // It must arrive again, behind a packet that was queued for it. Never counted.
+    REQUEUED,
 };
 
 MAP(config, ARRAY, __u32, struct config, 1, 0);
 MAP(pods, HASH, struct address, struct pod, 4096, BPF_F_NO_PREALLOC);
-MAP(routes, HASH, struct address, struct route, 1 << 19, BPF_F_NO_PREALLOC);
+MAP(routes, HASH, struct address, struct route, 1 << 18, BPF_F_NO_PREALLOC);
 MAP(verdicts, PERCPU_ARRAY, __u32, __u64, VERDICTS, 0);
 
 INLINE bool is_same_mac(const __u8 *one, const __u8 *other) {

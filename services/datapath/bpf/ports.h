@@ -1,4 +1,4 @@
-// Keeps translated TCP connections off the ports of fast ones, which conntrack does not know.
+// Keeps translated TCP connections off the ports of fast ones, which conntrack soon forgets.
 // src/fast_path/ports.rs has the nftables half.
 #pragma once
 
@@ -7,8 +7,6 @@
 // On a SYN: a fast connection has the same client and port, so this one needs a spare port if it is
 // translated.
 #define PORT_SHARED_MARK 0x4
-// It needs one in any case.
-#define PORT_TAKEN_MARK 0x6
 #define FIRST_SPARE_PORT 61000
 
 struct client {
@@ -43,6 +41,10 @@ INLINE bool claim_port(const struct client *client, __u32 now) {
 
 INLINE void release_port(const struct client *client) {
     struct port_use *use = bpf_map_lookup_elem(&client_ports, client);
-    if (use && __sync_fetch_and_add(&use->connections, -1) == 1)
+    if (!use)
+        return;
+    // Before Linux 5.12 an atomic addition has no result.
+    __sync_fetch_and_add(&use->connections, -1);
+    if (!*(volatile __u32 *)&use->connections)
         bpf_map_delete_elem(&client_ports, client);
 }

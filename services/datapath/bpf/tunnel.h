@@ -10,6 +10,9 @@
 #define VXLAN_HAS_VNI 0x08000000
 #define ECN_CONGESTED 3
 #define ECN_CAPABLE 2
+// The driver's default range.
+#define FIRST_SOURCE_PORT 32768
+#define SOURCE_PORTS 28231
 
 struct vxlan {
     __be32 flags, vni;
@@ -42,10 +45,10 @@ enum encapsulated {
 };
 
 // Puts the headers between the Ethernet header and the packet.
-__noinline int encapsulate(struct __sk_buff *skb, const struct route *route, __u32 traffic_class) {
+static __noinline int encapsulate(struct __sk_buff *skb, const struct route *route, __u32 traffic_class) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     __u32 length = skb->len - ETH_HLEN + TUNNEL_BYTES, ecn = traffic_class & ECN_CONGESTED;
-    if (!route || !settings || !settings->tunnel_source || length > 0xffff)
+    if (!settings || !settings->tunnel_source || length > 0xffff)
         return UNCHANGED;
     struct tunnel_headers headers;
     __builtin_memset(&headers, 0, sizeof headers);
@@ -59,8 +62,9 @@ __noinline int encapsulate(struct __sk_buff *skb, const struct route *route, __u
                                 .saddr = settings->tunnel_source,
                                 .daddr = route->node.words[3]};
     // Routers and the receiver's queues spread flows by the source port.
-    headers.udp = (struct udphdr){bpf_get_hash_recalc(skb) | bpf_htons(0x8000), settings->tunnel_port,
-                                  bpf_htons(length - sizeof headers.ip), 0};
+    __u16 port = FIRST_SOURCE_PORT + ((__u64)bpf_get_hash_recalc(skb) * SOURCE_PORTS >> 32);
+    headers.udp =
+        (struct udphdr){bpf_htons(port), settings->tunnel_port, bpf_htons(length - sizeof headers.ip), 0};
     headers.vxlan.flags = bpf_htonl(VXLAN_HAS_VNI);
     headers.vxlan.vni = bpf_htonl(VNI << 8);
     headers.vxlan.ether_type = skb->protocol;
@@ -70,7 +74,7 @@ __noinline int encapsulate(struct __sk_buff *skb, const struct route *route, __u
     headers.ip.check = header_checksum(&headers.ip);
     __u64 flags = BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
                   BPF_F_ADJ_ROOM_ENCAP_L2_ETH | BPF_F_ADJ_ROOM_ENCAP_L2(ETH_HLEN);
-    // The kernel refuses a packet that is in the pod's own tunnel already.
+    // The kernel refuses a packet that is in the pod's own tunnel already, and before Linux 5.13 any packet.
     if (bpf_skb_adjust_room(skb, TUNNEL_BYTES, BPF_ADJ_ROOM_MAC, flags))
         return UNCHANGED;
     return bpf_skb_store_bytes(skb, ETH_HLEN, &headers, TUNNEL_BYTES, 0) ? DAMAGED : ENCAPSULATED;

@@ -21,6 +21,8 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use aya::programs::ProgramType;
+use aya::sys::{BpfHelper, is_helper_supported};
 use aya::util::{KernelVersion, nr_cpus};
 use tracing::warn;
 
@@ -29,7 +31,7 @@ use crate::kernel::bpf::{self, Object};
 use crate::kernel::{Kernel, conntrack};
 use adoption::Adoption;
 use hooks::Hooks;
-use layout::{CONFIG, FlowKey, FlowValue, PODS, PodValue, UDP_LEASES};
+use layout::{CONFIG, FlowKey, FlowValue, PODS, PodValue, RECENT, UDP_LEASES};
 use mirror::Mirror;
 use policy::PolicyMaps;
 
@@ -104,16 +106,38 @@ pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
     handover::around(&folder(bpf_dir), needs_conntrack, attach)
 }
 
+fn load_object(folder: &Path) -> Result<Object, Error> {
+    // A probe that fails decides nothing: loading then names the cause.
+    let lacks =
+        |helper| is_helper_supported(ProgramType::SchedClassifier, helper).is_ok_and(|has| !has);
+    bpf::allow_locked_memory();
+    if lacks(BpfHelper::BPF_FUNC_redirect_neigh) {
+        return Err(Error::Config(
+            "the kernel lacks the eBPF function bpf_redirect_neigh; use Linux 5.10 or later".into(),
+        ));
+    }
+    let has_coarse_clock = !lacks(BpfHelper::BPF_FUNC_ktime_get_coarse_ns);
+    // No probe shows this.
+    let counts_peer_redirects =
+        KernelVersion::current().is_ok_and(|own| own >= KernelVersion::new(6, 7, 0));
+    let constants = [
+        ("has_coarse_clock", u32::from(has_coarse_clock)),
+        ("counts_peer_redirects", u32::from(counts_peer_redirects)),
+    ];
+    // An LRU map holds back up to 128 free entries for each processor.
+    let spare = 128 * nr_cpus().unwrap_or(256) as u32;
+    let sizes = [
+        (RECENT.name, 16_384 + spare),
+        (UDP_LEASES.name, 8_192 + spare),
+    ];
+    Object::load(OBJECT, folder, &constants, &sizes)
+}
+
 impl FastPath {
     /// Takes over the maps of an earlier run as they are. It attaches nothing yet.
     pub fn load(bpf_dir: &Path) -> Result<Self, Error> {
         let folder = folder(bpf_dir);
-        let counts_peer_redirects =
-            KernelVersion::current().is_ok_and(|own| own >= KernelVersion::new(6, 7, 0));
-        let constants = [("counts_peer_redirects", u32::from(counts_peer_redirects))];
-        // An LRU map holds back up to 128 free entries for each processor.
-        let leases = 8_192 + 128 * nr_cpus().unwrap_or(256) as u32;
-        let object = Object::load(OBJECT, &folder, &constants, &[(UDP_LEASES.name, leases)])?;
+        let object = load_object(&folder)?;
         Ok(Self {
             hooks: Hooks::load(object, &folder)?,
             pods: Mirror::new(PODS.open(&folder)?),
@@ -190,6 +214,11 @@ impl FastPath {
             .filter(|pod| self.is_enabled && pod.mode() != PodMode::Ordinary);
         let fast = fast.map(|pod| (pod.address, pod.link)).collect();
         self.adoption.update(&self.folder, &fast, own);
+    }
+
+    /// After the node's rules have changed: the next datagram or ping of every flow passes them.
+    pub fn resample(&self) -> Result<(), Error> {
+        flows::end_datagrams(&self.folder)
     }
 
     /// Whether anything has changed. No pod ever points to a list that is not there.

@@ -20,7 +20,6 @@ mod table;
 mod verdict;
 
 pub use cgroup::Cgroup;
-pub(crate) use describe::addresses;
 pub use describe::{describe, is_in_use};
 pub use resets::Resets;
 

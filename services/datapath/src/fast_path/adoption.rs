@@ -1,4 +1,5 @@
-//! Takes over the TCP connections that a pod had before it became fast.
+//! Takes over the TCP connections that a pod had before it became fast. They are candidates until the programs have seen the stack
+//! forward a packet of each direction unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -7,17 +8,14 @@ use std::thread::{self, JoinHandle};
 
 use tracing::warn;
 
-use super::flows::{FAST, ORDINARY, PENDING, now_seconds};
-use super::layout::{
-    CLIENT_PORTS, CONFIG, CONNECTIONS, FlowKey, FlowValue, OnDenied, PODS, PodMode, PodValue,
-    PortUse, ROUTES,
-};
+use super::flows::{CANDIDATE, PENDING, now_seconds};
+use super::layout::{CLIENT_PORTS, CONFIG, CONNECTIONS, FlowKey, FlowValue, PODS, PortUse, RECENT};
 use super::ports::FAST_PORTS;
 use crate::error::{During, Error};
 use crate::kernel::bpf::mapped;
-use crate::kernel::conntrack::{Conntrack, Established, Tuple};
+use crate::kernel::conntrack::{Conntrack, Tuple};
 
-/// Of the upkeep, in which a pod's connections are looked at again: one may have been opening, or have lacked its route.
+/// Of the upkeep, in which a pod's connections are looked at again: one may have been opening.
 const ROUNDS: u8 = 2;
 
 #[derive(Debug, Default)]
@@ -50,7 +48,7 @@ impl Adoption {
         let (folder, due) = (folder.to_owned(), std::mem::take(&mut self.due));
         let own = own.map(mapped).collect();
         self.worker = Some(thread::spawn(move || {
-            if let Err(reason) = adopt(&folder, &due, &own) {
+            if let Err(reason) = add_candidates(&folder, &due, &own) {
                 warn!(%reason, "cannot move open connections to DataPath V2, so they keep using ordinary kernel routing; load the kernel \
                     module nf_conntrack_netlink");
             }
@@ -74,87 +72,70 @@ fn ends(tuple: Tuple) -> [Ipv6Addr; 2] {
     [tuple.source, tuple.destination].map(|end| mapped(end.ip()))
 }
 
-fn adopt(folder: &Path, due: &BTreeSet<Ipv6Addr>, own: &BTreeSet<Ipv6Addr>) -> Result<(), Error> {
-    let config = CONFIG.read(folder)?;
-    if config.is_enabled == 0 {
+fn add_candidates(
+    folder: &Path,
+    due: &BTreeSet<Ipv6Addr>,
+    own: &BTreeSet<Ipv6Addr>,
+) -> Result<(), Error> {
+    if CONFIG.read(folder)?.is_enabled == 0 {
         return Ok(());
     }
-    let (pods, routes) = (PODS.open(folder)?, ROUTES.open(folder)?);
-    let (mut connections, mut ports) = (CONNECTIONS.open(folder)?, CLIENT_PORTS.open(folder)?);
+    let pods = PODS.open(folder)?;
+    let recent = RECENT.open(folder)?;
+    let mut connections = CONNECTIONS.open(folder)?;
     let mut conntrack = Conntrack::open().during("open conntrack")?;
     let found = conntrack.established(|tuple| {
         let has_one_of = |set: &BTreeSet<Ipv6Addr>| ends(tuple).iter().any(|end| set.contains(end));
         has_one_of(due) && !has_one_of(own) && FAST_PORTS.contains(&tuple.source.port())
     });
-    for Established {
-        tuple,
-        is_translated,
-    } in found.during("list the conntrack entries")?
-    {
-        // The maps lack some rules, so perhaps only nftables allows it.
-        if !is_translated && config.on_denied == OnDenied::Ordinary as u32 {
-            continue;
-        }
+    for tuple in found.during("list the conntrack entries")? {
         let (key, client_side) = FlowKey::of(tuple);
-        let local = key.addresses.map(|address| pods.get(&address));
-        let Some(state) = state(&key, &local, |peer| routes.get(peer).is_some()) else {
-            continue;
-        };
-        if connections
-            .get(&key)
-            .is_some_and(|known| is_translated || known.state != ORDINARY)
-        {
+        let has_changed_syn = recent.get(&key).is_some_and(|flow| flow.state == PENDING);
+        if has_changed_syn || connections.get(&key).is_some() {
             continue;
         }
+        let veth = |address| pods.get(&address).map_or(0, |pod| pod.link);
         let flow = FlowValue {
-            state: if is_translated { ORDINARY } else { state },
-            links: local.map(|pod| pod.map_or(0, |pod| pod.link)),
-            // So that its next packet is judged.
-            generation: config.generation.wrapping_sub(1),
+            state: CANDIDATE,
+            links: key.addresses.map(veth),
             ..FlowValue::established(client_side)
         };
-        if flow.state == FAST {
-            let client = key.client(&flow);
-            let others = ports.get(&client).map_or(0, |used| used.connections);
-            ports.insert(
-                &client,
-                &PortUse {
-                    connections: others.saturating_add(1),
-                    opened_seconds: now_seconds(),
-                },
-            )?;
-        }
         connections.insert(&key, &flow)?;
-        if flow.state == FAST {
-            // It would never see the connection end.
-            conntrack.remove(tuple).during("delete a conntrack entry")?;
-        }
     }
     Ok(())
 }
 
-/// What `bpf/forward.c` would make of a new connection between these ends. None = it leaves that to the stack.
-fn state(
-    key: &FlowKey,
-    local: &[Option<PodValue>; 2],
-    has_route: impl Fn(&Ipv6Addr) -> bool,
-) -> Option<u8> {
-    let (pod, peer) = match local {
-        [Some(one), Some(other)] => {
-            let is_fast =
-                one.mode() != PodMode::Ordinary && one.mode == other.mode && one.link != other.link;
-            return is_fast.then_some(FAST);
-        }
-        [Some(pod), None] => (pod, key.addresses[1]),
-        [None, Some(pod)] => (pod, key.addresses[0]),
-        [None, None] => return None,
-    };
-    let is_near = (peer & pod.mask) == pod.subnet;
-    match pod.mode() {
-        PodMode::Overlay => has_route(&peer).then_some(FAST),
-        PodMode::Routed | PodMode::Shared if is_near && pod.has_own_subnet != 0 => Some(FAST),
-        PodMode::Routed => is_near.then_some(PENDING),
-        PodMode::Shared => Some(PENDING),
-        PodMode::Ordinary => None,
+/// Makes the candidates among these flows fast.
+pub fn adopt(folder: &Path, keys: &[FlowKey]) -> Result<(), Error> {
+    if keys.is_empty() {
+        return Ok(());
     }
+    // So that their next packets are judged.
+    let generation = CONFIG.read(folder)?.generation.wrapping_sub(1);
+    let mut connections = CONNECTIONS.open(folder)?;
+    let mut ports = CLIENT_PORTS.open(folder)?;
+    let mut conntrack = Conntrack::open().during("open conntrack")?;
+    for key in keys {
+        let Some(candidate) = connections.get(key).filter(FlowValue::has_passed) else {
+            continue;
+        };
+        let flow = FlowValue {
+            generation,
+            links: candidate.links,
+            ..FlowValue::established(candidate.client_side)
+        };
+        let client = key.client(&flow);
+        let others = ports.get(&client).map_or(0, |used| used.connections);
+        let used = PortUse {
+            connections: others.saturating_add(1),
+            opened_seconds: now_seconds(),
+        };
+        ports.insert(&client, &used)?;
+        connections.insert(key, &flow)?;
+        // It would never see the connection end, and take the next one with these ends for established.
+        conntrack
+            .remove(key.request(&flow))
+            .during("delete a conntrack entry")?;
+    }
+    Ok(())
 }

@@ -20,10 +20,13 @@ const ESTABLISHED_SECONDS: u32 = 5 * 24 * 3600;
 // `enum state`
 pub const FAST: u8 = 0;
 pub const PENDING: u8 = 1;
-pub const ORDINARY: u8 = 2;
+/// Release 0.4.0 noted conntrack's connections so.
+const OBSOLETE: u8 = 2;
+pub const CANDIDATE: u8 = 3;
 // Of `enum progress`
 const SEEN_REPLY_AND_HANDSHAKE: u8 = 3;
 const SEEN_BOTH_FINS: u8 = 12;
+const PASSED_BOTH_WAYS: u8 = 96;
 
 pub struct Flow {
     pub protocol: u8,
@@ -93,6 +96,11 @@ impl FlowValue {
         }
     }
 
+    /// Whether it is a candidate that the stack forwards unchanged.
+    pub fn has_passed(&self) -> bool {
+        self.state == CANDIDATE && self.progress & PASSED_BOTH_WAYS == PASSED_BOTH_WAYS
+    }
+
     pub fn is_open(&self, now: u32) -> bool {
         self.expires_seconds > now && self.progress & SEEN_BOTH_FINS != SEEN_BOTH_FINS
     }
@@ -128,6 +136,17 @@ pub fn remove(folder: &Path, keys: impl IntoIterator<Item = FlowKey>) -> Result<
     let (mut connections, mut recent) = (CONNECTIONS.open(folder)?, RECENT.open(folder)?);
     keys.into_iter()
         .try_for_each(|key| connections.remove(&key).and(recent.remove(&key)))
+}
+
+/// Ends all UDP leases and ping flows, so that their next packets pass the node's stack.
+pub fn end_datagrams(folder: &Path) -> Result<(), Error> {
+    let mut leases = UDP_LEASES.open(folder)?;
+    let keys = Vec::from_iter(leases.keys().take(WALK_MAX));
+    keys.iter().try_for_each(|key| leases.remove(key))?;
+    let mut recent = RECENT.open(folder)?;
+    let keys = recent.keys().take(WALK_MAX);
+    let pings = Vec::from_iter(keys.filter(|key| key.protocol != u32::from(TCP)));
+    pings.iter().try_for_each(|key| recent.remove(key))
 }
 
 /// Those on the fast path. Each direction of UDP is one.
@@ -167,6 +186,7 @@ pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     let now = now_seconds();
     let lives = |flow: &FlowValue| {
         flow.expires_seconds > now
+            && flow.state != OBSOLETE
             && flow
                 .links
                 .iter()

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use tracing::warn;
 
+use super::adoption;
 use super::flows::{self, now_seconds};
 use super::layout::{CONNECTIONS, FlowKey, FlowValue, HANDOVERS, RECENT};
 use crate::error::{During, Error};
@@ -22,7 +23,7 @@ pub fn around<T>(
         let (mut new, now) = (Vec::new(), now_seconds());
         for (key, flow) in flows::all(folder, &leaves)? {
             let is_copied = seen.entry(key).or_default();
-            if !*is_copied && flow.is_fast_and_open(now) {
+            if !*is_copied && needs_entry(&key, &flow, now) {
                 *is_copied = true;
                 new.push((key, flow));
             }
@@ -37,7 +38,7 @@ pub fn around<T>(
     switched
 }
 
-/// Those that the programs have asked for.
+/// Those that the programs have asked for. It also adopts the candidates that they have named.
 pub fn requested(folder: &Path) {
     let hand_over = || {
         let mut requests = HANDOVERS.open(folder)?;
@@ -52,9 +53,15 @@ pub fn requested(folder: &Path) {
         let copied = copy(&fast);
         flows::remove(folder, fast.iter().map(|(key, _)| *key))?;
         keys.iter().try_for_each(|key| requests.remove(key))?;
-        copied
+        copied.and(adoption::adopt(folder, &keys))
     };
     log(hand_over());
+}
+
+/// Conntrack has seen all of an unanswered connection, and its repeated SYN must stay a new one there.
+fn needs_entry(key: &FlowKey, flow: &FlowValue, now: u32) -> bool {
+    let protocol = key.request(flow).protocol;
+    flow.is_fast_and_open(now) && (protocol == UDP || protocol == TCP && flow.progress != 0)
 }
 
 /// One failure does not stop the others.
@@ -64,18 +71,18 @@ fn copy(flows: &[(FlowKey, FlowValue)]) -> Result<(), Error> {
     }
     let (mut conntrack, now) = (Conntrack::open().during("open conntrack")?, now_seconds());
     let mut outcome = Ok(());
-    for (key, flow) in flows.iter().filter(|(_, flow)| flow.is_fast_and_open(now)) {
-        let request = key.request(flow);
-        if [TCP, UDP].contains(&request.protocol) {
-            outcome = outcome.and(conntrack.insert(request, flow.expires_seconds - now));
-        }
+    for (key, flow) in flows
+        .iter()
+        .filter(|(key, flow)| needs_entry(key, flow, now))
+    {
+        outcome = outcome.and(conntrack.insert(key.request(flow), flow.expires_seconds - now));
     }
     outcome.during("add a conntrack entry")
 }
 
 fn log(outcome: Result<(), Error>) {
     if let Err(reason) = outcome {
-        warn!(%reason, "cannot move connections from DataPath V2 to conntrack, so some may stall until their client sends a packet; load the \
+        warn!(%reason, "cannot move connections between DataPath V2 and conntrack, so some may stall until their client sends a packet; load the \
             kernel module nf_conntrack_netlink, and check net.netfilter.nf_conntrack_max");
     }
 }

@@ -18,7 +18,7 @@ const VERDICTS: [(&str, &str); 12] = [
     ("to_tunnel", "fast path: sent through the overlay tunnel"),
     (
         "ordinary_connection",
-        "ordinary path: the connection uses NAT, is being checked for NAT, or is left to conntrack for another reason",
+        "ordinary path: a flow's first packet, or a flow that the node translates, changes or tracks",
     ),
     (
         "ordinary_peer",

@@ -41,7 +41,7 @@ c_structs! {
         gateway: Ipv6Addr,
         subnet: Ipv6Addr,
         mask: Ipv6Addr,
-        has_own_subnet: u32,
+        unused: u32,
         mac: [u8; 6],
         link_mac: [u8; 6],
         address: Ipv6Addr,
@@ -163,7 +163,6 @@ pub struct Pod {
     pub egress: u64,
     pub gateway: Option<IpAddr>,
     pub subnet: IpNet,
-    pub has_own_subnet: bool,
 }
 
 /// `enum route_path`
@@ -207,7 +206,7 @@ impl Pod {
             gateway: self.gateway.map_or(Ipv6Addr::UNSPECIFIED, mapped),
             subnet: mapped(self.subnet.network()),
             mask: u128::MAX.unbounded_shl(host_bits.into()).into(),
-            has_own_subnet: self.has_own_subnet.into(),
+            unused: 0,
             mac: [0; 6],
             link_mac: self.link_mac.0,
             address: mapped(address),

@@ -15,6 +15,8 @@ use std::{fmt, fs, io};
 use aya::maps::{HashMap, Map as AnyMap, MapData, MapError, PerCpuArray};
 use aya::programs::{Program, ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
+use rustix::process::{Resource, Rlimit, setrlimit};
+use tracing::{debug, info};
 
 use crate::error::{During, Error};
 
@@ -57,7 +59,18 @@ pub fn count_refused_entry(map: &'static str) {
     *refused.entry(map).or_default() += 1;
 }
 
-/// Keeps the system's error, and of a verifier's long log only the end.
+/// Before Linux 5.11, maps and programs count as locked memory. If the limit stays, loading fails and says so.
+pub fn allow_locked_memory() {
+    let unlimited = Rlimit {
+        current: None,
+        maximum: None,
+    };
+    if let Err(reason) = setrlimit(Resource::Memlock, unlimited) {
+        debug!(%reason, "cannot lift the limit of locked memory");
+    }
+}
+
+/// Keeps the system's error. The end of a verifier's text goes to the log.
 pub fn cause(error: impl std::error::Error + 'static) -> io::Error {
     let first: &dyn std::error::Error = &error;
     let mut chain = std::iter::successors(Some(first), |error| error.source());
@@ -69,7 +82,12 @@ pub fn cause(error: impl std::error::Error + 'static) -> io::Error {
         let log = verifier_log.to_string();
         let end = Vec::from_iter(log.lines().rev().take(4));
         let end = Vec::from_iter(end.into_iter().rev()).join("; ");
-        return io::Error::other(format!("{io_error} ({end})"));
+        if !end.is_empty() {
+            info!(%io_error, verifier = end, "the kernel has refused an eBPF program");
+            return io::Error::other(
+                "the kernel's verifier refuses it; use a newer kernel, or report the details in the agent's log",
+            );
+        }
     }
     let number = chain.find_map(|error| error.downcast_ref::<io::Error>()?.raw_os_error());
     number.map_or_else(
@@ -102,17 +120,17 @@ impl Object {
             )));
         }
         fs::create_dir_all(folder).during(format_args!("create {}", folder.display()))?;
+        allow_locked_memory();
         let mut loader = EbpfLoader::new();
+        // The objects need none of the kernel's types. Freed before all else, their memory can return to the system.
+        loader.btf(None);
         for (name, value) in constants {
             loader.override_global(name, value, true);
         }
         for (name, entries) in sizes {
             loader.map_max_entries(name, *entries);
         }
-        let loaded = loader
-            .btf(None)
-            .default_map_pin_directory(folder)
-            .load(bytes);
+        let loaded = loader.default_map_pin_directory(folder).load(bytes);
         loaded.map(Self).map_err(cause).during("create eBPF maps")
     }
 

@@ -2,7 +2,7 @@
 
 mod entries;
 
-pub use entries::{Conntrack, Established, Tuple};
+pub use entries::{Conntrack, Tuple};
 
 use std::io;
 use std::net::IpAddr;

@@ -1,10 +1,9 @@
 //! Keeps DataPath V2's hooks and maps as the attachments and their policies need them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
-use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
@@ -13,7 +12,7 @@ use crate::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Ro
 use crate::kernel::{Kernel, Link};
 use crate::limits::{Limit, Source, Traffic};
 use crate::plan::NodeLinks;
-use crate::{DEVICE, Error, PolicyMode, Problem, services, survey};
+use crate::{DEVICE, Error, PolicyMode, Problem};
 
 /// What the node knows about its fast path.
 #[derive(Debug, Default)]
@@ -22,8 +21,6 @@ pub struct State {
     loaded: Option<FastPath>,
     /// The overlay's.
     device: Option<Link>,
-    /// Subnets of pods in which a Service has an address, such as its load balancer's.
-    with_services: BTreeSet<IpNet>,
     /// Why packets take the ordinary path.
     error: Option<String>,
     /// The servers have said in this run which static addresses the node still holds.
@@ -86,28 +83,8 @@ impl Node {
 
     pub(super) fn keep_up_fast_path(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
         self.fast_path.loaded.iter_mut().for_each(FastPath::keep_up);
-        self.fast_path.with_services = self.subnets_with_services();
         let hooked = self.hook(kernel, true);
         self.write_fast_path().and(hooked)
-    }
-
-    /// The overlay needs none: it knows which addresses are pods'.
-    fn subnets_with_services(&self) -> BTreeSet<IpNet> {
-        let pods = self
-            .requests()
-            .filter(|one| matches!(one.mode, Mode::Routed | Mode::Shared(_)));
-        let mut subnets = BTreeSet::from_iter(
-            pods.flat_map(|one| &one.addresses)
-                .map(|own| own.address.trunc()),
-        );
-        let bpf_dir = self
-            .settings
-            .bpf_dir
-            .as_deref()
-            .filter(|_| !subnets.is_empty());
-        let services = bpf_dir.map(services::addresses).unwrap_or_default();
-        subnets.retain(|subnet| services.iter().any(|address| subnet.contains(address)));
-        subnets
     }
 
     fn hook(&mut self, kernel: &mut Kernel, is_thorough: bool) -> Result<(), Error> {
@@ -150,7 +127,7 @@ impl Node {
         for one in self.attachments() {
             let pod = self.fast_pod(&mut loaded, one, &mut lists);
             for address in &one.request.addresses {
-                pods.insert(address.address.addr(), self.with_address(&pod, address));
+                pods.insert(address.address.addr(), with_address(&pod, address));
             }
         }
         let written = loaded.write(self.fast_config(), &pods, &lists);
@@ -235,20 +212,13 @@ impl Node {
             _ => PodMode::Ordinary,
         }
     }
+}
 
-    fn with_address(&self, pod: &Pod, address: &Address) -> Pod {
-        let subnet = address.address.trunc();
-        Pod {
-            gateway: address.gateway,
-            has_own_subnet: !self.fast_path.with_services.contains(&subnet)
-                && !self.cluster.ranges.is_shared(subnet.addr())
-                && !self
-                    .addresses
-                    .iter()
-                    .any(|(_, own)| survey::overlap(*own, subnet)),
-            subnet,
-            ..pod.clone()
-        }
+fn with_address(pod: &Pod, address: &Address) -> Pod {
+    Pod {
+        gateway: address.gateway,
+        subnet: address.address.trunc(),
+        ..pod.clone()
     }
 }
 

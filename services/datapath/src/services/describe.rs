@@ -113,10 +113,3 @@ fn line(frontend: Frontend, header: &Header, entries: &Entries) -> String {
         (_, seconds) => format!("    {frontend} -> {backends} (affinity {seconds} s)\n"),
     }
 }
-
-/// The addresses of all Services, one for each port. Empty if the node has no such map.
-pub(crate) fn addresses(bpf_dir: &Path) -> Vec<std::net::IpAddr> {
-    let map = super::layout::FRONTENDS.open(&bpf_dir.join(FOLDER)).ok();
-    let keys = map.iter().flat_map(|map| map.keys().take(1 << 18));
-    keys.map(|key| key.address.to_canonical()).collect()
-}

@@ -1,7 +1,8 @@
-//! DataPath V2's forwarding, by real packets. A node whose stack forwards nothing shows that they bypass it.
+//! DataPath V2's forwarding, by real packets. A node whose stack forwards only first packets shows that they bypass it.
 
 mod auto;
 mod conntrack;
+mod first_packet;
 pub mod life;
 mod steering;
 mod tunnel;
@@ -34,10 +35,12 @@ fn three_pods(world: &World) -> [Running; 3] {
     pods
 }
 
-/// From now on the node's stack forwards only what `exception` accepts.
+/// From now on the node's stack forwards only SYNs, pings' requests and what `exception` accepts. The agent takes the table for its
+/// own, and so keeps the fast path on.
 fn close_stack(node: &Node, exception: &str) {
     node.nft(&format!(
-        "table inet closed {{ chain forward {{ type filter hook forward priority -10; policy drop; {exception} }}; }}"
+        "table inet berth-closed {{ chain forward {{ type filter hook forward priority -10; policy drop; \
+         tcp flags & (syn | ack) == syn accept; icmp type echo-request accept; icmpv6 type echo-request accept; {exception} }}; }}"
     ));
 }
 
@@ -60,7 +63,7 @@ pub fn bypasses_the_stack(world: World) {
     node.agent.set_option("--data-path", "v1");
     node.restart_agent();
     assert!(is_cut_off(&pod, &far, far.addresses[0]), "the control");
-    node.nft("delete table inet closed");
+    node.nft("delete table inet berth-closed");
     talks_and_pings(&pod, &far);
     talks_and_pings(&far, &pod);
 }
@@ -76,21 +79,26 @@ fn pods_talk_past_the_stack() {
     });
 }
 
-/// Promise: over IPv4 the programs write and read the VXLAN header themselves. The driver takes IPv6 inside (control).
+/// Promise: over IPv4 the programs write and read the VXLAN header themselves. The driver takes SYNs, and IPv6 inside (control).
 #[test]
 fn the_programs_speak_vxlan() {
     with_vxlan(|| {
         let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
         let [pod, _, far] = three_pods(&world);
         talks_and_pings(&pod, &far);
+        let [ipv4, mut ipv6] =
+            [0, 1].map(|family| connect(&pod, &far, (far.addresses[family], PORT)));
         for node in &world.nodes {
-            node.nft("table inet closed { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }");
+            node.nft("table inet berth-closed { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }");
         }
-        assert!(pod.reaches(&far.addresses[0].to_string()));
+        ipv6.0.write_all(&[7]).expect("sent");
+        life::exchange(&ipv4);
         assert!(
-            !pod.reaches(&far.addresses[1].to_string()),
-            "the control: IPv6 inside needs the driver"
+            is_cut_off(&pod, &far, far.addresses[0]),
+            "a SYN needs the driver"
         );
+        ipv6.1.set_nonblocking(true).expect("an option");
+        assert!(ipv6.1.read(&mut [0]).is_err(), "so does IPv6 inside");
     });
 }
 
@@ -100,18 +108,18 @@ fn the_programs_speak_vxlan() {
 fn a_connection_to_the_outside_becomes_fast() {
     let mut world = with_v2(World::in_vpc(&["--mode shared"; 2]));
     let [pod, ..] = three_pods(&world);
-    close_stack(&world.nodes[0], "tcp flags & (syn | ack) == syn accept;");
+    close_stack(&world.nodes[0], "");
     for (outside, own) in addresses(&world.outside).into_iter().zip(&pod.addresses) {
         assert_eq!(talk(&pod, &world.outside, (outside, PORT)), *own);
     }
+    talk(&world.outside, &pod, (pod.addresses[0], PORT));
     let young = connect(&pod, &world.outside, (addresses(&world.outside)[0], PORT));
-    world.nodes[0].nft("flush chain inet closed forward");
+    world.nodes[0].nft("flush chain inet berth-closed forward");
     assert!(
         is_cut_off(&pod, &world.outside, addresses(&world.outside)[0]),
         "the control"
     );
-    talk(&world.outside, &pod, (pod.addresses[0], PORT));
-    world.nodes[0].nft("add rule inet closed forward ct state != invalid accept");
+    world.nodes[0].nft("add rule inet berth-closed forward ct state != invalid accept");
     world.switch_data_path("v1");
     life::exchange(&young);
 }

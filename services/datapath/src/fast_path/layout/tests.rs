@@ -21,7 +21,6 @@ fn pod(name: &str, subnet: IpNet) -> Pod {
         egress: SET + 1,
         gateway: subnet.addr().is_ipv4().then(|| parse("10.88.0.1")),
         subnet,
-        has_own_subnet: true,
     }
 }
 

@@ -16,7 +16,11 @@ use crate::kernel::octets;
 const NEW: u16 = 0x100;
 const STATUS: u16 = 3;
 const PROTOCOL_INFO: u16 = 4;
+const HELPER: u16 = 5;
 const TIMEOUT: u16 = 7;
+const MARK: u16 = 8;
+const SEQUENCE_ADJUSTMENT: u16 = 15;
+const LABELS: u16 = 22;
 const SOURCE_PORT: u16 = 2;
 const TCP_INFO: u16 = 1;
 const TCP_STATE: u16 = 1;
@@ -32,14 +36,6 @@ pub struct Tuple {
     pub protocol: u8,
     pub source: SocketAddr,
     pub destination: SocketAddr,
-}
-
-/// An established TCP connection.
-#[derive(Clone, Copy, Debug)]
-pub struct Established {
-    /// Of a request, as the server gets it.
-    pub tuple: Tuple,
-    pub is_translated: bool,
 }
 
 #[derive(Debug)]
@@ -90,24 +86,25 @@ impl Conntrack {
         Socket::open(NETLINK_NETFILTER).map(Self)
     }
 
-    /// Of both families, in the default zone.
-    pub fn established(
-        &mut self,
-        is_wanted: impl Fn(Tuple) -> bool,
-    ) -> io::Result<Vec<Established>> {
+    /// The requests of established TCP connections to which no rule has given a translation, zone, mark, label or helper.
+    pub fn established(&mut self, is_wanted: impl Fn(Tuple) -> bool) -> io::Result<Vec<Tuple>> {
         let request = netfilter_message(GET, NLM_F_DUMP, (0, 0), &[]);
         self.0.exchange(&request, |message| {
             let (_, entry) = netfilter_body(message)?;
             let state = find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE])?;
-            if state != [ESTABLISHED] || find(entry, &[ZONE]).is_some() {
+            let has = |kind| {
+                find(entry, &[kind]).is_some_and(|value| value.iter().any(|byte| *byte != 0))
+            };
+            if state != [ESTABLISHED]
+                || [ZONE, MARK, LABELS, HELPER, SEQUENCE_ADJUSTMENT]
+                    .into_iter()
+                    .any(has)
+            {
                 return None;
             }
-            let tuple = Tuple::decode(find(entry, &[REPLY])?)?.reversed();
-            let is_translated = Tuple::decode(find(entry, &[ORIGINAL])?)? != tuple;
-            is_wanted(tuple).then_some(Established {
-                tuple,
-                is_translated,
-            })
+            let tuple = Tuple::decode(find(entry, &[ORIGINAL])?)?;
+            let is_translated = Tuple::decode(find(entry, &[REPLY])?)?.reversed() != tuple;
+            (!is_translated && is_wanted(tuple)).then_some(tuple)
         })
     }
 

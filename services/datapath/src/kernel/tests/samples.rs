@@ -339,7 +339,7 @@ fn additions() -> Vec<Sample> {
     ]
 }
 
-/// A call of a Service whose backend is the pod.
+/// A call of the pod.
 fn established() -> Vec<u8> {
     let tuple = |source: [u8; 4], destination: [u8; 4]| {
         let ports = list().bytes(1, &[6]).bytes(2, &[0, 80]).bytes(3, &[0, 80]);
@@ -349,7 +349,7 @@ fn established() -> Vec<u8> {
     };
     let (client, state) = ([10, 88, 0, 8], list().nested(1, list().bytes(1, &[3])));
     let tuples = list()
-        .nested(1, tuple(client, [10, 96, 0, 1]))
+        .nested(1, tuple(client, POD))
         .nested(2, tuple(POD, client));
     answer(0x100, &[2], tuples.nested(4, state))
 }
@@ -377,7 +377,7 @@ fn connections() -> Vec<Sample> {
                 .established(|_| true)
                 .ok()?
                 .pop()?;
-            Some(found.is_translated && found.tuple.destination == (POD, 80).into())
+            Some(found.destination == (POD, 80).into())
         }),
         sample(&udp, || {
             Some(conntrack::delete_udp_port(false, 53).is_ok() && REQUESTS.get() == 2)

@@ -9,10 +9,8 @@ use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::{Underlay, sysctl};
 use berth_cni_tests::paths::packets::{PORT, connect, listen, receive};
-use berth_cni_tests::paths::services::service;
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
-use berth_proto::v1::facts_report::Report;
 use berth_testkit::shell::run;
 use rustix::net::sockopt::{Timeout, set_socket_reuseaddr, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
@@ -31,7 +29,7 @@ fn translate(node: &Node, service: SocketAddr, backend: SocketAddr) {
     ));
 }
 
-fn dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> TcpStream {
+pub fn dial(pod: &Running, from: SocketAddr, to: SocketAddr) -> TcpStream {
     let family = if to.is_ipv6() {
         AddressFamily::INET6
     } else {
@@ -58,8 +56,10 @@ fn shares_a_port(pod: &Running, backend: &Running, port: u16, targets: [SocketAd
     let [first, second] = calls
         .each_ref()
         .map(|(_, server)| server.peer_addr().expect("a peer").port());
+    // A translated call must keep off the ports of all fast ones.
+    let needs_spare_port = targets[0].port() == PORT;
     assert!(
-        first == port && second >= 61_000,
+        first == port && second != port && (second >= 61_000 || !needs_spare_port),
         "{targets:?}: {first}, {second}"
     );
 
@@ -198,9 +198,13 @@ fn the_server_may_speak_first_after_every_switch() {
     }
     let mut all = Vec::from([0, 1].map(|family| Subscription::open(&web, &db, family)));
     let are_fast = |all: &[Subscription], node: &Node| {
-        until("they are fast", || all.iter().all(|one| one.is_fast(node)))
+        until("they are fast", || {
+            all.iter().for_each(|one| exchange(&one.stream));
+            all.iter().all(|one| one.is_fast(node))
+        })
     };
     world.switch_data_path("v2");
+    assert!(all.iter().all(Subscription::hears), "during the switch");
     for node in &world.nodes {
         are_fast(&all, node);
         close_stack(node, "meta l4proto udp accept;");
@@ -211,7 +215,7 @@ fn the_server_may_speak_first_after_every_switch() {
         "after the switch to V2"
     );
     for node in &world.nodes {
-        node.nft("delete table inet closed");
+        node.nft("delete table inet berth-closed");
     }
 
     let interfaces = web.result["interfaces"].as_array().expect("a list").iter();
@@ -308,20 +312,12 @@ fn an_unused_address_is_unreachable() {
     );
 }
 
-/// Promise: kube-proxy gets the calls to a Service's address in the pods' own subnet. Without that Service they bypass it (control).
+/// Promise: kube-proxy gets the calls to a Service's address in the pods' own subnet.
 #[test]
 fn a_load_balancer_in_the_subnet_is_translated() {
-    let mut world = World::routed(2);
-    let kubernetes = world.translate();
+    let world = with_v2(World::routed(2));
     let [pod, backend, balancer] = three_pods(&world);
     let dialed = SocketAddr::new(balancer.addresses[0], PORT);
     translate(&world.nodes[0], dialed, (backend.addresses[0], PORT).into());
-    connect(&pod, &balancer, dialed);
-    // Binding again waits until no other thread's child holds the listener, and a shutdown ends the new one for all.
-    rustix::net::shutdown(balancer.inside(listen), rustix::net::Shutdown::Both)
-        .expect("it listens");
-    let mut exposed = service("web", 2);
-    exposed.external_ips = vec![dialed.ip().to_string()];
-    kubernetes.report([Report::Service(exposed)]);
     exchange(&connect(&pod, &backend, dialed));
 }

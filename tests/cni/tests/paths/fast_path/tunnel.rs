@@ -51,7 +51,8 @@ fn merged_packets_skip_the_driver_unless_the_pod_forwards_them() {
         let passes_driver = |server: &Namespace| {
             let before = bytes_through_driver(&world.nodes[1]);
             talk(&pod, server, (far.addresses[0], PORT));
-            bytes_through_driver(&world.nodes[1]) > before
+            // The SYN always does.
+            bytes_through_driver(&world.nodes[1]) > before + 500
         };
         until("the programs unwrap all packets", || !passes_driver(&far));
         ip(&world.outside, "link set port1 address 02:00:00:00:00:99");

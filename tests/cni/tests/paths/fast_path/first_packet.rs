@@ -1,0 +1,134 @@
+//! A flow becomes fast only once the node's stack has forwarded its first packet unchanged. The agent does not read the table
+//! `berth-test`, so these tests show what the programs do alone.
+
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+
+use berth_cni_tests::admin::{PATIENCE, until};
+use berth_cni_tests::paths::World;
+use berth_cni_tests::paths::node::{Node, Running};
+use berth_cni_tests::paths::overlay::Underlay;
+use berth_cni_tests::paths::packets::{PORT, connect};
+use berth_cni_tests::virtual_machine::with_vxlan;
+use rustix::net::{Shutdown, connect_unspec, shutdown};
+
+use super::conntrack::dial;
+use super::life::exchange;
+use super::{bound, is_answered, talks_and_pings, three_pods, with_v2};
+
+fn set_rule(node: &Node, rule: &str) {
+    node.nft(&format!(
+        "add table inet berth-test; delete table inet berth-test; \
+         table inet berth-test {{ chain forward {{ type filter hook forward priority -5; ct state invalid drop; {rule}; }}; }}"
+    ));
+}
+
+fn is_fast(node: &Node, client: &TcpStream) -> bool {
+    let own = client.local_addr().expect("bound");
+    node.inspect().contains(&format!("TCP {own} "))
+}
+
+/// Promise: a rule for new connections holds on the caller's node, on the server's, and between pods of one node. A flow that a rule
+/// changes stays with the stack. Under a rule that only counts, it is fast (control).
+#[test]
+fn rules_judge_every_new_flow() {
+    with_vxlan(|| {
+        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
+        let [pod, near, far] = three_pods(&world);
+        for (at, server) in [(0, &near), (0, &far), (1, &far)] {
+            let node = &world.nodes[at];
+            talks_and_pings(&pod, server);
+            is_rejected(node, &pod, server);
+            changed_flows_stay_ordinary(node, &pod, server);
+        }
+        swapped_ends_are_a_new_connection(&world, &pod, &far);
+    });
+}
+
+fn is_rejected(node: &Node, pod: &Running, server: &Running) {
+    let listener = server
+        .inside(|| TcpListener::bind("[::]:0"))
+        .expect("bound");
+    let port = listener.local_addr().expect("bound").port();
+    for rule in ["ct state new reject with tcp reset", "ct state new reject"] {
+        set_rule(node, rule);
+        for &address in &server.addresses {
+            let call = pod.inside(|| TcpStream::connect_timeout(&(address, port).into(), PATIENCE));
+            assert_eq!(call.expect_err(rule).kind(), ErrorKind::ConnectionRefused);
+        }
+    }
+    assert!(!pod.reaches(&server.addresses[0].to_string()));
+}
+
+fn changed_flows_stay_ordinary(node: &Node, pod: &Running, server: &Running) {
+    for rule in [
+        "tcp flags syn tcp option maxseg size set 1000",
+        "ip dscp set cs1",
+        "ip ttl set 9",
+        "meta mark set 0x10",
+        "meta priority set \"1:2\"",
+        "counter",
+    ] {
+        set_rule(node, rule);
+        let stream = connect(pod, server, (server.addresses[0], PORT));
+        exchange(&stream);
+        assert_eq!(is_fast(node, &stream.0), rule == "counter", "{rule}");
+        let [from, to] = [pod, server].map(|end| bound(end, 0, 0));
+        let has_lease = || {
+            assert!(is_answered(&from, &to, to.local_addr().expect("bound"), 1));
+            let own = from.local_addr().expect("bound");
+            node.inspect().contains(&format!("UDP {own} "))
+        };
+        if rule == "counter" {
+            until("UDP is fast", has_lease);
+        } else if !rule.starts_with("tcp") {
+            assert!(!has_lease(), "{rule}");
+        }
+    }
+}
+
+/// Conntrack still has the first connection's SYN, and would take the second one's for its answer.
+fn swapped_ends_are_a_new_connection(world: &World, one: &Running, other: &Running) {
+    for node in &world.nodes {
+        set_rule(node, "tcp flags == syn ct state != new drop");
+    }
+    let end = |pod: &Running| SocketAddr::new(pod.addresses[0], 20_000);
+    for (client, server) in [(one, other), (other, one)] {
+        let listener = server
+            .inside(|| TcpListener::bind(end(server)))
+            .expect("bound");
+        let dialed = dial(client, end(client), end(server));
+        let stream = (dialed, listener.accept().expect("a call").0);
+        exchange(&stream);
+        assert!(world.nodes.iter().all(|node| is_fast(node, &stream.0)));
+        // Unlike closing, this also ends the copies in another thread's child.
+        shutdown(&listener, Shutdown::Both).expect("it listens");
+        connect_unspec(&stream.0).expect("reset");
+        until("the reset arrives", || stream.1.peer_addr().is_err());
+    }
+}
+
+/// Promise: a connection from before V2 stays with conntrack if a rule changes its packets, even only the replies, or has marked it.
+/// Another one becomes fast (control).
+#[test]
+fn changed_connections_are_not_adopted() {
+    let mut world = World::routed(1);
+    let [pod, near] = ["pod", "near"].map(|name| world.nodes[0].run(name));
+    set_rule(&world.nodes[0], "counter");
+    let streams = [(); 3].map(|()| connect(&pod, &near, (near.addresses[0], PORT)));
+    let port = |at: usize| streams[at].0.local_addr().expect("bound").port();
+    let rules = format!(
+        "tcp dport {} ip dscp set cs1; tcp sport {} ct mark set 1",
+        port(0),
+        port(1)
+    );
+    set_rule(&world.nodes[0], &rules);
+    streams.iter().for_each(exchange);
+    world.switch_data_path("v2");
+    let node = &world.nodes[0];
+    until("the last one is fast", || {
+        streams.iter().for_each(exchange);
+        is_fast(node, &streams[2].0)
+    });
+    assert!(!is_fast(node, &streams[0].0) && !is_fast(node, &streams[1].0));
+}
