@@ -29,8 +29,8 @@ jobs:
           persist-credentials: false
       - name: The tag names this version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: sudo apt-get update && sudo apt-get install --yes iptables musl-tools
-      - run: rustup toolchain install && rustup target add x86_64-unknown-linux-musl
+      - run: sudo apt-get update && sudo apt-get install --yes iptables
+      - run: rustup toolchain install
       - run: cargo xtask dist --profile-guided
       - run: gh release create "$GITHUB_REF_NAME" --draft --notes "See CHANGELOG.md." target/dist/*
         env:

@@ -1,9 +1,11 @@
 //! The program as a process, without any server. (Conversations with servers are held in `tests/cni`.)
 
+use std::fs;
 use std::io::Write;
-use std::net::Shutdown;
+use std::net::{Shutdown, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_berth-cni");
@@ -75,4 +77,47 @@ fn an_endless_input_is_refused() {
             .expect("text")
             .contains("1048576 bytes")
     );
+}
+
+/// Promise: it runs on a node without any library, and finds a server's name there whichever modules nsswitch.conf names.
+#[test]
+#[ignore = "needs root"]
+fn it_needs_nothing_of_the_node() {
+    let root = Path::new(env!("CARGO_TARGET_TMPDIR")).join("bare-node");
+    fs::create_dir_all(root.join("etc")).expect("a folder");
+    // Another test's child could inherit this process's open copy, which then could not be executed.
+    let copied = Command::new("cp").arg(PROGRAM).arg(&root).status();
+    assert!(copied.expect("cp runs").success());
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = server.local_addr().expect("bound").port();
+    let config = serde_json::json!({
+        "cniVersion": "1.1.0", "name": "pods", "type": "bridge",
+        "ipam": {"type": "berth-cni", "endpoints": [format!("http://berth.test:{port}")], "deadline_ms": 60_000},
+    });
+    for (name, text) in [
+        ("etc/hosts", "127.0.0.1 berth.test\n"),
+        ("etc/nsswitch.conf", "hosts: resolve\n"),
+        ("input", &config.to_string()),
+    ] {
+        fs::write(root.join(name), text).expect("written");
+    }
+    let mut child = Command::new("chroot")
+        .arg(&root)
+        .arg("/berth-cni")
+        .env("CNI_COMMAND", "STATUS")
+        .stdin(fs::File::open(root.join("input")).expect("written"))
+        .spawn()
+        .expect("chroot runs");
+    server.set_nonblocking(true).expect("a socket");
+    let has_called = loop {
+        let has_ended = child.try_wait().expect("a child").is_some();
+        let has_called = server.accept().is_ok();
+        if has_called || has_ended {
+            break has_called;
+        }
+        std::thread::yield_now();
+    };
+    child.kill().and(child.wait()).expect("it ends");
+    fs::remove_dir_all(&root).expect("removed");
+    assert!(has_called);
 }

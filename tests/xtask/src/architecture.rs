@@ -43,9 +43,8 @@ impl Architecture {
         self.processor() == std::env::consts::ARCH
     }
 
-    /// Rust's target with this C library, "gnu" or "musl".
-    pub fn rust_target(self, library: &str) -> String {
-        format!("{}-unknown-linux-{library}", self.processor())
+    pub fn rust_target(self) -> String {
+        format!("{}-unknown-linux-gnu", self.processor())
     }
 
     /// Debian names library folders and cross compilers by it.

@@ -78,35 +78,19 @@ pub fn tool(name: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Builds all that people get. Runtimes' plugins are copied onto hosts with any C library, so ours is static if Rust has its musl target.
+/// Builds all that people get.
 pub fn released(architecture: Architecture, interrupt: &Interrupt) -> Result<Paths> {
     let target = workspace::target()?;
     let mut all = cargo(&PROGRAMS)?;
     let mut folder = target.clone();
     if !architecture.is_native() {
-        let gnu = architecture.rust_target("gnu");
+        let gnu = architecture.rust_target();
         check_cross_tools(architecture, &gnu)?;
         for_target(&mut all, architecture, &gnu);
         folder.push(gnu);
     }
     run(all.arg("--release"), interrupt)?;
-    let mut paths = in_folder(&folder.join("release"));
-    let musl = architecture.rust_target("musl");
-    let needs = format!(
-        "`rustup target add {musl}` and a C compiler for musl, such as Debian's package musl-tools"
-    );
-    if !is_installed(&musl)? {
-        eprintln!(
-            "warning: {PLUGIN} needs glibc on {architecture} nodes; a static one takes {needs}"
-        );
-    } else if succeeds(for_target(&mut cargo(&[PLUGIN])?, architecture, &musl).arg("--release"))? {
-        paths.insert(PLUGIN, target.join(musl).join("release").join(PLUGIN));
-    } else {
-        return Err(Error::new(format!(
-            "{PLUGIN} does not build; see above. It needs {needs}"
-        )));
-    }
-    Ok(paths)
+    Ok(in_folder(&folder.join("release")))
 }
 
 /// Cargo finds the cross compiler for C by itself, but not the linker.

@@ -82,11 +82,16 @@ impl Installation {
         }
         let plugin = read(&self.plugin)?;
         self.install_cluster_name()?;
-        put(&self.node.bin_dir.join(PLUGIN), &plugin, PROGRAM_MODE)?;
+        let installed = self.node.bin_dir.join(PLUGIN);
+        let loopback = self.node.bin_dir.join(LOOPBACK);
+        // An earlier release's copy may need a C library that the node lacks.
+        if read(&installed).is_ok_and(|old| old != plugin && read(&loopback) == Ok(old)) {
+            put(&loopback, &plugin, PROGRAM_MODE)?;
+        }
+        put(&installed, &plugin, PROGRAM_MODE)?;
         let (Some(source), Some(target)) = (&self.node.conflist, self.target()) else {
             return self.remove_earlier_conflists();
         };
-        let loopback = self.node.bin_dir.join(LOOPBACK);
         // A link counts even if it leads nowhere here: its target may be outside of this container.
         if loopback.symlink_metadata().is_err() {
             put(&loopback, &plugin, PROGRAM_MODE)?;
@@ -337,6 +342,20 @@ mod tests {
             installation.install().await.expect_err("no agent");
             assert_eq!(fs::read_to_string(&loopback).expect("there"), expected);
             fs::write(&loopback, "the node's own").expect("written");
+        }
+    }
+
+    /// Promise: an upgrade replaces loopback only if that is a copy of the old plugin.
+    #[tokio::test]
+    async fn our_loopback_is_upgraded() {
+        let (folder, installation) = installation("{}");
+        let loopback = folder.path().join("bin/loopback");
+        installation.install().await.expect_err("no agent");
+        for (found, expected) in [("old", "a program"), ("foreign", "foreign")] {
+            fs::write(loopback.with_file_name(PLUGIN), "old").expect("written");
+            fs::write(&loopback, found).expect("written");
+            installation.install().await.expect_err("no agent");
+            assert_eq!(fs::read_to_string(&loopback).expect("there"), expected);
         }
     }
 

@@ -45,7 +45,7 @@ pub fn linked(root: &Path, architecture: Architecture) -> Result<Vec<Crate>> {
         cargo.env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION");
         output(cargo.current_dir(root).args(line.split(' ')))
     };
-    let (target, programs) = (architecture.rust_target("gnu"), PROGRAMS.join(" -p "));
+    let (target, programs) = (architecture.rust_target(), PROGRAMS.join(" -p "));
     let mut graph = parse_tree(&cargo(format!(
         "tree --locked --color=never --edges=normal,no-proc-macro --prefix=depth --format=|{{p}} --target={target} -p {programs}"
     ))?);

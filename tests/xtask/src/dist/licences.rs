@@ -10,19 +10,24 @@ use crate::error::Result;
 
 /// How the files with these texts begin, in capitals.
 const NAMES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
-/// The C library of static programs, as Debian's packages of it tell.
-const MUSL: &str = "/usr/share/doc/musl-dev/copyright";
+/// The plugin contains the C library. These are its notices and its licence, as Debian has them.
+const GLIBC: &str = "/usr/share/doc/libc6/copyright";
+const LGPL: &str = "/usr/share/common-licenses/LGPL-2.1";
 
 /// Names and texts of files.
 pub type Licences = Vec<(&'static str, Vec<u8>)>;
 
-/// Those of our dependencies, of Rust's own library, and of musl where it is installed.
+/// Those of our dependencies, of Rust's own library, and of the C library.
 pub fn all(crates: &[Crate]) -> Result<Licences> {
     let mut licences = vec![("dependencies.txt", of_packages(crates))];
     let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
     let sysroot = PathBuf::from(sysroot.trim());
     let library = sysroot.join("share/doc/rust/COPYRIGHT-library.html");
-    for (name, path) in [("rust.html", &*library), ("musl.txt", Path::new(MUSL))] {
+    for (name, path) in [
+        ("rust.html", &*library),
+        ("glibc.txt", Path::new(GLIBC)),
+        ("LGPL-2.1.txt", Path::new(LGPL)),
+    ] {
         licences.extend(fs::read(path).ok().map(|text| (name, text)));
     }
     Ok(licences)

@@ -9,7 +9,7 @@ use std::process::Command;
 use super::files::Files;
 use super::foreign;
 use crate::architecture::Architecture;
-use crate::build::Paths;
+use crate::build::{PLUGIN, Paths};
 use crate::error::{Error, Result};
 
 const TOOLS: [&str; 2] = ["/usr/sbin/iptables-legacy", "/usr/sbin/ip6tables-legacy"];
@@ -22,6 +22,12 @@ const NAMES: (&str, &str) = ("etc/nsswitch.conf", "hosts: files dns\n");
 
 /// The image's lower layer, for these programs. For this machine's architecture it has this machine's files.
 pub fn files(architecture: Architecture, programs: &Paths) -> Result<Files> {
+    if !libraries(&programs[PLUGIN])?.is_empty() {
+        return Err(Error::new(format!(
+            "{PLUGIN} is linked dynamically, so no pod would start on a node with another C library; build it from this checkout, \
+             on a machine with a static glibc (Debian's libc6-dev, or glibc-static)"
+        )));
+    }
     let root = match architecture.is_native() {
         true => PathBuf::from("/"),
         false => foreign::unpacked(architecture)?,
@@ -100,7 +106,8 @@ pub fn glibc(programs: &Paths) -> Result<Option<String>> {
             "--no-filename",
             "GLIBC_2[.][0-9]*",
         ])
-        .args(programs.values())
+        // The plugin contains its own.
+        .args(programs.values().filter(|path| !path.ends_with(PLUGIN)))
         .output()
         .map_err(|error| Error::system("cannot run grep", &error))?;
     let said = String::from_utf8_lossy(&output.stdout);

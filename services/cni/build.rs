@@ -1,0 +1,66 @@
+//! Links the plugin statically, because it is copied onto nodes that have another C library, or none.
+//!
+//! Cargo can set `crt-static` only for a whole build, and a build of its own would compile every dependency again. So the linker gets
+//! a folder in which each shared library that Rust asks for is a script that names the static ones.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, io};
+
+const LIBRARIES: [(&str, &str); 7] = [
+    ("c", "-l:libc.a -l:libgcc_eh.a -l:libgcc.a"),
+    ("dl", "-l:libdl.a"),
+    ("gcc_s", "-l:libgcc_eh.a"),
+    ("m", "-l:libm.a"),
+    ("pthread", "-l:libpthread.a"),
+    ("rt", "-l:librt.a"),
+    ("util", "-l:libutil.a"),
+];
+const RESOLVER: &str = "src/resolver.c";
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed={RESOLVER}");
+    if !variable("TARGET").ends_with("-linux-gnu") {
+        return Ok(());
+    }
+    if !has_static_glibc() {
+        println!(
+            "cargo::warning=berth-cni will run only on nodes with this machine's glibc or a later one; for other nodes, install the \
+             static glibc (the package glibc-static), run `cargo clean`, and build again"
+        );
+        return Ok(());
+    }
+    let folder = PathBuf::from(variable("OUT_DIR"));
+    for (name, archives) in LIBRARIES {
+        let script = folder.join(format!("lib{name}.so"));
+        fs::write(script, format!("GROUP({archives})\n"))?;
+    }
+    let resolver = folder.join("resolver.c");
+    fs::copy(RESOLVER, &resolver)?;
+    // The linker is a C compiler, so it takes source too.
+    for argument in [
+        &format!("-L{}", folder.display()),
+        "-static-pie",
+        "-fPIE",
+        &resolver.display().to_string(),
+        "-lc",
+    ] {
+        println!("cargo::rustc-link-arg-bins={argument}");
+    }
+    Ok(())
+}
+
+fn variable(name: &str) -> String {
+    env::var(name).unwrap_or_default()
+}
+
+/// The compiler prints the bare name of a file that it cannot find.
+fn has_static_glibc() -> bool {
+    let linker = env::var("RUSTC_LINKER").unwrap_or_else(|_| "cc".into());
+    ["libc.a", "rcrt1.o"].iter().all(|file| {
+        Command::new(&linker)
+            .arg(format!("-print-file-name={file}"))
+            .output()
+            .is_ok_and(|found| Path::new(&*String::from_utf8_lossy(&found.stdout)).is_absolute())
+    })
+}
