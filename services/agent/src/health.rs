@@ -213,9 +213,12 @@ impl Checker {
             Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
         };
         // During a move to the overlay, routed pods have a larger MTU than the tunnel.
-        let mtu = pods
-            .mtu
-            .map(|mtu| mtu.min(uplink.pod_mtu(settings.overlay.is_some())));
+        let largest = if settings.overlay.is_some() {
+            uplink.overlay_mtu(ranges.subnets().any(|subnet| subnet.addr().is_ipv6()))
+        } else {
+            uplink.pod_mtu(false)
+        };
+        let mtu = pods.mtu.map(|mtu| mtu.min(largest));
         self.probes.run(&facts.targets(), mtu);
         report.off_link = facts.off_link(&self.probes, &pods.subnets, &ranges.shared);
         report

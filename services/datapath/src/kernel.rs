@@ -1,5 +1,6 @@
 //! The kernel's network state in one namespace: links, routes and rules by rtnetlink, and netfilter.
 
+mod activation;
 mod additions;
 pub mod blackhole;
 pub mod bpf;
@@ -25,7 +26,7 @@ mod wiring;
 pub mod xfrm;
 
 pub use item::{Item, MAIN, POD_TABLE, Protocol, Selector, set, setting};
-pub use link::{DEVICE, IPVS_LINK, Link, Stacked, Vxlan};
+pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use link_monitor::{EniMonitor, LinkMonitor};
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
 pub use monitor::RoutingMonitor;

@@ -83,9 +83,13 @@ fn stack(
 
 pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
     name_interface(pod, attachment)?;
-    wanted(pod, attachment)?
-        .iter()
-        .try_for_each(|item| pod.add(item))
+    let items = wanted(pod, attachment)?;
+    items.iter().try_for_each(|item| pod.add(item))?;
+    // A veth's end that comes up second can send at once, although older kernels may say so only a second later.
+    let has_only_veth = attachment.request.mode.direct().is_none();
+    let may_be_late = |item: &&Item| !(has_only_veth && matches!(item, Item::Up { .. }));
+    pod.wait_until_active(items.iter().filter(may_be_late));
+    Ok(())
 }
 
 /// What the pod should have on the links that it has now.

@@ -287,6 +287,7 @@ impl Node {
         self.planned.insert(request.owner.clone(), items);
         added?;
         pod.inside(|pod| links::configure(pod, attachment))?;
+        kernel.wait_until_active(&self.planned[&request.owner]);
         forget_udp_flows(request);
         Ok(())
     }

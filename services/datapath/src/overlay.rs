@@ -150,7 +150,9 @@ impl Overlay {
         self.applied = None;
         let name = self.settings.uplink.as_deref();
         let uplink = Uplink::choose(&mut self.kernel, &self.settings, name)?;
-        let device = self.device(&uplink)?;
+        let subnets = crate::ranges::overlay_subnets(state, &self.settings);
+        let may_have_ipv6 = !is_current || subnets.iter().any(|subnet| subnet.addr().is_ipv6());
+        let device = self.device(&uplink, uplink.device_mtu(may_have_ipv6))?;
         let early_priorities = plan::early_priorities(&self.kernel.foreign_rules()?);
         let mut host = Host {
             networks: NodeNetworks::list(&mut self.kernel)?,
@@ -255,7 +257,7 @@ impl Overlay {
     }
 
     /// Makes the device, or makes it again if the node's address or the port has changed.
-    fn device(&mut self, uplink: &Uplink) -> Result<Option<Link>, Error> {
+    fn device(&mut self, uplink: &Uplink, mtu: u32) -> Result<Option<Link>, Error> {
         let (Some(&local), Some(overlay)) = (uplink.addresses.first(), &self.settings.overlay)
         else {
             let name = uplink.name();
@@ -282,11 +284,8 @@ impl Overlay {
             }
         }
         let device = kernel.link(DEVICE)?;
-        if let Some(device) = device
-            .as_ref()
-            .filter(|device| device.mtu != uplink.pod_mtu(true))
-        {
-            kernel.set_mtu(device.index, uplink.pod_mtu(true))?;
+        if let Some(device) = device.as_ref().filter(|device| device.mtu != mtu) {
+            kernel.set_mtu(device.index, mtu)?;
         }
         if device.is_some() && is_strict(DEVICE) {
             // A pod's call that kube-proxy has masqueraded comes through the tunnel from a node's address, whose way back is the uplink.

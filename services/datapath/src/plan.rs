@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use crate::attachment::{Address, Attachment, GATEWAY_IPV4, Mode, Request, node_hop};
 use crate::eni_marks;
 pub use crate::kernel::POD_TABLE;
-use crate::kernel::{Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, set};
+use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, set};
 
 /// Priorities of rules; the first and the last are Terway's.
 const TO_POD: u32 = 512;
@@ -37,7 +37,11 @@ pub struct NodeLinks {
 
 pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
     let mut items = Items::new();
-    if let Some(veth) = links.veth.as_ref().filter(|_| links.has_ipv6) {
+    if let Some(veth) = links
+        .veth
+        .as_ref()
+        .filter(|veth| links.has_ipv6 && veth.mtu >= IPV6_MTU_MIN)
+    {
         // Also for a pod without IPv6, which could else make itself the node's router.
         items.insert(set("ipv6/conf", &veth.name, "accept_ra", "0"));
     }

@@ -5,11 +5,8 @@ use rustix::io::Errno;
 
 use crate::attachment::{Attachment, LinkState, Mode, Request};
 use crate::error::During;
-use crate::kernel::{Kernel, Link, Namespace};
+use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, Namespace};
 use crate::{DEVICE, Error, Settings, Uplink, settings};
-
-/// Below it the kernel turns IPv6 off on a link (RFC 8200 §5).
-const IPV6_MTU_MIN: u32 = 1280;
 
 /// The pod's namespace, in which none of these names is in use.
 pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
@@ -77,7 +74,7 @@ pub fn accept(
 ) -> Result<Attachment, Error> {
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
     Ok(Attachment {
-        mtu: mtu(&request, largest_mtu(request.mode, &uplink, eni))?,
+        mtu: mtu(&request, largest_mtu(&request, &uplink, eni))?,
         netns_inode: pod.inode,
         node_addresses: uplink.addresses,
         before: moves.map(|eni| LinkState {
@@ -93,10 +90,13 @@ pub fn accept(
 }
 
 /// With the name of the link that sets the limit. Further ENIs come with 1,500 bytes, and are raised to the node's MTU.
-fn largest_mtu<'a>(mode: Mode, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
+fn largest_mtu<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
     match eni {
         Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
-        None if mode == Mode::Overlay => (DEVICE, uplink.pod_mtu(true)),
+        None if request.mode == Mode::Overlay => (
+            DEVICE,
+            uplink.overlay_mtu(request.ips().any(|ip| ip.is_ipv6())),
+        ),
         None => (uplink.name(), uplink.link.mtu),
     }
 }
@@ -110,8 +110,13 @@ fn mtu(request: &Request, (link, largest): (&str, u32)) -> Result<u32, Error> {
         )));
     }
     if mtu < IPV6_MTU_MIN && request.ips().any(|address| address.is_ipv6()) {
+        let remedy = if largest < IPV6_MTU_MIN {
+            "raise the MTU of the node's uplink, or give pods a subnet without IPv6"
+        } else {
+            "raise mtu in the CNI configuration (Helm value network.mtu)"
+        };
         return Err(Error::Config(format!(
-            "the pod's MTU is {mtu}, but IPv6 needs at least {IPV6_MTU_MIN}; raise mtu in the CNI configuration (Helm value network.mtu)"
+            "the pod's MTU is {mtu}, but IPv6 needs at least {IPV6_MTU_MIN}; {remedy}"
         )));
     }
     Ok(mtu)

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::kernel::{Kernel, Link, setting};
+use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, setting};
 use crate::{Error, Settings};
 
 /// The node's link to the other nodes.
@@ -92,11 +92,32 @@ impl Uplink {
 
     /// The largest packet that a pod can send over it.
     pub fn pod_mtu(&self, is_tunnelled: bool) -> u32 {
-        let is_ipv6 = self.addresses.first().is_some_and(IpAddr::is_ipv6);
-        let headers = if is_ipv6 { 70 } else { 50 };
+        let headers = if self.tunnels_over_ipv6() { 70 } else { 50 };
         self.link
             .mtu
             .saturating_sub(headers * u32::from(is_tunnelled))
+    }
+
+    /// The MTU of an overlay's pod. A tunnel over IPv4 gives IPv6 its minimum in any case, by fragmenting its own packets.
+    pub fn overlay_mtu(&self, has_ipv6: bool) -> u32 {
+        if self.tunnels_over_ipv6() {
+            self.pod_mtu(true)
+        } else {
+            self.device_mtu(has_ipv6)
+        }
+    }
+
+    /// The VXLAN device must keep its IPv6 routes and neighbours. The kernel still tells IPv4 senders what fits the uplink.
+    pub(crate) fn device_mtu(&self, has_ipv6: bool) -> u32 {
+        if has_ipv6 || self.tunnels_over_ipv6() {
+            self.pod_mtu(true).max(IPV6_MTU_MIN)
+        } else {
+            self.pod_mtu(true)
+        }
+    }
+
+    fn tunnels_over_ipv6(&self) -> bool {
+        self.addresses.first().is_some_and(IpAddr::is_ipv6)
     }
 
     /// Whether the address is in one of the link's networks.

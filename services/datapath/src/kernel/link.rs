@@ -6,7 +6,7 @@ use std::os::fd::AsRawFd;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::link::{
     InfoData, InfoIpVlan, InfoKind, InfoVeth, InfoVlan, InfoVxlan, IpVlanMode,
-    LinkAttribute as Attribute, LinkFlags, LinkInfo, LinkMessage,
+    LinkAttribute as Attribute, LinkFlags, LinkInfo, LinkMessage, State,
 };
 use rustix::io::Errno;
 
@@ -18,6 +18,8 @@ use crate::error::{During, Error};
 pub const DEVICE: &str = "vxlan.berth";
 /// In its mode `ipvs`, kube-proxy puts all Services' addresses on this link.
 pub const IPVS_LINK: &str = "kube-ipvs0";
+/// Below it the kernel removes IPv6 from a link, with its settings (RFC 8200 §5).
+pub const IPV6_MTU_MIN: u32 = 1280;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Link {
@@ -27,6 +29,10 @@ pub struct Link {
     pub mac: Mac,
     pub mtu: u32,
     pub is_up: bool,
+    /// The kernel has noticed its carrier, and lets it send.
+    pub is_active: bool,
+    /// As a VPN's link: it ignores a route's gateway.
+    pub lacks_arp: bool,
     pub is_loopback: bool,
     /// It may have the MAC of a link below it, so it is no ENI.
     pub is_stacked: bool,
@@ -65,6 +71,7 @@ impl Link {
         let mut link = Self {
             index: message.header.index,
             is_up: message.header.flags.contains(LinkFlags::Up),
+            lacks_arp: message.header.flags.contains(LinkFlags::Noarp),
             is_loopback: message.header.flags.contains(LinkFlags::Loopback),
             is_physical: true,
             ..Self::default()
@@ -72,8 +79,10 @@ impl Link {
         let is_stacked =
             |info: &LinkInfo| matches!(info, LinkInfo::Kind(kind) if *kind != InfoKind::Veth);
         let is_virtual = |info: &LinkInfo| matches!(info, LinkInfo::Kind(kind) if ![InfoKind::Bond, InfoKind::Vlan].contains(kind));
+        let mut state = State::Unknown;
         for attribute in message.attributes {
             match attribute {
+                Attribute::OperState(found) => state = found,
                 Attribute::IfName(name) => link.name = name,
                 Attribute::IfAlias(alias) => link.alias = alias,
                 Attribute::Mtu(mtu) => link.mtu = mtu,
@@ -89,6 +98,9 @@ impl Link {
                 _ => {}
             }
         }
+        // Some drivers never report a state. A veth does, but a new one may not have yet.
+        let is_veth = !link.is_physical && !link.is_stacked;
+        link.is_active = state == State::Up || state == State::Unknown && !is_veth;
         Some(link)
     }
 

@@ -139,14 +139,21 @@ impl Kernel {
 
     /// None = there is no route. It sends no packet.
     pub fn way_to(&mut self, address: IpAddr) -> Option<Way> {
-        way(self.route_to(address)?)
+        way(self.route_to(address, None)?)
     }
 
-    fn route_to(&mut self, address: IpAddr) -> Option<RouteMessage> {
+    /// Whether packets to this address on this link are delivered locally.
+    pub(super) fn receives(&mut self, address: IpAddr, link: u32) -> bool {
+        self.route_to(address, Some(link))
+            .is_some_and(|route| route.header.kind == RouteType::Local)
+    }
+
+    fn route_to(&mut self, address: IpAddr, link: Option<u32>) -> Option<RouteMessage> {
         let mut question = RouteMessage::default();
         question.header.address_family = family(address.is_ipv6());
         question.header.destination_prefix_length = IpNet::from(address).prefix_len();
         question.attributes = vec![RouteAttribute::Destination(address.into())];
+        question.attributes.extend(link.map(RouteAttribute::Oif));
         match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
             Message::NewRoute(route) => Some(route),
             _ => None,

@@ -243,13 +243,14 @@ impl Plan {
             .first()
             .copied()
             .filter(|ip| is_like(*ip, own));
+        let may_be_direct = overlay.direct_routes && !host.uplink.link.lacks_arp;
         let hops = [false, true].map(|is_ipv6| {
             let inner = peer
                 .addresses
                 .iter()
                 .copied()
                 .find(|ip| ip.is_ipv6() == is_ipv6);
-            let near = inner.filter(|ip| overlay.direct_routes && host.uplink.is_on_link(*ip));
+            let near = inner.filter(|ip| may_be_direct && host.uplink.is_on_link(*ip));
             match near {
                 _ if !self.has_family(is_ipv6) => None,
                 Some(gateway) => Some(Hop {

@@ -34,5 +34,6 @@ repeat! {
     routed in crate::reach,
     shared in crate::reach,
     static_pods_move in crate::reach,
+    dual_stack_on_a_small_uplink in crate::small_links,
     shared_pods_are_adopted_while_they_run in crate::terway,
 }

@@ -124,6 +124,15 @@ fn direct_routes_stay_on_the_link() {
     assert_eq!(hop(&without, "10.88.0.7", 3), None);
 }
 
+/// Promise: a VPN's link cannot carry direct routes, so nodes in its network get the tunnel.
+#[test]
+fn an_uplink_without_arp_gets_the_tunnel() {
+    let mut host = host();
+    host.uplink.link.lacks_arp = true;
+    let plan = plan(&cluster(), &host, true);
+    assert_eq!(hop(&plan, "10.88.0.7", 2), Some((3, ip("192.0.2.2"))));
+}
+
 /// Promise: no plan sends packets in a circle, or to a node that cannot unpack them.
 #[test]
 fn unusable_peers_and_subnets_are_left_out() {
