@@ -30,6 +30,25 @@ if [ ! -e /opt/cni/bin ]; then
   touch /etc/resolv.conf
 fi
 
+case " $LIKE " in
+  *" $node=kind "*)
+    tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
+    cp /usr/lib/cni/{host-local,loopback,portmap,ptp} /opt/cni/bin/
+    mount -o remount,bind,ro /sys
+    ;;
+  *" $node=k3d "*)
+    rm -f /etc/machine-id
+    # A new /var, in which run is no link to /run.
+    mkdir /run/var
+    mount -t tmpfs -o mode=755 tmpfs /run/var
+    for path in /var/*; do
+      if [ -d "$path" ] && [ ! -L "$path" ]; then mount --mkdir --rbind "$path" "/run$path"; fi
+    done
+    mount --mkdir -t tmpfs tmpfs /run/var/run
+    mount --move /run/var /var
+    ;;
+esac
+
 # fake FILE VALUE: for what is in /proc/sys once for the whole machine. kubelet finds its settings made, and leaves them alone.
 fake() { echo "$2" >"/run/fake/${1##*/}"; mount --bind "/run/fake/${1##*/}" "/proc/sys/$1"; }
 fake kernel/random/boot_id "$(cat /proc/sys/kernel/random/uuid)"

@@ -60,6 +60,8 @@ pub enum Name {
     PathsV2,
     /// With --long: pods on ENIs beside the real kube-proxy in mode IPVS, in qemu
     Ipvs,
+    /// With --long: the guide for kind and k3d, on nodes that imitate theirs
+    TryIt,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
     /// With --long: the servers' data are destroyed and restored under load
@@ -216,6 +218,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
             return Ok(None);
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
+        Name::TryIt => script("try-it.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Restore => script("restore"),
         Name::Rollback => script("rollback"),
