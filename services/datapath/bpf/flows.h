@@ -55,22 +55,23 @@ MAP(recent, LRU_HASH, struct flow_key, struct flow, 1 << 14, 0);
 // Fast connections that the agent must hand over to conntrack, and candidates that it may take from there.
 MAP(handovers, HASH, struct flow_key, __u32, 1 << 14, BPF_F_NO_PREALLOC);
 
-// Returns the side of the packet's source.
-static __noinline int make_key(const struct packet *packet, struct flow_key *key) {
-    bool is_swapped = packet->source_port > packet->destination_port;
+INLINE bool is_source_higher(const struct packet *packet) {
 #pragma unroll
-    for (int at = 0; at < 4; at++)
+    for (int at = 3; at >= 0; at--)
         if (packet->source.words[at] != packet->destination.words[at])
-            is_swapped = packet->source.words[at] > packet->destination.words[at];
-    if (is_swapped)
-        *key = (struct flow_key){{packet->destination, packet->source},
-                                 {packet->destination_port, packet->source_port},
-                                 packet->protocol};
-    else
-        *key = (struct flow_key){{packet->source, packet->destination},
-                                 {packet->source_port, packet->destination_port},
-                                 packet->protocol};
-    return is_swapped;
+            return packet->source.words[at] > packet->destination.words[at];
+    return packet->source_port > packet->destination_port;
+}
+
+// Returns the side of the packet's source.
+static __noinline int make_key(const struct packet *restrict packet, struct flow_key *restrict key) {
+    bool side = is_source_higher(packet);
+    key->addresses[0] = *(side ? &packet->destination : &packet->source);
+    key->addresses[1] = *(side ? &packet->source : &packet->destination);
+    key->ports[0] = side ? packet->destination_port : packet->source_port;
+    key->ports[1] = side ? packet->source_port : packet->destination_port;
+    key->protocol = packet->protocol;
+    return side;
 }
 
 INLINE struct flow *find_flow(const struct flow_key *key, __u32 now) {

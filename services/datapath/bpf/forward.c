@@ -346,6 +346,8 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
             renew_lease(&packet);
         return skb->hash == SAMPLE_HASH ? TC_ACT_SHOT : TC_ACT_UNSPEC;
     }
+    if (is_unchanged && is_syn(&packet) && skb->ifindex == tunnel_device())
+        share_outer_port(skb);
     // Most packets of the node and of ordinary connections say nothing about any flow.
     if (!is_unchanged && packet.protocol == IPPROTO_TCP &&
         !(packet.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))

@@ -80,6 +80,12 @@ static __noinline int encapsulate(struct __sk_buff *skb, const struct route *rou
     return bpf_skb_store_bytes(skb, ETH_HLEN, &headers, TUNNEL_BYTES, 0) ? DAMAGED : ENCAPSULATED;
 }
 
+// For a fast connection's SYN on its way to the driver, which draws the outer source port from the hash. With
+// only 64 ports, both nodes reuse their conntrack entries, and make none for this single packet.
+INLINE void share_outer_port(struct __sk_buff *skb) {
+    bpf_set_hash(skb, (bpf_get_hash_recalc(skb) & 0xfc000000) | 1);
+}
+
 // Whether the packet is the overlay's, and taking its headers off is all that the driver would do. Linux 6.1
 // cannot change a packet's family here, so the driver takes IPv6.
 INLINE bool is_plain_vxlan(struct __sk_buff *skb, const struct packet *outer, struct vxlan *vxlan) {

@@ -10,12 +10,13 @@ use std::marker::PhantomData;
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
-use std::{fmt, fs, io};
+use std::{fmt, fs, io, thread};
 
 use aya::maps::{HashMap, Map as AnyMap, MapData, MapError, PerCpuArray};
 use aya::programs::{Program, ProgramError, SchedClassifier};
 use aya::{Ebpf, EbpfLoader};
-use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, chroot, setrlimit};
+use rustix::thread::UnshareFlags;
 use tracing::{debug, info};
 
 use crate::error::{During, Error};
@@ -103,6 +104,22 @@ pub fn is_on_bpf_file_system(folder: &Path) -> bool {
     found.is_some_and(|system| system.f_type as u32 == BPF_FILE_SYSTEM)
 }
 
+/// The objects need none of the kernel's types, but a new loader always parses /sys/kernel/btf/vmlinux. That takes 20 MB, which malloc
+/// keeps. So it is made on a thread whose root is `folder`, where that file is missing.
+fn loader_without_kernel_types(folder: &Path) -> EbpfLoader<'static> {
+    let make = || {
+        #[expect(deprecated, reason = "only unsharing the file descriptors is unsound")]
+        let unshared = rustix::thread::unshare(UnshareFlags::FS);
+        if let Err(reason) = unshared.and_then(|()| chroot(folder)) {
+            debug!(%reason, "cannot keep the eBPF loader from reading the kernel's types");
+        }
+        EbpfLoader::new()
+    };
+    let mut loader = thread::scope(|scope| scope.spawn(make).join()).unwrap_or_default();
+    loader.btf(None);
+    loader
+}
+
 impl Object {
     /// Reuses the maps that are pinned in `folder`, and makes the others. `bytes` come from `aya::include_bytes_aligned!`.
     /// `sizes` overrides the object's, but a map that is pinned already keeps its size.
@@ -121,9 +138,7 @@ impl Object {
         }
         fs::create_dir_all(folder).during(format_args!("create {}", folder.display()))?;
         allow_locked_memory();
-        let mut loader = EbpfLoader::new();
-        // The objects need none of the kernel's types. Freed before all else, their memory can return to the system.
-        loader.btf(None);
+        let mut loader = loader_without_kernel_types(folder);
         for (name, value) in constants {
             loader.override_global(name, value, true);
         }
