@@ -9,7 +9,9 @@ work=$(mktemp -d)
 trap 'rm -r "$work"' EXIT
 cd "$work"
 
-mkdir -p root/usr/{local/bin,sbin}
+mkdir -p root/usr/{local/bin,sbin} root/{run,var}
+# As in an image that is based on Debian.
+ln -s /run root/var/run
 add_program() { strip -o "root/usr/local/bin/$1" "$programs/$1"; }
 in_parallel "berthd berthctl berth-agent berth-cni berth-operator" add_program
 cp /usr/sbin/{iptables-legacy,ip6tables-legacy} root/usr/sbin/
