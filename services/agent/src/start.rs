@@ -346,7 +346,7 @@ impl Agent {
         tokio::spawn(self.bgp.export(&cluster.check_now));
         fast_path::hook_soon(&kernel.links);
         steering::spawn(&kernel.links, &cluster.check_now);
-        tokio::spawn(fast_path::watch_qdiscs(&kernel.links));
+        tokio::spawn(fast_path::watch_links(&kernel.links, &cluster.check_now));
         tokio::spawn(dad::run(&kernel.dad, session));
         tokio::spawn(scanner.run(&kernel.links));
     }

@@ -1,19 +1,22 @@
 //! DataPath V2's forwarding: keeps the tc programs of `bpf/forward.c` attached, and their maps current. Every method blocks.
 
 mod adoption;
+mod clsact;
 mod flows;
 mod handover;
 mod hooks;
 mod inspect;
 pub mod layout;
 mod mirror;
+mod obstacles;
 mod policy;
 pub mod ports;
 mod tcx;
 
-pub use hooks::{HOOK_PODS_AFTER, Role};
+pub use hooks::HOOK_PODS_AFTER;
 pub use inspect::{describe, verdicts};
 pub use layout::{Config, OnDenied, Pod, PodMode};
+pub use obstacles::Role;
 pub use policy::Lists;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,7 +85,7 @@ pub fn remove_forwarding(bpf_dir: &Path) -> Result<bool, Error> {
         let pause = || drop(CONFIG.write(&folder, Config::default().encode(0)));
         handover::around(&folder, |_, flow| flow.is_open(flows::now_seconds()), pause);
     }
-    Ok(hooks::remove_all(&mut Kernel::open()?)? | remove_pins(&folder)?)
+    Ok(clsact::remove_all(&mut Kernel::open()?)? | remove_pins(&folder)?)
 }
 
 fn remove_pins(folder: &Path) -> Result<bool, Error> {

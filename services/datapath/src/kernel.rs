@@ -19,6 +19,7 @@ mod monitor;
 mod namespace;
 pub mod netlink;
 pub mod nftables;
+pub mod offloads;
 pub mod sockets;
 pub mod tc;
 pub mod tcp;
@@ -29,7 +30,7 @@ pub use item::{Item, MAIN, POD_TABLE, Protocol, Selector, set, setting};
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use link_monitor::{EniMonitor, LinkMonitor};
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
-pub use monitor::RoutingMonitor;
+pub use monitor::{ChangedLinks, LinkWatch, RoutingMonitor};
 pub use namespace::Namespace;
 pub use wiring::Wiring;
 

@@ -44,8 +44,7 @@ pub use fast_path::{
 pub use fence::{Fence, ProxyFence, Side};
 pub use firewall::Firewall;
 pub use kernel::bpf::take_refused_entries;
-pub use kernel::tc::QdiscWatch;
-pub use kernel::{DEVICE, EniMonitor, Namespace, RoutingMonitor, Wiring};
+pub use kernel::{ChangedLinks, DEVICE, EniMonitor, LinkWatch, Namespace, RoutingMonitor, Wiring};
 pub use limits::{Limit, Source, Traffic};
 pub use networks::NodeNetworks;
 pub use node::{
@@ -57,7 +56,7 @@ pub use policy::denials::Denials;
 pub use ranges::PodRanges;
 pub use records::Records;
 pub use settings::{OverlaySettings, PolicyMode, Settings};
-pub use steering::FastTraffic;
+pub use steering::{FastTraffic, Steering};
 pub use uplink::Uplink;
 
 #[cfg(test)]

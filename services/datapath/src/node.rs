@@ -78,7 +78,7 @@ pub struct Node {
     table: WrittenTable,
     /// Kept open, because closing it waits for the kernel.
     nftables: Option<Nftables>,
-    steering: steering::Steering,
+    steering: steering::State,
     limits: Limits,
     filters: Filters,
     fast_path: fast_path::State,
@@ -105,7 +105,7 @@ impl Node {
             addresses: Vec::new(),
             ipvs_link: None,
             foreign_marks: Vec::new(),
-            steering: steering::Steering::default(),
+            steering: steering::State::default(),
             subnets: Items::new(),
             on_link: netfilter::OnLink::new(),
             in_lan: netfilter::OnLink::new(),

@@ -11,12 +11,12 @@ pub use crate::kernel::POD_TABLE;
 use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, set};
 
 /// Priorities of rules; the first and the last are Terway's.
-const TO_POD: u32 = 512;
+pub const TO_POD: u32 = 512;
 const VIA_POD: u32 = 1000;
 pub const BY_ENI: u32 = 2047;
 const FROM_POD: u32 = 2048;
 /// The table of the node's shared pods. A link's table is this plus its index.
-const TABLES: u32 = 98_000;
+pub const TABLES: u32 = 98_000;
 /// IPv6's default. IPv4 routes have it too, so that a pod's own routes can go before or behind them.
 pub const METRIC: u32 = 1024;
 /// Behind any route that the node has for the pods' subnet.

@@ -3,19 +3,20 @@
 //! Nothing tells whether a link encrypts, or which packets netfilter will mark. So every other link counts, and every mark that a rule asks for.
 
 mod rules;
+pub mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use ipnet::IpNet;
-use rustix::io::Errno;
 
 use crate::attachment::TERWAY_PREFIX;
+use crate::kernel::Kernel;
 use crate::kernel::foreign::{Action, ForeignRule};
-use crate::kernel::{Item, Kernel, Vxlan, xfrm};
+use crate::kernel::xfrm::{self, Direction, Policy};
 use crate::settings::overlap;
-use crate::{Error, Problem, Transport};
+use crate::{Error, Limit, Problem, Traffic};
 pub use rules::Scope;
+use tunnel::Tunnel;
 
 /// Its index in every namespace.
 const LOOPBACK: u32 = 1;
@@ -26,78 +27,67 @@ pub struct FastTraffic {
     pub(crate) scopes: BTreeSet<Scope>,
     /// The uplink and the ENIs.
     pub(crate) links: BTreeSet<u32>,
-    /// The overlay's device, with its index.
-    pub(crate) tunnel: Option<(u32, Vxlan)>,
+    pub(crate) tunnel: Option<Tunnel>,
+}
+
+/// What the node's routes, rules and IPsec policies mean for the fast path.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Steering {
+    pub(crate) limit: Option<Limit>,
+    /// By the pods' subnet: the smallest MTU of a route that their packets may take.
+    pub(crate) mtus: BTreeMap<IpNet, u32>,
+}
+
+/// How a route differs from the fast path.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Detour {
+    Refusal,
+    NextHop,
+    Link(u32),
 }
 
 impl FastTraffic {
-    /// Why it must take the ordinary path, and what to do about that. Blocks.
-    pub fn steering(&self) -> Option<Problem> {
-        let cause = match self.find().transpose()? {
-            Ok(cause) => cause,
-            Err(error) => return Some(fallback(&error.to_string())),
-        };
-        let message = format!(
-            "DataPath V2 is paused, and pod traffic takes ordinary kernel routing: {cause}. The fast path would bypass that, and could send \
-             in clear what the node encrypts. If this is intended, no action is needed; otherwise remove it, and DataPath V2 resumes by itself"
-        );
-        Some(Problem::new(Problem::PAUSED, message))
+    /// Blocks. What cannot be read counts against the fast path.
+    pub fn steering(&self) -> Steering {
+        let mut found = Steering::default();
+        found.limit = self.find(&mut found).unwrap_or_else(|error| {
+            Some(Limit {
+                traffic: Traffic::Node,
+                cause: format!("the agent {error}"),
+            })
+        });
+        found
     }
 
-    fn find(&self) -> Result<Option<String>, Error> {
+    fn find(&self, found: &mut Steering) -> Result<Option<Limit>, Error> {
         if self.scopes.is_empty() {
             return Ok(None);
         }
         let kernel = &mut Kernel::open()?;
-        let (rules, peers) = (kernel.foreign_rules()?, self.peers(kernel)?);
-        let mut policies = xfrm::outbound_policies()?.into_iter();
-        if let Some(xfrm::Policy { from, to, .. }) =
-            policies.find(|one| self.is_covered(kernel, one, &peers))
-        {
-            return Ok(Some(format!(
-                "an IPsec policy covers packets from {from} to {to} (see `ip xfrm policy`)"
-            )));
+        let rules = kernel.foreign_rules()?;
+        let policies = xfrm::policies()?;
+        if let Some(policy) = policies.iter().find(|one| self.is_covered(kernel, one)) {
+            return Ok(Some(Limit::to_obey(Traffic::Node, &policy.to_string())));
         }
         for scope in &self.scopes {
-            for rule in scope.earlier_rules(&rules) {
-                if let Some(cause) = self.of_rule(kernel, scope, rule)? {
-                    return Ok(Some(cause));
+            let own = scope.own_rules();
+            for rule in scope.earlier_rules(&rules).into_iter().chain(&own) {
+                if let Some(cause) = self.of_rule(kernel, scope, rule, found)? {
+                    return Ok(Some(Limit::to_obey(Traffic::Node, &cause)));
                 }
             }
         }
-        Ok(self.of_tunnel(kernel, &rules, &peers))
+        self.tunnel
+            .map_or(Ok(None), |tunnel| tunnel.limit(kernel, &rules, &policies))
     }
 
-    /// From the kernel, which has them before the agent has heard from a server.
-    fn peers(&self, kernel: &mut Kernel) -> Result<BTreeSet<IpAddr>, Error> {
-        let entries = self.tunnel.map(|(device, _)| kernel.neighbours(device));
-        let node = |entry| match entry {
-            Item::Fdb { node, .. } => Some(node),
-            _ => None,
-        };
-        Ok(entries
-            .transpose()?
-            .into_iter()
-            .flatten()
-            .filter_map(node)
-            .collect())
-    }
-
-    fn is_covered(
-        &self,
-        kernel: &mut Kernel,
-        policy: &xfrm::Policy,
-        peers: &BTreeSet<IpAddr>,
-    ) -> bool {
-        let has_tunnel = self.tunnel.is_some_and(|(_, vxlan)| {
-            policy.from.contains(&vxlan.local)
-                && [0, Transport::Udp as u8].contains(&policy.protocol)
-                && policy.has_port(vxlan.port)
-                && peers.iter().any(|peer| policy.to.contains(peer))
-        });
+    fn is_covered(&self, kernel: &mut Kernel, policy: &Policy) -> bool {
         let has_pods =
             |scope: &Scope| overlap(scope.from, policy.from) && overlap(scope.to, policy.to);
-        has_tunnel || self.scopes.iter().any(has_pods) && !is_own_address(kernel, policy.from)
+        policy.direction != Direction::In
+            && self.scopes.iter().any(has_pods)
+            && !is_own_address(kernel, policy.from)
+            && !is_own_address(kernel, policy.to)
     }
 
     /// For the pods' own packets. They have too many destinations to look each one up, so this reads the rule's table.
@@ -106,6 +96,7 @@ impl FastTraffic {
         kernel: &mut Kernel,
         scope: &Scope,
         rule: &ForeignRule,
+        found: &mut Steering,
     ) -> Result<Option<String>, Error> {
         if !rule.is_inverted && is_own_address(kernel, rule.from) {
             return Ok(None);
@@ -118,90 +109,44 @@ impl FastTraffic {
         };
         let mut others = BTreeMap::new();
         kernel.visit_foreign_routes(table, rule.is_ipv6(), |route| {
-            if scope.may_take(rule, &route) {
-                let is_other = |link: &&u32| route.is_encapsulating || !self.links.contains(*link);
-                others.extend(
-                    route
-                        .links
-                        .iter()
-                        .filter(is_other)
-                        .map(|link| (Some(*link), route.to)),
-                );
-                others.extend(route.links.is_empty().then_some((None, route.to)));
+            if !scope.may_take(rule, &route) {
+                return;
+            }
+            if let Some(mtu) = route.mtu {
+                for subnet in [scope.from, scope.to] {
+                    let least = found.mtus.entry(subnet).or_insert(mtu);
+                    *least = mtu.min(*least);
+                }
+            }
+            if route.links.is_empty() {
+                others.insert(Detour::Refusal, route.to);
+            }
+            for link in &route.links {
+                let is_outside = self.links.contains(link);
+                if route.is_encapsulating || is_outside && scope.is_detour(rule, &route) {
+                    others.insert(Detour::NextHop, route.to);
+                } else if !is_outside {
+                    others.insert(Detour::Link(*link), route.to);
+                }
             }
         })?;
-        for (link, to) in others {
-            let outcome = match link.map(|index| kernel.link_at(index)).transpose()? {
-                None => "refuses them".into(),
-                Some(Some(link)) if !link.name.starts_with(TERWAY_PREFIX) && !link.is_berths() => {
-                    format!("sends them through {}", link.name)
-                }
-                // A pod's link, or one that has just gone.
-                Some(_) => continue,
+        for (detour, to) in others {
+            let outcome = match detour {
+                Detour::Refusal => "refuses them".into(),
+                Detour::NextHop => "has its own next hop or `encap`".into(),
+                Detour::Link(index) => match kernel.link_at(index)? {
+                    Some(link) if !link.name.starts_with(TERWAY_PREFIX) && !link.is_berths() => {
+                        format!("sends them through {}", link.name)
+                    }
+                    // A pod's link, or one that has just gone.
+                    _ => continue,
+                },
             };
             return Ok(Some(format!(
                 "the routing rule {priority} leads pods' packets to table {table}, whose route to {to} {outcome} (see `ip rule`)"
             )));
         }
         Ok(None)
-    }
-
-    /// For the VXLAN packets.
-    fn of_tunnel(
-        &self,
-        kernel: &mut Kernel,
-        rules: &[ForeignRule],
-        peers: &BTreeSet<IpAddr>,
-    ) -> Option<String> {
-        let (_, vxlan) = self.tunnel?;
-        let marks = rules::marks(rules, vxlan.local.is_ipv6());
-        peers
-            .iter()
-            .find_map(|peer| self.of_peer(kernel, vxlan, *peer, &marks))
-    }
-
-    fn of_peer(
-        &self,
-        kernel: &mut Kernel,
-        vxlan: Vxlan,
-        peer: IpAddr,
-        marks: &BTreeSet<u32>,
-    ) -> Option<String> {
-        let to = (peer, vxlan.port).into();
-        let is_usual = |link: u32| link == LOOPBACK || self.links.contains(&link);
-        let plain = kernel.link_for_udp(vxlan.local, to, 0);
-        // Neither a missing route nor another network card is a tunnel. `overlay::fast_routes` leaves those to the VXLAN driver.
-        let is_harmless = match &plain {
-            Ok(link) => {
-                is_usual(*link)
-                    || matches!(kernel.link_at(*link), Ok(Some(link)) if link.is_physical)
-            }
-            Err(error) => error.is(Errno::NETUNREACH),
-        };
-        let plain = plain.ok();
-        let (mark, link) = match is_harmless {
-            false => (0, plain),
-            true => (marks.iter())
-                .map(|mark| (*mark, kernel.link_for_udp(vxlan.local, to, *mark).ok()))
-                .find(|(_, link)| *link != plain && !link.is_some_and(is_usual))?,
-        };
-        let outcome = match link {
-            Some(index) => format!(
-                "sends them through {}",
-                kernel
-                    .link_at(index)
-                    .ok()
-                    .flatten()
-                    .unwrap_or_default()
-                    .name
-            ),
-            None => "refuses them".into(),
-        };
-        Some(format!(
-            "a route or rule takes the overlay's packets for node {peer} off the uplink, and {outcome} (see `ip route get {peer} from {} \
-             ipproto udp dport {} mark {mark:#x}`)",
-            vxlan.local, vxlan.port
-        ))
     }
 }
 

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 use std::{io, thread};
 
-use berth_datapath::{Error, HOOK_PODS_AFTER, Node, QdiscWatch};
-use tokio::sync::mpsc;
+use berth_datapath::{Error, HOOK_PODS_AFTER, LinkWatch, Node};
+use tokio::sync::{Notify, mpsc};
 use tokio::time::sleep;
 use tracing::warn;
 
-/// Between two looks at the qdiscs, however often another program changes them.
-const QDISC_PAUSE: Duration = Duration::from_millis(20);
+/// Between two looks at the links, however often another program changes them.
+const LINK_PAUSE: Duration = Duration::from_millis(20);
 
 /// After an ADD, and after the start for the pods that were there. Their packets take the ordinary path until then.
 pub fn hook_soon(links: &'static Links) {
@@ -26,30 +26,31 @@ pub fn hook_soon(links: &'static Links) {
     });
 }
 
-/// Takes a pod off the fast path as soon as it gets a bandwidth limit, which fast packets would bypass.
-pub async fn watch_qdiscs(links: &'static Links) {
+/// Obeys a new qdisc, filter or setting of a link at once. `report` is told if the node's problem changes.
+pub async fn watch_links(links: &'static Links, report: &'static Notify) {
     if !links.summary().has_fast_path {
         return;
     }
     let (changed, mut changes) = mpsc::channel(1);
     let watch = move || -> io::Result<()> {
-        let qdiscs = QdiscWatch::open()?;
+        let watch = LinkWatch::open()?;
         loop {
-            qdiscs.wait()?;
-            if changed.blocking_send(()).is_err() {
+            if changed.blocking_send(watch.wait()?).is_err() {
                 return Ok(());
             }
         }
     };
     thread::spawn(move || {
         if let Err(reason) = watch() {
-            warn!(%reason, "cannot watch the node's qdiscs, so a late bandwidth limit takes effect only after some seconds; restart berth-agent");
+            warn!(%reason, "cannot watch the node's interfaces, so a new qdisc or tc filter takes effect only after some seconds; restart berth-agent");
         }
     });
-    while changes.recv().await.is_some() {
+    while let Some(changed) = changes.recv().await {
         // The upkeep tries again, and reports what lasts.
-        drop(links.with(Node::hook_new_pods).await);
-        sleep(QDISC_PAUSE).await;
+        if let Ok(true) = links.with(move |node| node.observe_links(&changed)).await {
+            report.notify_one();
+        }
+        sleep(LINK_PAUSE).await;
     }
 }
 

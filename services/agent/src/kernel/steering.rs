@@ -1,4 +1,4 @@
-//! Switches the fast path off as soon as another program leads pods' packets into a tunnel, and on again afterwards.
+//! Adapts the fast path as soon as another program changes routes, rules or IPsec policies.
 
 use std::thread;
 use std::time::Duration;
@@ -46,8 +46,8 @@ fn run(runtime: &Handle, links: &Links, changed: &Notify) {
 
 fn check(runtime: &Handle, links: &Links) -> Result<bool, Error> {
     let traffic = runtime.block_on(links.with(|node| Ok(node.fast_traffic())))?;
-    let cause = traffic.steering();
-    runtime.block_on(links.with(move |node| node.set_steering(&traffic, cause)))
+    let found = traffic.steering();
+    runtime.block_on(links.with(move |node| node.set_steering(&traffic, found)))
 }
 
 fn processor_time() -> Duration {

@@ -1,33 +1,22 @@
-//! Attaches the tc programs to links, beside other programs' filters.
+//! Attaches the tc programs to links, and observes what else is set there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::io::Errno;
-
-use super::tcx::Tcx;
-use crate::Error;
+use super::clsact;
+use super::obstacles::{Observed, Role};
+use super::tcx::{self, Tcx};
 use crate::kernel::bpf::{Classifier, Object};
-use crate::kernel::tc::{CLSACT, PRIORITY, Qdisc, Side};
-use crate::kernel::{Kernel, Link};
+use crate::kernel::offloads::Offloads;
+use crate::kernel::tc::{CLSACT, Side};
+use crate::kernel::{ChangedLinks, Kernel, Link, setting};
+use crate::{Error, Limit};
 
 /// The chained plugin `bandwidth` runs after Berth's ADD, and a limit should hold from the first packet. So it gets this head start.
 pub const HOOK_PODS_AFTER: Duration = Duration::from_secs(1);
 /// By then the kubelet has given up a sandbox whose plugins still run.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
-/// A veth with any other qdisc is shaped, and the fast path would bypass that.
-const HARMLESS: [&str; 3] = ["noqueue", "noop", CLSACT];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// The node's end of a pod's veth.
-    Pod,
-    /// The uplink, an ENI or the VXLAN device.
-    Outside,
-    /// The uplink beside shared ENIs. It carries no fast packets, but its calls of node ports must keep off their ports.
-    Watched,
-}
 
 #[derive(Debug)]
 pub struct Hooks {
@@ -36,9 +25,10 @@ pub struct Hooks {
     from_stack: Classifier,
     /// It owns the programs' descriptors.
     tcx: Tcx,
-    /// By index: links that the fast path may use.
-    usable: BTreeSet<u32>,
-    /// Why links to the outside are not among them.
+    /// By index: the links that pods use.
+    roles: BTreeMap<u32, Role>,
+    observed: BTreeMap<u32, Observed>,
+    /// Why links are not among those observed.
     refused: BTreeMap<u32, String>,
     first_seen: BTreeMap<u32, Instant>,
 }
@@ -50,14 +40,37 @@ impl Hooks {
             from_link: object.classifier("from_link")?,
             from_stack: object.classifier("from_stack")?,
             tcx: Tcx::new(object, folder),
-            usable: BTreeSet::new(),
+            roles: BTreeMap::new(),
+            observed: BTreeMap::new(),
             refused: BTreeMap::new(),
             first_seen: BTreeMap::new(),
         })
     }
 
+    /// Whether the link has the programs, or a limit makes up for them.
     pub fn is_usable(&self, link: &Link) -> bool {
-        self.usable.contains(&link.index)
+        let known = self
+            .observed
+            .get(&link.index)
+            .zip(self.roles.get(&link.index));
+        known.is_some_and(|(seen, role)| seen.is_ready(*role) || seen.limit(*role).is_some())
+    }
+
+    pub fn limits(&self) -> impl Iterator<Item = Limit> {
+        self.roles
+            .iter()
+            .filter_map(|(link, role)| self.observed.get(link)?.limit(*role))
+    }
+
+    /// 0 = the node forwards nothing there.
+    pub fn mtu(&self, link: &Link, is_ipv6: bool) -> u32 {
+        self.observed
+            .get(&link.index)
+            .map_or(0, |seen| seen.mtus[usize::from(is_ipv6)])
+    }
+
+    pub fn observes_any(&self, changed: &ChangedLinks) -> bool {
+        self.observed.keys().any(|link| changed.contains(*link))
     }
 
     pub fn problem(&self) -> Option<&str> {
@@ -71,206 +84,188 @@ impl Hooks {
 
     /// Before all else: an earlier release's program would take the new fast packets for the stack's, and end their flows.
     pub fn replace_egress_filters(&self, kernel: &mut Kernel) -> Result<(), Error> {
-        for link in with_clsact(&kernel.qdiscs()?) {
-            let filters = kernel.filters(link, Side::Egress)?;
-            if filters.iter().any(|filter| filter.own_program.is_some()) {
-                kernel.set_filter(link, Side::Egress, self.from_stack)?;
+        for link in clsact::links(kernel)? {
+            if !clsact::programs(kernel, link, Side::Egress)?.is_empty() {
+                clsact::attach(kernel, link, Side::Egress, self.from_stack)?;
             }
         }
         Ok(())
     }
 
-    /// Attaches what is missing. Unless `is_thorough`, it trusts what it has found usable before.
-    /// `has_traffic` says whether the pod behind a veth has used its network.
+    /// Attaches what is missing, and observes the changed links again. `has_traffic` says whether the pod behind a veth has used its network.
     pub fn attach(
         &mut self,
         kernel: &mut Kernel,
-        links: &BTreeMap<u32, (Role, &Link)>,
-        is_thorough: bool,
+        links: &BTreeMap<u32, Role>,
+        changed: &ChangedLinks,
         has_traffic: impl Fn(u32) -> bool,
     ) -> Result<(), Error> {
-        self.first_seen.retain(|index, _| links.contains_key(index));
-        self.usable.retain(|index| links.contains_key(index));
-        self.refused.clear();
         let qdiscs = kernel.qdiscs()?;
-        for (&index, &(role, link)) in links {
-            let own = Vec::from_iter(qdiscs.iter().filter(|qdisc| qdisc.link == index));
-            if !is_thorough
-                && self.usable.contains(&index)
-                && !(role == Role::Pod && is_shaped(&own))
+        let mut offloads = Offloads::open();
+        self.roles.clone_from(links);
+        self.first_seen.retain(|index, _| links.contains_key(index));
+        self.observed.retain(|index, _| links.contains_key(index));
+        self.refused.clear();
+        for (&index, &role) in links {
+            if !changed.contains(index)
+                && self.observed.get(&index).is_some_and(|seen| seen.has_hooks)
             {
                 continue;
             }
-            self.usable.remove(&index);
-            let attached = match role {
-                Role::Pod => self.attach_to_pod(kernel, link, &own, || has_traffic(index)),
-                Role::Outside => self.attach_to_outside(kernel, link, &own).map(|()| true),
-                Role::Watched => Ok(self.attach_to_outside(kernel, link, &own).is_ok()),
+            self.observed.remove(&index);
+            let Some(link) = kernel.link_at(index)? else {
+                continue;
             };
-            match attached {
-                Ok(is_usable) => self.usable.extend(is_usable.then_some(index)),
-                // The pod has just gone.
-                Err(error) if error.is(Errno::NODEV) => {}
+            let own = qdiscs.iter().filter(|qdisc| qdisc.link == index);
+            let mut seen = Observed {
+                qdiscs: own.map(|qdisc| qdisc.kind.clone()).collect(),
+                missing_offload: offloads.as_mut().and_then(|all| all.missing(index)),
+                mtus: forwarded_mtus(&link, role),
+                link,
+                ..Observed::default()
+            };
+            let outcome = self
+                .attach_to(kernel, &seen, role, || has_traffic(index))
+                .and_then(|has_hooks| {
+                    seen.has_hooks = has_hooks;
+                    self.find_filters(kernel, &mut seen, role)
+                });
+            match outcome {
+                Ok(()) => drop(self.observed.insert(index, seen)),
+                // Nobody needs it, or its pod has just gone.
+                Err(_) if role == Role::Watched || kernel.link_at(index)?.is_none() => {}
                 Err(error) => drop(
                     self.refused
-                        .insert(index, format!("interface {}: {error}", link.name)),
+                        .insert(index, format!("interface {}: {error}", seen.link.name)),
                 ),
             }
         }
-        if is_thorough {
-            self.tcx.retain(|veth| links.contains_key(&veth));
-            self.remove_outdated(kernel, &qdiscs, links)?;
-        }
         Ok(())
     }
 
-    /// Whether the fast path may use the veth.
-    fn attach_to_pod(
+    fn program(&self, role: Role, side: Side) -> Classifier {
+        match side {
+            Side::Egress => self.from_stack,
+            Side::Ingress if role == Role::Pod => self.from_pod,
+            Side::Ingress => self.from_link,
+        }
+    }
+
+    /// Whether the link has the programs now.
+    fn attach_to(
         &mut self,
         kernel: &mut Kernel,
-        veth: &Link,
-        qdiscs: &[&Qdisc],
+        seen: &Observed,
+        role: Role,
         has_traffic: impl Fn() -> bool,
     ) -> Result<bool, Error> {
-        self.note(veth.index);
-        let age = self.first_seen[&veth.index].elapsed();
-        let has_clsact = qdiscs.iter().any(|qdisc| qdisc.kind == CLSACT);
-        if self.tcx.is_attached(veth.index) {
-            self.tcx.attach(veth)?;
-            // The programs run before every filter, and would bypass another program's.
-            return Ok(
-                !(is_shaped(qdiscs) || has_clsact && has_earlier_filter(kernel, veth.index)?)
-            );
+        let link = &seen.link;
+        self.note(link.index);
+        let age = self.first_seen[&link.index].elapsed();
+        let has_clsact = seen.has_qdisc(CLSACT);
+        let has_tcx = self.tcx.is_attached(link.index, role);
+        let is_new_pod = role == Role::Pod && !has_clsact && !has_tcx;
+        if !seen.is_ethernet() || is_new_pod && (age < HOOK_PODS_AFTER || seen.shaper().is_some()) {
+            return Ok(false);
+        }
+        let ingress = self.program(role, Side::Ingress);
+        match self.tcx.attach(link, role, Side::Ingress, ingress) {
+            Ok(()) => {
+                // An earlier release's. They go first, because `from_stack` must not see a packet twice.
+                if has_clsact {
+                    clsact::detach(kernel, link.index)?;
+                }
+                self.tcx.attach(link, role, Side::Egress, self.from_stack)?;
+                return Ok(true);
+            }
+            Err(error) if has_tcx => return Err(error),
+            Err(reason) => tracing::debug!(%reason, "cannot use tcx; using clsact"),
+        }
+        // `bandwidth` fails beside `clsact`. Containers start only after all plugins, so their traffic shows that it will not come.
+        if seen.has_qdisc("ingress") || is_new_pod && age < SANDBOX_TIMEOUT && !has_traffic() {
+            return Ok(false);
         }
         if !has_clsact {
-            if age < HOOK_PODS_AFTER || is_shaped(qdiscs) {
-                return Ok(false);
-            }
-            match self.tcx.attach(veth) {
-                Ok(()) => return Ok(true),
-                Err(reason) => tracing::debug!(%reason, "cannot use tcx; using clsact"),
-            }
-            // `bandwidth` fails beside `clsact`. Containers start only after all plugins, so their traffic shows that it will not come.
-            if age < SANDBOX_TIMEOUT && !has_traffic() {
-                return Ok(false);
-            }
+            kernel.add_clsact(link.index)?;
         }
-        self.set_filters(kernel, veth.index, self.from_pod, has_clsact)?;
-        Ok(!is_shaped(qdiscs))
+        clsact::attach(kernel, link.index, Side::Egress, self.from_stack)?;
+        clsact::attach(kernel, link.index, Side::Ingress, ingress)?;
+        Ok(true)
     }
 
-    fn attach_to_outside(
+    fn find_filters(
         &self,
         kernel: &mut Kernel,
-        link: &Link,
-        qdiscs: &[&Qdisc],
+        seen: &mut Observed,
+        role: Role,
     ) -> Result<(), Error> {
-        let has = |kind: &str| qdiscs.iter().any(|qdisc| qdisc.kind == kind);
-        if link.mac == crate::Mac::default() {
-            return Err(Error::Config(
-                "DataPath V2 needs an Ethernet uplink, and this is not one; choose another interface with the agent's --uplink (Helm value \
-                 network.plugin.uplink)".into(),
-            ));
+        for side in Side::BOTH {
+            // For each program in the order in which they run: whether it is somebody else's.
+            let mut is_foreign = Vec::new();
+            if self.tcx.is_attached(seen.link.index, role) {
+                let own = self.program(role, side).id;
+                is_foreign.extend(tcx::programs(&seen.link, side)?.iter().map(|id| *id != own));
+            }
+            if seen.has_qdisc(CLSACT) || side == Side::Ingress && seen.has_qdisc("ingress") {
+                is_foreign.extend(
+                    kernel
+                        .filters(seen.link.index, side)?
+                        .iter()
+                        .map(|filter| filter.own_program.is_none()),
+                );
+            }
+            match side {
+                Side::Ingress => seen.has_ingress_filter = is_foreign.contains(&true),
+                Side::Egress => {
+                    seen.has_egress_filter = is_foreign.contains(&true);
+                    seen.is_preceded = is_foreign.first() == Some(&true);
+                }
+            }
         }
-        if has("ingress") {
-            return Err(Error::Config("cannot add the qdisc `clsact`, because another program has added the qdisc `ingress`; move that \
-                program's filters to `clsact`".into()));
-        }
-        self.set_filters(kernel, link.index, self.from_link, has(CLSACT))
+        Ok(())
     }
 
-    fn set_filters(
-        &self,
-        kernel: &mut Kernel,
-        link: u32,
-        ingress: Classifier,
-        has_clsact: bool,
-    ) -> Result<(), Error> {
-        if !has_clsact {
-            kernel.add_clsact(link)?;
-        }
-        for (side, program) in [(Side::Egress, self.from_stack), (Side::Ingress, ingress)] {
-            let filters = kernel.filters(link, side)?;
-            let mut foreign = filters.iter().filter(|filter| filter.own_program.is_none());
-            // It may end the search, and then only one direction of a flow would be fast.
-            if let Some(first) = foreign.find(|filter| filter.priority <= PRIORITY) {
-                return Err(Error::Config(format!(
-                    "another program's tc filter has priority {}, and would run before Berth's; change its priority to a number above {PRIORITY}",
-                    first.priority
-                )));
-            }
-            if !filters
-                .iter()
-                .any(|filter| filter.own_program == Some(program.id))
+    /// This run's filters stay on links that no pod uses now. Those of an earlier run may read maps that nobody updates any more.
+    pub fn remove_outdated(&self, kernel: &mut Kernel) -> Result<(), Error> {
+        self.tcx.retain(&self.roles);
+        let current = [self.from_pod.id, self.from_link.id];
+        for link in clsact::links(kernel)? {
+            if !self.observed.contains_key(&link)
+                && clsact::programs(kernel, link, Side::Ingress)?
+                    .iter()
+                    .any(|id| !current.contains(id))
             {
-                kernel.set_filter(link, side, program)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Filters stay on links that no pod uses now. Those of an earlier run may read maps that nobody updates any more.
-    fn remove_outdated(
-        &self,
-        kernel: &mut Kernel,
-        qdiscs: &[Qdisc],
-        used: &BTreeMap<u32, (Role, &Link)>,
-    ) -> Result<(), Error> {
-        let current = [self.from_pod.id, self.from_link.id, self.from_stack.id];
-        let is_idle = |link: &u32| !used.contains_key(link) || self.refused.contains_key(link);
-        for link in with_clsact(qdiscs).filter(is_idle) {
-            let filters = kernel.filters(link, Side::Ingress)?;
-            let mut own = filters.iter().filter_map(|filter| filter.own_program);
-            if own.any(|id| !current.contains(&id)) {
-                remove_from(kernel, link)?;
+                clsact::remove(kernel, link)?;
             }
         }
         Ok(())
     }
 }
 
-fn is_shaped(qdiscs: &[&Qdisc]) -> bool {
-    qdiscs.iter().any(|qdisc| !HARMLESS.contains(&&*qdisc.kind))
-}
-
-fn has_earlier_filter(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
-    let filters = [
-        kernel.filters(link, Side::Ingress)?,
-        kernel.filters(link, Side::Egress)?,
-    ];
-    Ok(filters
-        .iter()
-        .flatten()
-        .any(|filter| filter.priority <= PRIORITY))
-}
-
-fn with_clsact(qdiscs: &[Qdisc]) -> impl Iterator<Item = u32> {
-    let found = qdiscs.iter().filter(|qdisc| qdisc.kind == CLSACT);
-    found.map(|qdisc| qdisc.link)
-}
-
-/// Whether any link had a filter of Berth's.
-pub fn remove_all(kernel: &mut Kernel) -> Result<bool, Error> {
-    let mut had_any = false;
-    for link in with_clsact(&kernel.qdiscs()?) {
-        had_any |= remove_from(kernel, link)?;
+/// For IPv4 and IPv6.
+fn forwarded_mtus(link: &Link, role: Role) -> [u32; 2] {
+    // The node forwards nothing to or from an underlay: the tunnel's packets are its own.
+    if role == Role::Underlay {
+        return [link.mtu; 2];
     }
-    Ok(had_any)
-}
-
-/// The qdisc stays if another program has a filter there.
-fn remove_from(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
-    let (mut had_own, mut has_foreign) = (false, false);
-    for side in [Side::Ingress, Side::Egress] {
-        let filters = kernel.filters(link, side)?;
-        has_foreign |= filters.iter().any(|filter| filter.own_program.is_none());
-        if filters.iter().any(|filter| filter.own_program.is_some()) {
-            kernel.delete_filter(link, side)?;
-            had_own = true;
-        }
+    let name = &link.name;
+    let number = |path: &str| {
+        setting(path)
+            .and_then(|text| text.parse::<u32>().ok())
+            .unwrap_or(0)
+    };
+    let mut mtus = [0; 2];
+    // Other links that are down refuse fast packets by themselves.
+    if role == Role::Pod && !link.is_up {
+        return mtus;
     }
-    if had_own && !has_foreign {
-        kernel.delete_clsact(link)?;
+    if number(&format!("ipv4/conf/{name}/forwarding")) != 0 {
+        mtus[0] = link.mtu;
     }
-    Ok(had_own)
+    if number("ipv6/conf/all/forwarding") != 0
+        && number(&format!("ipv6/conf/{name}/disable_ipv6")) == 0
+    {
+        mtus[1] = number(&format!("ipv6/conf/{name}/mtu"));
+    }
+    mtus
 }

@@ -169,8 +169,7 @@ pub struct Pod {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoutePath {
     Direct,
-    TunnelOnLink,
-    TunnelRouted,
+    TunnelRouted = 2,
     Device,
 }
 

@@ -1,6 +1,6 @@
-//! Attaches the programs to pods' veths by tcx, which needs Linux 6.6 and leaves the qdiscs to the plugin `bandwidth`.
+//! Attaches the programs by tcx, which needs Linux 6.6 and leaves the qdiscs to other programs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -8,18 +8,18 @@ use aya::programs::links::{FdLink, LinkOrder, PinnedLink};
 use aya::programs::tc::TcAttachOptions;
 use aya::programs::{SchedClassifier, TcAttachType};
 
+use super::Role;
 use crate::error::{During, Error};
 use crate::kernel::Link;
-use crate::kernel::bpf::{Object, cause};
+use crate::kernel::bpf::{Classifier, Object, cause};
+use crate::kernel::tc::Side;
 
 /// Only their pins hold the attachments.
 #[derive(Debug)]
 pub struct Tcx {
     object: Object,
-    /// It has a folder for each veth, named by its index.
+    /// It has a folder for each link.
     folder: PathBuf,
-    /// The veths that have this run's programs.
-    current: BTreeSet<u32>,
 }
 
 impl Tcx {
@@ -27,53 +27,68 @@ impl Tcx {
         Self {
             object,
             folder: maps.join("links"),
-            current: BTreeSet::new(),
         }
+    }
+
+    /// Release 0.4.0 has tcx only on veths. After a rollback it removes the folders that are not named by a number.
+    fn pins(&self, link: u32, role: Role) -> PathBuf {
+        let prefix = if role == Role::Pod { "" } else { "outside-" };
+        self.folder.join(format!("{prefix}{link}"))
     }
 
     /// Also by an earlier run.
-    pub fn is_attached(&self, veth: u32) -> bool {
-        self.current.contains(&veth) || self.folder.join(veth.to_string()).exists()
+    pub fn is_attached(&self, link: u32, role: Role) -> bool {
+        self.pins(link, role).exists()
     }
 
-    /// Replaces an earlier run's programs between two packets. After an error the veth has none.
-    pub fn attach(&mut self, veth: &Link) -> Result<(), Error> {
-        if self.current.contains(&veth.index) {
+    /// Replaces an earlier run's program between two packets. If the kernel refuses, the link has none on either side.
+    pub fn attach(
+        &mut self,
+        link: &Link,
+        role: Role,
+        side: Side,
+        wanted: Classifier,
+    ) -> Result<(), Error> {
+        if programs(link, side)?.contains(&wanted.id) {
             return Ok(());
         }
-        let folder = self.folder.join(veth.index.to_string());
+        let folder = self.pins(link.index, role);
         fs::create_dir_all(&folder).during(format_args!("create {}", folder.display()))?;
-        for (name, side) in [
-            ("from_stack", TcAttachType::Egress),
-            ("from_pod", TcAttachType::Ingress),
-        ] {
-            let program: Result<&mut SchedClassifier, _> = self.object.program(name)?.try_into();
-            let pin = folder.join(name);
-            let attached = program.map_err(cause).and_then(|program| {
-                replace(program, &pin).or_else(|_| add(program, veth, side, &pin))
-            });
-            if attached.is_err() {
-                drop(fs::remove_dir_all(&folder));
-            }
-            attached.during(format_args!("attach the eBPF program {name}"))?;
+        let program: Result<&mut SchedClassifier, _> = self.object.program(wanted.name)?.try_into();
+        let pin = folder.join(wanted.name);
+        let attached = program
+            .map_err(cause)
+            .and_then(|program| replace(program, &pin).or_else(|_| add(program, link, side, &pin)));
+        if attached.is_err() {
+            drop(fs::remove_dir_all(&folder));
         }
-        self.current.insert(veth.index);
-        Ok(())
+        attached.during(format_args!("attach the eBPF program {}", wanted.name))
     }
 
-    /// A pin outlives its veth. What cannot be removed now is tried again by the next call.
-    pub fn retain(&mut self, is_used: impl Fn(u32) -> bool) {
-        self.current.retain(|veth| is_used(*veth));
+    /// A pin outlives its link. What cannot be removed now is tried again by the next call.
+    pub fn retain(&self, used: &BTreeMap<u32, Role>) {
+        let used = BTreeSet::from_iter(used.iter().map(|(link, role)| self.pins(*link, *role)));
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
-            if !entry
-                .file_name()
-                .to_string_lossy()
-                .parse()
-                .is_ok_and(&is_used)
-            {
+            if !used.contains(&entry.path()) {
                 drop(fs::remove_dir_all(entry.path()));
             }
         }
+    }
+}
+
+/// The ids of everybody's programs, in the order in which they run.
+pub fn programs(link: &Link, side: Side) -> Result<Vec<u32>, Error> {
+    let listed = SchedClassifier::query_tcx(&link.name, attach_type(side));
+    let (_, programs) = listed
+        .map_err(cause)
+        .during("list an interface's tcx programs")?;
+    Ok(programs.iter().map(|program| program.id()).collect())
+}
+
+fn attach_type(side: Side) -> TcAttachType {
+    match side {
+        Side::Ingress => TcAttachType::Ingress,
+        Side::Egress => TcAttachType::Egress,
     }
 }
 
@@ -85,17 +100,20 @@ fn replace(program: &mut SchedClassifier, pin: &Path) -> io::Result<()> {
     program.take_link(id).map(drop).map_err(cause)
 }
 
-fn add(
-    program: &mut SchedClassifier,
-    veth: &Link,
-    side: TcAttachType,
-    pin: &Path,
-) -> io::Result<()> {
-    // A deleted veth may have had the same index.
+fn add(program: &mut SchedClassifier, device: &Link, side: Side, pin: &Path) -> io::Result<()> {
+    // A deleted link may have had the same index.
     drop(fs::remove_file(pin));
-    let last = TcAttachOptions::TcxOrder(LinkOrder::default());
+    // Nearest to the stack, so that others see packets as the stack would get and send them.
+    let order = match side {
+        Side::Ingress => LinkOrder::last(),
+        Side::Egress => LinkOrder::first(),
+    };
     let id = program
-        .attach_with_options(&veth.name, side, last)
+        .attach_with_options(
+            &device.name,
+            attach_type(side),
+            TcAttachOptions::TcxOrder(order),
+        )
         .map_err(cause)?;
     let link = FdLink::try_from(program.take_link(id).map_err(cause)?).map_err(cause)?;
     link.pin(pin).map(drop).map_err(cause)

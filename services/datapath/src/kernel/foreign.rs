@@ -4,13 +4,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
+use netlink_packet_route::route::{
+    RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteType,
+};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 
 use super::message::{family, ip, protocol, read};
-use super::{Kernel, MAIN, Mark, Message, Protocol};
+use super::{Kernel, MAIN, Mark, Message, POD_TABLE, Protocol};
 use crate::Transport;
-use crate::error::{During, Error};
+use crate::error::Error;
 
 const OWN: [Protocol; 2] = [Protocol::Overlay, Protocol::Pods];
 /// The kernel's table of the node's own addresses.
@@ -40,12 +42,26 @@ pub enum Action {
     Refuse,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignRoute {
     pub to: IpNet,
     /// Empty = it refuses packets.
     pub links: Vec<u32>,
     pub is_encapsulating: bool,
+    /// The unspecified address stands for several, or for one of the other family.
+    pub gateway: Option<IpAddr>,
+    pub mtu: Option<u32>,
+    pub hop_limit: Option<u32>,
+}
+
+/// A UDP packet of the node's own, whose route is asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct UdpProbe {
+    pub from: IpAddr,
+    pub to: SocketAddr,
+    pub mark: u32,
+    /// The table's entry, instead of one next hop with its learned MTU.
+    pub wants_entry: bool,
 }
 
 impl ForeignRule {
@@ -90,11 +106,23 @@ impl Kernel {
         let mut question = RouteMessage::default();
         question.header.address_family = family(is_ipv6);
         question.attributes = vec![RouteAttribute::Table(table)];
-        let visited = self.dump(Message::GetRoute(question), |message| match message {
-            Message::NewRoute(route) => read_route(route).map(&mut visit),
-            _ => None,
-        });
-        visited.map(drop)
+        // The overlay's table is too long to read, so the kernel picks what was added by hand.
+        let makers: &[RouteProtocol] = if table == POD_TABLE {
+            &[RouteProtocol::Boot, RouteProtocol::Static]
+        } else {
+            &[RouteProtocol::Unspec]
+        };
+        for maker in makers {
+            question.header.protocol = *maker;
+            self.dump(
+                Message::GetRoute(question.clone()),
+                |message| match message {
+                    Message::NewRoute(route) => read_route(route).map(&mut visit),
+                    _ => None,
+                },
+            )?;
+        }
+        Ok(())
     }
 
     /// Removes the routes that lead only through this link, if `is_meant` accepts their table and destination.
@@ -132,9 +160,17 @@ impl Kernel {
         Ok(())
     }
 
-    /// The link by which a UDP packet of the node's own would leave. It sends none.
-    pub fn link_for_udp(&mut self, from: IpAddr, to: SocketAddr, mark: u32) -> Result<u32, Error> {
-        let (mut question, length) = (RouteMessage::default(), IpNet::from(from).prefix_len());
+    /// None = there is no route, or it refuses the packet. It sends none.
+    pub fn route_for(&mut self, probe: UdpProbe) -> Option<ForeignRoute> {
+        let UdpProbe {
+            from,
+            to,
+            mark,
+            wants_entry,
+        } = probe;
+        let length = IpNet::from(from).prefix_len();
+        let mut question = RouteMessage::default();
+        question.header.flags.set(RouteFlags::FibMatch, wants_entry);
         question.header.address_family = family(from.is_ipv6());
         question.header.source_prefix_length = length;
         question.header.destination_prefix_length = length;
@@ -145,11 +181,10 @@ impl Kernel {
             RouteAttribute::Dport(to.port()),
             RouteAttribute::Mark(mark),
         ];
-        let answer = self.ask(Message::GetRoute(question), 0);
-        Ok(match answer.during("look up a route")?.pop() {
-            Some(Message::NewRoute(route)) => links(&route).pop().unwrap_or(0),
-            _ => 0,
-        })
+        match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
+            Message::NewRoute(route) => read_any_route(&route),
+            _ => None,
+        }
     }
 }
 
@@ -198,28 +233,39 @@ fn read_rule(message: RuleMessage) -> Option<ForeignRule> {
     (!is_idle).then_some(rule)
 }
 
-/// None for a `throw`, which leaves the packet to the next rule.
-fn read_route(route: RouteMessage) -> Option<ForeignRoute> {
-    let header = &route.header;
-    if OWN.map(protocol).contains(&header.protocol) || header.kind == RouteType::Throw {
-        return None;
-    }
-    let (mut to, mut is_encapsulating) = (unspecified(header.address_family)?, false);
-    for attribute in &route.attributes {
+/// None for a `throw`, which leaves the packet to the next rule, and for Berth's routes unless somebody has added to them.
+fn read_route(message: RouteMessage) -> Option<ForeignRoute> {
+    let route = read_any_route(&message)?;
+    let is_own = OWN.map(protocol).contains(&message.header.protocol)
+        && route.mtu.is_none()
+        && !route.is_encapsulating;
+    (!is_own && message.header.kind != RouteType::Throw).then_some(route)
+}
+
+fn read_any_route(message: &RouteMessage) -> Option<ForeignRoute> {
+    let header = &message.header;
+    let any = unspecified(header.address_family)?;
+    let mut to = any;
+    let mut route = ForeignRoute::default();
+    for attribute in &message.attributes {
         match attribute {
             RouteAttribute::Destination(address) => to = ip(address.clone())?,
-            RouteAttribute::EncapType(_) => is_encapsulating = true,
+            RouteAttribute::EncapType(_) => route.is_encapsulating = true,
+            RouteAttribute::Gateway(address) => route.gateway = ip(address.clone()),
+            RouteAttribute::Via(_) | RouteAttribute::MultiPath(_) => route.gateway = Some(any),
+            RouteAttribute::Metrics(metrics) => metrics.iter().for_each(|metric| match *metric {
+                RouteMetric::Mtu(mtu) => route.mtu = Some(mtu),
+                RouteMetric::Hoplimit(hops) => route.hop_limit = Some(hops),
+                _ => {}
+            }),
             _ => {}
         }
     }
-    Some(ForeignRoute {
-        to: IpNet::new(to, header.destination_prefix_length).ok()?,
-        links: match header.kind {
-            RouteType::Unicast | RouteType::Local => links(&route),
-            _ => Vec::new(),
-        },
-        is_encapsulating,
-    })
+    route.to = IpNet::new(to, header.destination_prefix_length).ok()?;
+    if matches!(header.kind, RouteType::Unicast | RouteType::Local) {
+        route.links = links(message);
+    }
+    Some(route)
 }
 
 fn table(route: &RouteMessage) -> u32 {

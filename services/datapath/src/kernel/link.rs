@@ -6,7 +6,8 @@ use std::os::fd::AsRawFd;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::link::{
     InfoData, InfoIpVlan, InfoKind, InfoVeth, InfoVlan, InfoVxlan, IpVlanMode,
-    LinkAttribute as Attribute, LinkFlags, LinkInfo, LinkMessage, State,
+    LinkAttribute as Attribute, LinkFlags, LinkInfo, LinkMessage, LinkXdp, State, VxlanDf,
+    XdpAttached,
 };
 use rustix::io::Errno;
 
@@ -44,6 +45,11 @@ pub struct Link {
     /// The bridge or bond of which it is a port.
     pub controller: Option<u32>,
     pub vxlan: Option<Vxlan>,
+    /// A VXLAN device that writes other headers than one that Berth has just made.
+    pub has_header_options: bool,
+    pub has_xdp: bool,
+    /// It takes smaller merged packets than the kernel's default.
+    pub has_gso_limit: bool,
 }
 
 /// What cannot be changed of a VXLAN device.
@@ -89,7 +95,14 @@ impl Link {
                 Attribute::Address(bytes) => link.mac = Mac(bytes.try_into().unwrap_or_default()),
                 Attribute::MaxMtu(mtu) => link.max_mtu = mtu,
                 Attribute::Controller(index) => link.controller = Some(index),
+                Attribute::GsoMaxSegs(..65_535)
+                | Attribute::GsoMaxSize(..65_536)
+                | Attribute::GsoIpv4MaxSize(..65_536) => link.has_gso_limit = true,
+                Attribute::Xdp(xdp) => {
+                    link.has_xdp = !xdp.contains(&LinkXdp::Attached(XdpAttached::None))
+                }
                 Attribute::LinkInfo(infos) => {
+                    link.has_header_options = infos.iter().any(has_header_options);
                     link.is_stacked = infos.iter().any(is_stacked);
                     link.is_physical = !infos.iter().any(is_virtual);
                     link.is_bridge = infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
@@ -136,6 +149,25 @@ impl Vxlan {
         }
         local.map(|local| Self { vni, port, local })
     }
+}
+
+fn has_header_options(info: &LinkInfo) -> bool {
+    let LinkInfo::Data(InfoData::Vxlan(infos)) = info else {
+        return false;
+    };
+    infos.iter().any(|info| {
+        use InfoVxlan::*;
+        matches!(
+            info,
+            Ttl(1..)
+                | TtlInherit(1..)
+                | Tos(1..)
+                | Df(VxlanDf::Set | VxlanDf::Inherit)
+                | InfoVxlan::Link(1..)
+                | PortRange((_, 1..))
+                | Gbp
+        )
+    })
 }
 
 fn message(index: u32, attributes: Vec<Attribute>) -> LinkMessage {

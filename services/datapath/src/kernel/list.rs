@@ -30,7 +30,6 @@ const FAR_AWAY: [IpAddr; 2] = [
 pub struct Way {
     pub link: u32,
     pub source: Option<IpAddr>,
-    pub has_gateway: bool,
     /// None also if it is of the other family.
     pub gateway: Option<IpAddr>,
 }
@@ -209,21 +208,21 @@ impl Kernel {
 
 /// Of a multipath route, its first path.
 fn way(route: RouteMessage) -> Option<Way> {
-    let (mut link, mut source, mut gateway, mut has_gateway) = (None, None, None, false);
+    let mut link = None;
+    let mut source = None;
+    let mut gateway = None;
     for attribute in route.attributes {
         match attribute {
             RouteAttribute::Oif(index) => link = Some(index),
             RouteAttribute::MultiPath(hops) => link = hops.first().map(|hop| hop.interface_index),
             RouteAttribute::PrefSource(address) => source = ip(address),
-            RouteAttribute::Gateway(address) => (gateway, has_gateway) = (ip(address), true),
-            RouteAttribute::Via(_) => has_gateway = true,
+            RouteAttribute::Gateway(address) => gateway = ip(address),
             _ => {}
         }
     }
     link.map(|link| Way {
         link,
         source,
-        has_gateway,
         gateway,
     })
 }

@@ -1,5 +1,6 @@
-//! Waits for changes of routes, routing rules and IPsec policies.
+//! Waits for changes of links, routes, routing rules and IPsec policies.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -21,6 +22,13 @@ const POLICY_GROUP: u32 = 4;
 /// RTM_NEWROUTE and RTM_DELROUTE
 const ROUTE_MESSAGES: [u16; 2] = [24, 25];
 const RTA_TABLE: u16 = 15;
+/// RTNLGRP_LINK, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF
+const LINK_GROUPS: [u32; 4] = [1, 4, 24, 25];
+/// RTM_NEWNETCONF and RTM_DELNETCONF
+const NETCONF_MESSAGES: [u16; 2] = [80, 81];
+const NETCONFA_IFINDEX: u16 = 1;
+/// In place of an index: the settings "all", or filters that links share.
+const ALL_LINKS: u32 = u32::MAX;
 /// More than a socket holds, so only a flood is cut short.
 const READS_MAX: usize = 1_024;
 
@@ -66,6 +74,57 @@ impl RoutingMonitor {
     }
 }
 
+/// The kernel's notifications of changed links, qdiscs, filters and forwarding settings.
+#[derive(Debug)]
+pub struct LinkWatch(Socket);
+
+/// The default has none.
+#[derive(Debug, Default)]
+pub struct ChangedLinks(BTreeSet<u32>);
+
+impl ChangedLinks {
+    pub(crate) fn all() -> Self {
+        Self([ALL_LINKS].into())
+    }
+
+    pub(crate) fn contains(&self, link: u32) -> bool {
+        self.0.contains(&link) || self.0.contains(&ALL_LINKS)
+    }
+}
+
+impl LinkWatch {
+    pub fn open() -> io::Result<Self> {
+        subscribe(NETLINK_ROUTE, &LINK_GROUPS).map(Self)
+    }
+
+    /// Blocks until something has changed since the last call.
+    pub fn wait(&self) -> io::Result<ChangedLinks> {
+        let mut changed = BTreeSet::new();
+        let mut flags = RecvFlags::empty();
+        // A notification begins with its link.
+        let mut start = [0u8; 64];
+        for _ in 0..READS_MAX {
+            let link = match recv(&self.0, &mut start[..], flags) {
+                Ok((length, _)) => link_of(&start[..length]),
+                Err(Errno::NOBUFS | Errno::INTR) => None,
+                Err(Errno::AGAIN) => break,
+                Err(error) => return Err(error.into()),
+            };
+            changed.insert(link.unwrap_or(ALL_LINKS));
+            flags = RecvFlags::DONTWAIT;
+        }
+        Ok(ChangedLinks(changed))
+    }
+}
+
+fn link_of(message: &[u8]) -> Option<u32> {
+    let mut index = message.get(HEADER_BYTES + 4..)?;
+    if NETCONF_MESSAGES.contains(&u16::from_ne_bytes([message[4], message[5]])) {
+        index = find(index, &[NETCONFA_IFINDEX])?;
+    }
+    index.first_chunk().copied().map(u32::from_ne_bytes)
+}
+
 pub(super) fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
@@ -95,9 +154,12 @@ fn is_pods_route(message: &[u8]) -> bool {
     let Some((header, attributes)) = message[HEADER_BYTES..].split_first_chunk::<12>() else {
         return false;
     };
-    let table = find(attributes, &[RTA_TABLE]).and_then(|bytes| bytes.try_into().ok());
+    let table = find(attributes, &[RTA_TABLE])
+        .and_then(|bytes| bytes.try_into().ok())
+        .map(u32::from_ne_bytes);
     ROUTE_MESSAGES.contains(&u16::from_ne_bytes([message[4], message[5]]))
         && (header[5] == Protocol::Pods as u8
             || header[5] == Protocol::Export as u8
-            || matches!(table.map(u32::from_ne_bytes), Some(POD_TABLE | LOCAL_TABLE)))
+            || header[5] == Protocol::Overlay as u8 && table == Some(POD_TABLE)
+            || table == Some(LOCAL_TABLE))
 }

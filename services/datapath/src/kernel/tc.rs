@@ -3,17 +3,14 @@
 use std::io;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
-use netlink_sys::protocols::NETLINK_ROUTE;
-use rustix::io::Errno;
-use rustix::net::{RecvFlags, recv};
 
 use super::Kernel;
 use super::bpf::Classifier;
 use super::netlink::{self, Attributes, find, find_text};
 use crate::error::{During, Error};
 
-/// Of Berth's filters. Lower ones run first.
-pub const PRIORITY: u16 = 98;
+/// Of Berth's filters. All others run first.
+pub const PRIORITY: u16 = u16::MAX;
 pub const CLSACT: &str = "clsact";
 const NAME_PREFIX: &str = "berth_";
 const HANDLE: u32 = 98;
@@ -34,8 +31,6 @@ const BPF_ID: u16 = 11;
 const DIRECT_ACTION: u32 = 1;
 const CLSACT_HANDLE: u32 = 0xffff_0000;
 const CLSACT_PARENT: u32 = 0xffff_fff1;
-/// RTNLGRP_TC
-const NOTIFICATIONS: u32 = 4;
 const ALL_PROTOCOLS: u16 = 3;
 /// The netlink header, and `struct tcmsg`.
 const HEADER_BYTES: usize = 36;
@@ -46,6 +41,10 @@ const HEADER_BYTES: usize = 36;
 pub enum Side {
     Ingress = 0xffff_fff2,
     Egress = 0xffff_fff3,
+}
+
+impl Side {
+    pub const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
 }
 
 #[derive(Clone, Debug)]
@@ -80,12 +79,12 @@ impl Header {
         }
     }
 
-    fn filter(link: u32, side: Side) -> Self {
+    fn filter(link: u32, side: Side, priority: u16) -> Self {
         Self {
             link,
             handle: HANDLE,
             parent: side as u32,
-            info: u32::from(PRIORITY) << 16 | u32::from(ALL_PROTOCOLS.to_be()),
+            info: u32::from(priority) << 16 | u32::from(ALL_PROTOCOLS.to_be()),
         }
     }
 
@@ -112,31 +111,6 @@ impl Header {
             info: word(8),
         };
         Some((header, attributes))
-    }
-}
-
-/// The kernel's notifications of changed qdiscs and filters.
-#[derive(Debug)]
-pub struct QdiscWatch(netlink_sys::Socket);
-
-impl QdiscWatch {
-    pub fn open() -> io::Result<Self> {
-        let mut socket = netlink_sys::Socket::new(NETLINK_ROUTE)?;
-        socket.bind_auto()?;
-        socket.add_membership(NOTIFICATIONS)?;
-        Ok(Self(socket))
-    }
-
-    /// Blocks until something has changed since the last call.
-    pub fn wait(&self) -> io::Result<()> {
-        let mut flags = RecvFlags::empty();
-        loop {
-            match recv(&self.0, &mut [0_u8; 1][..], flags) {
-                Ok(_) | Err(Errno::NOBUFS | Errno::INTR) => flags = RecvFlags::DONTWAIT,
-                Err(Errno::AGAIN) => return Ok(()),
-                Err(error) => return Err(error.into()),
-            }
-        }
     }
 }
 
@@ -195,7 +169,7 @@ impl Kernel {
             .bytes(BPF_FLAGS, &DIRECT_ACTION.to_ne_bytes());
         let attributes = Attributes::new().text(KIND, "bpf").nested(OPTIONS, options);
         let set = self.change(
-            &Header::filter(link, side),
+            &Header::filter(link, side, PRIORITY),
             NEW_FILTER,
             NLM_F_CREATE,
             &attributes,
@@ -203,9 +177,14 @@ impl Kernel {
         set.during("add a tc filter (needs the kernel module cls_bpf)")
     }
 
-    pub fn delete_filter(&mut self, link: u32, side: Side) -> Result<(), Error> {
+    pub fn delete_filter(&mut self, link: u32, side: Side, priority: u16) -> Result<(), Error> {
         let kind = Attributes::new().text(KIND, "bpf");
-        let deleted = self.change(&Header::filter(link, side), DELETE_FILTER, 0, &kind);
+        let deleted = self.change(
+            &Header::filter(link, side, priority),
+            DELETE_FILTER,
+            0,
+            &kind,
+        );
         deleted.during("delete a tc filter")
     }
 

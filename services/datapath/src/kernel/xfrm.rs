@@ -1,9 +1,10 @@
 //! Reads IPsec policies. The numbers are those of linux/xfrm.h.
 
-use std::net::IpAddr;
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use netlink_packet_core::NLM_F_DUMP;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_XFRM;
 use rustix::io::Errno;
 
@@ -11,16 +12,24 @@ use super::netlink::{HEADER_BYTES, Socket, find, request};
 use crate::error::{During, Error};
 
 const GET_POLICY: u16 = 0x15;
+const GET_DEFAULT: u16 = 0x28;
 /// Of `struct xfrm_userpolicy_info`.
 const INFO_BYTES: usize = 168;
-const OUTBOUND: u8 = 1;
 const BLOCK: u8 = 1;
 const TEMPLATES: u16 = 5;
 const INTERFACE_ID: u16 = 31;
 
-/// The packets that the node must not send as they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    In,
+    Out,
+    Forward,
+}
+
+/// The packets that must not pass as they are.
 #[derive(Debug)]
 pub struct Policy {
+    pub direction: Direction,
     pub from: IpNet,
     pub to: IpNet,
     /// 0 = any.
@@ -35,24 +44,61 @@ impl Policy {
     }
 }
 
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "an IPsec policy covers packets from {} to {} (see `ip xfrm policy`)",
+            self.from, self.to
+        )
+    }
+}
+
 /// Those that encrypt or block. Not those of an xfrm interface, which apply only to what a route leads there.
-pub fn outbound_policies() -> Result<Vec<Policy>, Error> {
+pub fn policies() -> Result<Vec<Policy>, Error> {
     let question = request(GET_POLICY, NLM_F_DUMP, &[]);
     let listed = Socket::open(NETLINK_XFRM).and_then(|mut socket| socket.exchange(&question, read));
     match listed.during("list the IPsec policies") {
         // The kernel has no IPsec.
         Err(error) if error.is(Errno::PROTONOSUPPORT) => Ok(Vec::new()),
-        listed => listed,
+        listed => Ok(defaults().into_iter().chain(listed?).collect()),
     }
+}
+
+/// What `ip xfrm policy setdefault` blocks. Older kernels refuse the question, and block nothing.
+fn defaults() -> Vec<Policy> {
+    let question = request(GET_DEFAULT, NLM_F_ACK, &[0; 4]);
+    let read = |message: &[u8]| message.get(HEADER_BYTES..)?.first_chunk::<3>().copied();
+    let answer = Socket::open(NETLINK_XFRM).and_then(|mut socket| socket.exchange(&question, read));
+    let actions = answer.unwrap_or_default().into_iter().flatten();
+    let families = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()]
+        .map(|any| IpNet::new_assert(any, 0));
+    actions
+        .zip([Direction::In, Direction::Forward, Direction::Out])
+        .filter(|(action, _)| *action == BLOCK)
+        .flat_map(|(_, direction)| {
+            families.map(|all| Policy {
+                direction,
+                from: all,
+                to: all,
+                protocol: 0,
+                port: 0,
+                port_mask: 0,
+            })
+        })
+        .collect()
 }
 
 fn read(message: &[u8]) -> Option<Policy> {
     let (info, attributes) = message
         .get(HEADER_BYTES..)?
         .split_first_chunk::<INFO_BYTES>()?;
-    let (direction, action) = (info[160], info[161]);
+    // Higher numbers are for single sockets.
+    let direction =
+        *[Direction::In, Direction::Out, Direction::Forward].get(usize::from(info[160]))?;
+    let action = info[161];
     let has = |kind| find(attributes, &[kind]).is_some();
-    if direction != OUTBOUND || has(INTERFACE_ID) || action != BLOCK && !has(TEMPLATES) {
+    if has(INTERFACE_ID) || action != BLOCK && !has(TEMPLATES) {
         return None;
     }
     let network = |at: usize, length: u8| {
@@ -63,6 +109,7 @@ fn read(message: &[u8]) -> Option<Policy> {
         IpNet::new(address, length).ok()
     };
     Some(Policy {
+        direction,
         to: network(0, info[42])?,
         from: network(16, info[43])?,
         protocol: info[44],

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
 
+use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
 use crate::attachment::{Address, Attachment, Mode};
 use crate::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Role};
-use crate::kernel::{Kernel, Link};
+use crate::kernel::{ChangedLinks, Kernel, Link};
 use crate::limits::{Limit, Source, Traffic};
 use crate::plan::NodeLinks;
+use crate::steering::tunnel::HEADERS_BYTES;
 use crate::{DEVICE, Error, PolicyMode, Problem};
 
 /// What the node knows about its fast path.
@@ -45,7 +47,7 @@ impl Node {
             let kernel = &mut Kernel::open()?;
             let replaced = (self.fast_path.loaded.iter())
                 .try_for_each(|loaded| loaded.hooks.replace_egress_filters(kernel));
-            self.hook(kernel, true).and(replaced)
+            self.hook_all(kernel).and(replaced)
         };
         if let Err(reason) = fast_path::take_over(bpf_dir, attach) {
             warn!(%reason, "cannot attach the eBPF programs of DataPath V2; retrying");
@@ -62,9 +64,7 @@ impl Node {
         let State { loaded, error, .. } = &self.fast_path;
         let of_hooks = loaded.as_ref().and_then(|loaded| loaded.hooks.problem());
         let fault = error.as_deref().or(of_hooks).map(crate::steering::fallback);
-        fault
-            .or_else(|| self.steering.cause.clone())
-            .or_else(|| self.limits.problem())
+        fault.or_else(|| self.limits.problem())
     }
 
     /// Replaces the limits from one source. Whether that changes anything.
@@ -75,46 +75,99 @@ impl Node {
         self.write_fast_path().map(|()| true)
     }
 
-    /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER), and shaped ones off it.
+    /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
     pub fn hook_new_pods(&mut self) -> Result<(), Error> {
-        self.hook(&mut Kernel::open()?, false)?;
+        self.hook(&mut Kernel::open()?, &ChangedLinks::default())?;
         self.write_fast_path()
+    }
+
+    /// Obeys what was just set on these links. Whether the node has something else to report now.
+    pub fn observe_links(&mut self, changed: &ChangedLinks) -> Result<bool, Error> {
+        let before = self.fast_path_problem();
+        if self
+            .fast_path
+            .loaded
+            .iter()
+            .any(|loaded| loaded.hooks.observes_any(changed))
+        {
+            let hooked = self.hook(&mut Kernel::open()?, changed);
+            self.write_fast_path().and(hooked)?;
+        }
+        Ok(self.fast_path_problem() != before)
     }
 
     pub(super) fn keep_up_fast_path(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
         self.fast_path.loaded.iter_mut().for_each(FastPath::keep_up);
-        let hooked = self.hook(kernel, true);
+        let hooked = self.hook_all(kernel);
         self.write_fast_path().and(hooked)
     }
 
-    fn hook(&mut self, kernel: &mut Kernel, is_thorough: bool) -> Result<(), Error> {
+    fn hook_all(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
+        self.hook(kernel, &ChangedLinks::all())?;
+        self.fast_path
+            .loaded
+            .iter()
+            .try_for_each(|loaded| loaded.hooks.remove_outdated(kernel))
+    }
+
+    fn hook(&mut self, kernel: &mut Kernel, changed: &ChangedLinks) -> Result<(), Error> {
+        if self.has_fast_path() && self.settings.overlay.is_some() {
+            self.fast_path.device = kernel.link(DEVICE)?;
+        }
+        let roles = self.link_roles();
         let Some(loaded) = &mut self.fast_path.loaded else {
             return Ok(());
         };
-        self.fast_path.device = kernel
-            .link(DEVICE)?
-            .filter(|_| self.settings.overlay.is_some());
-        let (mut wanted, mut owners) = (BTreeMap::new(), BTreeMap::new());
-        for (owner, links) in &self.links {
-            let mode = self.attachments.get(owner).map(|one| one.request.mode);
-            let Some((veth, out)) = mode.and_then(|mode| way(mode, links)) else {
-                continue;
-            };
-            wanted.insert(veth.index, (Role::Pod, veth));
-            let outside = [out].into_iter().chain(&self.fast_path.device);
-            wanted.extend(outside.map(|link| (link.index, (Role::Outside, link))));
-            if let Some(uplink) = &links.uplink {
-                wanted
-                    .entry(uplink.index)
-                    .or_insert((Role::Watched, uplink));
+        let attached = loaded.hooks.attach(kernel, &roles, changed, |index| {
+            let found = self
+                .links
+                .iter()
+                .find(|(_, links)| links.veth.iter().any(|veth| veth.index == index));
+            found
+                .and_then(|(owner, _)| self.attachments.get(owner))
+                .is_some_and(has_traffic)
+        });
+        let vxlan = self
+            .fast_path
+            .device
+            .as_ref()
+            .and_then(|device| device.vxlan);
+        let skips_driver = vxlan.is_some_and(|vxlan| vxlan.local.is_ipv4());
+        let limits = loaded
+            .hooks
+            .limits()
+            .filter(|limit| skips_driver || limit.traffic != Traffic::Tunnel);
+        self.limits.set(Source::Links, limits.collect());
+        attached
+    }
+
+    fn link_roles(&self) -> BTreeMap<u32, Role> {
+        let mut roles = BTreeMap::new();
+        let mut add = |link: &Link, role: Role| {
+            let known = roles.entry(link.index).or_insert(role);
+            *known = role.max(*known);
+        };
+        for request in self.requests() {
+            if let Some(links) = self.links.get(&request.owner)
+                && let Some((veth, out)) = way(request.mode, links)
+            {
+                add(veth, Role::Pod);
+                if self.is_always_tunnelled(request.mode) {
+                    add(out, Role::Underlay);
+                } else {
+                    add(out, Role::Outside);
+                }
+                self.fast_path
+                    .device
+                    .iter()
+                    .for_each(|device| add(device, Role::Device));
+                links
+                    .uplink
+                    .iter()
+                    .for_each(|uplink| add(uplink, Role::Watched));
             }
-            owners.insert(veth.index, owner);
         }
-        let attachments = &self.attachments;
-        loaded.hooks.attach(kernel, &wanted, is_thorough, |veth| {
-            let pod = owners.get(&veth).and_then(|owner| attachments.get(*owner));
-            pod.is_some_and(has_traffic)
-        })
+        roles
     }
 
     /// Every change of a pod or of its rules ends here.
@@ -127,7 +180,14 @@ impl Node {
         for one in self.attachments() {
             let pod = self.fast_pod(&mut loaded, one, &mut lists);
             for address in &one.request.addresses {
-                pods.insert(address.address.addr(), with_address(&pod, address));
+                let mtu = self.fast_mtu(&loaded, one, address.address);
+                pods.insert(
+                    address.address.addr(),
+                    Pod {
+                        mtu,
+                        ..with_address(&pod, address)
+                    },
+                );
             }
         }
         let written = loaded.write(self.fast_config(), &pods, &lists);
@@ -143,8 +203,7 @@ impl Node {
             // A pod that the maps lack would look like one on another node.
             is_enabled: !self.has_unrecorded
                 && self.knows_the_kernels_rules()
-                && !self.limits.has(Traffic::Node)
-                && self.steering.cause.is_none(),
+                && !self.limits.has(Traffic::Node),
             on_denied: match self.settings.policy {
                 Some(PolicyMode::Audit) => OnDenied::Pass,
                 _ => OnDenied::Drop,
@@ -177,7 +236,6 @@ impl Node {
             .filter(|_| request.mode == Mode::Overlay);
         let used = || [veth, out].into_iter().chain(device);
         (pod.link, pod.link_mac, pod.out) = (veth.index, veth.mac, out.index);
-        pod.mtu = used().map(|link| link.mtu).fold(one.mtu, u32::min);
         if self.settings.policy.is_some() {
             let policies = &self.filters.policies;
             let isolation = policies.link(one, String::new()).isolation;
@@ -191,11 +249,36 @@ impl Node {
                 .all(|address| loaded.is_fast(address, veth.index)),
             false => !self.withdrawn.contains(&request.owner),
         };
-        let is_limited = request.ips().any(|address| self.limits.has_pod(address));
+        let is_limited = request.ips().any(|address| self.limits.has_pod(address))
+            || used().any(|link| self.limits.has(Traffic::Link(link.index)));
         if is_held && !is_limited && used().all(|link| loaded.hooks.is_usable(link)) {
             pod.mode = self.fast_mode(one);
         }
         pod
+    }
+
+    /// Larger packets pass the stack, which fragments or refuses them as its links and routes say.
+    fn fast_mtu(&self, loaded: &FastPath, one: &Attachment, address: IpNet) -> u32 {
+        let mode = one.request.mode;
+        let Some((veth, out)) = self
+            .links
+            .get(&one.request.owner)
+            .and_then(|links| way(mode, links))
+        else {
+            return 0;
+        };
+        let of = |link: &Link| loaded.hooks.mtu(link, address.addr().is_ipv6());
+        let outside = match &self.fast_path.device {
+            Some(device) if mode == Mode::Overlay => {
+                of(device).min(of(out).saturating_sub(HEADERS_BYTES))
+            }
+            _ => of(out),
+        };
+        let of_routes = self.steering.found.mtus.get(&address.trunc()).copied();
+        [of(veth), outside]
+            .into_iter()
+            .chain(of_routes)
+            .fold(one.mtu, u32::min)
     }
 
     fn fast_mode(&self, one: &Attachment) -> PodMode {
@@ -223,7 +306,7 @@ fn with_address(pod: &Pod, address: &Address) -> Pod {
 }
 
 /// The veth, and the link by which the pod's packets leave. None if they bypass the node.
-fn way(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
+pub(super) fn way(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
     let out = match mode {
         Mode::Routed | Mode::Overlay => &links.uplink,
         Mode::Shared(_) => &links.eni,

@@ -1,20 +1,20 @@
-//! Keeps the fast path off while the node steers its pods' packets elsewhere.
-
-use std::collections::BTreeSet;
+//! Tells `steering` which packets are fast, and applies what it finds.
 
 use ipnet::IpNet;
 
 use super::Node;
-use crate::kernel::Link;
+use super::fast_path::way;
+use crate::kernel::{DEVICE, Link};
 use crate::plan::{self, is_like};
-use crate::steering::{FastTraffic, Scope};
-use crate::{Error, Mode, Problem, overlay};
+use crate::steering::tunnel::Tunnel;
+use crate::steering::{FastTraffic, Scope, Steering};
+use crate::{Address, Error, Mode, Source, overlay};
 
 #[derive(Debug, Default)]
-pub struct Steering {
-    /// What `cause` was found for.
+pub struct State {
+    /// What `found` was found for.
     traffic: FastTraffic,
-    pub cause: Option<Problem>,
+    pub found: Steering,
 }
 
 impl Node {
@@ -24,47 +24,91 @@ impl Node {
     }
 
     /// Takes the result of [`FastTraffic::steering`], unless the node has a newer one. Whether that changes anything.
-    pub fn set_steering(
-        &mut self,
-        traffic: &FastTraffic,
-        cause: Option<Problem>,
-    ) -> Result<bool, Error> {
-        if self.steering.traffic != *traffic || self.steering.cause == cause {
+    pub fn set_steering(&mut self, traffic: &FastTraffic, found: Steering) -> Result<bool, Error> {
+        if self.steering.traffic != *traffic || self.steering.found == found {
             return Ok(false);
         }
-        self.steering.cause = cause;
+        self.note_steering(found);
         self.write_fast_path().map(|()| true)
+    }
+
+    fn note_steering(&mut self, found: Steering) {
+        self.limits
+            .set(Source::Routing, Vec::from_iter(found.limit.clone()));
+        self.steering.found = found;
     }
 
     /// Before the first pod of a subnet or of an ENI becomes fast. `device`: the overlay's.
     pub(super) fn check_steering_of_new_traffic(&mut self, device: Option<Link>) {
-        let mut traffic = FastTraffic {
-            tunnel: device.and_then(|device| Some((device.index, device.vxlan?))),
-            ..FastTraffic::default()
-        };
-        for request in self.requests().filter(|one| one.mode.direct().is_none()) {
-            let links = self.links.get(&request.owner).into_iter();
-            let outside = links.flat_map(|links| links.uplink.iter().chain(&links.eni));
-            traffic.links.extend(outside.map(|link| link.index));
-            for own in &request.addresses {
-                self.add_scopes(&mut traffic.scopes, request.mode, own.address.trunc());
+        let mut traffic = FastTraffic::default();
+        for one in self.attachments() {
+            let mode = one.request.mode;
+            let Some(links) = self.links.get(&one.request.owner) else {
+                continue;
+            };
+            let Some((_, out)) = way(mode, links) else {
+                continue;
+            };
+            traffic
+                .links
+                .extend(links.uplink.iter().chain(&links.eni).map(|link| link.index));
+            for own in &one.request.addresses {
+                traffic.scopes.extend(self.scopes(mode, own, out));
+            }
+            if mode == Mode::Overlay
+                && let Some(device) = &device
+                && let Some(vxlan) = device.vxlan.filter(|vxlan| vxlan.local.is_ipv4())
+            {
+                let tunnel = traffic.tunnel.get_or_insert(Tunnel {
+                    device: device.index,
+                    uplink: out.index,
+                    vxlan,
+                    pod_mtu: 0,
+                });
+                tunnel.pod_mtu = tunnel.pod_mtu.max(one.mtu.min(device.mtu));
             }
         }
         if traffic != self.steering.traffic {
-            let cause = traffic.steering();
-            self.steering = Steering { traffic, cause };
+            self.note_steering(traffic.steering());
+            self.steering.traffic = traffic;
         }
     }
 
-    fn add_scopes(&self, scopes: &mut BTreeSet<Scope>, mode: Mode, from: IpNet) {
-        let scope = |to, priority| Scope { from, to, priority };
+    fn scopes(&self, mode: Mode, own: &Address, out: &Link) -> Vec<Scope> {
+        let from = own.address.trunc();
+        let mut scope = Scope {
+            from,
+            to: from,
+            ..Scope::default()
+        };
+        if !self.is_always_tunnelled(mode) {
+            scope.out = Some(out.index);
+            scope.inputs.push(out.name.clone());
+        }
+        let everywhere = IpNet::new_assert(from.addr(), 0).trunc();
         match mode {
-            Mode::Routed => scopes.extend([scope(from, None)]),
-            Mode::Shared(_) => scopes.extend([scope(
-                IpNet::new_assert(from.addr(), 0).trunc(),
-                Some(plan::BY_ENI),
-            )]),
+            Mode::Routed => vec![scope],
+            Mode::Shared(_) => vec![
+                Scope {
+                    to: everywhere,
+                    priority: Some(plan::BY_ENI),
+                    tables: vec![plan::TABLES + out.index],
+                    gateway: own.gateway,
+                    inputs: Vec::new(),
+                    ..scope
+                },
+                Scope {
+                    from: everywhere,
+                    priority: Some(plan::TO_POD),
+                    tables: vec![plan::TABLES],
+                    out: None,
+                    ..scope
+                },
+            ],
             Mode::Overlay => {
+                scope.priority = Some(overlay::TO_PODS);
+                scope.tables.push(plan::POD_TABLE);
+                scope.inputs.push(DEVICE.into());
                 let all = self
                     .cluster
                     .overlay
@@ -72,9 +116,26 @@ impl Node {
                     .chain(&self.settings.pod_cidrs)
                     .chain([&from]);
                 let same = all.filter(|to| is_like(to.addr(), from.addr()));
-                scopes.extend(same.map(|to| scope(*to, Some(overlay::TO_PODS))));
+                let both_ways = same.flat_map(|&other| [[from, other], [other, from]]);
+                both_ways
+                    .map(|[from, to]| Scope {
+                        from,
+                        to,
+                        ..scope.clone()
+                    })
+                    .collect()
             }
-            Mode::Ipvlan(_) | Mode::Exclusive(_) | Mode::Trunk { .. } => {}
+            Mode::Ipvlan(_) | Mode::Exclusive(_) | Mode::Trunk { .. } => Vec::new(),
         }
+    }
+
+    /// Whether the uplink sees the packets between such pods only in VXLAN.
+    pub(super) fn is_always_tunnelled(&self, mode: Mode) -> bool {
+        mode == Mode::Overlay
+            && self
+                .settings
+                .overlay
+                .as_ref()
+                .is_some_and(|overlay| !overlay.direct_routes)
     }
 }

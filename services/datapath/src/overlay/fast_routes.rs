@@ -69,9 +69,6 @@ fn tunnel(kernel: &mut Kernel, uplink: &Uplink, node: IpAddr) -> RoutePath {
     let way = kernel
         .way_to(node)
         .filter(|way| node.is_ipv4() && way.link == uplink.link.index);
-    match way.map(|way| way.has_gateway) {
-        None => RoutePath::Device,
-        Some(false) => RoutePath::TunnelOnLink,
-        Some(true) => RoutePath::TunnelRouted,
-    }
+    // Also for a neighbour: the kernel then picks the next hop, so a new route holds at once.
+    way.map_or(RoutePath::Device, |_| RoutePath::TunnelRouted)
 }

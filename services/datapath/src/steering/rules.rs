@@ -8,15 +8,23 @@ use ipnet::IpNet;
 use crate::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
 use crate::kernel::MAIN;
 use crate::kernel::foreign::{Action, ForeignRoute, ForeignRule};
+use crate::plan::TO_POD;
 use crate::settings::overlap;
 
-/// The packets from one subnet of pods to another, or to everywhere.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// The packets from one subnet of pods to another, or between one and everywhere.
+#[derive(Clone, Default, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
     pub from: IpNet,
     pub to: IpNet,
     /// Of Berth's rule that routes them. None = the main table does.
     pub priority: Option<u32>,
+    /// Berth's tables for them, to which others may add.
+    pub tables: Vec<u32>,
+    /// The uplink or ENI if they leave by it as they are, and the next hop there if all have the same.
+    pub out: Option<u32>,
+    pub gateway: Option<IpAddr>,
+    /// The links on which they arrive, beside pods' veths.
+    pub inputs: Vec<String>,
 }
 
 impl Scope {
@@ -39,11 +47,34 @@ impl Scope {
                 Action::Goto(target) => jumps_to = jumps_to.max(target),
                 // That is how a VPN keeps its own packets out of its tunnel.
                 Action::Refuse if rule.mark.value != 0 && !rule.is_inverted => {}
-                Action::Refuse if !rule.is_inverted && !self.bypasses_refusal(rule.to) => {}
                 Action::Refuse | Action::Lookup(_) => earlier.push(rule),
             }
         }
         earlier
+    }
+
+    /// Berth's own lookups, in the same form.
+    pub fn own_rules(&self) -> Vec<ForeignRule> {
+        let lookup = |table: &u32| ForeignRule {
+            priority: self.priority.unwrap_or_default(),
+            from: self.from,
+            to: self.to,
+            action: Action::Lookup(*table),
+            ..ForeignRule::default()
+        };
+        self.tables.iter().map(lookup).collect()
+    }
+
+    /// For a route through the uplink or an ENI: whether the fast path would go another way.
+    pub fn is_detour(&self, rule: &ForeignRule, route: &ForeignRoute) -> bool {
+        // Fast packets have nobody's mark, and Terway's rule for a pod finds that pod's own route.
+        let needs_mark = rule.mark.value != 0 && !rule.is_inverted;
+        let is_terways = rule.priority == TO_POD
+            && rule.action == Action::Lookup(MAIN)
+            && rule.to.prefix_len() == rule.to.max_prefix_len();
+        let is_same = route.links == self.out.as_slice()
+            && (route.gateway.is_none() || route.gateway == self.gateway);
+        !(needs_mark || is_terways || is_same)
     }
 
     /// `route` is in the table of `rule`.
@@ -55,18 +86,12 @@ impl Scope {
         overlap(route.to, self.to)
             && (rule.is_inverted || overlap(route.to, rule.to))
             && Some(length) > rule.suppressed_length
-            && (!route.links.is_empty() || self.bypasses_refusal(route.to))
             && !is_hidden
             && !is_link_local
     }
 
     fn is_to_pods(&self) -> bool {
         self.to.prefix_len() > 0
-    }
-
-    /// A connection to the outside becomes fast only after the stack has sent its first packet.
-    fn bypasses_refusal(&self, to: IpNet) -> bool {
-        self.is_to_pods() || overlap(to, self.from)
     }
 
     fn may_match(&self, rule: &ForeignRule) -> bool {
@@ -76,19 +101,22 @@ impl Scope {
                 && rule.to.contains(&self.to);
             return rule.is_ipv6() == self.to.addr().is_ipv6() && !is_excluded;
         }
-        let is_pods =
-            |link: &String| link.starts_with(MAIN_PREFIX) || link.starts_with(TERWAY_PREFIX);
+        let is_pods = |link: &String| {
+            link.starts_with(MAIN_PREFIX)
+                || link.starts_with(TERWAY_PREFIX)
+                || self.inputs.contains(link)
+        };
         overlap(rule.from, self.from)
             && overlap(rule.to, self.to)
             && rule.input.as_ref().is_none_or(is_pods)
     }
 }
 
-/// For each rule that looks at marks, one that it treats differently from none.
-pub fn marks(rules: &[ForeignRule], is_ipv6: bool) -> BTreeSet<u32> {
+/// For each IPv4 rule that looks at marks, one that it treats differently from none.
+pub fn marks(rules: &[ForeignRule]) -> BTreeSet<u32> {
     let marked = rules
         .iter()
-        .filter(|rule| rule.is_ipv6() == is_ipv6 && rule.mark.mask != 0);
+        .filter(|rule| !rule.is_ipv6() && rule.mark.mask != 0);
     let sample = |rule: &ForeignRule| match rule.mark.value {
         0 => rule.mark.mask,
         value => value,

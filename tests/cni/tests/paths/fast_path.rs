@@ -4,6 +4,7 @@ mod auto;
 mod conntrack;
 mod first_packet;
 pub mod life;
+mod settings;
 mod steering;
 mod tunnel;
 

@@ -3,10 +3,12 @@
 use netlink_packet_core::NLMSG_ERROR;
 
 use super::fake::REQUESTS;
+use crate::kernel::foreign::UdpProbe;
 use crate::kernel::netlink::Attributes;
 use crate::kernel::nftables::{
     Chain, Family, Key, Nftables, Set, SetKind, Step, Table, TableId, Transaction,
 };
+use crate::kernel::offloads::Offloads;
 use crate::kernel::{
     Item, Kernel, MAIN, Mark, Namespace, Protocol, Selector, Wiring, conntrack, encode, message,
     sockets, tc, xfrm,
@@ -198,10 +200,16 @@ fn foreign_routing() -> Vec<Sample> {
             Some(is_seen.get())
         }),
         sample(&route, || {
-            Some(kernel().link_for_udp(POD.into(), (POD, 1).into(), 0).ok()? == 7)
+            let probe = UdpProbe {
+                from: POD.into(),
+                to: (POD, 1).into(),
+                mark: 0,
+                wants_entry: false,
+            };
+            Some(kernel().route_for(probe)?.links == [7])
         }),
         sample(&answer(0x13, &policy, number(5, 0)), || {
-            Some(xfrm::outbound_policies().ok()?.pop()?.to == parse("10.88.0.7/32"))
+            Some(xfrm::policies().ok()?.pop()?.to == parse("10.88.0.7/32"))
         }),
     ]
 }
@@ -213,7 +221,15 @@ fn traffic_control() -> Vec<Sample> {
         .bytes(11, &5u32.to_ne_bytes());
     let qdisc = answer(36, &header, list().text(1, "clsact"));
     let filter = answer(44, &header, list().text(1, "bpf").nested(2, program));
+    let active = list().nested(
+        3,
+        list().nested(1, list().text(2, "tx-checksum-ip-generic")),
+    );
+    let offloads = answer(16, &[0], list().bytes(1, &[20, 0]).nested(4, active));
     vec![
+        sample(&offloads, || {
+            Some(Offloads::open()?.missing(7)? == "tx-tcp-segmentation")
+        }),
         sample(&qdisc, || Some(kernel().qdiscs().ok()?.pop()?.link == 7)),
         sample(&filter, || {
             let mut filters = kernel().filters(7, tc::Side::Ingress).ok()?;

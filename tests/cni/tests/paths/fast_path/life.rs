@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use berth_cni_tests::admin::{PATIENCE, until, until_within};
+use berth_cni_tests::berthctl::warnings;
+use berth_cni_tests::paths::bpf::has_tcx;
 use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::Underlay;
@@ -73,11 +75,14 @@ fn a_restart_loses_no_packet() {
 fn it_is_switched_on_a_running_node() {
     let mut world = World::routed(2);
     let [pod, far] = [(0, "pod"), (1, "far")].map(|(at, name)| world.nodes[at].run(name));
-    tc(&world.nodes[0], "qdisc add dev eth0 clsact");
-    tc(
-        &world.nodes[0],
-        "filter add dev eth0 ingress priority 200 protocol ip u32 match u32 0 0 classid 1:1",
-    );
+    // Without tcx it would keep the pods off the fast path.
+    if has_tcx() {
+        tc(&world.nodes[0], "qdisc add dev eth0 clsact");
+        tc(
+            &world.nodes[0],
+            "filter add dev eth0 egress priority 200 protocol ip u32 match u32 0 0 classid 1:1",
+        );
+    }
     let state = |world: &World| {
         let filters = [
             "qdisc show",
@@ -124,18 +129,45 @@ fn a_fallback_is_explained() {
     world.nodes[0]
         .agent
         .set_option("--bpf-dir", &plain.path().to_string_lossy());
-    tc(&world.nodes[1], "qdisc add dev eth0 ingress");
     let world = with_v2(world);
     let [pod, far] = [(0, "pod"), (1, "far")].map(|(at, name)| world.nodes[at].run(name));
-    for words in [["node-1", "mount -t bpf"], ["node-2", "qdisc `ingress`"]] {
-        until(words[1], || is_reported(&world, &words));
-    }
-    talks_and_pings(&pod, &far);
-    tc(&world.nodes[1], "qdisc del dev eth0 ingress");
-    world.nodes[1].wait_for_fast_path();
-    until("it is over", || {
-        !is_reported(&world, &["node-2", "DataPath V2 is not in use"])
+    until("it is reported", || {
+        is_reported(&world, &["node-1", "mount -t bpf"])
     });
+    talks_and_pings(&pod, &far);
+}
+
+/// Promise: without tcx Berth waits for the place of the qdisc `ingress`, and takes the last priority. Its filters later give way to
+/// tcx without a lost packet.
+#[test]
+fn filters_give_way_to_tcx() {
+    let world = with_v2(World::routed(2));
+    let node = &world.nodes[0];
+    // Nothing can be pinned there, so the agent does what it does on an older kernel.
+    let pins = node.bpf.folder().join("forward/links");
+    std::os::unix::fs::symlink("missing", &pins).expect("a link");
+    tc(node, "qdisc add dev eth0 ingress");
+    let [pod, far] = [(0, "pod"), (1, "far")].map(|(at, name)| world.nodes[at].run(name));
+    talks_and_pings(&pod, &far);
+    until("it is reported", || {
+        let all = world
+            .outside
+            .inside(|| warnings(&world.cluster.endpoints()));
+        all.iter()
+            .any(|one| one.contains("eth0 has the qdisc `ingress`"))
+    });
+    tc(node, "qdisc delete dev eth0 ingress");
+    node.wait_for_fast_path();
+    let filters = || tc(node, "filter show dev eth0 egress");
+    assert!(filters().contains("pref 65535"));
+    if has_tcx() {
+        let lost = lost_during(&pod, &far, || {
+            std::fs::remove_file(&pins).expect("removed");
+            until("the filters are gone", || filters().trim().is_empty());
+        });
+        assert_eq!(lost, 0);
+        assert!(node.is_fast(&pod));
+    }
 }
 
 /// Promise: a fence silences a static address on the fast path too, and its node stops answering ARP and ND for it. An ordinary

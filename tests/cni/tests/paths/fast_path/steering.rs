@@ -1,10 +1,13 @@
 //! Nodes that lead packets into a tunnel. Here the tunnel leads nowhere, so whatever arrives was sent in clear.
 
+use std::io::Write;
+use std::time::Duration;
+
 use berth_cni_tests::admin::until;
 use berth_cni_tests::berthctl::warnings;
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::{Underlay, script};
-use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off};
+use berth_cni_tests::paths::packets::{PORT, connect};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use rustix::process::Signal;
@@ -15,7 +18,7 @@ use super::with_v2;
 /// Tailscale's rules, and IPsec to another site. Neither touches packets between pods, so the fast path must resume beside them.
 const HARMLESS: &str = "rule add priority 5210 fwmark 0x80000/0xff0000 lookup main; rule add priority 5250 fwmark 0x80000/0xff0000 unreachable; \
     rule add priority 5270 lookup 52; route add 192.0.2.9 dev tunnel0 table 52; \
-    xfrm policy add src 192.0.2.0/24 dst 0.0.0.0/0 dir out tmpl proto esp";
+    xfrm policy add src 192.0.2.0/24 dst 198.51.100.0/24 dir out tmpl proto esp";
 
 struct Site {
     pod: Running,
@@ -47,30 +50,40 @@ impl Site {
             let shown = node.inspect();
             shown.contains(&format!("TCP {} ", client.local_addr().expect("bound")))
         });
+        let open = open.expect("it was waited for");
+        exchange(&open);
         node.agent.signal(Signal::STOP);
         ip(&node.namespace, command);
         // The control: the programs alone bypass the tunnel.
-        connect(far, pod, (pod.addresses[0], PORT));
+        exchange(&open);
         node.agent.signal(Signal::CONT);
-        until(cause, || {
+        let is_reported = || {
             let all = world
                 .outside
                 .inside(|| warnings(&world.cluster.endpoints()));
             let words = ["node-1", "DataPathPaused", cause];
             all.iter()
                 .any(|one| words.iter().all(|word| one.contains(word)))
-        });
-        assert!(is_cut_off(far, pod, pod.addresses[0]), "{command}");
+        };
+        until(cause, is_reported);
+        let ends = [&open.0, &open.1];
+        for mut end in ends {
+            end.set_read_timeout(Some(Duration::from_millis(200)))
+                .expect("a timeout");
+            end.write_all(&[7]).expect("sent");
+        }
+        assert!(
+            ends.iter().any(|end| end.peek(&mut [0]).is_err()),
+            "{command}"
+        );
         ip(
             &node.namespace,
             &command
                 .replace(" add ", " delete ")
                 .replace("tmpl proto esp", ""),
         );
-        until("the fast path resumes", || {
-            !node.inspect().contains("paused")
-        });
-        open.iter().for_each(exchange);
+        until("the fast path resumes", || !is_reported());
+        exchange(&open);
     }
 }
 
@@ -94,6 +107,14 @@ fn the_overlay_obeys() {
         );
         site.obeys("xfrm policy add src 10.79.1.2 dst 10.79.2.2 proto udp dport 4789 dir out tmpl proto esp", "IPsec");
         site.obeys(
+            "xfrm policy add src 10.79.2.2 dst 10.79.1.2 dir in tmpl proto esp",
+            "IPsec",
+        );
+        site.obeys(
+            "rule add priority 101 iif vxlan.berth blackhole",
+            "rule 101",
+        );
+        site.obeys(
             &format!(
                 "rule add priority 100 to {} lookup 180",
                 site.far.addresses[0]
@@ -116,6 +137,10 @@ fn pods_without_vxlan_obey() {
     site.obeys(
         &format!("rule add priority 100 from {pod} lookup 180"),
         "rule 100",
+    );
+    site.obeys(
+        &format!("xfrm policy add src {far} dst {pod} dir fwd tmpl proto esp"),
+        "IPsec",
     );
     site.obeys(
         &format!("xfrm policy add src 0.0.0.0/0 dst {far} dir out tmpl proto esp"),

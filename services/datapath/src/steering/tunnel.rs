@@ -1,0 +1,149 @@
+//! Whether the VXLAN packets that the programs write and read would fare as the driver's do.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::{LOOPBACK, rules};
+use crate::kernel::foreign::{ForeignRoute, ForeignRule, UdpProbe};
+use crate::kernel::xfrm::{Direction, Policy};
+use crate::kernel::{Item, Kernel, Vxlan, setting};
+use crate::{Error, Limit, Traffic, Transport};
+
+/// What `bpf/tunnel.h` writes.
+pub const HEADERS_BYTES: u32 = 50;
+const TTL: u32 = 64;
+const FIRST_PORT: u32 = 32_768;
+const LAST_PORT: u32 = 60_999;
+
+/// An overlay over IPv4. Over IPv6 the driver does all the work anyway.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tunnel {
+    pub device: u32,
+    pub uplink: u32,
+    pub vxlan: Vxlan,
+    /// The largest of its pods.
+    pub pod_mtu: u32,
+}
+
+impl Tunnel {
+    pub fn limit(
+        &self,
+        kernel: &mut Kernel,
+        rules: &[ForeignRule],
+        policies: &[Policy],
+    ) -> Result<Option<Limit>, Error> {
+        let peers = self.peers(kernel)?;
+        let marks = rules::marks(rules);
+        let policy = policies
+            .iter()
+            .find(|policy| self.is_covered(policy, &peers));
+        let cause = policy
+            .map(Policy::to_string)
+            .or_else(of_settings)
+            .or_else(|| {
+                peers
+                    .iter()
+                    .find_map(|peer| self.of_peer(kernel, *peer, &marks))
+            });
+        Ok(cause.map(|cause| Limit::to_obey(Traffic::Tunnel, &cause)))
+    }
+
+    /// From the kernel, which has them before the agent has heard from a server.
+    fn peers(&self, kernel: &mut Kernel) -> Result<BTreeSet<IpAddr>, Error> {
+        let node = |entry| match entry {
+            Item::Fdb { node, .. } => Some(node),
+            _ => None,
+        };
+        Ok(kernel
+            .neighbours(self.device)?
+            .into_iter()
+            .filter_map(node)
+            .collect())
+    }
+
+    fn is_covered(&self, policy: &Policy, peers: &BTreeSet<IpAddr>) -> bool {
+        let (own, others) = match policy.direction {
+            Direction::Out => (policy.from, policy.to),
+            Direction::In => (policy.to, policy.from),
+            Direction::Forward => return false,
+        };
+        own.contains(&self.vxlan.local)
+            && [0, Transport::Udp as u8].contains(&policy.protocol)
+            && policy.has_port(self.vxlan.port)
+            && peers.iter().any(|peer| others.contains(peer))
+    }
+
+    fn of_peer(&self, kernel: &mut Kernel, peer: IpAddr, marks: &BTreeSet<u32>) -> Option<String> {
+        let Vxlan { local, port, .. } = self.vxlan;
+        // The programs' lookup knows no port. Only the table's entry shows all of its next hops.
+        let own = UdpProbe {
+            from: local,
+            to: (peer, 0).into(),
+            mark: 0,
+            wants_entry: true,
+        };
+        let taken = kernel.route_for(own);
+        [0].iter().chain(marks).find_map(|&mark| {
+            let route = kernel.route_for(UdpProbe { to: (peer, port).into(), mark, wants_entry: false, ..own });
+            let difference = match route.as_ref().zip(taken.as_ref()) {
+                Some((route, _)) if route.links == [LOOPBACK] => return None,
+                Some((route, taken)) => self.difference(kernel, route, taken)?,
+                None => "is missing or refuses packets".into(),
+            };
+            Some(format!(
+                "the route to node {peer} {difference} (see `ip route get {peer} from {local} ipproto udp dport {port} mark {mark:#x}`)"
+            ))
+        })
+    }
+
+    /// `route`: the driver's. `taken`: the programs'.
+    fn difference(
+        &self,
+        kernel: &mut Kernel,
+        route: &ForeignRoute,
+        taken: &ForeignRoute,
+    ) -> Option<String> {
+        let needed = self.pod_mtu + HEADERS_BYTES;
+        if let Some(other) = route
+            .links
+            .iter()
+            .chain(&taken.links)
+            .find(|link| **link != self.uplink)
+        {
+            let link = kernel.link_at(*other).ok().flatten().unwrap_or_default();
+            Some(format!("leads through {}", link.name))
+        } else if let Some(mtu) = route.mtu.filter(|mtu| *mtu < needed) {
+            Some(format!(
+                "has an MTU of {mtu}, while pods with an MTU of {} need {needed}",
+                self.pod_mtu
+            ))
+        } else if route.is_encapsulating || taken.is_encapsulating {
+            Some("has an `encap`".into())
+        } else if route.hop_limit.is_some_and(|hops| hops != TTL) {
+            Some("has its own `hoplimit`".into())
+        } else if taken.links.len() == 1 && route.gateway != taken.gateway {
+            Some("has another next hop for some packets".into())
+        } else {
+            None
+        }
+    }
+}
+
+fn of_settings() -> Option<String> {
+    let numbers = |path| {
+        let text = setting(path).unwrap_or_default();
+        Vec::from_iter(
+            text.split_whitespace()
+                .filter_map(|word| word.parse::<u32>().ok()),
+        )
+    };
+    if let [ttl] = numbers("ipv4/ip_default_ttl")[..]
+        && ttl != TTL
+    {
+        return Some(format!("net.ipv4.ip_default_ttl is {ttl} instead of {TTL}"));
+    }
+    let is_narrower = matches!(numbers("ipv4/ip_local_port_range")[..], [first, last] if first > FIRST_PORT || last < LAST_PORT);
+    is_narrower.then(|| {
+        format!("net.ipv4.ip_local_port_range lacks some of the ports {FIRST_PORT} to {LAST_PORT}")
+    })
+}
