@@ -104,6 +104,7 @@ impl Keepalive {
                 let has_fenced = self.take_over(response).await;
                 // A few bytes into the kernel's memory: from here on the next boot knows this one.
                 self.session.boot.note(sent_ms);
+                spawn_blocking(move || self.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
                 Box::new(move |session| session.opened(grant, sent_ms, revision, has_fenced))
             }
@@ -123,7 +124,11 @@ impl Keepalive {
                     );
                 }
                 let is_restored = refusal.code() == RefusalCode::Recovering;
-                if is_restored || refusal.code() == RefusalCode::InUse {
+                let is_replaced = refusal.field == "boot_id";
+                if is_replaced {
+                    self.kernel.cut_off_all(self.pods).await;
+                }
+                if is_restored || is_replaced || refusal.code() == RefusalCode::InUse {
                     // What the cluster lent before it was restored is perhaps another node's by now; and if another machine is this node, it is that one's.
                     let given_up = spawn_blocking(move || {
                         self.session.update_warm_pool(self.pods, List::default())

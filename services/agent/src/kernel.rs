@@ -15,6 +15,7 @@ use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::arguments::Arguments;
+use crate::clock::boot_time_ms;
 use crate::pods::Pods;
 use crate::pods::attachments::Ended;
 use crate::pods::record::Key;
@@ -76,6 +77,21 @@ impl Kernel {
                 self.close_fence(key);
             }
         }
+    }
+
+    /// Another machine is this node now, and other pods may have these pods' addresses. What fails is left for the next call.
+    pub async fn cut_off_all(&'static self, pods: &'static Pods) {
+        let all = pods.attachments().binds(|_, _| true);
+        let mut detached = Ended::new();
+        for (key, generation) in all {
+            match self.links.detach(&key, boot_time_ms()).await {
+                Ok(()) => detached.push((key, generation)),
+                Err(reason) => {
+                    warn!(%reason, "cannot disconnect a pod that has lost its address; shut this machine down")
+                }
+            }
+        }
+        self.end(pods, detached).await;
     }
 
     /// Closes the attachment's fence, if it has one. Blocks.

@@ -1,6 +1,7 @@
 //! The node's session with the servers, and what the agent keeps for the time when they do not answer.
 
 mod boot;
+mod identity;
 pub mod ledger;
 pub mod outbox;
 pub mod state;
@@ -20,6 +21,7 @@ use crate::clock::boot_time_ms;
 use crate::journal::{FileError, at};
 use crate::pods::Pods;
 use boot::BootFile;
+pub use identity::Identity;
 use ledger::LedgerFile;
 use outbox::Outbox;
 use state::{Right, State};
@@ -32,20 +34,6 @@ const RENEWALS_ASKED_MAX: usize = 64;
 
 /// Each asks `keepalive` for a renewal that begins after now, and is answered when that is confirmed.
 pub type RenewalRequests = mpsc::Receiver<oneshot::Sender<()>>;
-
-/// Which node this is, in which boot.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    /// The name, as registered.
-    pub node: String,
-    /// The identities that the node may be registered with, the likeliest first.
-    pub identities: Vec<String>,
-    /// Identifies the machine across reboots; empty = nothing does.
-    pub machine: String,
-    pub boot_id: String,
-    /// Berth serves only secondary networks here.
-    pub secondary_only: bool,
-}
 
 /// Shared by all tasks that call the servers.
 pub struct Session {

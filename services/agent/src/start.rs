@@ -1,8 +1,7 @@
 //! Starting and stopping: the order in which the parts come, and why they might not.
 
-use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_client::{Certificates, Client, Options, TlsFiles};
@@ -34,14 +33,10 @@ use crate::services::{self, Services};
 use crate::session::{Identity, RenewalRequests, Session};
 use crate::terway::Takeover;
 use crate::watch::{self, Streams};
-use crate::{cleanup, clock, delivery, state_dir, upkeep};
+use crate::{cleanup, delivery, state_dir, upkeep};
 
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
-/// The machine's id, for nodes that no cloud has named.
-const MACHINE_ID_FILE: &str = "/etc/machine-id";
-/// systemd has the machine's id here where it cannot keep it: the next boot has another one.
-const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -205,7 +200,8 @@ fn leak<T>(part: T) -> &'static T {
 impl Agent {
     fn open(arguments: &Arguments) -> Result<(Self, RenewalRequests), Error> {
         let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
-        let (session, asked) = Session::open(state_dir, identity(arguments)?, client(arguments)?)?;
+        let identity = Identity::of_this_node(arguments)?;
+        let (session, asked) = Session::open(state_dir, identity, client(arguments)?)?;
         let (session, streams) = (leak(session), leak(Streams::default()));
         let Identity { node, boot_id, .. } = &session.identity;
         let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
@@ -350,30 +346,6 @@ impl Agent {
         tokio::spawn(dad::run(&kernel.dad, session));
         tokio::spawn(scanner.run(&kernel.links));
     }
-}
-
-fn identity(arguments: &Arguments) -> Result<Identity, Error> {
-    let host = rustix::system::uname();
-    let host = host.nodename().to_string_lossy();
-    // An empty line of a service's environment says nothing.
-    let said = |text: &Option<String>| text.clone().filter(|text| !text.trim().is_empty());
-    let node = said(&arguments.node).unwrap_or_else(|| host.into_owned());
-    // As Kubernetes calls it; a host's full name may end in a dot.
-    let node = node.trim().trim_end_matches('.').to_lowercase();
-    let machine_id = fs::read_to_string(MACHINE_ID_FILE).unwrap_or_default();
-    let machine_id = said(&Some(machine_id.trim().to_owned()));
-    let identity = said(&arguments.identity).map(|text| text.trim().to_owned());
-    let stays = !Path::new(PASSING_MACHINE_ID_FILE).exists();
-    let machine = identity.clone().or(machine_id.clone().filter(|_| stays));
-    // A node that was registered without an identity has its name for one.
-    let guessed = || machine_id.into_iter().chain([node.clone()]).collect();
-    Ok(Identity {
-        identities: identity.map_or_else(guessed, |said| vec![said]),
-        machine: machine.unwrap_or_default(),
-        node: node.clone(),
-        boot_id: clock::boot_id()?,
-        secondary_only: arguments.secondary_only,
-    })
 }
 
 fn client(arguments: &Arguments) -> Result<Client, Error> {

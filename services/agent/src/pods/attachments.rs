@@ -306,7 +306,7 @@ impl Attachments {
         }
     }
 
-    fn binds(&self, is_meant: impl Fn(&Key, &Allocation) -> bool) -> Ended {
+    pub fn binds(&self, is_meant: impl Fn(&Key, &Allocation) -> bool) -> Ended {
         let meant = self.iter().filter(|(key, one)| is_meant(key, one));
         meant
             .map(|(key, one)| (key.clone(), one.generation))

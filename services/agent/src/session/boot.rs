@@ -58,6 +58,13 @@ impl BootFile {
         self.is_copy
     }
 
+    /// Blocks. A machine that comes back from a crash with another machine id has only this file to show.
+    pub fn sync(&self) {
+        if let Err(reason) = self.file.sync_data() {
+            warn!(%reason, "cannot save this boot's ID; check the disk that holds --state-dir");
+        }
+    }
+
     /// A renewal is sent next. The same time if it is written down, else 0. Nobody waits for the disk: after a crash of the machine so much time has
     /// passed that nobody doubts it.
     pub fn note(&self, sent_at_ms: u64) -> u64 {

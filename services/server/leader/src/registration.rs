@@ -4,6 +4,7 @@ mod agentless;
 mod certificates;
 mod joined;
 mod joining;
+mod machine_id;
 mod moving;
 mod pooled;
 mod reimaged;
@@ -109,11 +110,10 @@ pub struct Registration {
 impl Registration {
     /// Finds the agent's node, and registers it if only Kubernetes knows it. Refuses an agent that may be on another machine.
     pub(crate) async fn identify(&self, opening: &Opening) -> Result<Known, Failure> {
-        let known = match self.find_node(opening).await? {
+        let mut known = match self.find_node(opening).await? {
             Some(known) => known,
             None => self.join_unknown(opening).await?,
         };
-        let last = known.last.as_ref().filter(|row| row.boot != opening.boot);
         if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {
             let is_reimaged = self.is_reimaged(&known.node, opening).await;
             if is_reimaged.map_err(|failure| self.or_locked_out(&known.node, failure))? {
@@ -122,17 +122,10 @@ impl Registration {
                 self.leave(opening, &known.node, true, why).await?;
                 return self.join(opening, register).await;
             }
-            if let Some(last) = last {
-                self.sessions.refuse(&last.boot, &opening.claimant());
-            }
-            return Err(not_it(&known.node));
+            known = self.with_new_machine_id(known, opening).await?;
         }
-        if let Some(last) = last {
-            let session = known.is_open.then_some(last.epoch);
-            let asked = (&last.boot, session);
-            let followed = self.sessions.follow(asked, &opening.claimant());
-            let failure = |contested| contest(&known.node, last, contested);
-            followed.map_err(|contested| self.or_locked_out(&known.node, failure(contested)))?;
+        if let Some((last, contested)) = self.contested(&known, opening) {
+            return Err(self.or_locked_out(&known.node, contest(&known.node, last, contested)));
         }
         match self.leave_if_relabelled(&known, opening).await? {
             Some(register) => self.join(opening, register).await,
@@ -141,6 +134,23 @@ impl Registration {
                 self.with_warm_target(known, opening).await
             }
         }
+    }
+
+    /// The last session, if it is of another boot that this one cannot follow now.
+    fn contested<'a>(
+        &self,
+        known: &'a Known,
+        opening: &Opening,
+    ) -> Option<(&'a Session, Contested)> {
+        let last = known
+            .last
+            .as_deref()
+            .filter(|row| row.boot != opening.boot)?;
+        let asked = (&last.boot, known.is_open.then_some(last.epoch));
+        Some((
+            last,
+            self.sessions.follow(asked, &opening.claimant()).err()?,
+        ))
     }
 
     /// A machine that waits for the old one's silence waits in vain if that one is locked out.

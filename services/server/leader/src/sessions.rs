@@ -147,6 +147,11 @@ impl NodeSessions {
             .reads
             .read(move |ledger| opened(ledger, node, epoch))
             .await??;
+        // Machines that share a kernel have one boot id, so the ledger would let both have this session.
+        if known.node.names_its_machine() && opened.node.identity != known.node.identity {
+            let reason = "the node got a new machine ID while this session was opened; the agent tries again".into();
+            return Err(Failure::Unavailable { reason });
+        }
         opened.lent.annotated = self.reads.facts().clusters_with_source();
         self.mark_recalled(&opening.node, &mut opened.lent);
         Ok(opened)

@@ -22,6 +22,11 @@ pub enum Underlay {
 impl World {
     /// Node N is 10.79.N.2 and fd00:79:N::2, and keeps addresses warm. The agents get these options beside `--overlay`.
     pub fn overlay(nodes: u8, underlay: Underlay, options: &[&str]) -> Self {
+        Self::overlay_with(nodes, underlay, options, Setup::default())
+    }
+
+    /// The same with other settings of the server.
+    pub fn overlay_with(nodes: u8, underlay: Underlay, options: &[&str], setup: Setup) -> Self {
         super::mounts::isolate_test();
         let router = Namespace::new("router");
         sysctl(
@@ -35,7 +40,7 @@ impl World {
         let only_nodes = "table inet router { chain forward { type filter hook forward priority 0; policy drop; \
             ip saddr 10.79.0.0/16 ip daddr 10.79.0.0/16 accept; ip6 saddr fd00:79::/32 ip6 daddr fd00:79::/32 accept; }; }";
         router.inside(|| run("nft", &[only_nodes]));
-        let setup = Setup::default().listening_at(Ipv4Addr::new(10, 78, 0, 9));
+        let setup = setup.listening_at(Ipv4Addr::new(10, 78, 0, 9));
         let mut world = Self::start(router, &setup, Ground::Router);
         let [ipv4, ipv6] = POD_CIDRS;
         world.berthctl(&format!(

@@ -12,6 +12,7 @@ mod first_packet;
 mod hosts;
 mod kube_proxy;
 mod life;
+mod machines;
 mod migration;
 mod other_routing;
 mod outside;

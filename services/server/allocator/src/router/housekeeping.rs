@@ -176,6 +176,7 @@ impl Handler<Looked> for Router {
         };
         leading.housekeeping.is_seeking = false;
         if let Some((seen, now_ms)) = looked.seen.zip(leading.term.sessions.served_ms()) {
+            leading.withdraw_endpoints(&seen.stale_endpoints);
             let orphans = &mut leading.housekeeping.orphans;
             let gone = orphans.take(seen, now_ms);
             let deserted = orphans.take_deserted(now_ms);

@@ -14,7 +14,7 @@ use crate::sessions::Sessions;
 use berth_domain::Ledger;
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClusterName, Generation, NodeId, NodeName};
-use berth_domain::row::{AddressState, Allocation, Node};
+use berth_domain::row::{AddressState, Allocation, Node, Session};
 use berthd_facts::{Facts, Kubelet, Lookup};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -74,6 +74,8 @@ enum Proof {
 pub struct Scan {
     /// Nobody is there any more, and they keep addresses warm or have joined by themselves.
     deserted: Vec<Arc<Node>>,
+    /// Other nodes still send to their addresses, which may be other hosts' by now.
+    pub stale_endpoints: Vec<Arc<Node>>,
     /// Those after this one ...
     after: NodeId,
     /// ... up to this one; none = all.
@@ -156,6 +158,7 @@ impl Evidence {
             last: None,
             suspects: Vec::new(),
             deserted: Vec::new(),
+            stale_endpoints: Vec::new(),
         };
         if ledger.is_recovering() {
             return seen; // its nodes are being asked what lives there
@@ -165,7 +168,13 @@ impl Evidence {
         while let Some(node) = nodes.next() {
             let held: Vec<&Arc<Allocation>> = ledger.node_allocations(node.id).collect();
             rows += held.len();
+            let first = seen.suspects.len();
             self.suspects(ledger, (node, &held), &mut seen.suspects);
+            // Kubernetes also lacks a machine that was never its node. That one's containers are no suspects.
+            let is_of_kubernetes = node.joined || seen.suspects.len() - first == held.len();
+            if is_of_kubernetes && self.has_stale_endpoint(ledger, node) {
+                seen.stale_endpoints.push(Arc::clone(node));
+            }
             if held.is_empty() && self.is_deserted(ledger, node) {
                 seen.deserted.push(Arc::clone(node));
             }
@@ -175,6 +184,23 @@ impl Evidence {
             }
         }
         seen
+    }
+
+    /// Its Node is deleted, and its agent has missed three renewals. That is less than a session, because it frees nothing, and the
+    /// next renewal undoes it.
+    fn has_stale_endpoint(&self, ledger: &Ledger, node: &Node) -> bool {
+        let is_ours = |name: &str| is_ours(ledger, name);
+        let is_overdue = |session: &Arc<Session>| {
+            let left = self.sessions.left(session.epoch);
+            left.is_some_and(|left| left.heard_ms_ago >= self.sessions.times().fence_after_ms)
+        };
+        node.endpoint.iter().any(|own| !own.addresses.is_empty())
+            && ledger.open_session(node.id).is_none_or(is_overdue)
+            && self.is_silent(node.id)
+            && !node.zone.is_load_test()
+            && self
+                .facts
+                .has_lost_node(node.name.small().as_str(), is_ours)
     }
 
     /// Kubernetes has the node no more, nobody speaks for it, and it has joined by itself, or addresses wait there for pods that cannot come. Those of a

@@ -11,13 +11,13 @@ use crate::term::Holder;
 use berth_actors::{Reply, Unanswered};
 use berth_domain::command::{
     Command, ExpireSession, FactsVersion, Proof, RegisterNode, Release, RemoveNode,
-    SetNodeCertificate,
+    SetNodeCertificate, SetNodeEndpoint,
 };
 use berth_domain::id::{
     AttachmentKey, BootId, ClaimName, Generation, NodeId, NodeName, Principal, Reason, SessionEpoch,
 };
 use berth_domain::outcome::Answer;
-use berth_domain::row::{Claim, ClaimState, Node};
+use berth_domain::row::{Claim, ClaimState, Node, NodeEndpoint};
 use berth_domain::version::OVERLAY;
 use berthd_facts::{Lookup, NodeGone};
 use berthd_replica::journal::{Committed, Propose};
@@ -104,6 +104,27 @@ impl TermActors {
             // Found again if it did not work.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             self.say(Command::Release(release), gone.facts, &gone.reason, reply);
+        }
+    }
+
+    /// Makes these nodes' addresses ordinary hosts for all other nodes. Their networks stay, because other hosts still live there.
+    pub(super) fn withdraw_endpoints(&self, nodes: &[Arc<Node>]) {
+        for node in nodes {
+            let networks = node.endpoint.iter().flat_map(|own| &own.networks);
+            let withdraw = Command::SetNodeEndpoint(SetNodeEndpoint {
+                node: node.id,
+                endpoint: NodeEndpoint {
+                    addresses: Vec::new(),
+                    vxlan_port: 0,
+                    networks: networks.copied().collect(),
+                },
+            });
+            let name = &node.name;
+            let reason =
+                format!("node {name} was deleted from Kubernetes, and its agent is silent");
+            // Found again if it did not work.
+            let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
+            self.say(withdraw, None, &reason, reply);
         }
     }
 

@@ -4,6 +4,7 @@ mod cluster;
 mod guard;
 mod joining;
 mod lending;
+mod machine_id;
 mod one;
 mod reimaged;
 mod samples;

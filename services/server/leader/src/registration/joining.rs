@@ -173,7 +173,12 @@ impl Registration {
             .await
     }
 
-    async fn propose(&self, opening: &Opening, command: Command, why: &str) -> Result<(), Failure> {
+    pub(super) async fn propose(
+        &self,
+        opening: &Opening,
+        command: Command,
+        why: &str,
+    ) -> Result<(), Failure> {
         let answer = self.admission.propose(Proposal {
             reason: Reason::new(why).expect("plain"), // fixed texts within the limit
             ..proposal(&opening.principal, opening.trace_id, None, command)

@@ -8,7 +8,8 @@ use berth_domain::command::{
 };
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
-use berth_domain::version::{MACHINES, STATIC};
+use berth_domain::row::NodeEndpoint;
+use berth_domain::version::{MACHINES, OVERLAY, STATIC};
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
@@ -364,4 +365,38 @@ fn a_static_pod_is_not_its_own_successor() {
     elsewhere.node = "n2".into();
     world.say(Report::Pod(elsewhere));
     assert!(world.free_after_s().is_some());
+}
+
+/// Promise: a deleted Node's address is withdrawn after 45 s of silence, while its pods still have theirs.
+/// Negative controls: not while its Node exists, its agent renews, or its certificate keeps it from speaking.
+#[test]
+fn a_deleted_and_silent_node_loses_its_endpoint() {
+    let mut world = World::new();
+    for to in [MACHINES, OVERLAY] {
+        world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+    }
+    world.apply(Command::SetNodeEndpoint(command::SetNodeEndpoint {
+        node: world.node(),
+        endpoint: NodeEndpoint {
+            addresses: vec![ip("192.0.2.1")],
+            vxlan_port: 4789,
+            networks: Vec::new(),
+        },
+    }));
+    let epoch = world.open("boot-1");
+    let sessions = world.evidence.sessions.clone();
+    let is_stale_after = |world: &mut World, silence_s| {
+        sessions.extend(epoch).expect("it is open");
+        assert_eq!(world.free_after_s_within(silence_s), None);
+        let seen = world.evidence.look(&world.ledger, NodeId::default());
+        !seen.stale_endpoints.is_empty()
+    };
+    assert!(!is_stale_after(&mut world, 60));
+    world.say(node(true, false, ""));
+    for _ in 0..3 {
+        assert!(!is_stale_after(&mut world, 44));
+    }
+    assert!(is_stale_after(&mut world, 45));
+    sessions.lock_out([(world.node(), Some(epoch))].into());
+    assert!(!is_stale_after(&mut world, 60));
 }

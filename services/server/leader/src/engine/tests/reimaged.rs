@@ -15,11 +15,11 @@ use berthd_facts::ZONE_LABEL;
 use berthd_replica::failure::Failure;
 use std::time::Duration;
 
-const NAME: &str = "worker";
+pub(super) const NAME: &str = "worker";
 /// Long enough for a few calls on a busy machine.
 const TIMES: Times = Times::of_ttl(8_000);
 
-fn node(uid: &str, boot: &str) -> Report {
+pub(super) fn node(uid: &str, boot: &str) -> Report {
     Report::Node(v1::NodeFact {
         name: NAME.into(),
         uid: uid.into(),
