@@ -358,7 +358,7 @@ SEC("cgroup/sock_release") int sock_release(struct bpf_sock *ctx) {
     __u64 socket = bpf_get_socket_cookie(ctx);
     if (ctx->protocol == IPPROTO_UDP)
         bpf_map_delete_elem(&udp_connections, &socket);
-    else
+    else if (bpf_map_lookup_elem(&tcp_connections, &socket)) // A delete takes a lock even if it misses.
         bpf_map_delete_elem(&tcp_connections, &socket);
     return ALLOW;
 }
