@@ -42,5 +42,7 @@ step "all nodes restart, as with Docker"
 in_parallel "$(all_nodes)" "$HARNESS/node.sh" off
 "$HARNESS/up.sh" >/dev/null
 in_parallel "$(all_nodes)" retry "$PATIENCE" reaches_db
+kubectl run late --image=localhost/busybox:1 --overrides='{"spec": {"nodeName": "n1"}}'
+kubectl wait --for=condition=Ready pod/late "--timeout=${PATIENCE}s"
 retry "$PATIENCE" berthctl check || berthctl check
 step "passed"
