@@ -54,7 +54,7 @@ enum Ground {
         _links: Links,
     },
     Lan {
-        _lan: Lan,
+        lan: Lan,
     },
     Office {
         lan: Lan,
@@ -148,12 +148,9 @@ impl World {
     pub fn routed(nodes: u8) -> Self {
         mounts::isolate_test();
         let lan = Lan::new();
-        let (outside, machines): (_, Vec<_>) = (
-            lan.host("outside", 9),
-            (1..=nodes).map(|number| lan.host("node", number)).collect(),
-        );
+        let outside = lan.host("outside", 9);
         let setup = Setup::default().listening_at(lan::address(9).parse().expect("an address"));
-        let mut world = Self::start(outside, &setup, Ground::Lan { _lan: lan });
+        let mut world = Self::start(outside, &setup, Ground::Lan { lan });
         world.berthctl(&format!(
             "vswitch create pods --zone {ZONE} --cidr {} --ipv6-cidr {}",
             POD_CIDRS[0], POD_CIDRS[1]
@@ -161,12 +158,22 @@ impl World {
         for cidr in POD_CIDRS {
             ip(&world.outside, &format!("route add {cidr} dev eth0"));
         }
-        for machine in machines {
-            ip(&machine, "route add default via 10.78.0.9");
-            ip(&machine, "route add default via fd00:51::ff9");
+        for number in 1..=nodes {
+            let machine = world.machine_on_link(number);
             world.join(machine, "", &["--pod-cidr", &POD_CIDRS.join(",")]);
         }
         world
+    }
+
+    /// One more machine on the link of [`Self::routed`]. The outside host is its gateway.
+    fn machine_on_link(&self, number: u8) -> Namespace {
+        let Ground::Lan { lan } = &self.ground else {
+            panic!("this world has no shared link")
+        };
+        let machine = lan.host("node", number);
+        ip(&machine, "route add default via 10.78.0.9");
+        ip(&machine, "route add default via fd00:51::ff9");
+        machine
     }
 
     fn start(outside: Namespace, setup: &Setup, ground: Ground) -> Self {

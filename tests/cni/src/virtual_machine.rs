@@ -44,6 +44,11 @@ pub fn load_ipsets() {
     run("busybox", &["modprobe", "-a", "xt_set", "xt_conntrack"]);
 }
 
+/// From now on the kernel loads the modules that it needs, as on a real node.
+pub fn load_modules_on_demand() {
+    std::fs::write("/proc/sys/kernel/modprobe", "/bin/modprobe").expect("root may set it");
+}
+
 /// Of the kernel that this process runs on.
 pub fn has_vlan_and_ipvlan() -> bool {
     can_add(&[

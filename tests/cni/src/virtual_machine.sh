@@ -1,6 +1,7 @@
 # Usage: ARGUMENTS PROGRAM OTHER_PROGRAM...
 # Boots Debian's cloud kernel with these programs in memory, and runs the first. It installs nothing on the host.
 # BERTH_TEST_KERNEL: the absolute path of another of Debian's kernel packages, unpacked with `dpkg -x`.
+# BERTH_TEST_MIRROR: where Debian 11's kernel comes from, if the host's mirror no longer has it.
 set -euo pipefail
 arguments=$1 program=$2
 shift
@@ -8,10 +9,21 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 cd "$scratch"
 
-kernel=${BERTH_TEST_KERNEL:-$(dirname "$program")/debian-kernel}
+suite=''
+[[ $arguments != *oldest_kernel::* ]] || suite=bullseye
+kernel=${BERTH_TEST_KERNEL:-$(dirname "$program")/debian-kernel${suite:+-$suite}}
 if [ -z "${BERTH_TEST_KERNEL-}" ] && [ ! -d "$kernel" ]; then
-  download() { apt-get -qq -o APT::Sandbox::User=root download "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ {print $2}')"; }
-  download || { apt-get -qq update && download; }
+  apt=(-o APT::Sandbox::User=root)
+  if [ -n "$suite" ]; then
+    # Another release comes from the host's mirror too, with package lists of its own.
+    mirror=${BERTH_TEST_MIRROR:-$(apt-get indextargets 'Label: Debian' | awk '/^Repo-URI:/ && !seen++ {print $2}')}
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${mirror:?run apt-get update, or set BERTH_TEST_MIRROR} $suite main" > sources.list
+    mkdir -p lists/partial
+    apt+=(-o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD")
+    apt-get -qq "${apt[@]}" update || { echo "set BERTH_TEST_MIRROR to a mirror of Debian that has $suite"; exit 1; }
+  fi
+  download() { apt-get -qq "${apt[@]}" download "$(apt-cache "${apt[@]}" depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ {print $2}')"; }
+  download || { apt-get -qq "${apt[@]}" update && download; }
   dpkg -x ./*.deb "$kernel.$$"
   mv -T "$kernel.$$" "$kernel"
 fi
@@ -19,19 +31,20 @@ fi
 mkdir -p root/{bin,dev,proc,sys,run,tmp,var,usr/lib/cni}
 ln -s /run root/var/run
 cp "$@" $(command -v busybox ip tc nsenter bpftool nft conntrack ping iptables ip6tables ipvsadm) root/bin/
+for name in env sh modprobe; do ln -s busybox "root/bin/$name"; done
 cp --parents /usr/lib/cni/{ptp,portmap} /usr/lib/*/xtables/* /etc/protocols root
 if [[ $arguments == *::bgp::* ]]; then
   cp --parents /usr/sbin/bird{,c} /usr/lib/frr/{zebra,bgpd} /etc/{passwd,group} root
   mkdir -m 1777 root/var/tmp
 fi
-if [[ $arguments == *real_ipvs::* ]]; then
+if [[ $arguments == *real_ipvs::* || $arguments == *oldest_kernel::* ]]; then
   for tool in kube-proxy ipset ip{,6}tables-{save,restore}; do
     path=$(command -v "$tool") || { echo "this test needs $tool on the PATH; see .ci/install"; exit 1; }
     cp "$path" root/bin/
   done
 fi
 { ldd root/bin/* root/usr/{sbin,lib/cni,lib/frr}/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
-(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipset,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
+(cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipset,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,tcp,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
 busybox depmod -b root "$(ls root/lib/modules)"
 
 cat > root/init <<END
@@ -40,7 +53,7 @@ export PATH=/bin BERTH_BIN_DIR=/bin BERTH_IN_VIRTUAL_MACHINE=1 BERTH_TEST_DATA_P
 busybox mount -t proc proc /proc
 busybox mount -t sysfs sys /sys
 busybox mount -t cgroup2 cgroup /sys/fs/cgroup
-busybox modprobe udp_diag
+busybox modprobe -a tcp_diag udp_diag
 busybox mount -t devtmpfs dev /dev
 busybox mount -t tmpfs run /run
 busybox ln -s /proc/self/fd/0 /dev/stdin

@@ -186,6 +186,7 @@ impl Bench<'_> {
             Part::Network => network::measure(self)?,
             Part::Moves => drills::moves(self)?,
             Part::Cold
+            | Part::Overlay
             | Part::Paths
             | Part::Policy
             | Part::Services

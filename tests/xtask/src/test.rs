@@ -62,6 +62,8 @@ pub enum Name {
     Ipvs,
     /// With --long: the guide for kind and k3d, on nodes that imitate theirs
     TryIt,
+    /// With --long: DataPath V2 on Linux 5.10, in qemu
+    OldestKernel,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
     /// With --long: the servers' data are destroyed and restored under load
@@ -78,8 +80,6 @@ pub enum Name {
     FreshMachine,
 }
 
-/// Only the stage `ipvs` runs and counts these.
-const IPVS_TESTS: &str = "real_ipvs::";
 const SEEDS: &[&str] = &["--seeds", "10"];
 const SEEDS_LONG: &[&str] = &["--from", "11", "--seeds", "50", "--events", "1250000"];
 
@@ -137,7 +137,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     }
     let (build, programs) = built::build(arguments.scope())?;
     let selected = scope::select(programs, arguments.scope(), &arguments.filter)?;
-    let programs = with_tests(&selected, |test| !test.starts_with(IPVS_TESTS));
+    let programs = with_tests(&selected, |test| stage_of(test) == Name::Tests);
     let mut stages = Stages::default();
     stages.add(build);
     thread::scope(|scope| {
@@ -159,8 +159,8 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     for name in wanted {
         if name == Name::PathsV2 {
             stages.add(paths_with_v2(&programs)?);
-        } else if name == Name::Ipvs {
-            let programs = with_tests(&selected, |test| test.starts_with(IPVS_TESTS));
+        } else if matches!(name, Name::Ipvs | Name::OldestKernel) {
+            let programs = with_tests(&selected, |test| stage_of(test) == name);
             stages.add(side_by_side::run(name, &programs, &[])?);
         } else if name == Name::Cluster {
             stages.add(clusters(arguments.variables())?);
@@ -214,7 +214,8 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         | Name::Simulation
         | Name::Cluster
         | Name::PathsV2
-        | Name::Ipvs => {
+        | Name::Ipvs
+        | Name::OldestKernel => {
             return Ok(None);
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
@@ -238,6 +239,15 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
     };
     command.arg(programs);
     Ok(Some(command))
+}
+
+/// The stage that runs and counts a test.
+fn stage_of(test: &str) -> Name {
+    match test.split("::").next() {
+        Some("real_ipvs") => Name::Ipvs,
+        Some("oldest_kernel") => Name::OldestKernel,
+        _ => Name::Tests,
+    }
 }
 
 fn with_tests(programs: &[Program], is_wanted: impl Fn(&str) -> bool) -> Vec<Program> {

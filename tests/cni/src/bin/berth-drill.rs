@@ -29,7 +29,7 @@ enum Drill {
     Paths,
     /// Only one part of `paths`: a round trip on a shared ENI with 210 pods on the node, and with one
     FullNode,
-    /// Only one part of `paths`: the overlay on both data paths, against plain VXLAN and host to host
+    /// The default install and DataPath V1 against bare hosts and hosts with kube-proxy, and an idle agent's memory
     Overlay,
     /// What 1,000 NetworkPolicies cost: round trip, pod start, and how soon a change holds
     Policy,
@@ -78,13 +78,15 @@ fn main() -> ExitCode {
             json,
             &[
                 speed::measure(),
-                speed::overlay::measure(),
                 speed::fast_path::measure(),
                 speed::full_node::measure(),
             ],
         ),
         Drill::FullNode => report(json, &[speed::full_node::measure()]),
-        Drill::Overlay => report(json, &[speed::overlay::measure()]),
+        Drill::Overlay => report(
+            json,
+            &[speed::overlay::measure(), speed::memory::measure_idle()],
+        ),
         Drill::Policy => report(json, &[speed::policy::measure()]),
         Drill::PodStart { runs } => report(json, &[speed::policy::measure_pod_start(runs)]),
         Drill::Memory => report(json, &[speed::memory::measure()]),

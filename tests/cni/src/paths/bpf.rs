@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use super::World;
 use super::node::{Node, Running};
+use super::packets::round_trip;
 use crate::admin::until;
 
 /// The value "v2" selects DataPath V2 for all tests that do not choose their data path themselves.
@@ -38,7 +39,7 @@ pub fn all_nodes_have_v2() -> bool {
     match thread.name().and_then(|test| test.split("::").next()) {
         Some("with_v2") => true,
         // These tests prepare nodes under V1, and then switch.
-        Some("fast_path" | "services" | "debian_kernel" | "real_ipvs") => false,
+        Some("fast_path" | "services" | "debian_kernel" | "real_ipvs" | "oldest_kernel") => false,
         _ => std::env::var(DATA_PATH_VARIABLE).is_ok_and(|version| version == "v2"),
     }
 }
@@ -163,6 +164,24 @@ impl Node {
                 .for_each(|address| self.probe(address));
             shown.contains("  fast (") && !shown.contains("  ordinary (")
         });
+    }
+
+    /// The sum of the counters in [`Self::inspect`] whose text begins so.
+    pub fn counted(&self, verdict: &str) -> u64 {
+        let shown = self.inspect();
+        let counts = shown
+            .lines()
+            .filter_map(|line| line.split_once(verdict)?.0.trim().parse::<u64>().ok());
+        counts.sum()
+    }
+
+    /// Whether the node counts this connection's packets as fast, in both directions. Nothing else may talk meanwhile.
+    pub fn carries_fast(&self, ends: &(TcpStream, TcpStream)) -> bool {
+        const TRIPS: u64 = 20;
+        round_trip(ends, &mut [0]);
+        let before = self.counted("fast path: ");
+        (0..TRIPS).for_each(|_| round_trip(ends, &mut [0]));
+        self.counted("fast path: ") >= before + 2 * TRIPS
     }
 
     /// Calls a closed port of the pod, as the kubelet would while a container starts.

@@ -1,13 +1,13 @@
 //! Nodes in networks of their own, behind a router that forwards only the nodes' addresses.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::Setup;
 use berth_testkit::shell::run;
 use serde_json::json;
 
-use super::node::service_rules;
+use super::kube_proxy::KubeProxy;
 use super::{Ground, POD_CIDRS, World, ZONE, ip};
 
 /// The family of the tunnel's own packets.
@@ -62,6 +62,19 @@ impl World {
         self.join_with_keys(machine, "", options);
     }
 
+    /// One more node on the link of [`Self::routed`], with the real kube-proxy and the chart's defaults, but for this data path.
+    pub fn join_as_installed(&mut self, data_path: &str) -> KubeProxy {
+        let number = self.nodes.len() as u8 + 1;
+        let host = self.machine_on_link(number);
+        let proxy = KubeProxy::with_defaults(&host, &format!("node-{number}"));
+        let option = format!("--data-path={data_path}");
+        self.join_overlay(
+            host,
+            &["--overlay=vxlan", "--network-policy=enforce", &option],
+        );
+        proxy
+    }
+
     fn join_with_keys(&mut self, machine: Namespace, flags: &str, options: &[&str]) {
         self.join(machine, flags, options);
         let node = self.nodes.last_mut().expect("it has joined");
@@ -109,36 +122,4 @@ pub fn sysctl(host: &Namespace, settings: &str) {
             std::fs::write(format!("/proc/sys/net/{path}"), value).expect("root may set it");
         }
     });
-}
-
-/// Machines `first` and the next, joined by hand: a VXLAN device, one route for the other's subnet, a Service, and the strict reverse-path
-/// filter of Berth's nodes. `as_flannel` adds Flannel's bridge and its rules. Returns each node, its pod, and the pod's address.
-pub fn plain_vxlan(
-    router: &Namespace,
-    first: u8,
-    as_flannel: bool,
-) -> [(Namespace, Namespace, IpAddr); 2] {
-    [(first, first + 1), (first + 1, first)].map(|(own, other)| {
-        let (node, pod) = (machine(router, own), Namespace::new("pod"));
-        sysctl(&node, "ipv4/ip_forward=1 ipv4/conf/all/rp_filter=1");
-        script(&node, &format!(
-            "link add tunnel address 02:00:00:00:00:0{own} mtu 1450 up type vxlan id 1 local 10.79.{own}.2 dstport 8472 nolearning; \
-             neigh add 10.244.{other}.0 lladdr 02:00:00:00:00:0{other} dev tunnel; addr add 10.244.{own}.0/32 dev tunnel; \
-             route add 10.244.{other}.0/24 via 10.244.{other}.0 dev tunnel onlink; \
-             link add pod mtu 1450 up type veth peer name eth0 mtu 1450 netns {}", pod.name()
-        ));
-        let fdb = format!("fdb add 02:00:00:00:00:0{other} dev tunnel dst 10.79.{other}.2");
-        node.inside(|| run("bridge", &Vec::from_iter(fdb.split(' '))));
-        let mut rules = service_rules(([172, 16, 0, 1], 80).into(), [10, 78, 0, 9].into(), false);
-        if as_flannel {
-            script(&node, "link add cni0 up type bridge; link set pod master cni0");
-            rules += "; table ip flannel { chain forward { type filter hook forward priority 0; ip saddr 10.244.0.0/16 accept; \
-                ip daddr 10.244.0.0/16 accept; }; chain source { type nat hook postrouting priority 100; \
-                ip saddr 10.244.0.0/16 ip daddr != 10.244.0.0/16 masquerade; }; }";
-        }
-        node.inside(|| run("nft", &[&rules]));
-        ip(&node, &format!("addr add 10.244.{own}.1/24 dev {}", if as_flannel { "cni0" } else { "pod" }));
-        script(&pod, &format!("addr add 10.244.{own}.2/24 dev eth0; link set eth0 up; route add default via 10.244.{own}.1"));
-        (node, pod, [10, 244, own, 2].into())
-    })
 }

@@ -79,6 +79,16 @@ pub fn talk(from: &Namespace, to: &Namespace, at: impl Into<SocketAddr>) -> IpAd
     server.peer_addr().expect("a peer").ip().to_canonical()
 }
 
+/// Sends the buffer there and back. No iterators: benchmarks call this unoptimised, and time that all cases share flatters their ratios.
+pub fn round_trip(ends: &(TcpStream, TcpStream), buffer: &mut [u8]) {
+    let mut client = &ends.0;
+    let mut server = &ends.1;
+    client.write_all(buffer).expect("sent");
+    server.read_exact(buffer).expect("received");
+    server.write_all(buffer).expect("sent");
+    client.read_exact(buffer).expect("received");
+}
+
 /// Whether no connection comes about.
 pub fn is_cut_off(from: &Namespace, to: &Namespace, address: IpAddr) -> bool {
     try_connect(from, to, (address, PORT).into(), SILENT_FOR).is_none()

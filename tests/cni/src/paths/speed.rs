@@ -1,4 +1,4 @@
-//! A pod on a shared ENI against Debian's plugins, and the overlay against plain VXLAN, in alternating rounds. All nodes have a Service, as under kube-proxy.
+//! A pod on a shared ENI against Debian's plugins, in alternating rounds. All nodes have a Service, as under kube-proxy.
 
 pub mod cold;
 pub mod fast_path;
@@ -10,20 +10,20 @@ pub mod overlay;
 pub mod policy;
 pub mod services;
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use berth_cloud::eni::EniKind;
 use berth_cloud_sim::links::OUTSIDE_IPV4;
 use berth_testkit_core::measurement::Target::{AtLeast, AtMost};
 use berth_testkit_core::measurement::{Row, Section, median};
+use rustix::net::sockopt::set_socket_linger;
 use rustix::time::{ClockId, clock_gettime};
 use serde_json::{Value, json};
 
 use super::World;
 use super::node::{Node, Running, given, succeeded};
-use super::packets::{PORT, connect};
+use super::packets::{PORT, connect, round_trip};
 use crate::admin::until;
 use crate::chain::Pod;
 
@@ -141,21 +141,25 @@ fn timed_add(node: &Node, config: &Value, pods: &mut Vec<Running>) -> f64 {
 }
 
 /// So many bytes there and back. One thread has both ends, so the time is the kernel's path and not the scheduler's.
-fn exchanges_per_s((client, server): &mut (TcpStream, TcpStream), bytes: usize) -> f64 {
-    let (mut buffer, begun, mut count) = (vec![0; bytes], Instant::now(), 0.0);
-    [&client, &server]
-        .iter()
-        .for_each(|end| end.set_nodelay(true).expect("TCP"));
-    // No iterators: this is built unoptimised, and time that all cases share would flatter their ratios.
-    let buffer = buffer.as_mut_slice();
+fn exchanges_per_s(ends: &mut (TcpStream, TcpStream), bytes: usize) -> f64 {
+    for end in [&ends.0, &ends.1] {
+        end.set_nodelay(true).expect("TCP");
+    }
+    let mut buffer = vec![0; bytes];
+    let mut count = 0.0;
+    let begun = Instant::now();
     while begun.elapsed() < ROUND {
-        client.write_all(buffer).expect("sent");
-        server.read_exact(buffer).expect("received");
-        server.write_all(buffer).expect("sent");
-        client.read_exact(buffer).expect("received");
+        round_trip(ends, &mut buffer);
         count += 1.0;
     }
     count / begun.elapsed().as_secs_f64()
+}
+
+/// Connects, exchanges a byte, and closes by a reset, so that no socket waits out its time.
+fn call(address: SocketAddr, listener: &TcpListener) -> std::io::Result<()> {
+    let ends = (TcpStream::connect(address)?, listener.accept()?.0);
+    round_trip(&ends, &mut [0]);
+    Ok(set_socket_linger(&ends.0, Some(Duration::ZERO))?)
 }
 
 /// Medians of alternating rounds: the processor time of both ends and the network between them, and the time by the clock.
@@ -191,6 +195,15 @@ fn exchange_us(ends: &mut (TcpStream, TcpStream), bytes: usize) -> Took {
 fn processor_us() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
+}
+
+/// A line of the agent's /proc/PID/status.
+fn agent_kib(node: &Node, key: &str) -> f64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.agent.process_id()));
+    let status = status.expect("it runs");
+    let line = status.lines().find(|line| line.starts_with(key));
+    let number = line.and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
+    number.expect("a number")
 }
 
 fn medians<const N: usize>(rounds: usize, mut measure: impl FnMut(usize) -> f64) -> [f64; N] {

@@ -2,7 +2,6 @@
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
-use berth_cni_tests::paths::bpf::kernel_is_at_least;
 use berth_cni_tests::paths::kube_proxy::ProxyMode;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::virtual_machine;
@@ -28,9 +27,6 @@ fn its_modules_and_its_verifier() {
     the_overlay_needs_its_module();
     if repeats_other_tests {
         overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
-    }
-    if !kernel_is_at_least(6, 1) {
-        return println!("BERTH_TEST_KERNEL is too old for DataPath V2");
     }
     println!("Services at the socket");
     services::own_eni::trunk_and_ipvlan();

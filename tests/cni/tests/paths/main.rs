@@ -14,6 +14,7 @@ mod kube_proxy;
 mod life;
 mod machines;
 mod migration;
+mod oldest_kernel;
 mod other_routing;
 mod outside;
 mod overlay;

@@ -3,7 +3,6 @@
 use std::net::{SocketAddr, UdpSocket};
 
 use berth_cni_tests::admin::patience;
-use berth_cni_tests::paths::bpf::kernel_is_at_least;
 use berth_cni_tests::paths::kube_proxy::KubeProxy;
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::packets::{PORT, receive, talk};
@@ -35,10 +34,7 @@ fn every_path_works() {
     virtual_machine::load_ipsets();
     try_cluster("v1", "--masquerade-all=false");
     try_cluster("v1", "--masquerade-all=true");
-    // The kernel of BERTH_TEST_KERNEL may be too old for V2.
-    if kernel_is_at_least(6, 1) {
-        try_cluster("v2", "--masquerade-all=false");
-    }
+    try_cluster("v2", "--masquerade-all=false");
 }
 
 fn try_cluster(data_path: &str, masquerading: &str) {

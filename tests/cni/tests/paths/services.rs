@@ -1,11 +1,11 @@
 //! Services at the socket. No node has kube-proxy's rules, unless a test writes one to show that it takes over.
 
 mod beside_kube_proxy;
-mod expiry;
+pub mod expiry;
 mod life;
 pub mod own_eni;
 mod pages;
-mod resets;
+pub mod resets;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

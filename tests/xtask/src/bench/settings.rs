@@ -30,6 +30,8 @@ pub enum Part {
     Moves,
     /// 30 and 210 pods at once on a node without ENIs; needs root
     Cold,
+    /// The default install, beside bare hosts and hosts with kube-proxy; needs root and kube-proxy
+    Overlay,
     /// berth-cni as the main plugin, beside ptp and bridge; needs root
     Paths,
     /// What 1,000 NetworkPolicies cost; needs root
@@ -46,7 +48,7 @@ pub enum Part {
     Network,
 }
 
-pub const ALL: [Part; 17] = [
+pub const ALL: [Part; 18] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -57,6 +59,7 @@ pub const ALL: [Part; 17] = [
     Part::Storm,
     Part::Moves,
     Part::Cold,
+    Part::Overlay,
     Part::Paths,
     Part::Policy,
     Part::Services,
@@ -140,6 +143,7 @@ impl Settings {
                 !arguments.quick
                     || ![
                         Part::Cold,
+                        Part::Overlay,
                         Part::Paths,
                         Part::Policy,
                         Part::Services,
@@ -300,7 +304,8 @@ impl Settings {
             Part::CatchUp => self.catch_up_seconds(),
             Part::Storm => self.storm_seconds(),
             Part::Cold => 40,
-            Part::Paths => 170,
+            Part::Overlay => 70,
+            Part::Paths => 130,
             Part::Policy => 90,
             Part::Services => 60,
             Part::Memory => 90,
@@ -349,7 +354,7 @@ mod tests {
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
-        assert_eq!(quick.parts.len(), ALL.len() - 6);
+        assert_eq!(quick.parts.len(), ALL.len() - 7);
         assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }

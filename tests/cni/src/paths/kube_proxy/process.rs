@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
 use crate::admin::until;
-use crate::paths::addresses;
 use crate::paths::kubernetes::NAMESPACE;
+use crate::paths::{POD_CIDRS, addresses};
 
 /// API version and kind.
 type Kind = (&'static str, &'static str);
@@ -42,6 +42,19 @@ struct Api {
 }
 
 impl KubeProxy {
+    /// In mode iptables, and with the pods' CIDRs, as kubeadm sets it up.
+    pub fn with_defaults(node: &Namespace, name: &str) -> Self {
+        Self::start(
+            node,
+            name,
+            &[
+                "--proxy-mode=iptables",
+                "--cluster-cidr",
+                &POD_CIDRS.join(","),
+            ],
+        )
+    }
+
     /// Returns when its base chains exist.
     pub fn start(node: &Namespace, name: &str, flags: &[&str]) -> Self {
         let api = Arc::new(Api::default());

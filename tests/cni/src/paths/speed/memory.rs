@@ -1,4 +1,4 @@
-//! One real agent with DataPath V2 in the largest cluster that Kubernetes supports, under the memory limit of its chart.
+//! One real agent with DataPath V2, idle or in the largest cluster that Kubernetes supports, under the memory limit of its chart.
 //!
 //! The other nodes are only in the ledger. Their warm addresses need routes as pods do, and are much quicker to make.
 
@@ -14,7 +14,7 @@ use berth_proto::v1::*;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section};
 
-use crate::admin::until_within;
+use crate::admin::{until, until_within};
 use crate::paths::kubernetes::{Kubernetes, endpoint};
 use crate::paths::overlay::Underlay;
 use crate::paths::packets::listen;
@@ -24,6 +24,9 @@ use crate::site::cloud::ZONE;
 use limit::Limit;
 
 const TITLE: &str = "The agent's memory";
+const IDLE_TITLE: &str = "An idle agent";
+/// The chart's `agent.resources.requests.memory`.
+const REQUEST_MIB: f64 = 96.0;
 /// The chart's `agent.resources.limits.memory`.
 const LIMIT_MIB: u64 = 256;
 /// A fifth of the limit stays free, for the node's pods, their connections and their policies.
@@ -62,14 +65,7 @@ pub fn measure() -> Section {
     }
     let limit = Limit::new(LIMIT_MIB);
     let mut world = World::overlay(1, Underlay::Ipv4, &["--pod-cidr", POD_CIDR]);
-    let agent = &mut world.nodes[0].agent;
-    agent.stop();
-    agent.run_through(&limit.command());
-    agent.set_option("--data-path", "v2");
-    agent.set_option("--network-policy", "enforce");
-    if limit.is_unified {
-        agent.set_option("--cgroup", &limit.path.to_string_lossy());
-    }
+    confine_agent(&mut world, &limit, "v2");
     let kubernetes = cluster(&world);
     let mut rows = Vec::new();
     for ((after, happen), number) in EVENTS.into_iter().zip(SERVICES + 1..) {
@@ -95,6 +91,51 @@ pub fn measure() -> Section {
         "One agent with DataPath V2 in a memory cgroup of 256 MiB. The cluster has 5,000 nodes, 150,000 routes, and 10,000 Services with \
          a TCP port, a UDP port and 15 endpoints each.",
     )
+}
+
+/// An agent with the chart's defaults beside kube-proxy, once its maps have a pod and a Service.
+pub fn measure_idle() -> Section {
+    if !crate::virtual_machine::has_vxlan() {
+        return Section::skipped(IDLE_TITLE, super::NO_VXLAN);
+    }
+    let limit = Limit::new(LIMIT_MIB);
+    let mut world = World::routed(0);
+    // Maps count for the cgroup that made them, so the first agent must make none.
+    let _proxy = world.join_as_installed("v1");
+    confine_agent(&mut world, &limit, "auto");
+    world.nodes[0].restart_agent();
+    let kubernetes = Kubernetes::start(&world, Vec::new());
+    let pod = kubernetes.run(&world, 0, "web", "web");
+    kubernetes.report(facts(1, vec![endpoint(0, pod.addresses[0])]));
+    let node = &world.nodes[0];
+    node.wait_for_fast_path();
+    until("the maps have the Service", || {
+        node.inspect().contains("shop/service-1")
+    });
+    // The cgroup lacks the program's pages, because another process has read them first.
+    let program_mib = super::agent_kib(node, "RssFile") / 1_024.0;
+    let parts = [limit.kernel_mib(), limit.heap_mib(), program_mib];
+    let values = parts.into_iter().chain([parts.iter().sum()]);
+    let row = Row::new(
+        "memory",
+        "MiB",
+        ["kernel, with maps", "heap", "program", "all"],
+        values,
+    );
+    Section::new(IDLE_TITLE, [row.target_of("all", AtMost(REQUEST_MIB))])
+        .note("One agent with the chart's defaults, one pod and one Service. The target is the chart's request.")
+}
+
+/// Stops the first node's agent. Its next start is under the limit.
+fn confine_agent(world: &mut World, limit: &Limit, data_path: &str) {
+    let agent = &mut world.nodes[0].agent;
+    agent.stop();
+    agent.run_through(&limit.command());
+    agent.set_option("--data-path", data_path);
+    agent.set_option("--network-policy", "enforce");
+    if limit.is_unified {
+        agent.set_option("--cgroup", &limit.path.to_string_lossy());
+    }
 }
 
 fn restart_server(world: &mut World) {

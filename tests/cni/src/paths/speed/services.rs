@@ -2,18 +2,16 @@
 //! the agent's memory. Each case has two nodes in mode `shared`.
 
 use std::fmt::Write as _;
-use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::shell::run;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section};
-use rustix::net::sockopt::set_socket_linger;
 use serde_json::json;
 
-use super::{PODS, ROUNDS, medians, processor_us};
+use super::{PODS, ROUNDS, agent_kib, call, medians, processor_us};
 use crate::admin::{PATIENCE, until};
 use crate::chain::Pod;
 use crate::paths::World;
@@ -62,7 +60,7 @@ pub fn measure() -> Section {
     v2.world.nodes[0].restart_agent();
     let among_many_ms = change_ms(&kubernetes, v2.client(), &changing);
     v2.world.nodes.iter().for_each(Node::wait_for_fast_path);
-    let agent_mb = peak_resident_mb(&v2.world.nodes[0]);
+    let agent_mb = agent_kib(&v2.world.nodes[0], "VmHWM") * 1_024.0 / 1e6;
     let connection_us: [f64; 3] = medians(ROUNDS, |at| cases[at].connection_us());
     let rows = [
         Row::new(
@@ -124,14 +122,6 @@ fn change_ms(kubernetes: &Kubernetes, client: &Running, backends: &[Backend; 2])
     median
 }
 
-fn peak_resident_mb(node: &Node) -> f64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.agent.process_id()));
-    let status = status.expect("it runs");
-    let rest = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kibibytes = rest.and_then(|rest| rest.split_whitespace().next()?.parse::<f64>().ok());
-    kibibytes.expect("a number") * 1_024.0 / 1e6
-}
-
 impl Case {
     fn new() -> Self {
         let world = World::in_vpc(&[&*format!("--mode shared --min-idle {PODS}"); 2]);
@@ -179,14 +169,7 @@ impl Case {
     }
 
     fn exchange(&self) -> std::io::Result<()> {
-        let client = TcpStream::connect(frontends(CALLED)[0])?;
-        let (server, _) = self.listener.accept()?;
-        for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
-            sender.write_all(&[1])?;
-            receiver.read_exact(&mut [0])?;
-        }
-        // A reset, so that no socket waits out its time.
-        Ok(set_socket_linger(&client, Some(Duration::ZERO))?)
+        call(frontends(CALLED)[0], &self.listener)
     }
 }
 

@@ -149,7 +149,7 @@ fn services_expire_without_the_agent() {
 
 /// Promise: kube-proxy has the Services as soon as the agent or the server has ended or is silent, and until they are current again.
 #[test]
-fn services_leave_with_their_source() {
+pub fn services_leave_with_their_source() {
     let (mut world, kubernetes, _backends) = cluster();
     let client = translated_pod(&world, &kubernetes, "client");
     let at = frontends(WEB)[0];

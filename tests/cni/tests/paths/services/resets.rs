@@ -88,7 +88,7 @@ fn assert_writers_are_reset(connections: &[Connection]) {
 /// Promise: a connection to a deleted backend on any node gets a reset and keeps its data, also after the agent's restart, and for a
 /// host. One whose backend has only left the Service lives on (control), and a finished stream is read without an error.
 #[test]
-fn a_deleted_backend_resets_its_connections() {
+pub fn a_deleted_backend_resets_its_connections() {
     let mut world = World::overlay(2, Underlay::Ipv4, &[]);
     world.nodes[0].nft(KUBE_PROXY);
     let kubernetes = translate_patiently(&mut world);
