@@ -220,8 +220,8 @@ reasons! {
             "the node cannot use DataPath V2",
             "supply what the message names, or set the Helm value `network.dataPath=auto`";
         DataPathPaused(Node: Warning) alert "",
-            "the node leads pods' packets into a tunnel, so they take the ordinary path",
-            "acknowledge it if the tunnel is wanted";
+            "some or all packets take the ordinary path, to obey a rule, route or other setting of the node",
+            "acknowledge it if that setting is wanted";
         DataPathLimited(Node: Note) alert "",
             "with the data path `auto`, the node uses only a part of DataPath V2, or none",
             "nothing is broken; for more speed, change what the message names";
