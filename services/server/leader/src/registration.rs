@@ -114,6 +114,7 @@ impl Registration {
             Some(known) => known,
             None => self.join_unknown(opening).await?,
         };
+        self.check_boot(&known, opening)?;
         if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {
             let is_reimaged = self.is_reimaged(&known.node, opening).await;
             if is_reimaged.map_err(|failure| self.or_locked_out(&known.node, failure))? {

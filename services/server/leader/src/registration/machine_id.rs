@@ -33,10 +33,10 @@ impl Opening {
         boots.any(|boot| self.former.of(boot).is_some())
     }
 
-    /// Whether this machine was the node, and has run on while another took its place. Containers on one host have one boot id.
+    /// Whether this machine was the node, and has run on while another on its host took its place. Such containers have one boot id.
     fn was_replaced_by(&self, last: &Session, is_open: bool) -> bool {
         let shares_a_kernel = is_open && last.boot == self.boot;
-        last.has_ended(&self.boot) || shares_a_kernel && self.was_accepted() && !self.is_ahead
+        shares_a_kernel && self.was_accepted() && !self.is_ahead
     }
 
     /// Whether servers have registered the node with this machine id before.
@@ -47,6 +47,17 @@ impl Opening {
 }
 
 impl Registration {
+    /// A boot that has ended and still asks was replaced, whatever the two machines' ids are.
+    pub(super) fn check_boot(&self, known: &Known, opening: &Opening) -> Result<(), Failure> {
+        match &known.last {
+            Some(last) if last.has_ended(&opening.boot) => {
+                self.sessions.refuse(&last.boot, &opening.claimant());
+                Err(replaced(&known.node))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Gives the node the machine's id, which is not its own, or refuses the machine. The API has checked the certificate.
     pub(super) async fn with_new_machine_id(
         &self,
@@ -80,6 +91,10 @@ impl Registration {
             !is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
         if !opening.has_only_machine_ids(&node) || !(is_proven || can_prove) {
             return refuse(not_it(&node));
+        }
+        // Under one boot id, only a machine id of its own would keep the original out.
+        if free.is_none() && last.boot == opening.boot {
+            return Err(not_it(&node));
         }
         if !is_proven {
             self.check_proof(&known, opening)?;

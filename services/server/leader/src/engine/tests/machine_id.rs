@@ -134,3 +134,27 @@ fn a_shared_or_missing_machine_id_leaves_the_name() {
         cluster.shutdown().await;
     });
 }
+
+/// Promise: the original learns that it was replaced, also by a clone with its machine id or with none.
+/// Under the original's boot id, a clone without one is refused.
+#[test]
+fn any_clone_cuts_the_original_off() {
+    let bare = |boot_id: &str| Opening {
+        identity: NodeIdentity::new(NAME).ok(),
+        machine: None,
+        ..machine("a", boot_id)
+    };
+    for clone in [bare("boot-2"), machine("a", "boot-2")] {
+        run(async move {
+            let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+            let (_, backend) = cluster.leader().await;
+            let (mut kubernetes, first) = original(&backend).await;
+            expire(&backend, &first).await;
+            is_refused(&backend, bare("boot-1"), "this is another machine").await;
+            kubernetes.say(node("uid", "boot-2"));
+            opens(&backend, clone).await;
+            is_refused(&backend, machine("a", "boot-1"), "lost their addresses").await;
+            cluster.shutdown().await;
+        });
+    }
+}
