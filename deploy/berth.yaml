@@ -1684,7 +1684,7 @@ spec:
           command: [berth-operator, prepare-node]
           securityContext: {runAsUser: 0, privileged: true}
           env:
-            - name: BERTH_AGENT_DATA_PATH
+            - name: BERTH_RECORDED_DATA_PATH
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
             - name: BERTH_AGENT_IPAM_ONLY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
@@ -1722,7 +1722,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
             - name: BERTH_AGENT_NETWORK_POLICY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_NETWORK_POLICY, optional: true}}
-            - name: BERTH_AGENT_DATA_PATH
+            - name: BERTH_RECORDED_DATA_PATH
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
             - name: BERTH_AGENT_IPAM_ONLY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}

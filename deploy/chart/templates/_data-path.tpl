@@ -40,15 +40,24 @@
 {{- if and $mayBeOurs (ne (include "berth.dataPath" .) "v1") }}true{{ end }}
 {{- end }}
 
-{{/* As in berth.agentVariable, a choice in the values restarts the agents. Without the record's key they use v1. */}}
+{{/*
+As in berth.agentVariable, a choice in the values restarts the agents. Without the record's key they use v1. The record has its own
+variable, because a merge cannot turn `value` into `valueFrom`. An older record names its plugin before it has BERTH_AGENT_IPAM_ONLY.
+*/}}
 {{- define "berth.dataPathVariables" -}}
+{{- with include "berth.dataPath" . -}}
 - name: BERTH_AGENT_DATA_PATH
-{{- with include "berth.dataPath" . }}
   value: {{ . }}
-{{- else }}
+{{- else -}}
+- name: BERTH_RECORDED_DATA_PATH
   valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
 {{- end }}
+{{- if and (not (include "berth.choice" . | fromJson)) (ne (include "berth.mainPlugin" .) "berth-cni") }}
+- name: BERTH_AGENT_IPAM_ONLY
+  value: "true"
+{{- else }}
 {{- include "berth.agentVariable" (list . "BERTH_AGENT_IPAM_ONLY") }}
+{{- end }}
 {{- end }}
 
 {{/* For NOTES.txt: what the agents will use. */}}

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use berth_datapath::services::Detector;
 use berth_datapath::{Firewall, NodeNetworks, Problem, Uplink};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -32,6 +33,7 @@ const PROBLEMS_MAX: usize = 20;
 #[derive(Default)]
 struct Checker {
     firewall: Firewall,
+    kube_proxy: Detector,
     probes: Probes,
     unrouted: unrouted::Unrouted,
     has_removed_overlay: bool,
@@ -131,7 +133,8 @@ impl Checker {
             .extend(self.unrouted.check(cluster, health.links));
         report.problems.extend(self.check_firewall(cluster, &pods));
         report.problems.extend(pods.fast_path_problem.clone());
-        report.problems.extend(health.services.problems());
+        let services = health.services.problems();
+        report.problems.extend(services.iter().cloned());
         report.problems.extend(health.bgp.problems());
         report.problems.extend(health.announcer.problems());
         report.problems.extend(health.check_ages());
@@ -144,10 +147,12 @@ impl Checker {
                     .push(Problem::new("NoUplink", reason.to_string())),
             }
         }
-        for problem in &mut report.problems {
-            if health.is_auto && limits::is_limit(problem) {
-                problem.reason = limits::LIMITED;
-            }
+        if health.is_auto {
+            // Services that could not be opened do not look for kube-proxy themselves.
+            let has_kube_proxy = !services.is_empty()
+                && (health.services.has_kube_proxy()
+                    || self.kube_proxy.has_kube_proxy().unwrap_or(false));
+            limits::make_notes(&mut report.problems, &services, has_kube_proxy);
         }
         limits::save(health.state_dir, &report.problems);
         // Notes must not crowd out faults.

@@ -21,6 +21,7 @@ mod verdict;
 
 pub use cgroup::Cgroup;
 pub use describe::{describe, is_in_use};
+pub use kube_proxy::Detector;
 pub use resets::Resets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,6 @@ use crate::{Attachment, Problem};
 use catalog::Catalog;
 use cluster_ips::ClusterIps;
 use diversions::Diversions;
-use kube_proxy::Detector;
 use layout::{Expiry, UDP_CONNECTIONS};
 use maps::Maps;
 use namespaces::Namespaces;

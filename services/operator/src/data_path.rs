@@ -15,16 +15,23 @@ pub use wait::{Awaited, wait};
 #[derive(Clone, Debug, Args)]
 pub struct DataPath {
     /// The --data-path value that the agent runs with
-    #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", default_value = "v1", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
-    pub name: String,
+    #[arg(long = "data-path", env = "BERTH_AGENT_DATA_PATH", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
+    pub chosen: Option<String>,
+    /// The cluster's recorded data path, which --data-path overrides
+    #[arg(long = "recorded-data-path", env = "BERTH_RECORDED_DATA_PATH", default_value = "v1", ignore_case = true, value_parser = ["auto", "v1", "v2"])]
+    pub recorded: String,
     /// Whether the agent runs with --ipam-only
     #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
     pub ipam_only: bool,
 }
 
 impl DataPath {
+    fn name(&self) -> &str {
+        self.chosen.as_deref().unwrap_or(&self.recorded)
+    }
+
     pub(crate) fn uses_v2(&self) -> bool {
-        let name = self.name.to_lowercase();
+        let name = self.name().to_lowercase();
         name == "v2" || name == "auto" && !self.ipam_only
     }
 }

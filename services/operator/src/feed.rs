@@ -174,20 +174,20 @@ impl Feed {
         let mut everything = Facts::default();
         while answered.len() < self.followers.len() {
             tokio::select! {
-                            error = ended(&mut self.followers) => return Err(error),
-                            Some(told) = self.told.recv() => match told {
-                                Told::Facts(facts) => everything.extend(facts),
-                                Told::Confirmed(kind, at) => {
-                                    answered.insert(kind);
-                                    self.followed.0.insert(kind, at);
-                                }
-            Told::Interrupted(kind) => self.followed.interrupt(kind),
-                                Told::Forbidden(kind) => {
-                                    answered.insert(kind);
-                                    self.followed.0.remove(kind);
-                                }
-                            },
-                        }
+                error = ended(&mut self.followers) => return Err(error),
+                Some(told) = self.told.recv() => match told {
+                    Told::Facts(facts) => everything.extend(facts),
+                    Told::Confirmed(kind, at) => {
+                        answered.insert(kind);
+                        self.followed.0.insert(kind, at);
+                    }
+                    Told::Interrupted(kind) => self.followed.interrupt(kind),
+                    Told::Forbidden(kind) => {
+                        answered.insert(kind);
+                        self.followed.0.remove(kind);
+                    }
+                },
+            }
         }
         Ok(everything)
     }

@@ -10,9 +10,18 @@ pub const LIMITED: &str = "DataPathLimited";
 /// In the state directory, for `inspect`.
 const FILE: &str = "data-path-limits";
 
-/// Whether it costs only speed.
-pub fn is_limit(problem: &Problem) -> bool {
+/// Whether it is about using less than all of V2.
+fn is_limit(problem: &Problem) -> bool {
     [LIMITED, Problem::PAUSED, "DataPathFallback"].contains(&problem.reason)
+}
+
+/// Turns what costs only speed into notes. Those among `of_services` stay faults unless kube-proxy takes over.
+pub fn make_notes(problems: &mut [Problem], of_services: &[Problem], has_kube_proxy: bool) {
+    for problem in problems {
+        if is_limit(problem) && (has_kube_proxy || !of_services.contains(problem)) {
+            problem.reason = LIMITED;
+        }
+    }
 }
 
 pub fn save(state_dir: &Path, problems: &[Problem]) {
@@ -27,4 +36,20 @@ pub fn save(state_dir: &Path, problems: &[Problem]) {
 /// As of the agent's last round, a line each.
 pub fn saved(state_dir: &Path) -> String {
     fs::read_to_string(state_dir.join(FILE)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: Services that nothing takes over stay a fault, while slower forwarding is a note.
+    #[test]
+    fn services_without_kube_proxy_stay_a_fault() {
+        let fallback = |message: &str| Problem::new("DataPathFallback", message.to_owned());
+        for (has_kube_proxy, reason) in [(true, LIMITED), (false, "DataPathFallback")] {
+            let mut problems = [fallback("forwarding"), fallback("Services")];
+            make_notes(&mut problems, &[fallback("Services")], has_kube_proxy);
+            assert_eq!(problems.map(|one| one.reason), [LIMITED, reason]);
+        }
+    }
 }

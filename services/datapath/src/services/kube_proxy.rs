@@ -24,6 +24,7 @@ pub struct Detector {
 }
 
 impl Detector {
+    /// Whether kube-proxy runs, or has left its rules. It blocks.
     pub fn has_kube_proxy(&mut self) -> Result<bool, Error> {
         Ok(is_in_nftables()?
             || Kernel::open()?.link(IPVS_LINK)?.is_some()

@@ -32,7 +32,7 @@ pub fn run_agent(data_path: &DataPath) -> Error {
     if data_path.uses_v2() {
         mount_cgroup_or_warn();
     }
-    run(&"berth-agent".into(), &[])
+    run(Command::new("berth-agent").env("BERTH_AGENT_DATA_PATH", data_path.name()))
 }
 
 /// The same for the chart of 0.4.0, which has no `prepare-node`.
@@ -43,13 +43,13 @@ pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> Error {
         warn!(%error, "cannot mount a bpffs; run `mount -t bpf bpf /sys/fs/bpf` on the node, and delete this pod");
     }
     mount_cgroup_or_warn();
-    run(program, arguments)
+    run(Command::new(program).args(arguments))
 }
 
-fn run(program: &OsString, arguments: &[OsString]) -> Error {
+fn run(command: &mut Command) -> Error {
     Error::Program {
-        program: program.into(),
-        source: Command::new(program).args(arguments).exec(),
+        program: command.get_program().into(),
+        source: command.exec(),
     }
 }
 

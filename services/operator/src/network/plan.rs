@@ -93,7 +93,8 @@ pub fn recorded_scheduling(record: &Data) -> Option<bool> {
 pub fn uses_v2(record: &Data) -> bool {
     record.get(DATA_PATH).is_some_and(|path| {
         let options = DataPath {
-            name: path.clone(),
+            chosen: None,
+            recorded: path.clone(),
             ipam_only: record.contains_key(IPAM_ONLY),
         };
         options.uses_v2()

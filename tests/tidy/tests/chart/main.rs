@@ -242,6 +242,7 @@ fn the_data_path_is_read_as_people_write_it() {
 fn default_values_choose_no_data_path() {
     let plain = plain();
     assert!(plain.contains("key: BERTH_AGENT_DATA_PATH, optional: true"));
+    assert!(!plain.contains("name: BERTH_AGENT_DATA_PATH"));
     assert!(plain.contains("endpointslices") && plain.contains("FIND_CGROUP"));
     assert!(!plain.contains("dataPath:") && !plain.contains("BERTH_SERVICES"));
 }

@@ -1,5 +1,7 @@
 //! `--data-path auto`
 
+use std::net::TcpListener;
+
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::packets::{PORT, connect};
@@ -8,6 +10,11 @@ use berth_cni_tests::paths::packets::{PORT, connect};
 #[test]
 fn using_less_is_only_a_note() {
     let mut world = World::routed(2);
+    // The agent finds kube-proxy by this port.
+    let _kube_proxy = world.nodes[0]
+        .namespace
+        .inside(|| TcpListener::bind("127.0.0.1:10249"))
+        .expect("a free port");
     let plain = tempfile::tempdir().expect("a folder");
     world.nodes[0]
         .agent
