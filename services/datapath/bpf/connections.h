@@ -40,6 +40,15 @@ static __noinline int reset_conntrack(struct __sk_buff *skb, __u32 transport) {
     return 0;
 }
 
+// For a flow with a packet that passes the stack untracked. A firewall that admits only what conntrack knows
+// drops it, but must not drop its repetition.
+INLINE void return_to_conntrack(const struct flow_key *key) {
+    if (key->protocol == IPPROTO_TCP)
+        request_handover(key);
+    else
+        bpf_map_delete_elem(&recent, key);
+}
+
 // For a packet of a fast flow that the NetworkPolicies do not allow any more.
 INLINE enum verdict deny(struct __sk_buff *skb, const struct packet *packet, const struct flow_key *key,
                          bool is_request, enum on_denied on_denied) {
@@ -110,7 +119,8 @@ static __noinline int track_connection(struct __sk_buff *skb, const struct packe
     struct flow_key key;
     __u32 side = make_key(packet, &key), now = now_seconds(), generation = settings->generation;
     struct flow *flow = find_flow(&key, now);
-    if (!flow || !continues(flow, packet) || !has_ends(flow, ends, side))
+    if (!flow || !continues(flow, packet) || !has_ends(flow, ends, side) ||
+        (packet->may_open && ends->needs_stack))
         return ends->is_wrapped ? ORDINARY_CONNECTION
                                 : leave_to_stack(skb, packet, ends, &key, flow, side, generation);
     bool is_request = flow->client_side == side;
@@ -129,6 +139,8 @@ static __noinline int track_connection(struct __sk_buff *skb, const struct packe
             return verdict;
     }
     advance(&key, flow, packet->tcp_flags, is_request, now);
+    if (ends->needs_stack)
+        return_to_conntrack(&key);
     return ADMITTED;
 }
 
@@ -139,7 +151,9 @@ INLINE bool note_connection(const struct packet *packet, bool is_unchanged) {
         return true;
     struct flow_key key;
     __u32 side = make_key(packet, &key);
-    struct flow *flow = find_flow(&key, now_seconds());
+    // An unchanged first packet has just added its flow.
+    struct flow *flow = is_unchanged && packet->may_open ? bpf_map_lookup_elem(&recent, &key)
+                                                         : find_flow(&key, now_seconds());
     if (!flow)
         return true;
     bool is_request = flow->client_side == side;

@@ -76,6 +76,11 @@ static __noinline int make_key(const struct packet *restrict packet, struct flow
 
 INLINE struct flow *find_flow(const struct flow_key *key, __u32 now) {
     struct flow *flow = key->protocol == IPPROTO_TCP ? bpf_map_lookup_elem(&connections, key) : NULL;
+    // An expired one would hide its successor.
+    if (flow && flow->expires_seconds <= now) {
+        bpf_map_delete_elem(&connections, key);
+        return NULL;
+    }
     if (!flow)
         flow = bpf_map_lookup_elem(&recent, key);
     // Another processor may have moved it between the two.
@@ -174,6 +179,8 @@ struct ends {
     __u32 out;
     // The packet is still in VXLAN, or it shows that only the driver may unwrap its flow.
     __u8 is_wrapped, needs_driver;
+    // Only the stack can forward this packet.
+    __u8 needs_stack;
 };
 
 static __noinline bool is_allowed(const struct packet *packet, const struct ends *ends, bool is_request) {
@@ -195,9 +202,6 @@ INLINE void add_pending_flow(const struct flow_key *key, const struct ends *ends
                                   side ? ends->source_link : ends->destination_link},
                         .state = FLOW_PENDING,
                         .client_side = side};
-    // An expired one would hide it.
-    if (key->protocol == IPPROTO_TCP)
-        bpf_map_delete_elem(&connections, key);
     bpf_map_update_elem(&recent, key, &flow, BPF_ANY);
 }
 

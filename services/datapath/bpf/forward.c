@@ -119,8 +119,10 @@ static __noinline int pass_icmp_error(struct __sk_buff *skb, const struct packet
         return ORDINARY_PROTOCOL;
     make_key(&quoted, &key);
     const struct flow *flow = find_flow(&key, now_seconds());
-    if (flow && flow->state == FLOW_FAST && flow->progress)
+    if (flow && flow->state == FLOW_FAST && flow->progress) {
         hide_from_conntrack(skb);
+        return_to_conntrack(&key);
+    }
     return ORDINARY_PROTOCOL;
 }
 
@@ -152,10 +154,11 @@ INLINE void mark_shared_port(struct __sk_buff *skb, const struct packet *packet)
 }
 
 // A reassembled packet has the mark of its first fragment.
-INLINE enum verdict admit(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends,
+INLINE enum verdict admit(struct __sk_buff *skb, const struct packet *packet, struct ends *ends,
                           enum verdict shape) {
     if (shape != ADMITTED && packet->protocol == IPPROTO_UDP)
         return shape;
+    ends->needs_stack = shape != ADMITTED;
     enum verdict verdict = track(skb, packet, ends);
     if (verdict != ADMITTED)
         return verdict == ORDINARY_CONNECTION && shape != ADMITTED ? shape : verdict;

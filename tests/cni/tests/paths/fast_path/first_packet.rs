@@ -1,14 +1,14 @@
 //! A flow becomes fast only once the node's stack has forwarded its first packet unchanged. The agent does not read the table
 //! `berth-test`, so these tests show what the programs do alone.
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use berth_cni_tests::admin::{PATIENCE, until};
-use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::{PORT, connect};
+use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use rustix::net::{Shutdown, connect_unspec, shutdown};
 
@@ -131,4 +131,22 @@ fn changed_connections_are_not_adopted() {
         is_fast(node, &streams[2].0)
     });
     assert!(!is_fast(node, &streams[0].0) && !is_fast(node, &streams[1].0));
+}
+
+/// Promise: an upload learns of a smaller MTU, although the node's firewall drops the ICMP errors of connections that it does not track.
+#[test]
+fn an_icmp_error_returns_its_connection_to_conntrack() {
+    with_vxlan(|| {
+        let world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
+        let [pod, _, far] = three_pods(&world);
+        let guest = super::tunnel::guest_behind(&far);
+        let node = &world.nodes[0];
+        set_rule(node, "ct state untracked drop");
+        let (mut client, mut server) = connect(&pod, &guest, (far.addresses[0], PORT));
+        assert!(is_fast(node, &client));
+        ip(&far, "route add 10.0.2.2 dev tap mtu lock 1000");
+        client.write_all(&[0; 1_200]).expect("sent");
+        server.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        server.read_exact(&mut [0; 1_200]).expect("received");
+    });
 }

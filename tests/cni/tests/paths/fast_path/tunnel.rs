@@ -21,7 +21,7 @@ fn bytes_through_driver(node: &Node) -> u64 {
 }
 
 /// It gets the pod's connections, as with KubeVirt's masquerade binding.
-fn guest_behind(pod: &Namespace) -> Namespace {
+pub fn guest_behind(pod: &Namespace) -> Namespace {
     let guest = Namespace::new("guest");
     ip(
         pod,
