@@ -4,6 +4,7 @@ pub mod dad;
 pub mod eni_config;
 pub mod fast_path;
 pub mod fence;
+mod foreign_rules;
 pub mod links;
 pub mod neighbour;
 pub mod steering;

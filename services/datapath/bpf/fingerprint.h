@@ -18,7 +18,9 @@ INLINE __u32 forwarding_priority(const struct packet *packet) {
 // Never 0. The flow's key has the whole addresses.
 static __noinline __u32 fingerprint(struct __sk_buff *skb, const struct packet *packet, __u64 link,
                                     __u64 hop_limit) {
-    __u64 sum = link + 257 * hop_limit + 1031ull * packet->traffic_class + 2053ull * skb->mark +
+    // Every SYN gets its mark anyway, and the agent finds the rules that mark later segments.
+    __u32 mark = packet->may_open && packet->protocol == IPPROTO_TCP ? 0 : skb->mark;
+    __u64 sum = link + 257 * hop_limit + 1031ull * packet->traffic_class + 2053ull * mark +
                 4099ull * packet->source.words[3] + 8209ull * packet->destination.words[3] +
                 16411ull * packet->source_port + 32771ull * packet->destination_port;
     __u32 header[TCP_HEADER_WORDS_MAX] = {};

@@ -6,6 +6,7 @@
 
 #include "connections.h"
 #include "datagrams.h"
+#include "exceptions.h"
 #include "next_hop.h"
 #include "tunnel.h"
 
@@ -343,7 +344,7 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
         return TC_ACT_UNSPEC;
     if (is_own_reset(skb, &packet))
         return TC_ACT_SHOT;
-    bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE;
+    bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE && !is_excepted(&packet);
     if (packet.protocol == IPPROTO_UDP) {
         if (is_unchanged)
             renew_lease(&packet);

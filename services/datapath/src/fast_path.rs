@@ -2,6 +2,7 @@
 
 mod adoption;
 mod clsact;
+pub mod exceptions;
 mod flows;
 mod handover;
 mod hooks;
@@ -33,8 +34,11 @@ use crate::error::{During, Error};
 use crate::kernel::bpf::{self, Object};
 use crate::kernel::{Kernel, conntrack};
 use adoption::Adoption;
+use exceptions::Exception;
 use hooks::Hooks;
-use layout::{CONFIG, FlowKey, FlowValue, PODS, PodValue, RECENT, UDP_LEASES};
+use layout::{
+    BlockKey, CONFIG, EXCEPTIONS, FlowKey, FlowValue, PODS, PodValue, RECENT, UDP_LEASES,
+};
 use mirror::Mirror;
 use policy::PolicyMaps;
 
@@ -51,6 +55,7 @@ pub struct FastPath {
     pub hooks: Hooks,
     pods: Mirror<Ipv6Addr, PodValue>,
     policy: PolicyMaps,
+    exceptions: Mirror<BlockKey, u32>,
     /// As last written. None = the next write has every flow judged again.
     config: Option<Config>,
     /// What the map `config` says.
@@ -145,6 +150,7 @@ impl FastPath {
             hooks: Hooks::load(object, &folder)?,
             pods: Mirror::new(PODS.open(&folder)?),
             policy: PolicyMaps::open(&folder)?,
+            exceptions: Mirror::new(EXCEPTIONS.open(&folder)?),
             config: None,
             rounds: 0,
             is_enabled: CONFIG.read(&folder)?.is_enabled != 0,
@@ -165,12 +171,14 @@ impl FastPath {
         mut config: Config,
         pods: &BTreeMap<IpAddr, Pod>,
         lists: &Lists,
+        exceptions: &BTreeSet<Exception>,
     ) -> Result<(), Error> {
         let slowed = pods.iter().filter(|(address, pod)| {
             pod.mode == PodMode::Ordinary && self.is_fast(**address, pod.link)
         });
         let slowed = BTreeSet::from_iter(slowed.map(|(_, pod)| pod.link));
-        let written = self.hand_over(&slowed, |own| own.write_maps(pods, lists));
+        let excepted = self.write_exceptions(exceptions);
+        let written = excepted.and(self.hand_over(&slowed, |own| own.write_maps(pods, lists)));
         if written.as_ref().is_ok_and(|has_changed| *has_changed) || written.is_err() {
             self.config = None;
         }

@@ -30,7 +30,7 @@ pub use item::{Item, MAIN, POD_TABLE, Protocol, Selector, set, setting};
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use link_monitor::{EniMonitor, LinkMonitor};
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
-pub use monitor::{ChangedLinks, LinkWatch, RoutingMonitor};
+pub use monitor::{ChangedLinks, LinkWatch, RoutingMonitor, subscribe};
 pub use namespace::Namespace;
 pub use wiring::Wiring;
 

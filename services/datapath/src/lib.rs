@@ -12,6 +12,7 @@ mod error;
 mod fast_path;
 mod fence;
 mod firewall;
+mod foreign_rules;
 mod kernel;
 mod limits;
 mod links;
@@ -43,6 +44,7 @@ pub use fast_path::{
 };
 pub use fence::{Fence, ProxyFence, Side};
 pub use firewall::Firewall;
+pub use foreign_rules::{Bypass, RuleMonitor, Unproven};
 pub use kernel::bpf::take_refused_entries;
 pub use kernel::{ChangedLinks, DEVICE, EniMonitor, LinkWatch, Namespace, RoutingMonitor, Wiring};
 pub use limits::{Limit, Source, Traffic};

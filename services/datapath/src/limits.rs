@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::Problem;
+use crate::fast_path::exceptions::Exception;
 
 /// What a limit applies to, the most costly first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +17,8 @@ pub enum Traffic {
     Pods(IpNet),
     /// Those whose own packets cross the link with this index do.
     Link(u32),
+    /// Only these flows do. It stands for all exceptions, which have their own map.
+    Flows(Exception),
     /// The VXLAN driver writes and reads the overlay's headers, so the outer packets pass the node's stack.
     Tunnel,
 }
@@ -72,6 +75,7 @@ impl Limits {
             Traffic::Node => "all pods to ordinary kernel routing".into(),
             Traffic::Pods(pods) => format!("the pods in {pods} to ordinary kernel routing"),
             Traffic::Link(_) => "the pods that use one interface to ordinary kernel routing".into(),
+            Traffic::Flows(flows) => format!("{flows} to ordinary kernel routing"),
             Traffic::Tunnel => "the overlay's tunnel to the kernel's slower VXLAN driver".into(),
         };
         let message = format!("DataPath V2 leaves {effect}, because {cause}");

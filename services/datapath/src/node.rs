@@ -6,6 +6,7 @@ mod dhcp;
 mod enis;
 mod fast_path;
 mod filters;
+mod foreign_rules;
 mod lookup;
 mod old_marks;
 mod routes;
@@ -79,6 +80,7 @@ pub struct Node {
     /// Kept open, because closing it waits for the kernel.
     nftables: Option<Nftables>,
     steering: steering::State,
+    foreign_rules: foreign_rules::State,
     limits: Limits,
     filters: Filters,
     fast_path: fast_path::State,
@@ -106,6 +108,7 @@ impl Node {
             ipvs_link: None,
             foreign_marks: Vec::new(),
             steering: steering::State::default(),
+            foreign_rules: foreign_rules::State::default(),
             subnets: Items::new(),
             on_link: netfilter::OnLink::new(),
             in_lan: netfilter::OnLink::new(),

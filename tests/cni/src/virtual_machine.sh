@@ -43,6 +43,12 @@ if [[ $arguments == *real_ipvs::* || $arguments == *oldest_kernel::* ]]; then
     cp "$path" root/bin/
   done
 fi
+if [[ $arguments == *::foreign_rules::* ]]; then
+  cp $(command -v sh grep ss ipset ip{,6}tables-{nft,legacy} iptables-{nft,legacy}-{save,restore}) root/bin/
+  (cd "$kernel" && cp --parents lib/modules/*/kernel/net/ipv{4/tcp_diag,[46]/netfilter/ip}* "$scratch/root")
+  # With it the kernel loads each match's module by itself.
+  mkdir -p root/sbin && ln -sf /bin/busybox root/sbin/modprobe
+fi
 { ldd root/bin/* root/usr/{sbin,lib/cni,lib/frr}/* 2>/dev/null || true; } | awk '/^\t/' | grep -o '/[^ ]*' | sort -u | xargs cp --parents --target-directory=root
 (cd "$kernel" && cp -r --parents lib/modules/*/kernel/{lib,net/{802*,llc,sched/{sch_ingress,cls_bpf}*,sctp/sctp.ko*,bridge/bridge.ko*,netfilter/{nf*,x*,ipset,ipvs/ip_vs{,_rr}.ko*},ipv4/{inet,tcp,udp}_diag*,ipv[46]/{netfilter/{nf*,*REJECT*},*udp_tunnel*}},drivers/net/{veth*,dummy*,ipvlan,vxlan}} "$scratch/root")
 busybox depmod -b root "$(ls root/lib/modules)"

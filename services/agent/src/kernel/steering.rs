@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::warn;
 
+use super::foreign_rules;
 use super::links::{Links, UPKEEP_EVERY};
 
 /// Pauses, as multiples of a check's processor time. They matter only with very large routing tables.
@@ -18,8 +19,11 @@ const PAUSE_WITHOUT_CHANGE: u32 = 200;
 /// `changed` is told of each switch.
 pub fn spawn(links: &'static Links, changed: &'static Notify) {
     if links.summary().has_fast_path {
-        let runtime = Handle::current();
-        thread::spawn(move || run(&runtime, links, changed));
+        // Each has its thread, so that many firewall rules delay no route.
+        for watch in [run, foreign_rules::run] {
+            let runtime = Handle::current();
+            thread::spawn(move || watch(&runtime, links, changed));
+        }
     }
 }
 
@@ -50,6 +54,6 @@ fn check(runtime: &Handle, links: &Links) -> Result<bool, Error> {
     runtime.block_on(links.with(move |node| node.set_steering(&traffic, found)))
 }
 
-fn processor_time() -> Duration {
+pub(super) fn processor_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use super::exceptions;
 use super::flows::{self, Flow};
 use super::layout::{self, CONFIG, PODS, PodMode, PodValue, ROUTES};
 use crate::kernel::bpf::read_name;
@@ -86,6 +87,7 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
     let remote = ROUTES.open(&folder)?.keys().count();
     let title = format!("Pods (the overlay has {remote} addresses on other nodes)");
     text += &section(&title, pods.iter().map(pod_line));
+    text += &left_to_kernel(&folder)?;
     let flows = flows::list(&folder)?;
     text += &section(
         "Flows on the fast path",
@@ -102,6 +104,28 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
             "Recently denied by NetworkPolicies",
             denial_lines().into_iter(),
         ))
+}
+
+/// Empty if nothing is.
+fn left_to_kernel(folder: &Path) -> Result<String, Error> {
+    // An earlier release's agent has no such map.
+    let mut lines = Vec::from_iter(
+        exceptions::list(folder)
+            .unwrap_or_default()
+            .iter()
+            .map(ToString::to_string),
+    );
+    let config = CONFIG.read(folder)?;
+    if config.device != 0 && config.tunnel_source == [0; 4] {
+        lines.push("the overlay's VXLAN headers".into());
+    }
+    if lines.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(section(
+        "Left to the kernel, for the node's other rules and settings",
+        lines.into_iter(),
+    ))
 }
 
 fn section(title: &str, lines: impl Iterator<Item = String>) -> String {

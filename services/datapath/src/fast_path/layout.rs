@@ -19,6 +19,7 @@ pub const UDP_LEASES: Pinned<FlowKey, LeaseValue> = Pinned::new("udp_leases");
 pub const RULES: Pinned<RuleKey, RuleValue> = Pinned::new("rules");
 pub const MEMBERS: Pinned<MemberKey, u32> = Pinned::new("members");
 pub const BLOCKS: Pinned<BlockKey, u32> = Pinned::new("blocks");
+pub const EXCEPTIONS: Pinned<BlockKey, u32> = Pinned::new("exceptions");
 
 c_structs! {
     struct ConfigValue {

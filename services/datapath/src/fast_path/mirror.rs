@@ -21,6 +21,10 @@ impl<K: Layout + Ord, V: Layout + Eq> Mirror<K, V> {
         self.written.get(key)
     }
 
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.written.keys()
+    }
+
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.written.values()
     }

@@ -125,7 +125,7 @@ fn link_of(message: &[u8]) -> Option<u32> {
     index.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-pub(super) fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
+pub fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
     let mut socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     groups

@@ -188,6 +188,11 @@ pub fn find_text<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a str> {
     )
 }
 
+/// The same for one of netfilter's numbers.
+pub fn find_number(bytes: &[u8], path: &[u16]) -> Option<u32> {
+    Some(u32::from_be_bytes(*find(bytes, path)?.first_chunk()?))
+}
+
 impl Attributes {
     pub fn new() -> Self {
         Self::default()

@@ -4,6 +4,7 @@
 //! linux/netfilter/nf_tables.h.
 
 mod field;
+mod foreign;
 mod listing;
 mod rule;
 mod set;
@@ -12,6 +13,7 @@ mod transaction;
 pub mod update;
 
 pub use field::Field;
+pub use foreign::{FilterChain, IpSet, ListedElement, foreign_table};
 pub use listing::{BaseChain, ListedRule};
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, Set, SetKind, link_key};
@@ -30,7 +32,7 @@ use crate::error::{During, Error};
 #[derive(Debug)]
 pub struct Nftables(Socket);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     Inet = 1,
     Ip = 2,
@@ -39,7 +41,7 @@ pub enum Family {
     Ip6 = 10,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TableId {
     pub family: Family,
     pub name: String,

@@ -11,7 +11,7 @@ use super::Node;
 use crate::attachment::{Address, Attachment, Mode};
 use crate::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Role};
 use crate::kernel::{ChangedLinks, Kernel, Link};
-use crate::limits::{Limit, Source, Traffic};
+use crate::limits::{Source, Traffic};
 use crate::plan::NodeLinks;
 use crate::steering::tunnel::HEADERS_BYTES;
 use crate::{DEVICE, Error, PolicyMode, Problem};
@@ -67,12 +67,12 @@ impl Node {
         fault.or_else(|| self.limits.problem())
     }
 
-    /// Replaces the limits from one source. Whether that changes anything.
-    pub fn set_limits(&mut self, source: Source, limits: Vec<Limit>) -> Result<bool, Error> {
-        if !self.limits.set(source, limits) {
-            return Ok(false);
-        }
-        self.write_fast_path().map(|()| true)
+    /// After the node's rules have changed: the next datagram or ping of every flow passes them.
+    pub fn resample(&self) -> Result<(), Error> {
+        self.fast_path
+            .loaded
+            .iter()
+            .try_for_each(FastPath::resample)
     }
 
     /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
@@ -176,6 +176,7 @@ impl Node {
             return Ok(());
         };
         self.check_steering_of_new_traffic(self.fast_path.device.clone());
+        let exceptions = self.obey_foreign_rules(self.fast_path.device.clone());
         let (mut pods, mut lists) = (BTreeMap::new(), Lists::default());
         for one in self.attachments() {
             let pod = self.fast_pod(&mut loaded, one, &mut lists);
@@ -190,7 +191,7 @@ impl Node {
                 );
             }
         }
-        let written = loaded.write(self.fast_config(), &pods, &lists);
+        let written = loaded.write(self.fast_config(), &pods, &lists, &exceptions);
         loaded.adopt(self.addresses.iter().map(|(_, own)| own.addr()));
         self.fast_path.loaded = Some(loaded);
         self.fast_path.error = written.as_ref().err().map(Error::to_string);

@@ -3,6 +3,7 @@
 mod auto;
 mod conntrack;
 mod first_packet;
+mod foreign_rules;
 pub mod life;
 mod settings;
 mod steering;

@@ -76,6 +76,7 @@ fn the_types_match_the_object() {
     object.assert_matches(RULES);
     object.assert_matches(MEMBERS);
     object.assert_matches(BLOCKS);
+    object.assert_matches(EXCEPTIONS);
     // Only the programs use it.
     assert_eq!(object.unchecked(), ["next_hops"]);
 }

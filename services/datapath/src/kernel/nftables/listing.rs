@@ -11,13 +11,13 @@ use crate::kernel::netlink::{
     Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
 };
 
-const GET_TABLE: u16 = 1;
-const GET_CHAIN: u16 = 4;
+pub(super) const GET_TABLE: u16 = 1;
+pub(super) const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
-const GET_ELEMENTS: u16 = 13;
+pub(super) const GET_ELEMENTS: u16 = 13;
 const INPUT_HOOK: [u8; 4] = 1u32.to_be_bytes();
 const FORWARD_HOOK: [u8; 4] = 2u32.to_be_bytes();
-const DORMANT: u32 = 1;
+pub(super) const DORMANT: u32 = 1;
 /// The kernel's time to list a set grows with the square of its size.
 const COUNTED_MAX: usize = 1_024;
 const DROP: [u8; 4] = [0; 4];
@@ -37,7 +37,7 @@ pub struct BaseChain {
 pub struct ListedRule(Vec<u8>);
 
 impl Nftables {
-    fn list<T>(
+    pub(super) fn list<T>(
         &mut self,
         kind: u16,
         family: u8,
@@ -237,7 +237,7 @@ impl ListedRule {
         self.0.windows(part.len()).any(|window| window == part)
     }
 
-    fn expressions(&self) -> impl Iterator<Item = &[u8]> {
+    pub fn expressions(&self) -> impl Iterator<Item = &[u8]> {
         attributes(find(&self.0, &[4]).unwrap_or_default()).map(|(_, expression)| expression)
     }
 

@@ -1,5 +1,7 @@
 //! A valid answer for every reader of netlink. The numbers are those of the kernel's headers.
 
+mod foreign_rules;
+
 use netlink_packet_core::NLMSG_ERROR;
 
 use super::fake::REQUESTS;
@@ -34,6 +36,7 @@ pub fn all() -> Vec<Sample> {
         traffic_control(),
         tables(),
         rules(),
+        foreign_rules::all(),
         connections(),
         additions(),
     ]

@@ -65,14 +65,16 @@ fn changed_flows_stay_ordinary(node: &Node, pod: &Running, server: &Running) {
         "tcp flags syn tcp option maxseg size set 1000",
         "ip dscp set cs1",
         "ip ttl set 9",
-        "meta mark set 0x10",
+        "meta mark set 0x20000",
         "meta priority set \"1:2\"",
         "counter",
     ] {
         set_rule(node, rule);
         let stream = connect(pod, server, (server.addresses[0], PORT));
         exchange(&stream);
-        assert_eq!(is_fast(node, &stream.0), rule == "counter", "{rule}");
+        // A SYN's mark says nothing about the later segments.
+        let is_harmless = rule == "counter" || rule.contains("mark");
+        assert_eq!(is_fast(node, &stream.0), is_harmless, "{rule}");
         let [from, to] = [pod, server].map(|end| bound(end, 0, 0));
         let has_lease = || {
             assert!(is_answered(&from, &to, to.local_addr().expect("bound"), 1));

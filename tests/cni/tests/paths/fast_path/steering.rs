@@ -93,8 +93,9 @@ impl Site {
 fn the_overlay_obeys() {
     with_vxlan(|| {
         let site = Site::new(World::overlay(2, Underlay::Ipv4, &[]));
+        // The agent reads no table of this name, so only the routing rule tells it of the mark.
         site.world.nodes[0].nft(
-            "table inet talos { chain outgoing { type route hook output priority 0; meta mark & 0x60 == 0x20 accept; \
+            "table inet berth-talos { chain outgoing { type route hook output priority 0; meta mark & 0x60 == 0x20 accept; \
              ip daddr 10.79.2.2 meta mark set meta mark & 0xffffff9f | 0x40; }; }",
         );
         site.obeys(

@@ -1,0 +1,218 @@
+//! Reads other programs' base chains, sets and ipsets.
+
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
+
+use super::listing::{DORMANT, GET_CHAIN, GET_ELEMENTS, GET_TABLE};
+use super::{Family, Nftables, TableId};
+use crate::kernel::netlink::{
+    Attributes, attributes, find, find_number, find_text, netfilter_body, netfilter_message,
+};
+
+const GET_SET: u16 = 0xa0a;
+/// NFT_SET_INTERVAL
+const HAS_INTERVALS: u32 = 4;
+/// NFT_SET_ELEM_INTERVAL_END
+const ENDS_INTERVAL: u32 = 1;
+// Of linux/netfilter/ipset/ip_set.h
+const IPSET_LIST: u16 = 0x607;
+const IPSET_GET_BY_INDEX: u16 = 0x60f;
+const IPSET_PROTOCOL: [u8; 1] = [7];
+const NET_BYTE_ORDER: u16 = 0x4000;
+
+/// A base chain that is not for NAT.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FilterChain {
+    pub table: TableId,
+    pub name: String,
+    pub hook: u32,
+    pub priority: i32,
+    /// A prefix ends with `+`.
+    pub links: Vec<String>,
+    pub has_drop_policy: bool,
+}
+
+#[derive(Debug)]
+pub struct ListedElement {
+    pub first: Vec<u8>,
+    pub last: Vec<u8>,
+    /// Still encoded. Empty except in a verdict map.
+    pub verdict: Vec<u8>,
+    /// It is the wildcard, or has a limit or a quota.
+    pub is_conditional: bool,
+    ends_interval: bool,
+}
+
+#[derive(Debug)]
+pub struct IpSet {
+    /// Of each entry's first part.
+    pub networks: Vec<IpNet>,
+    /// Every packet with such an address matches.
+    pub is_exact: bool,
+}
+
+/// The table that a message is about, unless it is Berth's or sees no routed IP packets.
+pub fn foreign_table(family: u8, body: &[u8]) -> Option<TableId> {
+    let mut families = [Family::Inet, Family::Ip, Family::Ip6, Family::Netdev].into_iter();
+    let name = find_text(body, &[1]).filter(|name| name.split('-').next() != Some("berth"))?;
+    Some(TableId::new(
+        families.find(|known| *known as u8 == family)?,
+        name,
+    ))
+}
+
+impl FilterChain {
+    pub fn of(family: u8, chain: &[u8]) -> Option<Self> {
+        find_text(chain, &[7]).filter(|kind| *kind != "nat")?;
+        let links = attributes(find(chain, &[4, 4]).unwrap_or_default()).map(|(kind, name)| {
+            // NFTA_DEVICE_NAME, or else NFTA_DEVICE_PREFIX
+            String::from_utf8_lossy(name)
+                .trim_end_matches('\0')
+                .to_owned()
+                + if kind == 1 { "" } else { "+" }
+        });
+        Some(Self {
+            table: foreign_table(family, chain)?,
+            name: find_text(chain, &[3])?.to_owned(),
+            hook: find_number(chain, &[4, 1])?,
+            priority: find_number(chain, &[4, 2])?.cast_signed(),
+            links: links
+                .chain(find_text(chain, &[4, 3]).map(str::to_owned))
+                .collect(),
+            has_drop_policy: find_number(chain, &[5]) == Some(0),
+        })
+    }
+}
+
+impl Nftables {
+    pub fn active_foreign_tables(&mut self) -> io::Result<Vec<TableId>> {
+        self.list(GET_TABLE, 0, Attributes::new(), |family, table| {
+            foreign_table(family, table)
+                .filter(|_| find_number(table, &[2]).unwrap_or(0) & DORMANT == 0)
+        })
+    }
+
+    /// The kernel lists all chains for it, also those of every Service.
+    pub fn foreign_filter_chains(&mut self) -> io::Result<Vec<FilterChain>> {
+        self.list(GET_CHAIN, 0, Attributes::new(), FilterChain::of)
+    }
+
+    pub fn elements(&mut self, table: &TableId, set: &str) -> io::Result<Vec<ListedElement>> {
+        let filter = Attributes::new().text(1, &table.name).text(2, set);
+        let request = netfilter_message(GET_SET, NLM_F_ACK, (table.family as u8, 0), &filter.0);
+        let flags = self.0.exchange(&request, |message| {
+            find_number(netfilter_body(message)?.1, &[3])
+        })?;
+        let mut has_key_ends = false;
+        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
+            Some(Vec::from_iter(attributes(find(list, &[3])?).map(
+                |(_, one)| {
+                    has_key_ends |= find(one, &[10]).is_some();
+                    element(one)
+                },
+            )))
+        })?;
+        let elements = lists.into_iter().flatten().collect();
+        // NFT_SET_CONCAT: each element has both ends.
+        let has_boundaries = flags
+            .first()
+            .is_some_and(|flags| flags & (HAS_INTERVALS | 0x80) == HAS_INTERVALS);
+        Ok(if has_boundaries && !has_key_ends {
+            intervals(elements)
+        } else {
+            elements
+        })
+    }
+
+    pub fn ip_set_name(&mut self, index: u16) -> Option<String> {
+        let filter = Attributes::new()
+            .bytes(1, &IPSET_PROTOCOL)
+            .bytes(11 | NET_BYTE_ORDER, &index.to_be_bytes());
+        let request = netfilter_message(
+            IPSET_GET_BY_INDEX,
+            NLM_F_ACK,
+            (Family::Ip as u8, 0),
+            &filter.0,
+        );
+        let names = self.0.exchange(&request, |message| {
+            Some(find_text(netfilter_body(message)?.1, &[2])?.to_owned())
+        });
+        names.ok()?.pop()
+    }
+
+    /// None unless its entries begin with an address.
+    pub fn ip_set(&mut self, name: &str) -> Option<IpSet> {
+        let filter = Attributes::new().bytes(1, &IPSET_PROTOCOL).text(2, name);
+        let request = netfilter_message(IPSET_LIST, NLM_F_DUMP, (Family::Ip as u8, 0), &filter.0);
+        let parts = self
+            .0
+            .exchange(&request, |message| {
+                Some(netfilter_body(message)?.1.to_vec())
+            })
+            .ok()?;
+        let header = parts.first()?;
+        // IPSET_ATTR_BITMASK and IPSET_ATTR_NETMASK widen the entries.
+        if find(header, &[7, 12]).or(find(header, &[7, 20])).is_some() {
+            return None;
+        }
+        let mut set = IpSet {
+            networks: Vec::new(),
+            is_exact: !find_text(header, &[3])?.contains(','),
+        };
+        for (_, entry) in parts
+            .iter()
+            .filter_map(|part| find(part, &[8]))
+            .flat_map(attributes)
+        {
+            let host = IpNet::from(match find(entry, &[1, 1]) {
+                Some(bytes) => IpAddr::from(*bytes.first_chunk::<4>()?),
+                None => IpAddr::from(*find(entry, &[1, 2])?.first_chunk::<16>()?),
+            });
+            let bits = find(entry, &[3]).and_then(<[u8]>::first).copied();
+            set.networks
+                .push(IpNet::new(host.addr(), bits.unwrap_or(host.prefix_len())).ok()?);
+            // Flags, such as `nomatch`.
+            set.is_exact &= find(entry, &[8]).is_none();
+        }
+        Some(set)
+    }
+}
+
+fn element(listed: &[u8]) -> ListedElement {
+    let first = find(listed, &[1, 1]).unwrap_or_default();
+    ListedElement {
+        first: first.to_vec(),
+        last: find(listed, &[10, 1]).unwrap_or(first).to_vec(),
+        verdict: find(listed, &[2, 2]).unwrap_or_default().to_vec(),
+        is_conditional: first.is_empty()
+            || find(listed, &[11]).is_some()
+            || find_text(listed, &[7, 1]).is_some_and(|name| name != "counter"),
+        ends_interval: find_number(listed, &[3]).is_some_and(|flags| flags & ENDS_INTERVAL != 0),
+    }
+}
+
+/// Each interval ends just before the next boundary.
+fn intervals(mut boundaries: Vec<ListedElement>) -> Vec<ListedElement> {
+    boundaries.sort_by(|one, other| {
+        one.first
+            .cmp(&other.first)
+            .then(other.ends_interval.cmp(&one.ends_interval))
+    });
+    let mut next = None;
+    for one in boundaries.iter_mut().rev() {
+        one.last = next
+            .replace(one.first.clone())
+            .unwrap_or_else(|| vec![0; one.first.len()]);
+        for byte in one.last.iter_mut().rev() {
+            *byte = byte.wrapping_sub(1);
+            if *byte != u8::MAX {
+                break;
+            }
+        }
+    }
+    boundaries.retain(|one| !one.ends_interval);
+    boundaries
+}
