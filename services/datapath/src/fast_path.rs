@@ -33,8 +33,8 @@ use tracing::warn;
 use crate::error::{During, Error};
 use crate::kernel::bpf::{self, Object};
 use crate::kernel::{Kernel, conntrack};
+use crate::limits::Exception;
 use adoption::Adoption;
-use exceptions::Exception;
 use hooks::Hooks;
 use layout::{
     BlockKey, CONFIG, EXCEPTIONS, FlowKey, FlowValue, PODS, PodValue, RECENT, UDP_LEASES,

@@ -14,17 +14,21 @@ pub use monitor::RuleMonitor;
 pub use proof::{Group, Tunnel, Unproven};
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::IpAddr;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use crate::firewall::{has_legacy_table, run_legacy};
-use crate::kernel::nftables::{Family, FilterChain, IpSet, ListedElement, Nftables, TableId};
+use crate::kernel::nftables::{Family, ForeignChain, IpSet, ListedElement, Nftables, TableId};
 use crate::kernel::{Item, Kernel};
 use legacy::Listing;
-use model::{BaseChain, Hook, Rule, Table};
+use model::{BaseChain, Hook, Kind, Rule, Table};
 
-const LEGACY_TABLES: [&str; 4] = ["raw", "mangle", "filter", "security"];
+/// As a multiple of the time that it took to read the NAT chains.
+const NAT_PAUSE: u32 = 100;
+const NAT_PAUSE_MAX: Duration = Duration::from_secs(300);
 const CONNTRACK_PRIORITY: i32 = -200;
 
 /// What the fast path carries past netfilter.
@@ -49,22 +53,60 @@ impl Bypass {
             return Unproven::default();
         }
         // A set may vanish while its rule is read.
-        let read = self.read(monitor).or_else(|_| self.read(monitor));
-        read.unwrap_or_else(|error| {
-            Unproven::everything(
-                &self.groups,
-                &format!("the node's netfilter rules cannot be checked ({error})"),
-            )
-        })
+        let filtered = self
+            .read(Kind::Filter, monitor)
+            .or_else(|_| self.read(Kind::Filter, monitor));
+        let cause = |error| format!("the node's netfilter rules cannot be checked ({error})");
+        let mut unproven = monitor
+            .filter
+            .update(self, filtered)
+            .unwrap_or_else(|error| Unproven::everything(&self.groups, &cause(error)));
+        if self.tunnel.is_some() && unproven.tunnel.is_none() {
+            unproven.tunnel = self
+                .translated(monitor)
+                .map_or_else(|error| Some(cause(error)), |found| found.tunnel);
+        }
+        unproven
     }
 
-    fn read(&self, monitor: &mut RuleMonitor) -> io::Result<Unproven> {
+    /// Whether a proof for this holds for `other` too.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        let has = |group: &Group| {
+            self.groups.iter().any(|own| {
+                own.subnet == group.subnet
+                    && own.veths == group.veths
+                    && own.links == group.links
+                    && own.peers.is_superset(&group.peers)
+            })
+        };
+        other.groups.iter().all(has) && (other.tunnel.is_none() || other.tunnel == self.tunnel)
+    }
+
+    /// NAT chains have a rule for each Service and change all the time, so they are only polled.
+    fn translated(&self, monitor: &mut RuleMonitor) -> io::Result<Unproven> {
+        let begun = Instant::now();
+        if monitor.nat_due.is_some_and(|due| begun < due)
+            && let Some(known) = monitor.nat.get(self)
+        {
+            return Ok(known);
+        }
+        let read = self.read(Kind::Nat, monitor);
+        monitor.nat_due = Some(begun + NAT_PAUSE_MAX.min(begun.elapsed() * NAT_PAUSE));
+        monitor.nat.update(self, read)
+    }
+
+    fn read(&self, kind: Kind, monitor: &mut RuleMonitor) -> io::Result<Unproven> {
+        if kind == Kind::Filter {
+            monitor.begin();
+        }
         let mut nftables = Nftables::open().map_err(io::Error::other)?;
-        let chains = monitor.base_chains(&mut nftables)?;
+        let mut chains = monitor.base_chains(&mut nftables)?;
+        chains.retain(|chain| chain.is_nat == (kind == Kind::Nat));
         let mut reader = Reader {
             nftables,
             kernel: Kernel::open().map_err(io::Error::other)?,
             monitor,
+            kind,
             error: None,
         };
         let mut unproven = Unproven::default();
@@ -77,15 +119,16 @@ impl Bypass {
     fn check_family(
         &self,
         family: Family,
-        chains: &[FilterChain],
+        chains: &[ForeignChain],
         reader: &mut Reader,
         unproven: &mut Unproven,
     ) -> io::Result<()> {
         let is_ipv6 = family == Family::Ip6;
+        let kind = reader.kind;
         let groups = Vec::from_iter(
             self.groups
                 .iter()
-                .filter(|group| group.subnet.addr().is_ipv6() == is_ipv6),
+                .filter(|group| kind == Kind::Filter && group.subnet.addr().is_ipv6() == is_ipv6),
         );
         let tunnel = self.tunnel.as_ref().filter(|_| !is_ipv6);
         if groups.is_empty() && tunnel.is_none() {
@@ -95,8 +138,14 @@ impl Bypass {
             .map(|tunnel| reader.nodes(tunnel))
             .transpose()?
             .unwrap_or_default();
-        let legacy = legacy_tables(family)?;
+        let legacy = legacy_tables(family, kind)?;
         let bases = chains.iter().filter_map(|chain| base_chain(chain, family));
+        let mut digest = DefaultHasher::new();
+        let bases =
+            Vec::from_iter(bases.chain(legacy.values().flat_map(|table| table.bases.clone())));
+        bases
+            .iter()
+            .for_each(|base| base.has_drop_policy.hash(&mut digest));
         let mut known = BTreeMap::<(Table, String), Rc<[Rule]>>::new();
         let mut rules = |table: &Table, name: &str| {
             let key = (table.clone(), name.to_owned());
@@ -107,26 +156,31 @@ impl Bypass {
                 Table::Nftables(id) => reader.rules(id, name, is_ipv6)?,
                 Table::Legacy(id) => legacy[id].rules(name, reader),
             };
+            rules.hash(&mut digest);
             Ok(known.entry(key).or_insert(rules.into()).clone())
         };
-        for base in bases.chain(legacy.values().flat_map(|table| table.bases.clone())) {
+        for base in bases {
             for group in &groups {
                 unproven.check_pods(group, &base, &mut rules)?;
             }
             if let Some(tunnel) = tunnel {
-                unproven.check_tunnel(tunnel, &nodes, &base, &mut rules)?;
+                unproven.check_tunnel(tunnel, &nodes, &base, kind, &mut rules)?;
             }
+        }
+        if kind == Kind::Filter {
+            reader.monitor.note_digest(family, digest.finish());
         }
         Ok(())
     }
 }
 
-fn legacy_tables(family: Family) -> io::Result<BTreeMap<TableId, Listing>> {
+fn legacy_tables(family: Family, kind: Kind) -> io::Result<BTreeMap<TableId, Listing>> {
     let mut tables = BTreeMap::new();
-    for name in LEGACY_TABLES
-        .into_iter()
-        .filter(|name| has_legacy_table(family, name))
-    {
+    let names: &[&str] = match kind {
+        Kind::Filter => &["raw", "mangle", "filter", "security"],
+        Kind::Nat => &["nat"],
+    };
+    for name in names.iter().filter(|name| has_legacy_table(family, name)) {
         let arguments = format!("--table {name} --list-rules");
         let failure = || {
             io::Error::other(format!(
@@ -142,7 +196,7 @@ fn legacy_tables(family: Family) -> io::Result<BTreeMap<TableId, Listing>> {
 }
 
 /// None if it sees no packets of this family.
-fn base_chain(chain: &FilterChain, family: Family) -> Option<BaseChain> {
+fn base_chain(chain: &ForeignChain, family: Family) -> Option<BaseChain> {
     let hooks: &[Hook] = match chain.table.family {
         Family::Netdev => &[Hook::Ingress, Hook::Egress],
         other if other != family && other != Family::Inet => return None,
@@ -172,13 +226,20 @@ struct Reader<'a> {
     nftables: Nftables,
     kernel: Kernel,
     monitor: &'a mut RuleMonitor,
+    kind: Kind,
     /// Of a lookup. It voids the proof.
     error: Option<io::Error>,
 }
 
 impl Reader<'_> {
+    fn watch(&mut self, table: &TableId, name: &str) {
+        if self.kind == Kind::Filter {
+            self.monitor.watch(table, name);
+        }
+    }
+
     fn rules(&mut self, table: &TableId, chain: &str, is_ipv6: bool) -> io::Result<Vec<Rule>> {
-        self.monitor.watch(table, chain);
+        self.watch(table, chain);
         let listed = self.nftables.rules(table, Some(chain))?;
         Ok(listed
             .iter()
@@ -201,7 +262,7 @@ impl Reader<'_> {
 
 impl Lookups for Reader<'_> {
     fn set(&mut self, table: &TableId, name: &str) -> Option<Vec<ListedElement>> {
-        self.monitor.watch(table, name);
+        self.watch(table, name);
         self.nftables
             .elements(table, name)
             .map_err(|error| self.error = Some(error))

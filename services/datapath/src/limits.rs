@@ -1,12 +1,66 @@
 //! What the fast path leaves to the kernel so that the node's other settings hold, and why. Pure.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
 use crate::Problem;
-use crate::fast_path::exceptions::Exception;
+
+const ICMPV6: u8 = 58;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protocol {
+    Tcp,
+    Udp,
+    Ping,
+}
+
+/// The flows that have the network at either end, and the port at either end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Exception {
+    /// None = any.
+    pub port: Option<u16>,
+    pub protocol: Protocol,
+    pub network: IpNet,
+}
+
+impl Protocol {
+    pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Ping];
+
+    pub fn number(self, is_ipv6: bool) -> u8 {
+        match self {
+            Self::Tcp => 6,
+            Self::Udp => 17,
+            Self::Ping if is_ipv6 => ICMPV6,
+            Self::Ping => 1,
+        }
+    }
+}
+
+impl Exception {
+    pub fn all_of(network: IpNet) -> [Self; 3] {
+        Protocol::ALL.map(|protocol| Self {
+            port: None,
+            protocol,
+            network,
+        })
+    }
+}
+
+impl fmt::Display for Exception {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let packets = match self.protocol {
+            Protocol::Tcp => "TCP packets",
+            Protocol::Udp => "UDP packets",
+            Protocol::Ping => "pings",
+        };
+        write!(f, "{packets} of {}", self.network)?;
+        self.port
+            .map_or(Ok(()), |port| write!(f, " on port {port}"))
+    }
+}
 
 /// What a limit applies to, the most costly first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -44,7 +44,7 @@ if [[ $arguments == *real_ipvs::* || $arguments == *oldest_kernel::* ]]; then
   done
 fi
 if [[ $arguments == *::foreign_rules::* ]]; then
-  cp $(command -v sh grep ss ipset ip{,6}tables-{nft,legacy} iptables-{nft,legacy}-{save,restore}) root/bin/
+  cp $(command -v grep ss ipset ip{,6}tables-{nft,legacy} iptables-{nft,legacy}-{save,restore}) root/bin/
   (cd "$kernel" && cp --parents lib/modules/*/kernel/net/ipv{4/tcp_diag,[46]/netfilter/ip}* "$scratch/root")
   # With it the kernel loads each match's module by itself.
   mkdir -p root/sbin && ln -sf /bin/busybox root/sbin/modprobe

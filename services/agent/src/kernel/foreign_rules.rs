@@ -1,7 +1,7 @@
 //! Adapts the fast path as soon as another program changes its netfilter rules.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use berth_datapath::{Error, RuleMonitor};
 use tokio::runtime::Handle;
@@ -17,6 +17,8 @@ const POLL_MAX: Duration = Duration::from_secs(60);
 /// Pauses, as multiples of a check's processor time. They matter only with very many rules.
 const PAUSE_MIN: u32 = 4;
 const PAUSE_WITHOUT_CHANGE: u32 = 100;
+/// The same for the time that has passed, which includes the runs of iptables-legacy.
+const PAUSE_BY_CLOCK: u32 = 30;
 
 /// `changed` is told of each switch.
 pub fn run(runtime: &Handle, links: &Links, changed: &Notify) {
@@ -25,6 +27,7 @@ pub fn run(runtime: &Handle, links: &Links, changed: &Notify) {
         RuleMonitor::default()
     });
     loop {
+        let begun = Instant::now();
         let before = processor_time();
         match check(runtime, links, &mut monitor) {
             Ok(false) => {}
@@ -34,8 +37,9 @@ pub fn run(runtime: &Handle, links: &Links, changed: &Notify) {
             }
         }
         let cost = processor_time().saturating_sub(before);
+        let pause = (cost * PAUSE_WITHOUT_CHANGE).max(begun.elapsed() * PAUSE_BY_CLOCK);
         thread::sleep(cost * PAUSE_MIN);
-        monitor.wait((cost * PAUSE_WITHOUT_CHANGE).clamp(POLL_MIN, POLL_MAX));
+        monitor.wait(pause.clamp(POLL_MIN, POLL_MAX));
     }
 }
 

@@ -1,7 +1,6 @@
 //! Keeps the map of `bpf/exceptions.h`: the flows that are left to other programs' netfilter rules.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 
 use ipnet::IpNet;
@@ -10,49 +9,12 @@ use super::layout::{BlockKey, EXCEPTIONS, FlowKey};
 use super::policy::block;
 use super::{FastPath, handover};
 use crate::Error;
+use crate::limits::{Exception, Protocol};
 
 pub const EXCEPTIONS_MAX: usize = 1 << 14;
 const ANY_PORT: u64 = 0x1_0000;
-const ICMPV6: u8 = 58;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Protocol {
-    Tcp,
-    Udp,
-    Ping,
-}
-
-/// The flows that have the network at either end, and the port at either end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Exception {
-    /// None = any.
-    pub port: Option<u16>,
-    pub protocol: Protocol,
-    pub network: IpNet,
-}
-
-impl Protocol {
-    pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Ping];
-
-    pub fn number(self, is_ipv6: bool) -> u8 {
-        match self {
-            Self::Tcp => 6,
-            Self::Udp => 17,
-            Self::Ping if is_ipv6 => ICMPV6,
-            Self::Ping => 1,
-        }
-    }
-}
 
 impl Exception {
-    pub fn all_of(network: IpNet) -> [Self; 3] {
-        Protocol::ALL.map(|protocol| Self {
-            port: None,
-            protocol,
-            network,
-        })
-    }
-
     fn protocol_number(self) -> u8 {
         self.protocol.number(self.network.addr().is_ipv6())
     }
@@ -94,19 +56,6 @@ impl Exception {
     }
 }
 
-impl fmt::Display for Exception {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let packets = match self.protocol {
-            Protocol::Tcp => "TCP packets",
-            Protocol::Udp => "UDP packets",
-            Protocol::Ping => "pings",
-        };
-        write!(f, "{packets} of {}", self.network)?;
-        self.port
-            .map_or(Ok(()), |port| write!(f, " on port {port}"))
-    }
-}
-
 pub fn list(folder: &Path) -> Result<BTreeSet<Exception>, Error> {
     Ok(EXCEPTIONS
         .open(folder)?
@@ -130,8 +79,10 @@ impl FastPath {
             return Ok(());
         }
         self.adoption.wait();
-        // So that it looks at every pod's connections again.
-        self.adoption = Default::default();
+        if !written.is_subset(wanted) {
+            // So that it looks at every pod's connections again.
+            self.adoption = Default::default();
+        }
         let entries = BTreeMap::from_iter(wanted.iter().map(|one| (one.encode(), 1)));
         let write = || {
             self.exceptions

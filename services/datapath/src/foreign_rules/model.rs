@@ -14,7 +14,7 @@ pub const STATES: [u8; 3] = [INVALID, ESTABLISHED, NEW];
 pub const UNICAST: u8 = 1;
 pub const LOCAL: u8 = 2;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
     Source,
     Destination,
@@ -35,7 +35,7 @@ pub const FIELDS: usize = Field::State as usize + 1;
 /// A packet takes a rule's steps in order, until a condition fails or it gets a verdict.
 pub type Rule = Vec<Step>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     Is(Field, Values),
     /// The same for all fast packets.
@@ -50,7 +50,7 @@ pub enum Step {
     Verdict(Verdict),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
     Drop,
     Log,
@@ -61,7 +61,7 @@ pub enum Effect {
     Other(String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
     Accept,
     Drop,
@@ -97,6 +97,21 @@ pub struct BaseChain {
     pub links: Vec<String>,
     pub is_before_conntrack: bool,
     pub has_drop_policy: bool,
+}
+
+/// Of a base chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Filter,
+    /// It matters only for the tunnel. The pods' first packets show what it does to theirs.
+    Nat,
+}
+
+impl Effect {
+    /// In a NAT chain. Masquerading leaves the node's own address as it is.
+    pub fn may_translate(&self) -> bool {
+        matches!(self, Self::Other(name) if name != "masq" && name != "MASQUERADE")
+    }
 }
 
 impl Step {

@@ -11,9 +11,10 @@ use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use rustix::net::{RecvFlags, recv};
 
+use super::{Bypass, Unproven};
 use crate::error::{During, Error};
 use crate::kernel::netlink::{find_text, messages, netfilter_body};
-use crate::kernel::nftables::{FilterChain, Nftables, TableId, foreign_table};
+use crate::kernel::nftables::{Family, ForeignChain, Nftables, TableId, foreign_table};
 use crate::kernel::subscribe;
 
 /// NFNLGRP_NFTABLES
@@ -22,15 +23,44 @@ const GROUP: u32 = 7;
 const QUEUE_BYTES: usize = 2 << 20;
 /// More than the queue holds, so only a flood is cut short.
 const READS_MAX: usize = 8_192;
+const FAILURES_MAX: u32 = 3;
 
 /// For the network namespace of the thread that opened it. The default hears nothing.
 #[derive(Debug, Default)]
 pub struct RuleMonitor {
     socket: Option<Socket>,
     /// None = they may have changed. With many Services it takes a second to list them.
-    bases: Option<Vec<FilterChain>>,
+    bases: Option<Vec<ForeignChain>>,
     watched: BTreeMap<TableId, BTreeSet<String>>,
+    /// Of the rules that were read, by family.
+    digests: BTreeMap<Family, u64>,
     has_changed: bool,
+    pub(super) filter: LastProof,
+    pub(super) nat: LastProof,
+    pub(super) nat_due: Option<Instant>,
+}
+
+/// It stands in while the rules cannot be read, as when another program holds the lock of iptables-legacy.
+#[derive(Debug, Default)]
+pub struct LastProof {
+    proof: Option<(Bypass, Unproven)>,
+    failures: u32,
+}
+
+impl LastProof {
+    pub fn get(&self, bypass: &Bypass) -> Option<Unproven> {
+        let (known, unproven) = self.proof.as_ref()?;
+        (known == bypass && self.failures <= FAILURES_MAX).then(|| unproven.clone())
+    }
+
+    pub fn update(&mut self, bypass: &Bypass, read: io::Result<Unproven>) -> io::Result<Unproven> {
+        self.failures += 1;
+        if let Ok(unproven) = &read {
+            self.proof = Some((bypass.clone(), unproven.clone()));
+            self.failures = 0;
+        }
+        read.or_else(|error| self.get(bypass).ok_or(error))
+    }
 }
 
 impl RuleMonitor {
@@ -46,15 +76,25 @@ impl RuleMonitor {
     }
 
     /// Begins a new proof.
-    pub(super) fn base_chains(&mut self, nftables: &mut Nftables) -> io::Result<Vec<FilterChain>> {
+    pub(super) fn begin(&mut self) {
         self.drain();
         self.watched.clear();
+    }
+
+    pub(super) fn note_digest(&mut self, family: Family, digest: u64) {
+        self.has_changed |= self
+            .digests
+            .insert(family, digest)
+            .is_some_and(|known| known != digest);
+    }
+
+    pub(super) fn base_chains(&mut self, nftables: &mut Nftables) -> io::Result<Vec<ForeignChain>> {
         // A table that ends with its owner's process is not announced.
         let tables = nftables.active_foreign_tables()?;
         let known = self.bases.take().filter(|_| self.socket.is_some());
         let bases = self
             .bases
-            .insert(known.map_or_else(|| nftables.foreign_filter_chains(), Ok)?);
+            .insert(known.map_or_else(|| nftables.foreign_base_chains(), Ok)?);
         Ok(bases
             .iter()
             .filter(|chain| tables.contains(&chain.table))
@@ -85,7 +125,7 @@ impl RuleMonitor {
         }
     }
 
-    /// Whether it has heard of a change since the last call.
+    /// Whether the rules that were read have changed since the last call. To write the same ones again is no change.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
@@ -112,7 +152,6 @@ impl RuleMonitor {
                 }
             }
         }
-        self.has_changed |= has_changed;
         has_changed
     }
 
@@ -124,7 +163,9 @@ impl RuleMonitor {
             // NFT_MSG_NEWTABLE, DELTABLE and DESTROYTABLE
             0 | 2 | 26 => true,
             // NFT_MSG_NEWCHAIN, which may repeat what is there
-            3 => FilterChain::of(family, body).is_some_and(|new| !bases.any(|known| *known == new)),
+            3 => {
+                ForeignChain::of(family, body).is_some_and(|new| !bases.any(|known| *known == new))
+            }
             // NFT_MSG_DELCHAIN and DESTROYCHAIN
             5 | 27 => bases
                 .any(|known| known.table == table && find_text(body, &[3]) == Some(&known.name)),

@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::evaluate::{Chains, Finding, Packets, Seen, findings};
-use super::model::{BaseChain, ESTABLISHED, Field, Hook, LOCAL, NEW, UNICAST};
+use super::model::{BaseChain, ESTABLISHED, Field, Hook, Kind, LOCAL, NEW, UNICAST};
 use super::values::Values;
-use crate::fast_path::exceptions::{EXCEPTIONS_MAX, Exception, Protocol};
+use crate::fast_path::exceptions::EXCEPTIONS_MAX;
+use crate::limits::{Exception, Protocol};
 use crate::settings::overlap;
 
 /// A finding with more of them costs all ports, or all pods.
@@ -86,6 +87,7 @@ impl Unproven {
         tunnel: &Tunnel,
         nodes: &[IpAddr],
         base: &BaseChain,
+        kind: Kind,
         chains: &mut Chains,
     ) -> io::Result<()> {
         if self.tunnel.is_some() || nodes.is_empty() {
@@ -113,7 +115,8 @@ impl Unproven {
             Hook::Forward => return Ok(()),
         };
         self.tunnel = findings(base, packets, chains)?
-            .first()
+            .iter()
+            .find(|found| kind == Kind::Filter || found.effect.may_translate())
             .map(|found| cause(base, found));
         Ok(())
     }

@@ -72,7 +72,13 @@ fn unproven(rules: &str) -> io::Result<Vec<String>> {
     let mut found = Unproven::default();
     for base in &listing.bases {
         found.check_pods(&group, base, &mut chains)?;
-        found.check_tunnel(&tunnel, &[parse("192.0.2.2")], base, &mut chains)?;
+        found.check_tunnel(
+            &tunnel,
+            &[parse("192.0.2.2")],
+            base,
+            Kind::Filter,
+            &mut chains,
+        )?;
     }
     let flows = found.flows.keys().map(ToString::to_string);
     Ok(flows
@@ -159,6 +165,18 @@ fn first_packets_are_not_always_enough() {
         "-A FORWARD -m state --state NEW -j X; -A X -m limit --limit 1/sec -j RETURN; -A X -j DROP",
         &[ALL_UDP, ALL_PINGS],
     );
+}
+
+/// Promise: a proof outlasts a few failed reads, but no more.
+#[test]
+fn a_busy_lock_is_waited_out() {
+    let mut last = monitor::LastProof::default();
+    let bypass = Bypass::default();
+    let busy = || Err(io::Error::other("busy"));
+    assert!(last.update(&bypass, busy()).is_err());
+    last.update(&bypass, Ok(Unproven::default())).unwrap();
+    let holds = [(); 4].map(|()| last.update(&bypass, busy()).is_ok());
+    assert_eq!(holds, [true, true, true, false]);
 }
 
 proptest! {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use ipnet::IpNet;
 
 /// Sorted ranges with gaps between them, each as its first and last number.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Values(Rc<[[u128; 2]]>);
 
 impl FromIterator<RangeInclusive<u128>> for Values {

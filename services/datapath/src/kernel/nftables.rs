@@ -13,7 +13,7 @@ mod transaction;
 pub mod update;
 
 pub use field::Field;
-pub use foreign::{FilterChain, IpSet, ListedElement, foreign_table};
+pub use foreign::{ForeignChain, IpSet, ListedElement, foreign_table};
 pub use listing::{BaseChain, ListedRule};
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, Set, SetKind, link_key};

@@ -7,10 +7,9 @@ use ipnet::IpNet;
 use super::Node;
 use super::fast_path::way;
 use crate::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
-use crate::fast_path::exceptions::Exception;
 use crate::foreign_rules::{Bypass, Group, RuleMonitor, Tunnel, Unproven};
 use crate::kernel::{DEVICE, Link};
-use crate::limits::{Limit, Source, Traffic};
+use crate::limits::{Exception, Limit, Source, Traffic};
 use crate::plan::is_like;
 use crate::{Error, Mode};
 
@@ -39,7 +38,7 @@ impl Node {
     /// Sets the limits, and returns the exceptions. It reads the rules only for the first pod of a subnet or of an ENI.
     pub(super) fn obey_foreign_rules(&mut self, device: Option<Link>) -> BTreeSet<Exception> {
         let bypass = self.current_bypass(device.as_ref());
-        if bypass != self.foreign_rules.bypass {
+        if !self.foreign_rules.bypass.covers(&bypass) {
             let unproven = bypass.unproven(&mut RuleMonitor::default());
             self.foreign_rules = State { bypass, unproven };
         }

@@ -23,11 +23,12 @@ const IPSET_GET_BY_INDEX: u16 = 0x60f;
 const IPSET_PROTOCOL: [u8; 1] = [7];
 const NET_BYTE_ORDER: u16 = 0x4000;
 
-/// A base chain that is not for NAT.
+/// Another program's base chain.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FilterChain {
+pub struct ForeignChain {
     pub table: TableId,
     pub name: String,
+    pub is_nat: bool,
     pub hook: u32,
     pub priority: i32,
     /// A prefix ends with `+`.
@@ -64,9 +65,9 @@ pub fn foreign_table(family: u8, body: &[u8]) -> Option<TableId> {
     ))
 }
 
-impl FilterChain {
+impl ForeignChain {
     pub fn of(family: u8, chain: &[u8]) -> Option<Self> {
-        find_text(chain, &[7]).filter(|kind| *kind != "nat")?;
+        let kind = find_text(chain, &[7])?;
         let links = attributes(find(chain, &[4, 4]).unwrap_or_default()).map(|(kind, name)| {
             // NFTA_DEVICE_NAME, or else NFTA_DEVICE_PREFIX
             String::from_utf8_lossy(name)
@@ -77,6 +78,7 @@ impl FilterChain {
         Some(Self {
             table: foreign_table(family, chain)?,
             name: find_text(chain, &[3])?.to_owned(),
+            is_nat: kind == "nat",
             hook: find_number(chain, &[4, 1])?,
             priority: find_number(chain, &[4, 2])?.cast_signed(),
             links: links
@@ -96,8 +98,8 @@ impl Nftables {
     }
 
     /// The kernel lists all chains for it, also those of every Service.
-    pub fn foreign_filter_chains(&mut self) -> io::Result<Vec<FilterChain>> {
-        self.list(GET_CHAIN, 0, Attributes::new(), FilterChain::of)
+    pub fn foreign_base_chains(&mut self) -> io::Result<Vec<ForeignChain>> {
+        self.list(GET_CHAIN, 0, Attributes::new(), ForeignChain::of)
     }
 
     pub fn elements(&mut self, table: &TableId, set: &str) -> io::Result<Vec<ListedElement>> {

@@ -2,8 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
-use berth_cni_tests::admin::until;
+use berth_cni_tests::admin::{until, until_within};
 use berth_cni_tests::berthctl::warnings;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::node::{Node, Running};
@@ -65,15 +66,20 @@ impl Site {
     }
 
     fn wait_for_exceptions(&self, expected: &[&str]) {
-        until(&format!("only {expected:?} are left to the kernel"), || {
-            let shown = self.node().inspect();
-            let section = shown
-                .lines()
-                .skip_while(|line| !line.starts_with("Left to the kernel"))
-                .skip(1);
-            let found = Vec::from_iter(section.map_while(|line| line.strip_prefix("  ")));
-            found == expected
-        });
+        // After a slow read the agent pauses for minutes.
+        until_within(
+            Duration::from_secs(360),
+            &format!("only {expected:?} are left to the kernel"),
+            || {
+                let shown = self.node().inspect();
+                let section = shown
+                    .lines()
+                    .skip_while(|line| !line.starts_with("Left to the kernel"))
+                    .skip(1);
+                let found = Vec::from_iter(section.map_while(|line| line.strip_prefix("  ")));
+                found == expected
+            },
+        );
     }
 
     /// The agent publishes it after the handover.
@@ -230,5 +236,7 @@ fn ordinary_rules_cost_nothing() {
         site.guard("forward", "counter");
         site.wait_for_exceptions(&[]);
         exchange(&site.fast_connection());
+        site.shell("iptables-nft -t nat -A OUTPUT -d 10.79.2.2 -j DNAT --to-destination 10.79.2.3");
+        site.wait_for_exceptions(&[DRIVER]);
     });
 }

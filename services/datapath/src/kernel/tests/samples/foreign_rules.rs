@@ -57,7 +57,7 @@ pub fn all() -> Vec<Sample> {
     });
     vec![
         sample(&answer(0xa03, &[5], chain), || {
-            let chain = nftables().foreign_filter_chains().ok()?.pop()?;
+            let chain = nftables().foreign_base_chains().ok()?.pop()?;
             Some(
                 chain.links == ["eth0"]
                     && nftables().active_foreign_tables().ok()? == [chain.table],
