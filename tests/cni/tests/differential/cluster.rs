@@ -16,6 +16,7 @@ use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::polling::wait_for;
 use berth_testkit::shell::run;
+use rustix::process::Signal;
 
 use crate::objects::{allow, key, slice};
 use crate::ports;
@@ -30,7 +31,7 @@ const NO_TIMERS: &str = "ipv4/icmp_ratemask=0 ipv6/icmp/ratemask=\n ipv4/tcp_inv
     ipv4/tcp_congestion_control=reno ipv4/tcp_no_metrics_save=1 ipv4/tcp_max_tw_buckets=0 ipv4/tcp_early_retrans=0 \
     ipv4/route/mtu_expires=86400 ipv6/route/mtu_expires=86400";
 /// A node's large datagram to a node port teaches it the pods' MTU as the path MTU of that node. That would shrink the tunnel for all
-/// sequences, and fast packets ignore it, as the manual lists.
+/// sequences.
 const FIXED_PATH_MTU: &str = "ipv4/route/min_pmtu=1500";
 const CONNTRACK_TIMEOUTS: [&str; 5] = [
     "udp_timeout",
@@ -60,7 +61,7 @@ fn add_node(world: &mut World, number: u8, data_path: &str) -> KubeProxy {
     let host = machine(&world.outside, number);
     // kube-proxy sets it at some point, and it changes the source address that a pod sees from its node.
     sysctl(&host, "ipv4/conf/all/route_localnet=1");
-    host.inside(ports::use_other_ports);
+    host.inside(ports::reserve_client_ports);
     let mode = std::env::var("BERTH_PROXY_MODE").unwrap_or("iptables".into());
     let flags = [
         "--proxy-mode",
@@ -113,7 +114,9 @@ impl Cluster {
                 .expect("one of each family");
             self.addresses.push((host, both));
             sysctl(self.namespace(host), NO_TIMERS);
-            self.namespace(host).inside(ports::use_other_ports);
+            if !matches!(host, Host::Node(_)) {
+                self.namespace(host).inside(ports::use_other_ports);
+            }
         }
         sysctl(&self.world.outside, NO_TIMERS);
         // IPv4's "network unreachable" has another rate limit, which no namespace can switch off.
@@ -312,12 +315,54 @@ impl Cluster {
 
     /// How many packets eBPF has delivered to pods, and how many it has sent through the tunnel.
     pub fn fast_packets(&self) -> [u64; 2] {
-        let shown = String::from_iter(self.world.nodes.iter().map(|node| node.inspect()));
-        ["fast path: delivered", "fast path: sent"].map(|verdict| {
-            let counts = shown
-                .lines()
-                .filter_map(|line| line.split_once(verdict)?.0.trim().parse::<u64>().ok());
-            counts.sum()
+        let nodes = &self.world.nodes;
+        ["fast path: delivered", "fast path: sent"]
+            .map(|verdict| nodes.iter().map(|node| node.counted(verdict)).sum())
+    }
+
+    /// The lines of /proc/net/dev for both nodes' VXLAN devices.
+    pub fn vxlan_counters(&self) -> [String; 2] {
+        [0, 1].map(|at| {
+            let read = || std::fs::read_to_string("/proc/thread-self/net/dev").expect("/proc");
+            let all = self.namespace(Host::Node(at)).inside(read);
+            let line = all.lines().find(|line| line.contains("vxlan.berth"));
+            line.expect("the node has it").to_owned()
         })
+    }
+
+    /// Runs a command of a [`crate::settings::Setting`].
+    pub fn configure(&self, at: usize, command: &str) {
+        let [pod, far_pod, peer] = [Host::Open(at), Host::Open(1 - at), Host::Node(1 - at)]
+            .map(|host| self.addresses(host)[0]);
+        let interfaces = self.open[at].result["interfaces"]
+            .as_array()
+            .expect("a list");
+        let veth = interfaces
+            .iter()
+            .filter_map(|one| one["name"].as_str())
+            .find(|name| name.starts_with("berth"));
+        let script = format!(
+            "POD={pod} FAR_POD={far_pod} PEER={peer} VETH={}; {command}",
+            veth.expect("the node's end")
+        );
+        self.namespace(Host::Node(at))
+            .inside(|| run("sh", &["-ec", &script]));
+    }
+
+    pub fn forget_path_mtus(&self) {
+        for host in HOSTS {
+            sysctl(self.namespace(host), "ipv4/route/flush=1");
+        }
+    }
+
+    /// Until the agents have finished the changes of the kernel that they have begun. A CHECK queues behind them.
+    pub fn wait_for_agents(&self) {
+        for (node, pod) in self.world.nodes.iter().zip(&self.markers) {
+            node.check(pod);
+        }
+    }
+
+    pub fn signal_agent(&self, at: usize, signal: Signal) {
+        self.world.nodes[at].agent.signal(signal);
     }
 }

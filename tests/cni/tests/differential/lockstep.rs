@@ -1,25 +1,24 @@
 //! Plays many sequences at once in both clusters, and compares them after every call.
 
 use std::collections::BTreeMap;
-use std::net::UdpSocket;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use berth_cni_tests::paths::packets::receive;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::namespace::apart;
-use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+use berth_testkit::polling::wait_for;
 
+use crate::barrier::Barrier;
 use crate::cluster::Cluster;
 use crate::listed;
 use crate::objects::Lane;
 use crate::program::{Program, Seen, Server};
 use crate::sequence::{CALLS_PER_ROUND, Event, Host, SERVICES, Sequence, events};
+use crate::settings::Setting;
+use crate::witness::Witness;
 
 /// A UDP flow becomes fast only after 10 ms. No result depends on this.
 const BETWEEN_CALLS: Duration = Duration::from_millis(15);
-/// More than the links that a call's packets and their answers cross, one after the other.
-const HOPS: usize = 64;
 /// Idle flows expire after two minutes, and not at the same moment in both clusters. Only a very slow run gets there.
 const FLOWS_LAST: Duration = Duration::from_secs(80);
 
@@ -40,10 +39,6 @@ pub struct Play {
     programs: [Program; 2],
 }
 
-/// Tells when all packets have arrived or were dropped, so that silence needs no timeout. Virtual links queue a packet on the
-/// processor that sent it. So the thread stays on one, and sends datagrams to itself through the same queue.
-struct Barrier(UdpSocket);
-
 impl Lockstep {
     pub fn start() -> Self {
         let clusters = thread::scope(|scope| {
@@ -63,13 +58,7 @@ impl Lockstep {
         let mut flows_since = Instant::now();
         for (round, event) in events(seeds[0]).into_iter().enumerate() {
             self.begin_round(&mut plays, round, event);
-            if flows_since.elapsed() > FLOWS_LAST {
-                plays
-                    .iter_mut()
-                    .flat_map(|play| &mut play.programs)
-                    .for_each(Program::abandon_flows);
-                flows_since = Instant::now();
-            }
+            abandon_old_flows(&mut plays, &mut flows_since);
             let before = (round == 0).then(|| self.clusters[1].fast_packets());
             self.make_calls(&mut plays, round);
             if plays.iter().any(|play| play.differs) {
@@ -82,8 +71,61 @@ impl Lockstep {
                     (after[1] - to_tunnel) as usize;
             }
         }
-        let differing = plays.into_iter().filter(|play| play.differs);
-        differing.map(|play| play.transcript).collect()
+        differing(plays)
+    }
+
+    /// The same with the objects of the first round throughout. Every second round has one of the settings, so each meets connections
+    /// that are open and fast. One at a time, because a setting that takes pods off the fast path would hide the others.
+    pub fn run_with(&mut self, seeds: &[u64], settings: &[Setting]) -> Vec<String> {
+        let mut plays = self.prepare(seeds);
+        let mut flows_since = Instant::now();
+        self.begin_round(&mut plays, 0, Event::Nothing);
+        for (setting, round) in settings.iter().zip((0..).step_by(2)) {
+            abandon_old_flows(&mut plays, &mut flows_since);
+            let witnesses = self.open_witnesses();
+            self.make_calls(&mut plays, round);
+            self.configure(&mut plays, setting.node, &setting.add);
+            self.wait_until_obeyed(witnesses, setting);
+            self.make_calls(&mut plays, round + 1);
+            self.configure(&mut plays, setting.node, &setting.remove);
+            self.clusters.iter().for_each(Cluster::forget_path_mtus);
+            *self
+                .counts
+                .entry("settings met by fast packets")
+                .or_default() += 1;
+        }
+        self.open_witnesses();
+        differing(plays)
+    }
+
+    /// Runs the command on this node of both clusters.
+    pub fn configure(&self, plays: &mut [Play], node: usize, command: &str) {
+        for cluster in &self.clusters {
+            cluster.configure(node, command);
+        }
+        for play in plays.iter_mut().filter(|play| !play.differs) {
+            play.transcript += &format!(" node {node}: {command}\n");
+        }
+    }
+
+    /// Returns when V2 is at full speed.
+    fn open_witnesses(&self) -> [Witness; 2] {
+        let [v1, v2] = &self.clusters;
+        let fast = Barrier::with(v1.namespace(Host::Open(0)), |barrier| {
+            Witness::open_fast(v2, barrier)
+        });
+        v2.wait_for_agents();
+        [Witness::open(v1), fast]
+    }
+
+    fn wait_until_obeyed(&self, [v1, v2]: [Witness; 2], setting: &Setting) {
+        Barrier::with(self.clusters[0].namespace(Host::Open(0)), |barrier| {
+            let expected = v1.segment_sizes(barrier);
+            let what =
+                format!("an open connection fares as on V1 ({expected:?}) under {setting:?}");
+            wait_for(&what, || v2.segment_sizes(barrier) == expected);
+        });
+        self.clusters[1].wait_for_agents();
     }
 
     pub fn prepare(&mut self, seeds: &[u64]) -> Vec<Play> {
@@ -138,9 +180,7 @@ impl Lockstep {
     }
 
     pub fn make_calls(&mut self, plays: &mut [Play], round: usize) {
-        apart(|| {
-            self.clusters[0].namespace(Host::Open(0)).enter();
-            let barrier = Barrier::new();
+        Barrier::with(self.clusters[0].namespace(Host::Open(0)), |barrier| {
             let turn = |play: &Play| play.sequence.seed / SERVICES;
             for step in 0..CALLS_PER_ROUND {
                 thread::sleep(BETWEEN_CALLS);
@@ -204,32 +244,25 @@ impl Play {
     }
 }
 
+fn abandon_old_flows(plays: &mut [Play], since: &mut Instant) {
+    if since.elapsed() > FLOWS_LAST {
+        plays
+            .iter_mut()
+            .flat_map(|play| &mut play.programs)
+            .for_each(Program::abandon_flows);
+        *since = Instant::now();
+    }
+}
+
+/// The transcripts of those that differ.
+fn differing(plays: Vec<Play>) -> Vec<String> {
+    let differing = plays.into_iter().filter(|play| play.differs);
+    differing.map(|play| play.transcript).collect()
+}
+
 fn show(seen: &Seen) -> String {
     if seen.is_empty() {
         return "nothing".into();
     }
     Vec::from_iter(seen.iter().map(|(what, text)| format!("{what}: {text}"))).join("; ")
-}
-
-impl Barrier {
-    fn new() -> Self {
-        let mut only = CpuSet::new();
-        only.set(sched_getcpu());
-        sched_setaffinity(None, &only).expect("it runs there");
-        let socket = UdpSocket::bind("127.0.0.1:1999").expect("a free port");
-        socket.connect("127.0.0.1:1999").expect("a route");
-        socket
-            .set_read_timeout(Some(FLOWS_LAST))
-            .expect("a timeout");
-        Self(socket)
-    }
-
-    fn wait(&self) {
-        for _ in 0..HOPS {
-            self.0
-                .send(&[0])
-                .and_then(|_| receive(&self.0, &mut [0]))
-                .expect("the loopback delivers");
-        }
-    }
 }

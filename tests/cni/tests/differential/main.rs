@@ -3,6 +3,7 @@
 //! This program has only one test. A process that another test started would hold copies of the sockets for a moment, and delay
 //! their closing.
 
+mod barrier;
 mod cluster;
 mod listed;
 mod lockstep;
@@ -10,31 +11,37 @@ mod objects;
 mod ports;
 mod program;
 mod sequence;
+mod settings;
+mod witness;
 
 use std::time::Instant;
 
 use berth_testkit::repetitions;
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, Signal, getrlimit, setrlimit};
 
 use lockstep::Lockstep;
-use sequence::{BATCH, Event, Host, SERVICES, Service};
+use sequence::{BATCH, Event, Host, ROUNDS, SERVICES, Service};
 
 const SHORT_RUN: u64 = 40;
+/// So many sequences of the short run meet the settings.
+const SHORT_REPLAY: usize = 10;
 const LONG_RUN: u64 = 1_000;
 /// A run that lacks one of these has compared too little, or has not used eBPF.
-const EXPECTED: [&str; 8] = [
+const EXPECTED: [&str; 10] = [
     "accepted by",
     "received by",
     "client reads",
     "server reads",
     "recvfrom",
     "getpeername",
+    "TCP_MAXSEG",
+    "settings met by fast packets",
     "fast to a pod",
     "fast to the tunnel",
 ];
 
-/// Promise: through endpoint changes, policies and restarts, socket calls have the same results on both data paths, except as the
-/// manual lists. Negative control: wrong backends in eBPF are found.
+/// Promise: through endpoint changes, policies, restarts and the nodes' settings, socket calls have the same results on both data paths,
+/// except as the manual lists. Negative controls: wrong backends in eBPF are found, and so is a rule that the agent has not seen.
 #[test]
 fn programs_see_the_same_on_both_paths() {
     let first = setting("BERTH_SEED");
@@ -47,6 +54,7 @@ fn programs_see_the_same_on_both_paths() {
 
     let began = Instant::now();
     let mut lockstep = Lockstep::start();
+    an_ignored_rule_is_found(&mut lockstep);
     wrong_backends_are_found(&mut lockstep);
     for batch in seeds.chunk_by(|one, next| one / BATCH == next / BATCH) {
         println!(
@@ -55,7 +63,12 @@ fn programs_see_the_same_on_both_paths() {
             batch.len(),
             batch[0]
         );
-        let transcripts = lockstep.run(batch);
+        let mut transcripts = lockstep.run(batch);
+        println!("{:.0?}: again with the nodes' settings", began.elapsed());
+        let again = &batch[..batch.len().min(repetitions(SHORT_REPLAY, usize::MAX))];
+        for some in settings::draw(batch[0]).chunks(ROUNDS / 2) {
+            transcripts.extend(lockstep.run_with(again, some));
+        }
         if !transcripts.is_empty() {
             // Else the failure would bury the transcripts under the agents' logs.
             drop(lockstep);
@@ -74,6 +87,26 @@ fn programs_see_the_same_on_both_paths() {
 
 fn setting(name: &str) -> Option<u64> {
     Some(std::env::var(name).ok()?.trim().parse().expect("a number"))
+}
+
+/// The rule comes and goes while V2's agent is stopped, so open connections stay fast and pass it.
+fn an_ignored_rule_is_found(lockstep: &mut Lockstep) {
+    let rule = settings::stateless_drop();
+    let mut plays = lockstep.prepare(&Vec::from_iter(
+        (0..BATCH).filter(|seed| seed % SERVICES < 6),
+    ));
+    lockstep.begin_round(&mut plays, 0, Event::NoPolicies);
+    lockstep.make_calls(&mut plays, 0);
+    plays.retain(|play| !play.differs);
+    lockstep.clusters[1].signal_agent(rule.node, Signal::STOP);
+    lockstep.configure(&mut plays, rule.node, &rule.add);
+    lockstep.make_calls(&mut plays, 1);
+    lockstep.configure(&mut plays, rule.node, &rule.remove);
+    lockstep.clusters[1].signal_agent(rule.node, Signal::CONT);
+    let found = plays
+        .iter()
+        .any(|play| play.differs && play.transcript.contains("V2: server reads"));
+    assert!(found, "the negative control's ignored rule went unnoticed");
 }
 
 /// Berth gets another backend than kube-proxy, in both clusters. That shows only where eBPF translates.

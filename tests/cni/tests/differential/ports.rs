@@ -33,6 +33,12 @@ pub fn use_other_ports() {
     set_range(52_000, 60_999);
 }
 
+/// The same for a node. With a narrower range, V2 would leave the tunnel to the kernel's driver.
+pub fn reserve_client_ports() {
+    fs::write("/proc/sys/net/ipv4/ip_local_reserved_ports", "32768-51999")
+        .expect("root may set it");
+}
+
 fn set_range(first: u16, last: u16) {
     fs::write(
         "/proc/sys/net/ipv4/ip_local_port_range",

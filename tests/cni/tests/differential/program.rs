@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_cni_tests::paths::services::SERVICE_PORT;
+use nix::sys::socket::{getsockopt, sockopt::TcpMaxSeg};
 use rustix::io::{Errno, Result};
 use rustix::net::{
     self, AddressFamily, RecvFlags, SendFlags, SocketAddrAny, SocketFlags, SocketType, sockopt,
@@ -207,6 +208,8 @@ impl Program {
                 self.clients[number] = None;
             } else if matches!(call, Call::OpenTcp(..) | Call::Connect(_) | Call::Names) {
                 seen.extend(names(cluster, self.lane, &client.socket));
+                let size = getsockopt(&client.socket, TcpMaxSeg).ok();
+                seen.extend(size.map(|bytes| ("TCP_MAXSEG", bytes.to_string())));
             }
         }
         seen

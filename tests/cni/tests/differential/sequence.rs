@@ -121,7 +121,7 @@ pub struct Sequence {
     pub rounds: Vec<Round>,
 }
 
-struct Dice(Random);
+pub struct Dice(Random);
 
 struct Generator {
     random: Dice,
@@ -275,11 +275,11 @@ impl Generator {
 }
 
 impl Dice {
-    fn new(seed: u64) -> Self {
+    pub fn new(seed: u64) -> Self {
         Self(Random::new(seed))
     }
 
-    fn below(&mut self, limit: usize) -> usize {
+    pub fn below(&mut self, limit: usize) -> usize {
         self.0.below(limit as u64) as usize
     }
 
@@ -287,7 +287,7 @@ impl Dice {
         self.below(count) == 0
     }
 
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }
 
