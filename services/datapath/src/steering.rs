@@ -38,6 +38,15 @@ pub struct Steering {
     pub(crate) mtus: BTreeMap<IpNet, u32>,
 }
 
+impl Steering {
+    fn limit_mtu(&mut self, scope: &Scope, mtu: u32) {
+        for subnet in [scope.from, scope.to] {
+            let least = self.mtus.entry(subnet).or_insert(mtu);
+            *least = mtu.min(*least);
+        }
+    }
+}
+
 /// How a route differs from the fast path.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Detour {
@@ -77,8 +86,19 @@ impl FastTraffic {
                 }
             }
         }
-        self.tunnel
-            .map_or(Ok(None), |tunnel| tunnel.limit(kernel, &rules, &policies))
+        let Some(tunnel) = self.tunnel else {
+            return Ok(None);
+        };
+        let limit = tunnel.limit(kernel, &rules, &policies)?;
+        // The driver fragments a redirected packet. Only one that the stack has routed teaches its sender the MTU.
+        if limit.is_some()
+            && let Some(mtu) = tunnel.inner_mtu(kernel)?
+        {
+            for scope in &self.scopes {
+                found.limit_mtu(scope, mtu);
+            }
+        }
+        Ok(limit)
     }
 
     fn is_covered(&self, kernel: &mut Kernel, policy: &Policy) -> bool {
@@ -113,10 +133,7 @@ impl FastTraffic {
                 return;
             }
             if let Some(mtu) = route.mtu {
-                for subnet in [scope.from, scope.to] {
-                    let least = found.mtus.entry(subnet).or_insert(mtu);
-                    *least = mtu.min(*least);
-                }
+                found.limit_mtu(scope, mtu);
             }
             if route.links.is_empty() {
                 others.insert(Detour::Refusal, route.to);

@@ -48,6 +48,21 @@ impl Tunnel {
         Ok(cause.map(|cause| Limit::to_obey(Traffic::Tunnel, &cause)))
     }
 
+    /// What the smallest MTU of a route to another node leaves for the pods' packets.
+    pub fn inner_mtu(&self, kernel: &mut Kernel) -> Result<Option<u32>, Error> {
+        let peers = self.peers(kernel)?;
+        let mtus = peers.into_iter().filter_map(|peer| {
+            let probe = UdpProbe {
+                from: self.vxlan.local,
+                to: (peer, self.vxlan.port).into(),
+                mark: 0,
+                wants_entry: false,
+            };
+            kernel.route_for(probe)?.mtu
+        });
+        Ok(mtus.min().map(|mtu| mtu.saturating_sub(HEADERS_BYTES)))
+    }
+
     /// From the kernel, which has them before the agent has heard from a server.
     fn peers(&self, kernel: &mut Kernel) -> Result<BTreeSet<IpAddr>, Error> {
         let node = |entry| match entry {

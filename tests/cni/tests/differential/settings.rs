@@ -72,7 +72,6 @@ fn rules(dice: &mut Dice) -> [Setting; 9] {
     ]
 }
 
-/// The MTU is on the way to a pod. With one on the way to a node, only V1 teaches it to the pods, as the manual lists.
 fn routes() -> [Setting; 3] {
     let route = ip("route", "$POD dev $VETH mtu 1300 table 50");
     let rule = ip("rule", "priority 100 to $POD lookup 50");

@@ -175,11 +175,11 @@ impl Site {
     fn learns_mtu(&self, mtu: u32) {
         let mut client = &self.open.0;
         let mut server = &self.open.1;
+        let far = client.peer_addr().expect("connected").ip();
         until("the pod has learned the MTU", || {
             client.write_all(&[7; 4_000]).expect("sent");
             server.read_exact(&mut [0; 4_000]).expect("received");
-            ip(&self.pod, &format!("route get {}", self.far.addresses[0]))
-                .contains(&format!("mtu {mtu}"))
+            ip(&self.pod, &format!("route get {far}")).contains(&format!("mtu {mtu}"))
         });
     }
 }
@@ -195,6 +195,13 @@ fn the_overlay_leaves_to_the_kernel_what_a_setting_needs() {
         site.obeys(IN_OVERLAY);
         site.shell("ip route add $FAR via 10.79.2.2 dev vxlan.berth onlink mtu 1300 table 97000");
         site.learns_mtu(1_300);
+        // The kernel tells only IPv6 senders of the MTU on the way to a node.
+        site.open = connect(&site.pod, &site.far, (site.far.addresses[1], PORT));
+        until("it is fast", || {
+            site.world.nodes[0].carries_fast(&site.open)
+        });
+        site.shell("ip route change default via 10.79.1.1 mtu 1400");
+        site.learns_mtu(1_350);
     });
 }
 
