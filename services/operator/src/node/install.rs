@@ -242,7 +242,7 @@ mod tests {
 
     use tempfile::TempDir;
 
-    use super::{Installation, Node};
+    use super::{Installation, Node, PLUGIN};
 
     fn installation(conflist: &str) -> (TempDir, Installation) {
         let folder = TempDir::new().expect("a folder");
