@@ -19,7 +19,9 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
-  {{- if include "berth.mayUseV2" . }}
+  {{- /* The recorded network does not count, or an upgrade with the same values would change the role. */}}
+  {{- $isUndecided := and (not (include "berth.choice" . | fromJson)) (ne (include "berth.dataPath" .) "v1") }}
+  {{- if or $isUndecided (include "berth.mayUseV2" .) }}
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
