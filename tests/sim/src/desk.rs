@@ -99,11 +99,12 @@ impl Desk {
         ended
     }
 
-    /// All servers are gone: what waits is asked again, of whoever comes.
-    pub fn lost(&mut self, now: u64) {
+    /// All servers are gone: what waits is asked again, of whoever comes. Those begin at `revision`, and cannot show a later one.
+    pub fn lost(&mut self, now: u64, revision: Revision) {
         for standing in self.calls.values_mut() {
             standing.tries.clear();
             standing.call.next_at = standing.call.next_at.max(now);
+            standing.call.floor = standing.call.floor.min(revision);
         }
     }
 

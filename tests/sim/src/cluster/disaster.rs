@@ -69,7 +69,6 @@ impl Cluster {
         self.dataplane.lose_servers(self.oracle.ledger().revision());
         self.auditor.lose_servers();
         self.wire.lost();
-        self.desk.lost(self.now);
         let lost = self.oracle.ledger().position();
         self.hear_last_position(&lost);
         if comeback == Comeback::Empty {
@@ -93,6 +92,7 @@ impl Cluster {
             },
         };
         self.cluster = recover_ledger.ledger.cluster().clone();
+        self.desk.lost(self.now, recover_ledger.ledger.revision());
         let asked = self.desk.calls().filter_map(claim_to_end).collect();
         self.oracle
             .begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;
