@@ -13,6 +13,12 @@ INLINE bool is_syn(const struct packet *packet) {
     return packet->may_open && packet->protocol == IPPROTO_TCP;
 }
 
+// Conntrack takes this SYN for part of an earlier connection. Unless it sees the rest, it keeps that entry,
+// and no later SYN with these ends is new.
+INLINE bool reuses_entry(const struct __sk_buff *skb, const struct packet *packet) {
+    return is_syn(packet) && (skb->mark & PORT_MARK_MASK) == PORT_TAKEN_MARK;
+}
+
 INLINE bool is_own_reset(const struct __sk_buff *skb, const struct packet *packet) {
     return packet->tcp_flags == TCP_RST && skb->tc_index == OWN_RESET_INDEX;
 }

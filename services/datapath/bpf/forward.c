@@ -344,7 +344,8 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
         return TC_ACT_UNSPEC;
     if (is_own_reset(skb, &packet))
         return TC_ACT_SHOT;
-    bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE && !is_excepted(&packet);
+    bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE && !reuses_entry(skb, &packet) &&
+                        !is_excepted(&packet);
     if (packet.protocol == IPPROTO_UDP) {
         if (is_unchanged)
             renew_lease(&packet);

@@ -7,6 +7,9 @@
 // On a SYN: a fast connection has the same client and port, so this one needs a spare port if it is
 // translated.
 #define PORT_SHARED_MARK 0x4
+// From nftables, on a SYN: its ends may be another connection's.
+#define PORT_TAKEN_MARK 0x6
+#define PORT_MARK_MASK 0xf7f
 #define FIRST_SPARE_PORT 61000
 
 struct client {

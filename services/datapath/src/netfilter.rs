@@ -22,6 +22,7 @@ pub const SNAT: u32 = 0x10;
 pub const DNAT: u32 = 0x20;
 /// Bits of a connection's state.
 pub const INVALID: u32 = 1;
+pub const ESTABLISHED: u32 = 2;
 pub const NEW: u32 = 8;
 /// A packet's direction in its connection.
 pub const REPLY: u8 = 1;

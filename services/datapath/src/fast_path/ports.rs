@@ -1,10 +1,10 @@
-//! The nftables half of `bpf/ports.h`: a connection that could collide with a fast one gets a spare source port. Pure.
+//! The nftables half of `bpf/ports.h`: it keeps fast connections and conntrack's off each other's ports. Pure.
 
 use std::ops::Range;
 
 use crate::kernel::conntrack::TCP;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
-use crate::netfilter::{DNAT, LOCAL};
+use crate::netfilter::{DNAT, ESTABLISHED, LOCAL};
 
 /// Those that a fast connection's client may have. The higher ones are spare, and Linux does not choose them by default.
 pub const FAST_PORTS: Range<u16> = 1024..61_000;
@@ -12,6 +12,12 @@ const PORT_SHARED_MARK: u32 = 0x4;
 pub const PORT_TAKEN_MARK: u32 = 0x6;
 /// Another program's mark may have these two bits among others. kube-proxy's and Berth's own may join them.
 const MARK_MASK: u32 = 0xf7f;
+const TCP_FLAGS: Field = Field::Transport {
+    offset: 13,
+    bytes: 1,
+};
+const SYN: u8 = 0x02;
+const ACK: u8 = 0x10;
 
 fn rule(mark: u32, steps: impl IntoIterator<Item = Step>) -> Rule {
     let has_mark = Step::Compare {
@@ -68,4 +74,27 @@ pub fn add_to(chains: &mut Vec<Chain>) {
             Vec::from(to_spare_port(&[])),
         ),
     ]);
+}
+
+/// Marks the pods' SYNs that conntrack takes for part of an earlier connection, so that they do not become fast.
+pub fn reused_entries(veths: &[&str]) -> Chain {
+    let is_syn = Step::Compare {
+        field: TCP_FLAGS,
+        mask: Some(vec![SYN | ACK]),
+        is_equal: true,
+        value: vec![SYN],
+    };
+    let rules = veths.iter().flat_map(|veths| {
+        [Field::InputName, Field::OutputName].map(|side| {
+            Rule::from([
+                Field::ConnectionState.has_any(ESTABLISHED),
+                Field::Protocol.is(&[TCP]),
+                is_syn.clone(),
+                side.is_named(veths),
+                Step::AddMark(PORT_TAKEN_MARK),
+            ])
+        })
+    });
+    // Behind other programs' chains, which may read or overwrite the mark.
+    Chain::filter("reused_entries", Hook::Forward, 200, rules.collect())
 }

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
+use crate::fast_path::ports;
 use crate::kernel::nftables::{Chain, Nftables, Table};
 use crate::masquerade::{self, Masquerading};
 use crate::{Error, Mode, OwnSources, PodRanges, Request, eni_marks, netfilter, service_source};
@@ -54,7 +55,9 @@ impl Node {
         }
         if self.has_fast_path() && !requests.is_empty() {
             wanted.chains.push(netfilter::fast_flows());
-            crate::fast_path::ports::add_to(&mut wanted.chains);
+            ports::add_to(&mut wanted.chains);
+            let veths = netfilter::veth_names(requests.iter().copied());
+            wanted.chains.push(ports::reused_entries(veths));
         }
         let is_written = matches!(&self.table, WrittenTable::Known(table) if *table == wanted);
         // A pod without a record may need any of the rules.

@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::paths::node::{Node, Running};
-use berth_cni_tests::paths::overlay::Underlay;
+use berth_cni_tests::paths::overlay::{Underlay, sysctl};
 use berth_cni_tests::paths::packets::{PORT, connect};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
@@ -105,9 +105,46 @@ fn swapped_ends_are_a_new_connection(world: &World, one: &Running, other: &Runni
         assert!(world.nodes.iter().all(|node| is_fast(node, &stream.0)));
         // Unlike closing, this also ends the copies in another thread's child.
         shutdown(&listener, Shutdown::Both).expect("it listens");
-        connect_unspec(&stream.0).expect("reset");
-        until("the reset arrives", || stream.1.peer_addr().is_err());
+        reset(&stream.0, &stream.1);
     }
+}
+
+/// Promise: an old conntrack entry lets only one SYN skip the rules for new connections, as with V1. The next is new, and fast (control).
+#[test]
+fn an_old_entry_ends_with_the_connection_that_reuses_it() {
+    let world = with_v2(World::routed(1));
+    let node = &world.nodes[0];
+    let [pod, near] = ["pod", "near"].map(|name| node.run(name));
+    node.wait_for_fast_path();
+    sysctl(
+        &node.namespace,
+        "netfilter/nf_conntrack_tcp_timeout_close=3600",
+    );
+    let end = |pod: &Running| SocketAddr::new(pod.addresses[0], 20_000);
+    let listener = near
+        .inside(|| TcpListener::bind(end(&near)))
+        .expect("bound");
+    let open_under = |rule| {
+        set_rule(node, rule);
+        let dialed = dial(&pod, end(&pod), end(&near));
+        let stream = (dialed, listener.accept().expect("a call").0);
+        exchange(&stream);
+        stream
+    };
+
+    // Conntrack replaces an entry after its client's reset, but not after its server's.
+    let (client, server) = open_under("ip ttl set 9");
+    reset(&server, &client);
+    let (client, server) = open_under("ct state new drop");
+    assert!(!is_fast(node, &client));
+    reset(&client, &server);
+    let (client, _server) = open_under("tcp flags == syn ct state != new drop");
+    assert!(is_fast(node, &client));
+}
+
+fn reset(end: &TcpStream, peer: &TcpStream) {
+    connect_unspec(end).expect("reset");
+    until("the reset arrives", || peer.peer_addr().is_err());
 }
 
 /// Promise: a connection from before V2 stays with conntrack if a rule changes its packets, even only the replies, or has marked it.
