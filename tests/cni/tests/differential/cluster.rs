@@ -1,7 +1,9 @@
 //! One side of the comparison: two nodes on the overlay, each with kube-proxy and three pods.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::net::{IpAddr, Ipv6Addr, TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ pub struct Cluster {
     objects: BTreeMap<String, Report>,
     marker_port: u16,
     addresses: Vec<(Host, [IpAddr; 2])>,
+    /// Each host's `ipv4/route/flush`.
+    route_flushes: Vec<File>,
     proxies: [KubeProxy; 2],
     open: [Running; 2],
     isolated: [Running; 2],
@@ -96,6 +100,7 @@ impl Cluster {
             objects: BTreeMap::new(),
             marker_port: 0,
             addresses: Vec::new(),
+            route_flushes: Vec::new(),
             proxies,
             open: [0, 1].map(|at| pod(at, "open")),
             isolated: [0, 1].map(|at| pod(at, &format!("isolated-{at}"))),
@@ -113,6 +118,8 @@ impl Cluster {
                 .try_into()
                 .expect("one of each family");
             self.addresses.push((host, both));
+            let open = || File::create("/proc/sys/net/ipv4/route/flush").expect("root may open it");
+            self.route_flushes.push(self.namespace(host).inside(open));
             sysctl(self.namespace(host), NO_TIMERS);
             if !matches!(host, Host::Node(_)) {
                 self.namespace(host).inside(ports::use_other_ports);
@@ -350,8 +357,8 @@ impl Cluster {
     }
 
     pub fn forget_path_mtus(&self) {
-        for host in HOSTS {
-            sysctl(self.namespace(host), "ipv4/route/flush=1");
+        for flush in &self.route_flushes {
+            flush.write_all_at(b"1", 0).expect("root may write it");
         }
     }
 

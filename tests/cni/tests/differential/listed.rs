@@ -31,6 +31,29 @@ pub fn find(
     }
 }
 
+/// Under a rule that rejects new connections: whether only V2 has obeyed it for a SYN from a port that was used before.
+/// With V1, conntrack may take that SYN for part of the earlier connection.
+pub fn rejects_reused_port(
+    sequence: &Sequence,
+    round: usize,
+    step: usize,
+    v1: &Seen,
+    v2: &Seen,
+) -> bool {
+    let bound_host = |(_, call): &(usize, Call)| match call {
+        Call::OpenTcp(socket, _) if socket.is_bound => Some(socket.host),
+        _ => None,
+    };
+    let host = bound_host(&sequence.rounds[round].calls[step]);
+    let mut earlier = sequence.rounds[..round]
+        .iter()
+        .flat_map(|round| &round.calls);
+    host.is_some()
+        && earlier.any(|call| bound_host(call) == host)
+        && matches!(v1[..], [("accepted by", _), ..])
+        && matches!(&v2[..], [("client reads", error)] if error.contains("refused"))
+}
+
 /// Whether the call's socket connected to a cluster IP by TCP before V2 was switched off on its node.
 fn has_outlived_v2(sequence: &Sequence, round: usize, step: usize) -> bool {
     let number = sequence.rounds[round].calls[step].0;

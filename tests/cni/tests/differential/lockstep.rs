@@ -36,6 +36,8 @@ pub struct Play {
     pub lane: Lane,
     pub transcript: String,
     pub differs: bool,
+    /// A node has a rule that rejects new connections.
+    rejects_new: bool,
     programs: [Program; 2],
 }
 
@@ -86,9 +88,18 @@ impl Lockstep {
             self.make_calls(&mut plays, round);
             self.configure(&mut plays, setting.node, &setting.add);
             self.wait_until_obeyed(witnesses, setting);
+            for play in &mut plays {
+                play.rejects_new = setting.rejects_new();
+            }
             self.make_calls(&mut plays, round + 1);
             self.configure(&mut plays, setting.node, &setting.remove);
             self.clusters.iter().for_each(Cluster::forget_path_mtus);
+            for play in &mut plays {
+                play.rejects_new = false;
+                for program in &mut play.programs {
+                    program.avoid_half_open(round + 1);
+                }
+            }
             *self
                 .counts
                 .entry("settings met by fast packets")
@@ -153,6 +164,7 @@ impl Lockstep {
                     sequence.without_server
                 ),
                 differs: false,
+                rejects_new: false,
                 sequence,
                 lane,
             }
@@ -218,6 +230,8 @@ impl Play {
     fn call(&mut self, clusters: &[Cluster; 2], round: usize, step: usize) {
         let (number, call) = self.sequence.rounds[round].calls[step];
         for (program, cluster) in self.programs.iter_mut().zip(clusters) {
+            // With V2 a Service shares its backend's path MTU, as the manual lists. So each call learns it anew.
+            cluster.forget_path_mtus();
             program.call(cluster, number, call);
         }
     }
@@ -232,7 +246,14 @@ impl Play {
             self.transcript += &format!(" -> {}\n", show(&v1));
             return v1.iter().map(|(what, _)| *what).collect();
         }
-        let listed = listed::find(&self.sequence, round, step, &v1, &v2);
+        let listed = if self.rejects_new
+            && listed::rejects_reused_port(&self.sequence, round, step, &v1, &v2)
+        {
+            self.programs.iter_mut().for_each(Program::abandon_flows);
+            Some("listed: a reused port is new")
+        } else {
+            listed::find(&self.sequence, round, step, &v1, &v2)
+        };
         self.differs = listed.is_none();
         self.transcript += &format!(
             " {}\n    V1: {}\n    V2: {}\n",

@@ -15,7 +15,9 @@ use rustix::net::{
 use crate::cluster::Cluster;
 use crate::objects::Lane;
 use crate::ports;
-use crate::sequence::{Call, Family, HOSTS, Host, SOCKETS, Sequence, Socket, Target};
+use crate::sequence::{
+    CALLS_PER_ROUND, Call, Family, HOSTS, Host, SOCKETS, Sequence, Socket, Target,
+};
 
 pub const CALLERS_PORT: &str = "caller's port";
 const FLAGS: SocketFlags = SocketFlags::NONBLOCK.union(SocketFlags::CLOEXEC);
@@ -32,6 +34,8 @@ pub struct Program {
     servers: Arc<[Server]>,
     clients: [Option<Client>; SOCKETS],
     may_bind: bool,
+    /// The round of the last SYN from `client_port` that got no answer.
+    unanswered_round: Option<usize>,
     /// What the current call sends. It is unique to that call.
     payload: Vec<u8>,
     calls: u8,
@@ -85,6 +89,7 @@ impl Program {
             servers,
             clients: Default::default(),
             may_bind: true,
+            unanswered_round: None,
             payload: Vec::new(),
             calls: 0,
             seen: Seen::new(),
@@ -94,6 +99,11 @@ impl Program {
     /// No later call uses a flow that exists now.
     pub fn abandon_flows(&mut self) {
         (self.clients, self.may_bind) = (Default::default(), false);
+    }
+
+    /// After a round that may have dropped SYN-ACKs. The server keeps such a request until its timer fires, and ignores that port meanwhile.
+    pub fn avoid_half_open(&mut self, round: usize) {
+        self.may_bind &= self.unanswered_round != Some(round);
     }
 
     pub fn call(&mut self, cluster: &Cluster, number: usize, call: Call) {
@@ -197,6 +207,9 @@ impl Program {
             if let Some(client) = client {
                 self.read_client(cluster, number, client, &mut seen);
             }
+        }
+        if matches!(call, Call::OpenTcp(socket, _) if socket.is_bound) && seen.is_empty() {
+            self.unanswered_round = Some(usize::from(self.calls - 1) / CALLS_PER_ROUND);
         }
         if let Some(client) = &mut self.clients[number] {
             client.peer = peer.or(client.peer.take());

@@ -32,12 +32,11 @@ pub fn draw(seed: u64) -> Vec<Setting> {
     (0..count).map(take).collect()
 }
 
-/// Drops what clients send, whatever its connection's state.
+/// Drops packets whatever their connection's state. In both directions, because a port that NAT draws for a client may be among PORTS.
 pub fn stateless_drop() -> Setting {
-    nft(
-        "forward",
-        &format!("meta l4proto {{ tcp, udp }} th dport {PORTS} drop"),
-    )
+    let rules = ["dport", "sport"]
+        .map(|port| format!("meta l4proto {{ tcp, udp }} th {port} {PORTS} drop"));
+    nft("forward", &rules.join("; "))
 }
 
 /// Those for new connections leave out UDP: an unanswered flow stays new, and meets them only with its next sample.
@@ -61,9 +60,13 @@ fn rules(dice: &mut Dice) -> [Setting; 9] {
             &format!("FORWARD {} $POD -j DROP", dice.pick(&["-s", "-d"])),
         ),
         iptables("filter", "OUTPUT -p udp --dport 4789 -j DROP"),
+        // Not by destination on the caller's node: there V2 shows a Service's backend, as the manual lists.
         iptables(
             "raw",
-            &format!("PREROUTING {} $FAR_POD -j DROP", dice.pick(&["-s", "-d"])),
+            &format!(
+                "PREROUTING {} -j DROP",
+                dice.pick(&["-s $FAR_POD", "-i vxlan.berth -d $POD"])
+            ),
         ),
         iptables(
             "mangle",
@@ -140,6 +143,11 @@ fn ip(object: &str, words: &str) -> Setting {
 }
 
 impl Setting {
+    /// The other rules drop.
+    pub fn rejects_new(&self) -> bool {
+        self.add.to_lowercase().contains("reject")
+    }
+
     fn new(add: String, remove: String) -> Self {
         Self {
             node: 0,
