@@ -54,7 +54,7 @@ reasons! {
     "Addresses in use" {
         DuplicateAddress(Pod: Error, Node: Error, VSwitch: Error) alert "BerthAddressConflict",
             "an address has two users",
-            "readdress the other user, or delete a pod on whose address nobody relies";
+            "readdress the other user, or delete the pod if nobody relies on its address";
         AddressConflict(Pod: Error, Node: Error, VSwitch: Error) alert "BerthAddressConflict",
             "a host on the link or a Service has taken an announced address",
             "give that host or Service another address; the pod keeps its own";
