@@ -71,7 +71,7 @@ stored! {
         DeleteEni {
             /// The ENI to delete.
             eni: EniNumber = 1,
-            /// An administrator's word, or its node is drained.
+            /// An administrator has asked, its node is drained, or it is on no node.
             trunk_too: bool = 2,
         } = 5 hashed 3,
     }

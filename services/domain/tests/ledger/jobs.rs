@@ -4,6 +4,7 @@ mod cloud;
 mod driver;
 mod world;
 
+use berth_domain::row::{EniKind, NO_NODE};
 use berth_testkit_core::repetitions;
 use driver::Fate;
 use proptest::prelude::*;
@@ -35,6 +36,38 @@ proptest! {
         prop_assert_eq!(world.leaked(), Vec::<String>::new());
         prop_assert_eq!(world.ledger.jobs().count(), 0);
     }
+}
+
+/// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put it on a machine.
+#[test]
+fn a_kept_trunk_goes_with_its_claim() {
+    let steps = [
+        [0, 0, 0, 44, 0, 0],
+        [50, 62, 0, 0, 0, 0],
+        [50, 6, 0, 0, 0, 0],
+        [0, 14, 0, 0, 72, 0],
+        [152, 180, 219, 103, 213, 160],
+        [54, 106, 160, 233, 243, 67],
+        [58, 8, 211, 226, 79, 239],
+        [89, 197, 104, 139, 238, 54],
+        [60, 143, 99, 180, 243, 60],
+        [186, 98, 229, 150, 20, 14],
+        [187, 194, 220, 143, 102, 228],
+        [138, 15, 10, 54, 251, 74],
+        [70, 156, 27, 185, 181, 230],
+        [53, 88, 184, 118, 232, 4],
+        [62, 123, 228, 70, 47, 174],
+    ];
+    let mut world = run(&steps, true);
+    assert!(
+        world
+            .ledger
+            .enis_of(NO_NODE)
+            .any(|eni| eni.kind == EniKind::Trunk)
+    );
+    world.settle();
+    assert_eq!(world.ledger.enis_of(NO_NODE).count(), 0);
+    assert_eq!(world.leaked(), Vec::<String>::new());
 }
 
 /// Promise (negative control): a driver that takes "refused" for the truth while an earlier call may still take effect is found.

@@ -573,27 +573,30 @@ impl World {
         }
     }
 
-    /// A late attach has put one on a machine, or its claim is gone.
-    fn note_kept(&mut self) {
+    /// A late attach has put one on a machine, or its claim is gone. Whether there is such an ENI.
+    fn note_kept(&mut self) -> bool {
         let kept = self.ledger.enis_of(NO_NODE);
         let kept: Vec<_> = kept.filter(|eni| eni.state == EniState::Kept).collect();
         let plans = kept.into_iter().filter_map(|eni| {
             let there = self.cloud.enis.get(&eni.number);
             let is_astray = there.is_some_and(|there| there.on.is_some());
-            let (eni, trunk_too) = (eni.number, false);
+            let (eni, trunk_too) = (eni.number, true);
             match self.ledger.claim_with(self.ledger.eni(eni)?.primary) {
                 Some(_) if is_astray => Some((Plan::KeepEni { eni }, "a kept ENI is put back")),
                 Some(_) => None,
                 None => Some((Plan::DeleteEni { eni, trunk_too }, "a kept ENI goes")),
             }
         });
-        for (plan, said) in plans.collect::<Vec<_>>() {
+        let plans = Vec::from_iter(plans);
+        let has_work = !plans.is_empty();
+        for (plan, said) in plans {
             let node = NO_NODE;
             let begin = Command::BeginJob(BeginJob { node, plan });
             if self.apply(begin).is_ok() {
                 self.seen.insert(said.into());
             }
         }
+        has_work
     }
 
     fn remove_node(&mut self, a: u8) {
@@ -616,8 +619,7 @@ impl World {
             }
             self.now_ms += CALL_LIFE_MS / 4;
             let _ = self.apply(Command::Expire(Expire { limit: 512 }));
-            self.note_kept();
-            if self.ledger.jobs().count() == 0 {
+            if !self.note_kept() && self.ledger.jobs().count() == 0 {
                 return;
             }
             let jobs: Vec<_> = self.ledger.jobs().cloned().collect();

@@ -276,7 +276,8 @@ impl TermActors {
             }
         }
         for eni in due {
-            let trunk_too = false;
+            // A trunk that is on no node serves no pod.
+            let trunk_too = true;
             let (node, plan) = (NO_NODE, Plan::DeleteEni { eni, trunk_too });
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             self.propose(Command::BeginJob(BeginJob { node, plan }), reply);

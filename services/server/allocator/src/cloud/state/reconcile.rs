@@ -188,7 +188,7 @@ impl CloudState {
         out.extend(kept.map(|eni| {
             begin(Plan::DeleteEni {
                 eni: eni.number,
-                trunk_too: false,
+                trunk_too: true,
             })
         }));
         if self.audits.last().is_some_and(|(_, enis)| !enis.is_empty()) {
