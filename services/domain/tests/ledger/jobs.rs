@@ -41,6 +41,7 @@ proptest! {
 /// Promise: a trunk that a claim kept is deleted after that claim, although a late attach has put it on a machine.
 #[test]
 fn a_kept_trunk_goes_with_its_claim() {
+    // A shrunk random case: a static pod gets a trunk's primary address, and the trunk moves. One attach is late, and the next is refused.
     let steps = [
         [0, 0, 0, 44, 0, 0],
         [50, 62, 0, 0, 0, 0],
