@@ -79,8 +79,8 @@ ip address add 192.168.50.1/24 dev lan
 berthd --dev --data-dir server --ballast-mib 0 --listen-client 192.168.50.1:7400 --insecure-listen &
 server=$!
 retry berthctl vswitch create pods --zone a --cidr 10.88.0.0/24 --ipv6-cidr fd00:88::/64 --fencing lease --cooling 1h \
-  --announce bgp --masquerade true --masquerade-exempt 10.8.0.0/16
-berthctl bgp set tor --my-asn 65001 --peer-asn 65000 --peer-address 192.168.50.1
+  --announce bgp --router 192.168.50.1 --masquerade true --masquerade-exempt 10.8.0.0/16
+berthctl bgp set tor --my-asn 65001 --peer-asn 65000 --peer-address 192.168.50.1 --vswitch pods
 berthctl claim create shop/db-0 --vswitch pods --address 10.88.0.50
 facts | curl --silent --http2-prior-knowledge --request POST --header 'content-type: application/grpc' --upload-file - \
   --output /dev/null "$BERTH_ENDPOINTS/berth.v1.Facts/Report" &

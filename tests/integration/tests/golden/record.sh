@@ -45,6 +45,10 @@ cni() {
 
 is_withheld() { berthctl whohas "$1" --output json | jq --exit-status '.state == "foreign"'; }
 
+acknowledge_a_finding() {
+  berthctl finding acknowledge "$(berthctl finding list --output json | jq --raw-output '.items[0].id')" --for 2d --reason 'known'
+}
+
 # past NUMBER INSTANCE TYPE: rows of many kinds, with this number in their names.
 past() {
   local pods=pods-$1 node=worker-$1
@@ -58,6 +62,7 @@ past() {
   cni ADD "db-$1" "$node" "$pods"
   cni ADD "static-$1" "$node" "$pods" '{"berth.io/static-address": "never"}'
   cni DEL "static-$1" "$node" "$pods"
+  cni ADD "named-$1" "$node" "$pods" "{\"berth.io/address\": \"10.4$1.0.150\"}"
   for number in $(seq 15); do
     cni ADD "pod-$1-$number" "$node" "$pods"
     if ((number % 3 == 0)); then cni DEL "pod-$1-$number" "$node" "$pods"; fi
@@ -70,10 +75,11 @@ past() {
   printf 'address,owner\n10.4%s.0.230,printers\n' "$1" >rows.csv
   berthctl import csv rows.csv
 
-  berthctl vswitch create "lan-$1" --zone a --cidr "10.6$1.0.0/24" --announce link --interface eth1
+  berthctl vswitch create "lan-$1" --zone a --cidr "10.6$1.0.0/24" --announce link --interface eth1 --router "10.6$1.0.1"
   berthctl vswitch set "$pods" --announce bgp --masquerade true --masquerade-exempt 10.8.0.0/16
   for peer in "tor-$1" "old-$1"; do
-    berthctl bgp set "$peer" --my-asn 65001 --peer-asn 65000 --peer-address "192.0.2.$((++peers))" --node "$node" --community 65000:1
+    berthctl bgp set "$peer" --my-asn 65001 --peer-asn 65000 --peer-address "192.0.2.$((++peers))" --node "$node" --community 65000:1 \
+      --vswitch "$pods"
   done
   berthctl bgp delete "old-$1"
   IPAM="{subnet: \"10.6$1.0.0/24\", rangeStart: \"10.6$1.0.10\", rangeEnd: \"10.6$1.0.19\"}" cni ADD "ranged-$1" "$node" "lan-$1"
@@ -94,6 +100,7 @@ past() {
   retry berthctl allocation show "shop/lent-$1"
   retry is_withheld "10.6$1.0.77"
   kill "$agent" && wait "$agent"
+  retry acknowledge_a_finding
 
   berthctl pool set "pool-$1" --vswitch cloud --mode shared
   berthctl node register "ecs-$1" --zone cn-hangzhou-i --identity "$2" --instance-type "$3" --pool "pool-$1"

@@ -128,13 +128,34 @@ fn the_folder_of_0_3_0_opens() {
     assert!(policies.is_some_and(|state| state.has_policies()));
 }
 
-/// Promise: so does a state folder of release 0.4.0, which also has a subnet's masquerading and a BGP peer. See `tests/golden/record.sh`.
+/// Promise: so does a state folder of release 0.4.0, which also has a subnet's masquerading and a BGP peer.
 #[test]
 fn the_folder_of_0_4_0_opens() {
+    open_recorded_folder("3c721e62");
+}
+
+/// Promise: so does a state folder of release 0.5.0, which also has a subnet's router and the node's registration.
+#[test]
+fn the_folder_of_0_5_0_opens() {
+    let mirror = open_recorded_folder("ccfb76b0");
+    let db = [10, 88, 0, 50].into();
+    let (_, outside) = mirror.outside_of(db).expect("the subnet's settings");
+    assert_eq!(outside.routers, [std::net::IpAddr::from([192, 168, 50, 1])]);
+
     let folder = TempDir::new().expect("a folder");
-    copy(&Path::new(GOLDEN).with_file_name("3c721e62"), folder.path());
-    let boot = "00000000-0000-4000-8000-00003c721e62";
-    let store = Store::open(folder.path(), boot, false).expect("it opens");
+    copy(&Path::new(GOLDEN).with_file_name("ccfb76b0"), folder.path());
+    let path = folder.path().join(crate::session::ledger::FILE);
+    let ledger = crate::session::ledger::LedgerFile::open(&path, "worker-1", false);
+    let registration = ledger.expect("it opens").registration();
+    assert_eq!(registration.expect("it is kept").identity, "machine-1");
+}
+
+/// Checks what `tests/golden/record.sh` has put into the folder of this commit, and returns its copy of the cluster.
+fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
+    let folder = TempDir::new().expect("a folder");
+    copy(&Path::new(GOLDEN).with_file_name(commit), folder.path());
+    let boot = format!("00000000-0000-4000-8000-0000{commit}");
+    let store = Store::open(folder.path(), &boot, false).expect("it opens");
     let offline = "offline 10.88.0.5 /run/netns/offline link";
     assert_eq!(summary(&store), [RUNNING[0], offline, RUNNING[2]]);
     assert!(store.attachments().is_exhaustive());
@@ -149,6 +170,7 @@ fn the_folder_of_0_4_0_opens() {
     assert_eq!(mirror.bgp_peers[0].name, "tor");
     let policies = crate::policy::load(&folder.path().join("policies"));
     assert!(policies.is_some_and(|state| state.has_policies()));
+    mirror
 }
 
 /// Promise: a crash at any step of the migration loses nothing.
