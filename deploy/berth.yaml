@@ -533,7 +533,7 @@ spec:
         - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
       schema:
         openAPIV3Schema:
-          description: "A set of static addresses, called slots, for the pods of one workload. A new pod gets the lowest-numbered free slot."
+          description: "A set of static addresses, called slots, for the pods of one workload. Pods of a StatefulSet go by ordinal, and others get the lowest free slot."
           type: object
           required: [spec]
           properties:
@@ -541,7 +541,7 @@ spec:
               type: object
               properties:
                 addresses:
-                  description: Addresses and ranges that new slots choose from. Defaults to any
+                  description: Addresses and ranges that all slots stay within. Defaults to any
                     free address.
                   items:
                     type: string
@@ -554,6 +554,54 @@ spec:
                   - Wait
                   - Dynamic
                   type: string
+                podSelector:
+                  properties:
+                    matchExpressions:
+                      items:
+                        properties:
+                          key:
+                            description: The label that this requirement tests.
+                            pattern: ^[A-Za-z0-9./_-]+$
+                            type: string
+                          operator:
+                            description: How the label is compared with the values.
+                            enum:
+                            - In
+                            - NotIn
+                            - Exists
+                            - DoesNotExist
+                            maxLength: 16
+                            type: string
+                          values:
+                            description: The label values for In and NotIn.
+                            items:
+                              maxLength: 63
+                              pattern: ^[A-Za-z0-9._-]*$
+                              type: string
+                            type: array
+                        required:
+                        - key
+                        - operator
+                        type: object
+                        x-kubernetes-validations:
+                        - message: In and NotIn need values; Exists and DoesNotExist take none
+                          rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values)
+                            > 0)
+                      maxItems: 64
+                      type: array
+                    matchLabels:
+                      additionalProperties:
+                        maxLength: 63
+                        pattern: ^[A-Za-z0-9._-]*$
+                        type: string
+                      description: Labels that must all be present with these values.
+                      maxProperties: 64
+                      type: object
+                      x-kubernetes-validations:
+                      - message: a label key may contain only letters, digits and ./_-
+                        rule: self.all(key, key.matches('^[A-Za-z0-9./_-]+$'))
+                  type: object
+                  x-kubernetes-map-type: atomic
                 releaseAfter:
                   description: With releaseStrategy TTL, how long an unused slot keeps its address.
                     At least 5m.
@@ -586,24 +634,27 @@ spec:
                   properties:
                     kind:
                       default: Deployment
-                      description: The workload's kind.
+                      description: The kind of the pods' owner, or CronJob or Rollout, in any spelling
+                        that kubectl takes.
                       maxLength: 63
-                      pattern: ^[A-Z][A-Za-z0-9]*$
+                      pattern: ^[A-Za-z][A-Za-z0-9.-]*$
                       type: string
                     name:
-                      description: The workload's name.
+                      description: The workload's name. Kind and name can change only while no pod
+                        has a slot.
                       maxLength: 253
                       type: string
                   required:
                   - name
                   type: object
               required:
-              - workload
               - vSwitch
               - slots
               x-kubernetes-validations:
-              - message: workload and vSwitch cannot change; create another template
-                rule: self.workload == oldSelf.workload && self.vSwitch == oldSelf.vSwitch
+              - message: vSwitch cannot change; create another template
+                rule: self.vSwitch == oldSelf.vSwitch
+              - message: set workload, podSelector or both
+                rule: has(self.workload) || has(self.podSelector)
               - message: releaseAfter is required with releaseStrategy TTL and not allowed without
                   it
                 rule: (self.releaseStrategy == 'TTL') == has(self.releaseAfter)
@@ -1195,11 +1246,14 @@ spec:
                   type: array
                 fencing:
                   description: When a static address may be moved from an unreachable node to another
-                    node. Manual (the default) waits until the node is confirmed dead; Lease moves
-                    it once the node's lease has expired.
+                    node. Manual waits until the node is confirmed dead; Lease moves it once the
+                    node's lease has expired; Overlay also moves an evicted pod's address once all
+                    other nodes drop its packets. A new vSwitch gets Overlay with the chart, and
+                    else Manual. An existing one keeps its fencing.
                   enum:
                   - Manual
                   - Lease
+                  - Overlay
                   type: string
                 gateway:
                   description: The IPv4 gateway. Defaults to the subnet's first address; set it
@@ -1361,7 +1415,13 @@ rules:
     resources: [endpointslices]
     verbs: [list, watch]
   - apiGroups: [apps]
-    resources: [statefulsets, deployments]
+    resources: [statefulsets, deployments, daemonsets]
+    verbs: [list, watch]
+  - apiGroups: [batch]
+    resources: [jobs, cronjobs]
+    verbs: [list, watch]
+  - apiGroups: [argoproj.io]
+    resources: [rollouts]
     verbs: [list, watch]
   - apiGroups: [certificates.k8s.io]
     resources: [certificatesigningrequests]
@@ -1656,7 +1716,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1694,7 +1754,7 @@ spec:
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         - name: prepare
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
           securityContext: {runAsUser: 0, privileged: true}
@@ -1705,7 +1765,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, run-agent]
           env:
@@ -1765,7 +1825,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -1871,7 +1931,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -2000,7 +2060,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.5.0"
+          image: "localhost/berth:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:

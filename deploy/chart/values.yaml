@@ -7,6 +7,7 @@
 #       name: pods                 # the default; must be unique
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
 #       exclude: [10.88.0.9-20]    # never assigned
+#       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/fencing.md)
 #       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
 #     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)
 #       name: office
@@ -56,7 +57,7 @@ network:
   #   mtu: 1400
   # UDP port of the VXLAN tunnel. Default: 4789. All nodes must use the same port, so traffic between them is interrupted while a change rolls out.
   #   vxlanPort: 8472
-  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/static-addresses.md).
+  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/claims.md).
   #   peerAnnotations: true
   # Name of the CNI network.
   name: pods

@@ -44,7 +44,7 @@ groups:
 
       - alert: BerthStaticPodWithoutAddress
         expr: |
-          max by (job) (berth_pods_in_trouble{reason=~"WaitingForProof|SlotsTaken|NoStaticAddress|ClaimLost"} > 0 or berth_claims_lost > 0)
+          max by (job) (berth_pods_in_trouble{reason=~"WaitingForProof|WaitingForObject|SlotsTaken|NoStaticAddress|ClaimLost"} > 0 or berth_claims_lost > 0)
             unless on (job) sum by (job) (berth_open_findings{alert="BerthStaticPodWithoutAddress"}) == 0
         for: 5m
         labels: {severity: critical}

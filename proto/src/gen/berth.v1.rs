@@ -615,8 +615,8 @@ pub struct AllocateResponse {
     /// False if an earlier call had already made this allocation.
     #[prost(bool, tag = "5")]
     pub created: bool,
-    /// What keeps a static address from having two holders: "cloud", "manual" or "lease". With "lease" it may send only while the
-    /// node's agent renews its session. A dynamic address never has "lease".
+    /// What keeps a static address from having two holders: "cloud", "manual", "lease" or "overlay". With "lease" it may send only while the
+    /// node's agent renews its session. A dynamic address never has the last two.
     #[prost(string, tag = "6")]
     pub fencing: ::prost::alloc::string::String,
     /// The VLAN id of the pod's packets on the node's trunk, if its ENI is a trunk member. Otherwise 0.
@@ -1126,7 +1126,7 @@ pub struct PodSubnet {
     pub vswitch: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNode {
     /// Never 0.
     #[prost(uint64, tag = "1")]
@@ -1136,6 +1136,19 @@ pub struct PeerNode {
     /// Absent = its agent has not reported one.
     #[prost(message, optional, tag = "3")]
     pub endpoint: ::core::option::Option<NodeEndpoint>,
+    /// Other nodes drop what it sends through the tunnel from these binds' addresses, and meanwhile from its own, which may hide them.
+    #[prost(message, repeated, tag = "680")]
+    pub fenced: ::prost::alloc::vec::Vec<FencedAddresses>,
+}
+/// The addresses of a static pod that its node may still run, although they move elsewhere.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FencedAddresses {
+    /// The generation of the pod's bind.
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Where other nodes send the packets for a node's pods.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1530,6 +1543,9 @@ pub struct LedgerPosition {
     /// The server process that gave this position out, and so need not look it up.
     #[prost(fixed64, tag = "12")]
     pub server: u64,
+    /// No sandbox with an address of Berth's lives on the node. Only in calls; agents before 0.6.0 never say it.
+    #[prost(bool, tag = "700")]
+    pub is_empty: bool,
 }
 /// What a machine wrote down of a boot that had a session. Another machine with a copy of it has an older one: the first has renewed its session since.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1565,6 +1581,9 @@ pub struct OpenSessionResponse {
     /// Absent for a node in a pool.
     #[prost(message, optional, tag = "560")]
     pub registration: ::core::option::Option<NodeRegistration>,
+    /// As in RenewSessionResponse.
+    #[prost(message, repeated, tag = "680")]
+    pub block: ::prost::alloc::vec::Vec<BlockOrder>,
 }
 /// What the agent may do while no leader answers. Complete each time; absent = nothing.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1642,7 +1661,7 @@ pub struct NodeAllocation {
     pub invoked_at_ms: u64,
     #[prost(string, repeated, tag = "5")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// "cloud", "manual" or "lease"; see VSwitch. Never "lease" for a dynamic address: nobody else gets it by a session's end, so there is
+    /// "cloud", "manual", "lease" or "overlay"; see VSwitch. Never the last two for a dynamic address: nobody else gets it by a session's end, so there is
     /// no reason to cut it off.
     #[prost(string, tag = "6")]
     pub fencing: ::prost::alloc::string::String,
@@ -1705,6 +1724,53 @@ pub struct RenewSessionRequest {
     /// Complete each time. Absent = the agent is too old to look.
     #[prost(message, optional, tag = "580")]
     pub unshaped: ::core::option::Option<UnshapedPods>,
+    /// Complete each time. Absent = the agent is too old, and confirms nothing.
+    #[prost(message, optional, tag = "680")]
+    pub fences: ::core::option::Option<FenceReport>,
+}
+/// What an agent contributes to the proof that a static address' old holder is gone.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FenceReport {
+    /// The generations of the last answer's `block` that this node has blocked.
+    #[prost(uint64, repeated, tag = "1")]
+    pub blocked: ::prost::alloc::vec::Vec<u64>,
+    /// Where fencing "overlay" would hold for this node's pods.
+    #[prost(message, repeated, tag = "2")]
+    pub tunnelled: ::prost::alloc::vec::Vec<TunnelledNetwork>,
+    /// The node reaches all other nodes' pods through VXLAN, and its kernel has the cluster's state.
+    #[prost(bool, tag = "3")]
+    pub can_drop: bool,
+    /// The generations of other nodes' FencedAddresses that its kernel drops, also after a restart.
+    #[prost(uint64, repeated, tag = "4")]
+    pub dropped: ::prost::alloc::vec::Vec<u64>,
+    /// Whether each probed node has answered, by name.
+    #[prost(map = "string, bool", tag = "5")]
+    pub probes: ::std::collections::HashMap<::prost::alloc::string::String, bool>,
+}
+/// The node's pods of this CNI network and subnet show their addresses only inside VXLAN.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TunnelledNetwork {
+    #[prost(string, tag = "1")]
+    pub network: ::prost::alloc::string::String,
+    /// "10.88.0.0/16"
+    #[prost(string, tag = "2")]
+    pub subnet: ::prost::alloc::string::String,
+}
+/// A sandbox that the agent must cut off for good, because its static addresses move elsewhere.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockOrder {
+    #[prost(message, optional, tag = "1")]
+    pub attachment: ::core::option::Option<AttachmentKey>,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The ledger has released them already. Only then may an agent confirm a sandbox that it does not find.
+    #[prost(bool, tag = "4")]
+    pub is_released: bool,
 }
 /// The pods whose eth0 Berth has made, and whose bandwidth the node does not limit. Each list has the generations of at most 1,000 binds.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1816,6 +1882,12 @@ pub struct RenewSessionResponse {
     /// Absent = the node is in no pool.
     #[prost(message, optional, tag = "581")]
     pub enis: ::core::option::Option<NodeEnis>,
+    /// Complete each time. The agent confirms them in FenceReport.
+    #[prost(message, repeated, tag = "680")]
+    pub block: ::prost::alloc::vec::Vec<BlockOrder>,
+    /// The nodes that the leader does not hear. The agent probes them.
+    #[prost(string, repeated, tag = "681")]
+    pub silent_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Berth's ENIs of a node, with or without pods. The agent undoes what a DHCP client does to them.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2150,6 +2222,12 @@ pub struct NodeFact {
     /// Its InternalIP and ExternalIP addresses.
     #[prost(string, repeated, tag = "200")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Its kubelet answers, and says that the node is not ready: the condition Ready is False, not Unknown.
+    #[prost(bool, tag = "680")]
+    pub reports_not_ready: bool,
+    /// The Node is cordoned, is being deleted, or has an autoscaler's taint for its removal.
+    #[prost(bool, tag = "700")]
+    pub cordoned: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2245,15 +2323,16 @@ pub struct NamespaceFact {
 }
 /// Also the objects of virtual machines: "VirtualMachine/db", "VirtualMachineInstance/db", "VirtualMachineInstanceMigration/move" and
 /// "IPAMClaim/db.blue". A fact with only such a kind as its name ("IPAMClaim/") and no namespace says that the list has all objects of that kind.
-/// Without it, an object's absence means nothing.
+/// Without it, an object's absence means nothing. The same holds for DaemonSets, Jobs, CronJobs and Rollouts.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkloadFact {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
     /// "StatefulSet/web"
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
+    /// The largest value for kinds without replicas, so that no server takes them for scaled down.
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
     #[prost(bool, tag = "4")]
@@ -2270,6 +2349,54 @@ pub struct WorkloadFact {
     /// Of an IPAMClaim.
     #[prost(message, optional, tag = "222")]
     pub ipam_claim: ::core::option::Option<IpamClaimFact>,
+    /// The workload that has made this one: "CronJob/export" for one of its Jobs.
+    #[prost(string, tag = "660")]
+    pub owner: ::prost::alloc::string::String,
+    /// Pod annotations of Berth's that the workload has itself, and its pod template lacks.
+    #[prost(map = "string, string", tag = "661")]
+    pub misplaced_annotations: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The labels of its pod template.
+    #[prost(map = "string, string", tag = "662")]
+    pub pod_labels: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
+    #[prost(message, optional, tag = "620")]
+    pub declared: ::core::option::Option<DeclaredFact>,
+}
+/// How far one of Berth's own objects is applied, and which pods it concerns.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredFact {
+    #[prost(enumeration = "DeclaredState", tag = "1")]
+    pub state: i32,
+    /// The message of its condition, while it is refused or being deleted.
+    #[prost(string, tag = "2")]
+    pub problem: ::prost::alloc::string::String,
+    /// Its creationTimestamp, ms since 1970.
+    #[prost(uint64, tag = "3")]
+    pub created_wall_ms: u64,
+    /// Its spec has changed since its creation.
+    #[prost(bool, tag = "4")]
+    pub is_edited: bool,
+    /// An IPClaim's claim, without cluster and namespace: "db-0", "db-0@net1" or "key=vip".
+    #[prost(string, tag = "5")]
+    pub claim: ::prost::alloc::string::String,
+    /// An IPClaimTemplate's workload: "Deployment/web".
+    #[prost(string, tag = "6")]
+    pub workload: ::prost::alloc::string::String,
+    /// A template's or a rule's selectors, as `kubectl --selector` takes them. An empty one selects everything.
+    #[prost(string, optional, tag = "7")]
+    pub pod_selector: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "8")]
+    pub namespace_selector: ::core::option::Option<::prost::alloc::string::String>,
+    /// The single addresses that an IPClaim with a key names. A pod may ask for it by one of them.
+    #[prost(string, repeated, tag = "9")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// From the status of a kubevirt.io/v1 VirtualMachineInstance, which only KubeVirt writes.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2479,6 +2606,44 @@ pub struct ServiceEndpoint {
     pub for_zones: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "7")]
     pub for_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeclaredState {
+    /// The object is paused, or has a state that this release does not know. No pod waits for it.
+    Unspecified = 0,
+    /// The servers have not answered its present spec yet.
+    Pending = 1,
+    Applied = 2,
+    Refused = 3,
+    /// It is deleted, and Berth's finalizer holds it.
+    Terminating = 4,
+}
+impl DeclaredState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "DECLARED_STATE_UNSPECIFIED",
+            Self::Pending => "DECLARED_STATE_PENDING",
+            Self::Applied => "DECLARED_STATE_APPLIED",
+            Self::Refused => "DECLARED_STATE_REFUSED",
+            Self::Terminating => "DECLARED_STATE_TERMINATING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DECLARED_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "DECLARED_STATE_PENDING" => Some(Self::Pending),
+            "DECLARED_STATE_APPLIED" => Some(Self::Applied),
+            "DECLARED_STATE_REFUSED" => Some(Self::Refused),
+            "DECLARED_STATE_TERMINATING" => Some(Self::Terminating),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3493,7 +3658,7 @@ pub struct Holding {
     #[prost(string, tag = "9")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub pod_uid: ::prost::alloc::string::String,
-    /// The pod's name without the suffixes that Kubernetes' controllers add: "web" for web-0 and for web-7d4b9c8f6d-x2x9z.
+    /// The name of the pod's topmost owner. If none is recorded, the pod's name without the suffixes that Kubernetes' controllers add: "web" for web-0 and for web-7d4b9c8f6d-x2x9z.
     #[prost(string, tag = "10")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub workload: ::prost::alloc::string::String,
@@ -3838,7 +4003,7 @@ pub struct CreateVSwitchRequest {
     /// As the cloud names it: "vsw-..."; of a VPC only. Without it no ENI is made in it.
     #[prost(string, tag = "11")]
     pub cloud_id: ::prost::alloc::string::String,
-    /// "manual" (default) or "lease", see VSwitch; of a routed one only. Empty or "cloud" for a VPC.
+    /// "manual" (default), "lease" or "overlay", see VSwitch; of a routed one only. Empty or "cloud" for a VPC.
     #[prost(string, tag = "12")]
     pub fencing: ::prost::alloc::string::String,
     /// Of a routed one only.
@@ -3927,6 +4092,7 @@ pub struct VSwitch {
     /// How it is made sure that a static address never has two live holders. "cloud": a VPC confirms that it has left its old place.
     /// "manual": running pods are never cut off, and a hand-over waits for the old holder's end to be proven. "lease": the address may
     /// send only while its node's agent renews its session, so that the session's end is a proof too.
+    /// "overlay": as "manual", but it is also a proof that the other nodes drop the packets of an evicted pod whose node answers nobody.
     #[prost(string, tag = "14")]
     pub fencing: ::prost::alloc::string::String,
     /// Foreign addresses of which a node's agent has said who has them, at most 64. Of one vSwitch that is asked for by name.
@@ -4118,7 +4284,7 @@ pub struct SetVSwitchRequest {
     /// 0 = as it is.
     #[prost(uint64, tag = "8")]
     pub cooling_ms: u64,
-    /// "manual" or "lease", of a routed one only; empty = as it is.
+    /// "manual", "lease" or "overlay", of a routed one only; empty = as it is.
     #[prost(string, tag = "9")]
     pub fencing: ::prost::alloc::string::String,
     /// Fields of this message that are to be set, by their names; all others stay as they are, and an empty one that is named is set to its
@@ -4566,6 +4732,9 @@ pub struct CreateClaimRequest {
     /// Beside `vswitch`: the address comes out of the first of all that has what is asked for.
     #[prost(string, repeated, tag = "22")]
     pub other_vswitches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When the claim's IPClaim was created, ms since 1970; 0 = it has none. The claim then replaces one that an ADD made at most a minute earlier.
+    #[prost(uint64, tag = "620")]
+    pub declared_wall_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteClaimRequest {
@@ -4670,6 +4839,9 @@ pub struct ListClaimsRequest {
     /// Only those that end by themselves within so many ms; 0 = all.
     #[prost(uint64, tag = "20")]
     pub ending_within_ms: u64,
+    /// Only those whose workload or namespace is gone. It needs the leader, and current facts.
+    #[prost(bool, tag = "660")]
+    pub orphaned: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4749,6 +4921,9 @@ pub struct Claim {
     /// does not. Of a holder the leader alone knows it, and says it of a single claim only.
     #[prost(uint64, optional, tag = "43")]
     pub awaits_ms: ::core::option::Option<u64>,
+    /// What is gone, in a list of orphaned claims: "StatefulSet/db" or "namespace shop". Empty in every other answer.
+    #[prost(string, tag = "660")]
+    pub orphaned_by: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListAllocationsRequest {
@@ -4872,7 +5047,7 @@ pub struct ExplainPodResponse {
     /// Sentences, in order: what is, what it waits for, what to do.
     #[prost(string, repeated, tag = "3")]
     pub findings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// "cloud" | "manual" | "lease"
+    /// "cloud" | "manual" | "lease" | "overlay"
     #[prost(string, tag = "4")]
     pub fencing_mode: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
@@ -8161,6 +8336,9 @@ pub struct MatchPodResponse {
     pub annotations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint64, tag = "4")]
     pub revision: u64,
+    /// What the pod is to get on eth0, each with its source: "address 10.88.0.7 (annotation berth.io/address)".
+    #[prost(string, repeated, tag = "600")]
+    pub request: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -8427,9 +8605,12 @@ pub struct SetClaimTemplateRequest {
     /// Unique in the namespace; an unknown one makes a template.
     #[prost(string, tag = "4")]
     pub name: ::prost::alloc::string::String,
-    /// Whose pods take the slots: "Deployment/web".
+    /// Whose pods take the slots: "Deployment/web", "CronJob/export". The kind may be spelt as for kubectl. Empty = `pod_labels` alone selects them.
     #[prost(string, tag = "5")]
     pub workload: ::prost::alloc::string::String,
+    /// The labels that those pods must have, as `kubectl --selector` takes them. Needs cluster version 9.
+    #[prost(string, tag = "660")]
+    pub pod_labels: ::prost::alloc::string::String,
     #[prost(string, tag = "6")]
     pub vswitch: ::prost::alloc::string::String,
     /// 1 to 256.
@@ -8441,7 +8622,8 @@ pub struct SetClaimTemplateRequest {
     /// When a slot gives its address back: "never" (default), "scale-down", or "ttl=10m" after its last pod.
     #[prost(string, tag = "9")]
     pub policy: ::prost::alloc::string::String,
-    /// Addresses or ranges that new slots' addresses come out of; empty = any free ones.
+    /// Addresses or ranges that the slots' addresses come out of; empty = any. From cluster version 9 on, free slots move into a new list,
+    /// which is refused while a pod has a slot outside it.
     #[prost(string, repeated, tag = "10")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Of the ENIs on which the addresses are used, as CreateClaimRequest has it; they stay.
@@ -8489,6 +8671,8 @@ pub struct ClaimTemplate {
     pub name: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "660")]
+    pub pod_labels: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub vswitch: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
@@ -8507,6 +8691,9 @@ pub struct ClaimTemplate {
     pub revision: u64,
     #[prost(string, repeated, tag = "10")]
     pub security_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The addresses and ranges that the slots stay within; empty = any.
+    #[prost(string, repeated, tag = "640")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExtendClaimRequest {
@@ -8561,7 +8748,7 @@ pub mod claims_client {
         pub fn max_encoding_message_size(self, bytes: usize) -> Self {
             Self(self.0.max_encoding_message_size(bytes))
         }
-        /// Makes a claim template with its slots, or changes how many there are, what overflows and when they end. Its workload and vSwitch stay.
+        /// Makes a claim template with its slots, or changes how many there are, what overflows and when they end. Its vSwitch stays, and so does its workload while a pod has a slot.
         pub async fn set_claim_template(
             &mut self,
             request: impl tonic::IntoRequest<super::SetClaimTemplateRequest>,

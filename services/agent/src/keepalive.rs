@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use crate::announce::Announcer;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
+use crate::fencing::Fencing;
 use crate::kernel::Kernel;
 use crate::kernel::fence::Fences;
 use crate::pods::Pods;
@@ -32,6 +33,7 @@ use crate::session::outbox::Pending;
 use crate::session::state::{Grant, News, Right, State, Step};
 use crate::session::warm_pool::List;
 use crate::session::{RenewalRequests, Session};
+use crate::upkeep;
 use recovery::Recovery;
 
 /// For one renewal or opening: less than between two renewals, more than an election.
@@ -52,6 +54,7 @@ pub struct Keepalive {
     pub scanner: &'static Scanner,
     pub announcer: &'static Announcer,
     pub recovery: &'static Recovery,
+    pub fencing: &'static Fencing,
 }
 
 impl Keepalive {
@@ -146,6 +149,18 @@ impl Keepalive {
             Err(error) => return unanswered(self.session, &error, now_ms),
         };
         self.session.state.send_modify(change);
+        self.withdraw_lost().await;
+    }
+
+    /// A node that was removed meanwhile gets no order to block. Its old pods lose their routes before a renewal makes it a peer again.
+    async fn withdraw_lost(self) {
+        let mut lost = self.kernel.links.summary().statics;
+        for (key, _) in self.pods.attachments().iter() {
+            lost.remove(&key.owner());
+        }
+        if !lost.is_empty() && self.cluster.settings.overlay.is_some() {
+            upkeep::round(&self.kernel.links, self.cluster, self.session, self.pods).await;
+        }
     }
 
     /// As the first identity that the servers have for this node.
@@ -182,7 +197,15 @@ impl Keepalive {
             }
             let is_pending = |key: &Key, at_ms| self.session.outbox.concern(key, at_ms);
             self.pods.apply_list(&response.allocations, is_pending);
-            let held = self.pods.attachments().statics();
+            self.fencing.block(&response.block);
+            let mut held = self.pods.attachments().statics();
+            // A blocked pod is listed until the servers have heard of the block. Its fence must stay closed.
+            held.retain(|(_, one)| {
+                response
+                    .block
+                    .iter()
+                    .all(|order| order.generation != one.generation)
+            });
             // A renewal comes next, at once: it says what is returned.
             self.session.update_warm_pool(
                 self.pods,
@@ -258,6 +281,7 @@ impl Keepalive {
             scan: None,
             unshaped: Some(unshaped),
             outside: Some(self.announcer.for_renewal()),
+            fences: Some(self.fencing.for_renewal()),
         };
         request.scan = self.scanner.for_renewal(request.encoded_len());
         // Later than the arming: the kernel's time began first.
@@ -325,6 +349,8 @@ impl Keepalive {
         }
         // Before anything is opened.
         self.kernel.end_blocking(self.pods, &ended);
+        let has_blocked = self.fencing.block(&response.block);
+        self.fencing.set_silent_nodes(response.silent_nodes);
         let all_fenced = self.kernel.fences.as_ref().is_some_and(|fences| {
             fences.open();
             let held = self.pods.attachments().statics();
@@ -342,7 +368,7 @@ impl Keepalive {
         News {
             open_again: response.open_again,
             all_fenced,
-            has_reply: returns || is_asked || !ended.is_empty(),
+            has_reply: returns || is_asked || has_blocked || !ended.is_empty(),
         }
     }
 

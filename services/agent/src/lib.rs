@@ -28,6 +28,7 @@ mod metrics;
 mod announce;
 mod delivery;
 mod egress;
+mod fencing;
 mod health;
 mod keepalive;
 mod scan;

@@ -136,9 +136,21 @@ impl Scanner {
         (is_sure || !found.is_empty()).then_some(found)
     }
 
+    /// Finds out, for the next calls, whether any of Berth's sandboxes lives here. In doubt one does. Blocks.
+    pub fn update_emptiness(&self) {
+        let attachments = self.pods.attachments();
+        let held = Vec::from_iter(attachments.iter().map(|(_, one)| one.clone()));
+        let has_all = attachments.is_exhaustive() && attachments.records().len() == held.len();
+        drop(attachments);
+        let is_empty = held.iter().all(record::Allocation::is_gone)
+            && (has_all || berth_datapath::pod_links().is_ok_and(|links| links.is_empty()));
+        self.session.ledger.set_empty(is_empty);
+    }
+
     /// Whether the leader should hear of it soon. Blocks.
     fn scan(&self, reads_all: bool) -> bool {
         let mut inventory = self.inventory.lock();
+        self.update_emptiness();
         let records = inventory::records(&self.pods.attachments());
         let outcome = inventory.refresh(records.clone(), reads_all, boot_time_ms());
         let mut addresses = inventory.addresses();

@@ -19,6 +19,7 @@ use crate::cluster::{Cluster, routes};
 use crate::cni::spool::Spool;
 use crate::cni::{PodNetwork, Service, socket};
 use crate::egress::Egress;
+use crate::fencing::Fencing;
 use crate::health::{Health, limits};
 use crate::journal::{FileError, at};
 use crate::keepalive::Keepalive;
@@ -143,6 +144,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         kernel: agent.kernel,
     };
     spool.begin(&arguments.state_dir, &arguments.socket).await;
+    // The very first call can begin a recovery.
+    agent.scanner.update_emptiness();
     info!(socket = %arguments.socket.display(), node = agent.session.identity.node, "ready");
     let certificates = agent.spawn_streams(arguments)?;
     let mut hangup = signal(SignalKind::hangup())?;
@@ -323,7 +326,10 @@ impl Agent {
             scanner,
             last: LastReport::default(),
         });
+        let fencing = leak(Fencing::new(pods, kernel, cluster));
+        tokio::spawn(fencing.run(session));
         let keepalive = Keepalive {
+            fencing,
             session,
             pods,
             kernel,

@@ -30,24 +30,35 @@ pub async fn run(
         warn!(%reason, "cannot remove the routes of an earlier run with --pod-cidr; if the node has any, reboot it");
     }
     loop {
-        let round = links.with(move |node| {
-            dhcp::clear_enis(node, links, session, pods);
-            if node.is_used() {
-                node.set_cluster(cluster.subnets());
-                let mut held = held(cluster, session, pods);
-                hold_back(cluster, node, held.as_mut());
-                let repaired = node.keep_up(held.as_ref());
-                links.unrouted.send_replace(node.unrouted()?);
-                repaired?;
-                links.arrivals.announce(node, held.as_ref());
-                links.shaping.update(node.shaping()?);
-            }
-            links.look_for_enis(node)
-        });
-        if let Err(reason) = round.await {
-            warn!(%reason, "cannot check and repair the pods' interfaces and routes; retrying");
-        }
+        round(links, cluster, session, pods).await;
         links.upkeep_is_due().await;
+    }
+}
+
+/// One round, which like all others waits for the first health check.
+pub async fn round(
+    links: &'static Links,
+    cluster: &'static Cluster,
+    session: &'static Session,
+    pods: &'static Pods,
+) {
+    drop(cluster.report.subscribe().wait_for(Option::is_some).await);
+    let round = links.with(move |node| {
+        dhcp::clear_enis(node, links, session, pods);
+        if node.is_used() {
+            node.set_cluster(cluster.subnets());
+            let mut held = held(cluster, session, pods);
+            hold_back(cluster, node, held.as_mut());
+            let repaired = node.keep_up(held.as_ref());
+            links.unrouted.send_replace(node.unrouted()?);
+            repaired?;
+            links.arrivals.announce(node, held.as_ref());
+            links.shaping.update(node.shaping()?);
+        }
+        links.look_for_enis(node)
+    });
+    if let Err(reason) = round.await {
+        warn!(%reason, "cannot check and repair the pods' interfaces and routes; retrying");
     }
 }
 

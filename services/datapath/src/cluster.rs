@@ -21,6 +21,8 @@ pub struct Peer {
     pub networks: Vec<IpNet>,
     /// See [`crate::NodeNetworks::macs`]. Empty = its agent or the servers are too old.
     pub macs: Vec<Mac>,
+    /// The static addresses that it has lost although their pods may still run there, by the generation of their binds.
+    pub fenced: BTreeMap<u64, Vec<IpAddr>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +148,18 @@ impl ClusterState {
     pub(crate) fn statics(&self) -> impl Iterator<Item = (IpAddr, &Peer)> {
         let all = self.statics.iter();
         all.filter_map(|address| Some((*address, self.holder(*address)?)))
+    }
+
+    /// The other nodes with fenced addresses. Left out is one whose address another node has too: their packets look alike.
+    pub fn fenced_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
+        let is_distinct = |peer: &Peer| {
+            let mut others = self.nodes.values().filter(|other| other.name != peer.name);
+            others.all(|other| other.addresses.first() != peer.addresses.first())
+        };
+        let peers = self.nodes.iter().map(|(id, peer)| (*id, peer));
+        peers.filter(move |(_, peer)| {
+            !peer.fenced.is_empty() && peer.name != self.own_name && is_distinct(peer)
+        })
     }
 
     fn holder(&self, address: IpAddr) -> Option<&Peer> {

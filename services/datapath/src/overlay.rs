@@ -84,6 +84,11 @@ impl Overlay {
             let theirs = state.locations().filter(|(_, at)| nodes.contains(&at.node));
             moved.extend(theirs.map(|(address, _)| address));
             moved.extend(new.ranges.hosts.symmetric_difference(&plan.ranges.hosts));
+            moved.extend(
+                new.fenced
+                    .symmetric_difference(&plan.fenced)
+                    .map(|(address, _)| address),
+            );
             obsolete.extend(plan.items.difference(&new.items).cloned());
             plan = new;
         }
@@ -250,6 +255,15 @@ impl Overlay {
             host.device.as_ref().is_none_or(|device| !device.is_up)
                 && !plan.hops.values().all(is_direct)
         })
+    }
+
+    /// Whether this run has written the table that drops fenced addresses, and the kernel still has it.
+    pub fn has_table(&mut self) -> bool {
+        let table = self
+            .table
+            .as_ref()
+            .filter(|_| self.has_written_table && self.applied.is_some());
+        table.is_some_and(|table| self.nftables.rule_count(&table.id) == table.rule_count())
     }
 
     pub fn device_problem(&self) -> Option<&Problem> {

@@ -88,6 +88,7 @@ impl Pods {
             claim: BindClaim::None,
             parameters: [7; 16],
             session: None,
+            owners: None,
         })
     }
 }
@@ -202,6 +203,7 @@ fn prepared() -> Load {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     })));
     let node = |n: u64| {

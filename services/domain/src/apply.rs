@@ -32,6 +32,7 @@ mod move_claim;
 mod note_claim;
 mod note_cloud;
 mod note_foreign;
+mod note_owners;
 mod note_vswitch;
 mod open_session;
 mod outside;
@@ -50,6 +51,7 @@ mod security_groups;
 mod session;
 mod set_claim_template;
 mod set_cluster_version;
+mod set_fence;
 mod set_node_endpoint;
 mod set_node_groups;
 mod set_node_identity;
@@ -73,14 +75,16 @@ use crate::row::Change;
 use crate::version::MACHINES;
 
 pub use begin_job::JOB_ADDRESSES_MAX;
+pub(crate) use bind::addresses::is_primary;
 pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
-pub use create_claim::taken_over;
-pub(crate) use given::{in_range, in_use};
+pub use create_claim::{is_adoptable, taken_over};
+pub(crate) use given::in_range;
+pub use given::in_use;
 pub use reclaim::settled_at_ms;
 pub use recover::{JUMP_MIN, revision_jump};
-pub use set_claim_template::SLOTS_MAX;
+pub use set_claim_template::{SLOTS_MAX, open_slots};
 
 /// A tombstone outlives the longest ADD (120 s) and the delivery of its message by far.
 pub const TOMBSTONE_MS: u64 = 300_000;
@@ -160,6 +164,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::DeletePodNetworking(command) => delete_pod_networking::decide(context, command),
         Command::OpenSession(command) => open_session::decide(context, command),
         Command::ExpireSession(command) => expire_session::decide(context, command),
+        Command::SetFence(command) => set_fence::decide(context, command),
         Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::SetNodeGroups(command) => set_node_groups::decide(context, command),
         Command::SetNodeIdentity(command) => set_node_identity::decide(context, command),
@@ -176,6 +181,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::TransferClaim(command) => transfer_claim::decide(context, command),
         Command::MoveClaim(command) => move_claim::decide(context, command),
         Command::NoteClaim(command) => Ok(note_claim::decide(context, command)),
+        Command::NoteOwners(command) => Ok(note_owners::decide(context, command)),
         Command::SwitchSandbox(command) => migration::switch(context, command),
         Command::Acknowledge(command) => acknowledgement::set(context, command),
         Command::Unacknowledge(command) => acknowledgement::delete(context, command),

@@ -4,7 +4,7 @@
 //! limit that the cloud could name overflows.
 
 pub mod catalogue;
-mod near;
+pub mod near;
 mod obstacle;
 
 pub use obstacle::Obstacle;

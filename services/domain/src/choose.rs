@@ -8,7 +8,7 @@ pub mod node;
 pub mod vswitch;
 
 pub(crate) use free::free;
-pub use free::{Short, free_sets};
+pub use free::{Short, complete_sets, free_sets, listed};
 pub use node::{Barred, NodeStock};
 pub use vswitch::VSwitchPool;
 

@@ -31,7 +31,7 @@ mod withhold;
 pub use acknowledgement::{Acknowledge, Unacknowledge};
 pub use adopt::{Adopt, AdoptEni};
 pub use bgp_peer::{DeleteBgpPeer, SetBgpPeer};
-pub use bind::{Bind, BindClaim};
+pub use bind::{Bind, BindClaim, NoteOwners};
 pub use bind_all::BindAll;
 pub use claim::{
     ClaimNote, DeleteClaimTemplate, ExtendClaim, MoveClaim, NoteClaim, SetClaimTemplate,
@@ -47,7 +47,9 @@ pub use notes::{Note, NoteVSwitch};
 pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodeGroups, SetNodePool};
 pub use release::{Proof, Release};
-pub use session::{ExpireSession, OpenSession, SetNodeEndpoint, SetNodeIdentity, SetNodeUid};
+pub use session::{
+    ExpireSession, FenceChange, OpenSession, SetFence, SetNodeEndpoint, SetNodeIdentity, SetNodeUid,
+};
 pub use withhold::Withhold;
 
 stored! {
@@ -130,6 +132,8 @@ stored! {
         SetNodeUid(command: SetNodeUid) = 59 hashed 43,
         /// A node's machine has another machine id now.
         SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
+        /// Changes a node's fences.
+        SetFence(command: SetFence) = 680 hashed 168,
         /// Warm addresses become the agent's of their node, or are warm as before.
         Lend(command: Lend) = 70 hashed 54,
         /// An attachment gets addresses that are lent to its node's agent: an ADD too.
@@ -152,6 +156,8 @@ stored! {
         MoveClaim(command: MoveClaim) = 64 hashed 48,
         /// Records what the leader has found out about a claim.
         NoteClaim(command: NoteClaim) = 65 hashed 49,
+        /// Records the owners of a pod that was bound before facts named them.
+        NoteOwners(command: NoteOwners) = 660 hashed 66,
         /// A migrating guest runs in its other sandbox, and its claim's addresses follow it.
         SwitchSandbox(command: SwitchSandbox) = 220 hashed 220,
         /// Revokes an identity or one of its certificates, or takes that back.
@@ -193,6 +199,8 @@ stored! {
         pub lease: bool = 9 => unhashed,
         /// Of a routed one only.
         pub outside: Outside = (default 480) => (hash_outside),
+        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        pub overlay_fencing: bool = 680 => (hash_created_fencing),
     }
 }
 
@@ -215,6 +223,8 @@ stored! {
         pub lease: bool = 6 => (hash_lease),
         /// None = they stay as they are.
         pub outside: Option<Outside> = 480 => late,
+        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        pub overlay_fencing: bool = 680 => (hash_changed_fencing),
     }
 }
 
@@ -312,7 +322,7 @@ stored! {
     pub struct Reclaim {
         /// The vSwitch that the addresses go back to.
         pub vswitch: VSwitchId = 1,
-        /// From which node. [`crate::row::NO_NODE`] = they are cooling, and the pod that had them asks for them again.
+        /// From which node. [`crate::row::NO_NODE`] = they are cooling, and the pod or claim that had them asks for them again.
         pub node: NodeId = 2,
         /// The warm addresses that the node gives up.
         pub addresses: Vec<IpAddr> = 3,
@@ -512,6 +522,7 @@ pub const NAMES: &[&str] = &[
     "describe-claim",
     "note-vswitch",
     "set-quota",
+    "set-fence",
     "set-node-endpoint",
     "set-node-identity",
     "set-node-uid",
@@ -519,6 +530,7 @@ pub const NAMES: &[&str] = &[
     "set-revoked",
     "set-node-certificate",
     "note-claim",
+    "note-owners",
     "switch-sandbox",
     "withhold",
     "adopt-eni",
@@ -581,6 +593,7 @@ impl Command {
             Self::DeletePodNetworking(_) => "delete-pod-networking",
             Self::OpenSession(_) => "open-session",
             Self::ExpireSession(_) => "expire-session",
+            Self::SetFence(_) => "set-fence",
             Self::SetNodeEndpoint(_) => "set-node-endpoint",
             Self::SetNodeGroups(_) => "set-node-groups",
             Self::SetNodeIdentity(_) => "set-node-identity",
@@ -593,6 +606,7 @@ impl Command {
             Self::TransferClaim(_) => "transfer-claim",
             Self::MoveClaim(_) => "move-claim",
             Self::NoteClaim(_) => "note-claim",
+            Self::NoteOwners(_) => "note-owners",
             Self::SwitchSandbox(_) => "switch-sandbox",
             Self::Lend(_) => "lend",
             Self::Acknowledge(_) => "acknowledge",
@@ -662,6 +676,14 @@ fn hash_lease(command: &SetVSwitch, to: &mut Writer<'_>) {
     if command.lease {
         to.leased();
     }
+}
+
+fn hash_created_fencing(command: &CreateVSwitch, to: &mut Writer<'_>) {
+    to.overlay_fencing(command.overlay_fencing);
+}
+
+fn hash_changed_fencing(command: &SetVSwitch, to: &mut Writer<'_>) {
+    to.overlay_fencing(command.overlay_fencing);
 }
 
 fn hash_warm_target(command: &RegisterNode, to: &mut Writer<'_>) {

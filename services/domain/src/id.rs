@@ -278,8 +278,12 @@ name!(
     PodName, "pod name", 253, Text<22>, PLAIN, true
 );
 name!(
-    /// What makes pods, by its kind and name: "Deployment/web".
-    WorkloadName, "workload", 317, Text<30>, LABEL, false
+    /// What makes pods, by its kind and name: "Deployment/web". Empty in a claim template that selects by labels alone.
+    WorkloadName, "workload", 317, Text<30>, LABEL, true
+);
+name!(
+    /// A pod's owners, the topmost first: "Deployment/web", or "CronJob/export,Job/export-29451720".
+    Owners, "owners", 635, Shared, GRAPHIC, false
 );
 name!(
     /// A claim template's name within its namespace.

@@ -21,6 +21,7 @@ pub mod repair;
 pub mod row;
 pub mod stored;
 pub mod version;
+pub mod workload;
 
 pub use berth_address as address;
 pub use ledger::Ledger;

@@ -20,6 +20,7 @@ mod claim;
 mod claim_template;
 mod endpoint;
 mod eni;
+mod fences;
 mod identity;
 mod job;
 mod notes;
@@ -40,6 +41,7 @@ pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
 pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};
+pub use fences::{FencedBind, Fences, TunnelledNetwork};
 pub use identity::{Certificate, Identity, Revocation};
 pub use job::{CALL_LIFE_MS, Cause, Job, Origin, Step, Work};
 pub use notes::{MANAGED_TAG, NetworkRanges, Notes, Reservation, Tag};
@@ -86,6 +88,8 @@ stored! {
         pub notes: Option<Notes> = 11 => late,
         /// Masquerading and announcements; of a routed one only.
         pub outside: Outside = (default 480) => (hash_outside),
+        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        pub overlay_fencing: bool = 680 => (hash_overlay_fencing),
     }
 }
 
@@ -120,6 +124,8 @@ stored! {
         pub security_groups: Vec<SecurityGroup> = 13 => (hash_security_groups),
         /// What is left of its room, because others' ENIs take slots or its instance has shrunk; none = all of it.
         pub usable: Option<Room> = 20 => (hash_usable),
+        /// The static pods that it must block, and where the overlay can fence them.
+        pub fences: Fences = (default 680) => (hash_fences),
     }
 }
 
@@ -209,6 +215,16 @@ stored! {
         pub bound_wall_ms: u64 = 13,
         /// The second sandbox of a migrating VM instance: it has the addresses, but they are bound to the other one.
         pub is_standby: bool = 220 => late,
+        /// The pod's owners, if facts have named them.
+        pub owners: Option<Owners> = 660 => (hash_owners),
+    }
+}
+
+/// The owners get a mark of their own, because `is_standby` is late too.
+fn hash_owners(row: &Allocation, to: &mut Writer<'_>) {
+    if let Some(owners) = &row.owners {
+        to.no_text(66);
+        to.put(owners);
     }
 }
 
@@ -308,6 +324,14 @@ fn hash_founded(row: &Cluster, to: &mut Writer<'_>) {
 
 fn hash_outside(row: &VSwitch, to: &mut Writer<'_>) {
     row.outside.hash_if_set(to);
+}
+
+fn hash_overlay_fencing(row: &VSwitch, to: &mut Writer<'_>) {
+    to.overlay_fencing(row.overlay_fencing);
+}
+
+fn hash_fences(row: &Node, to: &mut Writer<'_>) {
+    row.fences.hash_if_set(to);
 }
 
 fn hash_warm_target(row: &Node, to: &mut Writer<'_>) {

@@ -41,16 +41,19 @@ pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// Recoveries that begin on the nodes' word. Claims that store their life cycle. Acknowledged findings.
 /// Routers of vSwitches, BGP peers that are limited to vSwitches, and the nodes' MACs.
 pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
-/// Of no release: what a program applies beyond this one when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(9);
+/// Claims and templates that follow their owners' declarations. Binds that name the pod's workload. Fencing by the overlay.
+pub const OWNERS: ClusterVersion = ClusterVersion(9);
+/// A version that no release has. A program applies it when an upgrade is rehearsed.
+pub const REHEARSAL: ClusterVersion = ClusterVersion(10);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
     VersionRange {
         lowest: BASE,
-        highest: match has(Planted::NextVersion) {
-            true => REHEARSAL,
-            false => LIFE_CYCLE,
+        highest: if has(Planted::NextVersion) {
+            REHEARSAL
+        } else {
+            OWNERS
         },
     }
 }

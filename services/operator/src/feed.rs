@@ -16,6 +16,7 @@ use crate::events::Events;
 use crate::follower::{Follower, Told};
 use crate::health::Health;
 use crate::known::{Directory, Known};
+use crate::objects::{CronJob, DaemonSet, Job, Rollout};
 use crate::objects::{
     Deployment, EndpointSlice, Namespace, NetworkPolicy, Node, Object, Pod, Service, StatefulSet,
 };
@@ -116,6 +117,10 @@ impl Feed {
         feed.follow::<Namespace>(kubernetes, &tell);
         feed.follow::<StatefulSet>(kubernetes, &tell);
         feed.follow::<Deployment>(kubernetes, &tell);
+        feed.follow::<DaemonSet>(kubernetes, &tell);
+        feed.follow::<CronJob>(kubernetes, &tell);
+        feed.follow::<Job>(kubernetes, &tell);
+        feed.follow::<Rollout>(kubernetes, &tell);
         feed.follow::<Pod>(kubernetes, &tell);
         feed.follow::<NetworkPolicy>(kubernetes, &tell);
         if arguments.services {
@@ -127,6 +132,7 @@ impl Feed {
             feed.follow::<Instance>(kubernetes, &tell);
             feed.follow::<Migration>(kubernetes, &tell);
             feed.follow::<IpamClaim>(kubernetes, &tell);
+            crate::resources::follow(&mut feed, kubernetes, &tell);
         }
         feed
     }
@@ -135,7 +141,11 @@ impl Feed {
         self.objects.clone()
     }
 
-    fn follow<K: Object>(&mut self, kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) {
+    pub(crate) fn follow<K: Object>(
+        &mut self,
+        kubernetes: &kube::Client,
+        tell: &mpsc::Sender<Told>,
+    ) {
         let (known, seen) = (Known::default(), self.health.seen(K::KIND));
         self.objects.add::<K>(&known);
         let follower = Follower::new::<K>(kubernetes.clone(), tell.clone(), known, seen);

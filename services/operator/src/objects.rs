@@ -25,7 +25,7 @@ pub use pod::Pod;
 pub use quantities::Quantities;
 pub use service::Service;
 pub use vm::{Instance, IpamClaim, Migration, VirtualMachine};
-pub use workload::{Deployment, StatefulSet};
+pub use workload::{CronJob, DaemonSet, Deployment, Job, Rollout, StatefulSet};
 
 use berth_proto::v1::IpProtocol;
 use berth_proto::v1::facts_report::Report;
@@ -41,6 +41,11 @@ pub trait Object: Clone + DeserializeOwned + Send + 'static {
     const PATH: &str;
     /// Roles of older releases do not allow listing it. The operator then goes on without it.
     const IS_OPTIONAL: bool = false;
+
+    /// The path to list and watch, for kinds that share one `PATH`.
+    fn path() -> String {
+        Self::PATH.to_owned()
+    }
 
     /// Its name and what every object has.
     fn metadata(&self) -> &Metadata;

@@ -6,6 +6,7 @@ mod claim;
 mod claim_template;
 mod condition;
 mod controller;
+mod declared;
 mod ipam_claim;
 mod node_pool;
 mod outside;
@@ -23,11 +24,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use tokio::sync::mpsc;
 
 use crate::arguments::Arguments;
 use crate::failure::Failure;
+use crate::feed::Feed;
+use crate::follower::Told;
 use crate::{Error, cluster};
 use controller::Controller;
+use declared::Declared;
 
 /// What all controllers share.
 struct Context<'a> {
@@ -37,6 +42,8 @@ struct Context<'a> {
     cluster: &'a str,
     /// The operator's own.
     namespace: &'a str,
+    /// The chart has installed this operator.
+    has_chart: bool,
     /// Objects are compared with the ledger this often, and whenever one changes.
     resync: Duration,
     /// A finalizer holds a deleted object for this long at most.
@@ -50,6 +57,7 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Clien
         berth,
         cluster: &arguments.cluster,
         namespace: &arguments.lease.lease_namespace,
+        has_chart: arguments.chart.subnets.is_some(),
         resync: Duration::from_secs(arguments.objects.resync_seconds.into()),
         finalizer_limit: Duration::from_secs(arguments.objects.finalizer_seconds.into()),
     };
@@ -64,6 +72,17 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Clien
         never = terway::run(context) => never,
         never = ipam_claim::run(context) => never,
     }
+}
+
+/// Reports all objects as facts.
+pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) {
+    feed.follow::<Declared<vswitch::VSwitch>>(kubernetes, tell);
+    feed.follow::<Declared<claim::IpClaim>>(kubernetes, tell);
+    feed.follow::<Declared<claim_template::IpClaimTemplate>>(kubernetes, tell);
+    feed.follow::<Declared<node_pool::NodePool>>(kubernetes, tell);
+    feed.follow::<Declared<pod_networking::PodNetworking>>(kubernetes, tell);
+    feed.follow::<Declared<quota::IpQuota>>(kubernetes, tell);
+    feed.follow::<Declared<bgp_peer::BgpPeer>>(kubernetes, tell);
 }
 
 /// For the time after the last operator: without one, a finalizer would block its namespace for ever.

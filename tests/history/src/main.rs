@@ -130,6 +130,7 @@ fn vswitch(number: u64) -> Result<Command> {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }))
 }
@@ -179,6 +180,7 @@ fn bind(pod: u64, node: NodeId, vswitch: VSwitchId) -> Result<Command> {
         claim: BindClaim::None,
         parameters: [0; 16],
         session: None,
+        owners: None,
     }))
 }
 

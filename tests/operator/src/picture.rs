@@ -90,7 +90,9 @@ pub fn of_fact(fact: &Report) -> Option<(String, Option<String>)> {
         }
         Report::Workload(workload) => {
             let name = format!("workload {}/{}", workload.namespace, workload.name);
-            (name, workload.gone, workload.replicas.to_string())
+            // A fact without a namespace only says that a kind is complete.
+            let is_absent = workload.gone || workload.namespace.is_empty();
+            (name, is_absent, workload.replicas.to_string())
         }
         Report::Pod(pod) => {
             let text = line_of_pod([

@@ -71,6 +71,7 @@ pub struct Admin {
     room: Option<berth_domain::row::Room>,
     /// Networks have fencing `lease`.
     fences: bool,
+    has_overlay: bool,
     pool: Option<Step>,
     template: Option<Step>,
     networks: BTreeMap<usize, Step>,
@@ -105,7 +106,8 @@ impl Admin {
             warm_target: plan.fleet.warm_target,
             is_in_cloud: plan.cloud.is_some(),
             room: plan.cloud.as_ref().map(|cloud| cloud.room),
-            fences: plan.sessions.is_some(),
+            fences: plan.sessions.is_some() && !plan.has_overlay,
+            has_overlay: plan.has_overlay,
             pool: None,
             template: None,
             networks: BTreeMap::new(),
@@ -258,6 +260,7 @@ impl Admin {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: self.fences,
+            overlay_fencing: self.has_overlay,
             outside: Default::default(),
         };
         let proposal = proposal(
@@ -279,6 +282,7 @@ impl Admin {
             kind: NetworkKind::Vpc,
             cloud: CloudVSwitchId::new(id).ok(),
             lease: false,
+            overlay_fencing: false,
             outside: Default::default(),
         };
         let proposal = proposal("network-0", Command::CreateVSwitch(command));
@@ -432,11 +436,14 @@ fn template(fleet: &Fleet, oracle: &Oracle) -> Option<CloudRequest> {
         overflow: Overflow::Dynamic,
         policy: Policy::Never,
         security_groups: Vec::new(),
+        selector: None,
+        ranges: Vec::new(),
     };
     let addresses = free_sets(oracle.ledger(), row, &[], slots).ok()?;
     let command = Command::SetClaimTemplate(SetClaimTemplate {
         template,
         addresses,
+        adopted: Vec::new(),
     });
     Some(errand(proposal("template", command), Task::Template))
 }

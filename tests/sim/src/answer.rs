@@ -1,12 +1,13 @@
 //! What a server answers.
 
+use crate::admin::proposal;
 use crate::call::Body;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, Revision};
 use berth_domain::outcome;
 use berth_domain::row::Allocation;
 use berthd_leader::Backend;
-use berthd_leader::sessions::{Opened, Renewed};
+use berthd_leader::sessions::{Opened, Renewal, Renewed};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocated, Collected, Released};
 use std::sync::Arc;
@@ -59,7 +60,7 @@ impl Answer {
             Body::Propose(proposal) => Self::Proposed(backend.admission.propose(*proposal).await),
             Body::Report(report) => Self::Proposed(backend.sessions.report_node(*report).await),
             Body::Open(opening) => Self::Opened(backend.sessions.open(*opening).await),
-            Body::Renew(renewal) => Self::Renewed(backend.sessions.renew(*renewal).await),
+            Body::Renew(renewal) => Self::Renewed(renew(backend, *renewal).await),
             Body::Given(given) => Self::Given(backend.sessions.report_bind(*given).await),
             Body::Read(key) => Self::Read(backend.reads.read(look(key)).await),
             Body::ReadStale(key) => {
@@ -102,4 +103,14 @@ impl Answer {
             _ => None,
         }
     }
+}
+
+/// Stores in the background what a renewal has brought, as the API does.
+async fn renew(backend: &Backend, renewal: Renewal) -> Result<Renewed, Failure> {
+    let mut renewed = backend.sessions.renew(renewal).await?;
+    for command in std::mem::take(&mut renewed.changes) {
+        let admission = Arc::clone(&backend.admission);
+        tokio::task::spawn_local(async move { admission.propose(proposal("", command)).await });
+    }
+    Ok(renewed)
 }

@@ -1,6 +1,6 @@
 //! What nodes do with packets. The shipped feeds turn the history into routes and rules, and the agents' shipped state takes them.
 //!
-//! It only watches, and rolls no dice.
+//! It rolls no dice, and only tells the fleet which packets each machine drops.
 
 mod verdict;
 
@@ -74,7 +74,7 @@ impl Dataplane {
         backend: &Backend,
         ledger: &Ledger,
         reaches_leader: impl Fn(usize) -> bool,
-        fleet: &Fleet,
+        fleet: &mut Fleet,
     ) -> Result<(), Violation> {
         let term = backend.reads.role().term;
         self.feeds.take_if(|feeds| feeds.term < term);
@@ -91,7 +91,8 @@ impl Dataplane {
         }
         for (machine, node) in self.nodes.iter_mut().enumerate() {
             node.follow_boot(fleet.boot_id(machine), feeds);
-            node.keep_stream(machine, reaches_leader(machine), feeds, ledger);
+            let has_stream = reaches_leader(machine) && !fleet.machines[machine].overlay.is_deaf;
+            node.keep_stream(machine, has_stream, feeds, ledger);
         }
         let groups = std::mem::take(&mut self.groups);
         feeds.routes.follow(&groups, ledger);
@@ -103,6 +104,20 @@ impl Dataplane {
             if node.update(feeds, ledger) {
                 node.judge(machine, &running, fleet, ledger.is_recovering())?;
             }
+        }
+        for (machine, node) in self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| node.stream.is_some())
+        {
+            let peers = node.mirror.state.fenced_peers();
+            fleet.set_drops(
+                machine,
+                peers
+                    .flat_map(|(_, peer)| peer.fenced.keys().copied())
+                    .collect(),
+            )?;
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ struct Stream {
     known: Known,
     told: BTreeMap<usize, Fact>,
     told_of_vm: Vec<v1::WorkloadFact>,
+    told_nodes: Vec<v1::NodeFact>,
 }
 
 // === impl Source ===
@@ -120,6 +121,7 @@ impl Stream {
             known: Known::default(),
             told: BTreeMap::new(),
             told_of_vm: Vec::new(),
+            told_nodes: Vec::new(),
         };
         let is_told = stream.say(objects::policy().fact())
             && stream.follow(fleet, false)
@@ -138,6 +140,15 @@ impl Stream {
             return false;
         }
         self.told_of_vm = of_vm;
+        let nodes = fleet.node_facts();
+        if nodes != self.told_nodes
+            && !nodes
+                .iter()
+                .all(|fact| self.say(Report::Node(fact.clone())))
+        {
+            return false;
+        }
+        self.told_nodes = nodes;
         for (number, pod) in fleet.pods.iter().enumerate() {
             let fact = pod.uid.map(|uid| (uid, pod.node));
             let told = self.told.insert(number, fact).unwrap_or(None);

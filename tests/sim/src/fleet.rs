@@ -3,6 +3,7 @@
 mod agent;
 mod collect;
 mod lent;
+mod overlay;
 mod pods;
 mod report;
 mod sandbox;
@@ -40,6 +41,7 @@ pub struct Machine {
     pub agent: Agent,
     /// Which boot had a session last, on its disk.
     former: Former,
+    pub overlay: overlay::Member,
 }
 
 /// A pod by its name; its object and its sandboxes come and go.
@@ -101,6 +103,7 @@ pub struct Fleet {
     plan: plan::Fleet,
     /// Machines have agents.
     sessions: Option<Times>,
+    pub has_overlay: bool,
     moment_ms: u64,
     /// In moments.
     pub now: u64,
@@ -162,6 +165,7 @@ impl Fleet {
             incarnation: 0,
             agent: Agent::default(),
             former: Former::None,
+            overlay: overlay::Member::default(),
         };
         let pod = |number: usize| Pod {
             policy: (number < fleet.static_pods.min(fleet.pods - fleet.shared_pods))
@@ -181,6 +185,7 @@ impl Fleet {
             pods: (0..fleet.pods).map(pod).collect(),
             plan: fleet,
             sessions: plan.sessions,
+            has_overlay: plan.has_overlay,
             moment_ms: plan.moment_ms,
             now: 0,
             sandboxes: BTreeMap::new(),
@@ -212,6 +217,7 @@ impl Fleet {
             self.reboot(machine, random, &mut wishes);
         }
         self.agents_moment(&mut wishes);
+        self.silence_dropped();
         self.forget_old();
         wishes
     }
@@ -366,6 +372,7 @@ impl Fleet {
             incarnation: machine.incarnation + 1,
             agent: Agent::default(),
             former: Former::None,
+            overlay: overlay::Member::default(),
         };
     }
 

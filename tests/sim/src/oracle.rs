@@ -249,13 +249,15 @@ impl Oracle {
                     {
                         self.ended(group, before, fleet)?;
                     }
-                    // A migration's sandboxes change their roles without a new bind.
-                    let is_role = |after: &Allocation| {
+                    // A migration's sandboxes change their roles, and pods get their owners, without a new bind.
+                    let is_note = |after: &Allocation| {
                         before.as_ref().is_some_and(|row| {
-                            row.generation == after.generation && row.is_standby != after.is_standby
+                            row.generation == after.generation
+                                && (row.is_standby != after.is_standby
+                                    || row.owners != after.owners)
                         })
                     };
-                    if let Some(after) = after.as_ref().filter(|after| !is_role(after)) {
+                    if let Some(after) = after.as_ref().filter(|after| !is_note(after)) {
                         self.bound(group, after, fleet)?;
                     }
                     let generation = after.as_ref().map(|row| row.generation.0);

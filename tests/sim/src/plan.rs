@@ -40,6 +40,8 @@ pub struct Plan {
     pub cloud: Option<Cloud>,
     /// Nodes have agents whose sessions live so long, and all networks have fencing `lease`.
     pub sessions: Option<Times>,
+    /// The networks have fencing `overlay` instead, and machines are cut off from everything while their pods run on.
+    pub has_overlay: bool,
     /// A container that is not Berth's takes an address of its subnets, and the leader audits.
     pub has_foreign_container: bool,
 }
@@ -214,6 +216,7 @@ impl Plan {
             second_disaster: None,
             cloud: None,
             sessions: None,
+            has_overlay: false,
             has_foreign_container: false,
         }
     }
@@ -253,6 +256,11 @@ impl Plan {
             let ttl_ms = plan.moment_ms * random.between(60, 300);
             plan.sessions = Some(Times::of_ttl(ttl_ms.max(2_000)));
             plan.has_foreign_container = true;
+            if plan.disaster.is_none() && plan.lag.has_facts && random.chance(500) {
+                plan.has_overlay = true;
+                plan.fleet.nodes = random.between(3, 5) as usize;
+                plan.fleet.static_pods = plan.fleet.pods / 2;
+            }
         }
         let mut random = Random::new(seed ^ 0x736c_6f74_2121);
         if plan.disaster.is_none() && plan.cloud.is_none() && random.chance(300) {

@@ -184,6 +184,24 @@ impl Script {
         self.world.cluster.reaches_only(machine, member);
     }
 
+    /// A machine reaches nothing at all for so many moments; 0 ends that.
+    pub fn cut_off(&mut self, machine: usize, moments: u64) {
+        let fleet = &mut self.world.cluster.fleet;
+        fleet.cut_off(machine, fleet.now + moments);
+    }
+
+    /// A machine's Node is deleted, while its agent and its pods run on.
+    pub fn delete_node(&mut self, machine: usize) {
+        self.world.cluster.fleet.machines[machine]
+            .overlay
+            .is_deleted = true;
+    }
+
+    /// Stalls or resumes a machine's streams.
+    pub fn stall_streams(&mut self, machine: usize, is_stalled: bool) {
+        self.world.cluster.fleet.machines[machine].overlay.is_deaf = is_stalled;
+    }
+
     /// Every member's wall clock jumps.
     pub fn jump(&mut self, by_ms: u64) {
         self.world.cluster.jump(by_ms);

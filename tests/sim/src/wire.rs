@@ -118,6 +118,17 @@ impl Wire {
         }
     }
 
+    /// A machine reaches no member in this moment.
+    pub fn isolate(&mut self, now: u64, place: usize, members: &[u64]) {
+        for member in members {
+            for to_server in [true, false] {
+                self.cut
+                    .entry((place, *member, to_server))
+                    .or_insert(now + 1);
+            }
+        }
+    }
+
     /// Every machine reaches every member again.
     pub fn reconnect(&mut self) {
         self.cut.clear();

@@ -11,12 +11,14 @@ use std::{fs, io};
 use berth_address::parse;
 use berth_datapath::{Announce, Changes, ClusterState, Location, Mac, Outside, Peer};
 use berth_proto::v1::{
-    AddressLocations, BgpPeer, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet, PodSubnets,
+    AddressLocations, BgpPeer, FencedAddresses, NetworkUpdate, NodeEndpoint, PeerNode, PodSubnet,
+    PodSubnets,
 };
 use ipnet::IpNet;
 use prost::Message;
 
 use crate::journal::{self, Journal};
+use crate::pods::record;
 
 #[derive(Debug, Default)]
 pub struct Mirror {
@@ -248,6 +250,7 @@ impl Mirror {
         let node = |(id, peer): (&u64, &Peer)| PeerNode {
             id: *id,
             name: peer.name.clone(),
+            fenced: fenced_addresses(peer),
             endpoint: Some(endpoint(
                 &peer.addresses,
                 peer.vxlan_port,
@@ -318,11 +321,27 @@ pub fn endpoint(
     }
 }
 
+fn fenced_addresses(peer: &Peer) -> Vec<FencedAddresses> {
+    let all = peer
+        .fenced
+        .iter()
+        .map(|(generation, addresses)| FencedAddresses {
+            generation: *generation,
+            addresses: addresses.iter().map(IpAddr::to_string).collect(),
+        });
+    all.collect()
+}
+
 fn peer(node: &PeerNode) -> Peer {
     let endpoint = node.endpoint.clone().unwrap_or_default();
     let addresses = endpoint.addresses.iter();
     Peer {
         name: node.name.clone(),
+        fenced: node
+            .fenced
+            .iter()
+            .map(|one| (one.generation, record::addresses(&one.addresses)))
+            .collect(),
         addresses: addresses
             .filter_map(|text| parse::address(text).ok())
             .collect(),

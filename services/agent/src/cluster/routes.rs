@@ -28,6 +28,8 @@ pub struct Routes {
     /// A lookup has missed a route, so the next repair compares all.
     pub has_gaps: bool,
     is_unsaved: bool,
+    /// The fenced binds that the file has.
+    saved_fences: Vec<u64>,
 }
 
 impl Routes {
@@ -134,6 +136,26 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     if settings_changed || is_handed_here || statics_moved && may_announce {
         routes.save(cluster);
     }
+}
+
+/// The generations of the fenced binds whose packets the kernel drops. They are saved first, so that a reboot keeps the promise. Blocks.
+pub fn dropped(cluster: &Cluster) -> Vec<u64> {
+    let mut routes = cluster.routes();
+    let mirror = cluster.mirror();
+    let peers = mirror.state.fenced_peers();
+    let fenced = Vec::from_iter(peers.flat_map(|(_, peer)| peer.fenced.keys().copied()));
+    if fenced != routes.saved_fences {
+        // The regular saves warn of a failing disk.
+        if mirror.save(&cluster.file).is_err() {
+            return Vec::new();
+        }
+        routes.saved_fences.clone_from(&fenced);
+    }
+    let is_in_force = !fenced.is_empty()
+        && mirror.is_current
+        && routes.error.is_none()
+        && routes.overlay.as_mut().is_some_and(Overlay::has_table);
+    if is_in_force { fenced } else { Vec::new() }
 }
 
 /// Restores what another program has removed, follows the node's address, and saves the state. For ever.

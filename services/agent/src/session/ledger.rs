@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use berth_client::ledger::LedgerTracker;
 use berth_proto::v1::{LedgerPosition, NodeRegistration};
@@ -44,6 +45,8 @@ pub struct LedgerFile {
     node: String,
     file: File,
     saved: Mutex<Saved>,
+    /// See [`LedgerPosition::is_empty`].
+    is_empty: AtomicBool,
     /// See [`LedgerPosition::switches`].
     pub switches: watch::Sender<u64>,
     /// What the log has said already.
@@ -68,6 +71,7 @@ impl LedgerFile {
             file,
             switches: watch::Sender::new(saved.position.switches),
             saved: Mutex::new(saved),
+            is_empty: AtomicBool::new(false),
             logged: Mutex::default(),
         })
     }
@@ -78,6 +82,10 @@ impl LedgerFile {
 
     pub fn set_registration(&self, registration: Option<NodeRegistration>) {
         self.update(|saved| saved.registration = registration);
+    }
+
+    pub fn set_empty(&self, is_empty: bool) {
+        self.is_empty.store(is_empty, Ordering::Relaxed);
     }
 
     /// A stream of the present history has brought this revision.
@@ -133,6 +141,7 @@ impl LedgerTracker for LedgerFile {
     fn position(&self) -> LedgerPosition {
         LedgerPosition {
             node: self.node.clone(),
+            is_empty: self.is_empty.load(Ordering::Relaxed),
             ..self.saved.lock().position.clone()
         }
     }

@@ -5,6 +5,7 @@ mod delete;
 mod extend;
 mod list;
 pub mod name;
+mod prune;
 mod release;
 mod relocate;
 mod set;
@@ -30,7 +31,8 @@ pub enum Command {
     Transfer(transfer::Transfer),
     Move(relocate::Move),
     Delete(delete::Delete),
-    /// Manage claim templates: static addresses that a Deployment's pods share
+    Prune(prune::Prune),
+    /// Manage claim templates: static addresses that a workload's pods share
     #[command(
         subcommand,
         after_help = "Example:\n  berthctl claim template set shop/web --workload Deployment/web --slots 5 --vswitch pods"
@@ -52,6 +54,7 @@ impl Command {
             Self::Transfer(command) => command.run(session).await,
             Self::Move(command) => command.run(session).await,
             Self::Delete(command) => command.run(session).await,
+            Self::Prune(command) => command.run(session).await,
             Self::Template(command) => command.run(session).await,
         }
     }

@@ -48,7 +48,7 @@ pub struct Holdings {
     /// Only these pods, as NAME or NAMESPACE/NAME
     #[arg(long, alias = "name", value_name = "PATTERN", value_parser = not_empty)]
     pod: Option<String>,
-    /// Only this workload's pods, as NAME or NAMESPACE/NAME. They are recognised by their names
+    /// Only this workload's pods, as NAME or NAMESPACE/NAME. A pod without a recorded owner is recognised by its name
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     workload: Option<String>,
     /// Only pods on this node

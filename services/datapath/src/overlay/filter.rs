@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::plan::{Plan, mac};
 use super::{DEVICE_GROUP, POD_GROUP, VNI};
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, Peer};
 use crate::kernel::nftables::{
     Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
 };
 use crate::kernel::{MARK, octets};
 use crate::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
-use crate::{PodRanges, Transport};
+use crate::{GATEWAY_IPV4, PodRanges, Transport};
 
 /// For IPv4 and for IPv6.
 const NODES: [&str; 2] = ["nodes4", "nodes6"];
@@ -19,6 +19,7 @@ const NODES: [&str; 2] = ["nodes4", "nodes6"];
 const NODE_ADDRESSES: [&str; 2] = ["node_addresses4", "node_addresses6"];
 const STATICS: [&str; 2] = ["statics4", "statics6"];
 const STATIC_SENDERS: [&str; 2] = ["static_senders4", "static_senders6"];
+const FENCED_SENDERS: [&str; 2] = ["fenced_senders4", "fenced_senders6"];
 const ETHERNET: u16 = 1;
 /// RTN_UNICAST
 const UNICAST: u32 = 1;
@@ -29,6 +30,7 @@ pub fn id() -> TableId {
 
 pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
     let ranges = &plan.ranges;
+    let has_fences = !plan.fenced.is_empty();
     let source = [plan.transit.exemptions(ranges), masquerades(ranges)].concat();
     let to_port = [
         Field::Protocol.is(&[Transport::Udp as u8]),
@@ -40,6 +42,12 @@ pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
             .into_iter()
             .flat_map(|is_ipv6| sets(state, is_ipv6))
             .chain(ranges.sets())
+            .chain(
+                [false, true]
+                    .into_iter()
+                    .filter(|_| has_fences)
+                    .map(|is_ipv6| fenced_senders(state, is_ipv6)),
+            )
             .collect(),
         chains: vec![
             // Behind DNAT, so that a Service cannot lead to the tunnel's port.
@@ -47,7 +55,7 @@ pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
             Chain::regular("answer", answers()),
             Chain::regular("to_port", strangers()),
             Chain::regular("from_pod", from_pod(ranges, &to_port)),
-            Chain::regular("from_tunnel", from_tunnel()),
+            Chain::regular("from_tunnel", from_tunnel(has_fences)),
             Chain::regular("transit", plan.transit.prerouting(ranges)),
             Chain::nat("postrouting", Hook::Postrouting, 110, source),
         ],
@@ -68,16 +76,7 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
         .flat_map(|peer| peer.addresses.iter().copied());
     let nodes = nodes.filter_map(|peer| peer.addresses.first().copied());
     let statics = || state.statics().filter(|(address, _)| is_meant(address));
-    let senders = statics().filter_map(|(address, holder)| {
-        Some(
-            [
-                &octets(address)[..],
-                &mac(*holder.addresses.first()?).0,
-                &[0; 2],
-            ]
-            .concat(),
-        )
-    });
+    let senders = statics().filter_map(|(address, holder)| sender(address, holder));
     let key = Key::Address { is_ipv6 };
     [
         set(NODES, key, nodes.filter(is_meant).map(octets).collect()),
@@ -97,6 +96,30 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
             senders.collect(),
         ),
     ]
+}
+
+/// The key of an address that this node sends through the tunnel.
+fn sender(address: IpAddr, node: &Peer) -> Option<Vec<u8>> {
+    let mac = mac(*node.addresses.first()?);
+    Some([&octets(address)[..], &mac.0, &[0; 2]].concat())
+}
+
+/// The fenced addresses, and those of their nodes' devices, behind which kube-proxy may hide the old pod.
+fn fenced_senders(state: &ClusterState, is_ipv6: bool) -> Set {
+    let senders = state.fenced_peers().flat_map(|(_, peer)| {
+        let addresses = peer.fenced.values().flatten().chain(&peer.addresses);
+        addresses
+            .copied()
+            .chain([GATEWAY_IPV4.into()])
+            .filter(move |address| address.is_ipv6() == is_ipv6)
+            .filter_map(move |address| sender(address, peer))
+    });
+    Set {
+        name: FENCED_SENDERS[usize::from(is_ipv6)].into(),
+        key: Key::AddressAndMac { is_ipv6 },
+        kind: SetKind::Plain,
+        elements: Arc::new(senders.map(Into::into).collect()),
+    }
 }
 
 /// Every packet passes it, so it compares link groups and not names.
@@ -173,7 +196,7 @@ fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
 }
 
 /// A node that is cut off from the servers may not know that its pod has lost a static address.
-fn from_tunnel() -> Vec<Rule> {
+fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     let moved = [false, true].map(|is_ipv6| {
         let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
         Rule::from([
@@ -185,7 +208,18 @@ fn from_tunnel() -> Vec<Rule> {
             Step::Drop,
         ])
     });
-    moved.into()
+    let fenced = [false, true].map(|is_ipv6| {
+        let sender = vec![Field::Source { is_ipv6 }, Field::EtherSource];
+        Rule::from([
+            Step::family(is_ipv6),
+            Field::InputType.is(&ETHERNET.to_ne_bytes()),
+            Step::lookup(sender, FENCED_SENDERS[usize::from(is_ipv6)]),
+            Step::Count,
+            Step::Drop,
+        ])
+    });
+    let fenced = fenced.into_iter().filter(|_| has_fences);
+    moved.into_iter().chain(fenced).collect()
 }
 
 /// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.

@@ -1,6 +1,6 @@
 //! The routes, rules and neighbours that lead to other nodes' pods. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::IpNet;
@@ -78,6 +78,8 @@ pub struct Plan {
     pub ranges: PodRanges,
     pub transit: Transit,
     pub hops: BTreeMap<NodeId, Hops>,
+    /// No route leads to these addresses on these nodes.
+    pub fenced: BTreeSet<(IpAddr, NodeId)>,
     pub items: Items,
 }
 
@@ -114,8 +116,13 @@ impl Plan {
             subnets,
             ranges,
             hops: BTreeMap::new(),
+            fenced: BTreeSet::new(),
             items: Items::new(),
         };
+        for (id, peer) in state.fenced_peers() {
+            let addresses = peer.fenced.values().flatten();
+            plan.fenced.extend(addresses.map(|address| (*address, id)));
+        }
         plan.add_subnets(state, host);
         plan.loosen_cards(state, host);
         if let Some(device) = &host.device {
@@ -132,10 +139,10 @@ impl Plan {
         plan
     }
 
-    /// None if the address is on this node, on none, or not the overlay's.
+    /// None if the address is on this node, on none, fenced, or not the overlay's.
     pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
         let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
-        hop.filter(|_| self.ranges.is_pod(address))
+        hop.filter(|_| self.ranges.is_pod(address) && !self.fenced.contains(&(address, node)))
     }
 
     /// To the node that has the address now.

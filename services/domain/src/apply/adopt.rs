@@ -148,6 +148,7 @@ fn allocation(context: &Context, command: &Adopt, node: &Node, vswitch: &VSwitch
         bound_at_ms: context.now_ms,
         bound_wall_ms: context.wall_ms,
         is_standby: false,
+        owners: None,
     }
 }
 

@@ -189,6 +189,7 @@ fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation 
         bound_at_ms: context.now_ms,
         bound_wall_ms: context.wall_ms,
         is_standby: matches!(wanted, Wanted::Standby(..)),
+        owners: command.owners.clone(),
     }
 }
 

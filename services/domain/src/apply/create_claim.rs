@@ -2,21 +2,28 @@
 
 mod in_use;
 
-pub use in_use::taken_over;
+pub(super) use in_use::adopt;
+pub use in_use::{is_adoptable, taken_over};
 
-use super::{Context, Decided, Decision, given, invalid, recovering, security_groups};
+use super::{
+    Context, Decided, Decision, given, invalid, is_primary, recovering, security_groups,
+    set_claim_template,
+};
 use crate::command::CreateClaim;
 use crate::id::{ClaimId, ClaimIdentity, ClaimName, Generation};
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{
-    AddressState, Allocation, Change, Claim, ClaimState, LastUse, Phase, Policy, Provenance,
+    AddressState, Allocation, Change, Claim, ClaimState, LastUse, OnEni, Phase, Policy, Provenance,
     VSwitch,
 };
-use crate::version::{AUDIT, LIFE_CYCLE};
+use crate::version::{AUDIT, LIFE_CYCLE, OWNERS};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
+    if let Some(decided) = set_claim_template::refill(context, command) {
+        return decided;
+    }
     check_name(context, &command.name)?;
     check_policy(&command.name, command.policy)?;
     let vswitch = &context.vswitch(command.vswitch)?.row;
@@ -48,21 +55,56 @@ pub(super) fn keep(
     vswitch: &VSwitch,
     (claim, addresses): (ClaimId, &[IpAddr]),
 ) -> Result<(), Refusal> {
-    let ledger = context.ledger;
     given::families_complete(vswitch, addresses)?;
+    hold(context, changes, vswitch, claim, addresses)
+}
+
+/// Holds some of a claim's addresses for it. They must be free, or a whole set that is warm on one ENI.
+pub(super) fn hold(
+    context: &Context,
+    changes: &mut Vec<Change>,
+    vswitch: &VSwitch,
+    claim: ClaimId,
+    addresses: &[IpAddr],
+) -> Result<(), Refusal> {
+    let ledger = context.ledger;
+    let on =
+        warm_on_eni(context, addresses).filter(|_| addresses.len() == vswitch.families().count());
     for address in addresses {
         given::in_range(vswitch, *address)?;
-        if !matches!(ledger.phase(*address), Phase::NeverUsed | Phase::Free) {
+        if on.is_none() && !matches!(ledger.phase(*address), Phase::NeverUsed | Phase::Free) {
             return Err(
                 given::in_use(ledger, *address).unwrap_or(Refusal::Taken { address: *address })
             );
         }
         recovering::none_open(context)?;
         let before = ledger.address_state(*address);
-        let after = Some(AddressState::Held { claim, on: None });
+        let after = Some(AddressState::Held {
+            claim,
+            on: on.clone(),
+        });
         changes.push(Change::address(vswitch.id, *address, before, after));
     }
     Ok(())
+}
+
+/// The ENI of ours on which all these addresses are warm, and which they can leave. Only a cloud job could free them first.
+fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
+    let ledger = context.ledger;
+    let state = ledger.address_state(*addresses.first()?);
+    let Some(AddressState::Idle {
+        node,
+        eni: Some(eni),
+    }) = state.clone()
+    else {
+        return None;
+    };
+    let fits = |at: &IpAddr| {
+        ledger.address_state(*at) == state && !is_primary(ledger, (node, Some(&eni)), *at)
+    };
+    let is_ours = ledger.eni_named(node, &eni).is_some();
+    (ledger.version() >= OWNERS && is_ours && addresses.iter().all(fits))
+        .then_some(OnEni { node, eni })
 }
 
 /// One that nobody has had, without its addresses. A TTL counts from the last holder; before the first it does not run.
@@ -86,6 +128,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         last_use: None,
         handover: 0,
         is_explicit: false,
+        first_add_wall_ms: 0,
         life_cycle: (context.ledger.version() >= LIFE_CYCLE).then(Arc::default),
     }
 }

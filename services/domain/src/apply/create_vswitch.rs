@@ -37,6 +37,7 @@ pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
         kind: command.kind,
         cloud: command.cloud.clone(),
         lease: lease(context, command.lease),
+        overlay_fencing: command.overlay_fencing,
         notes: None,
         outside: outside::checked(&command.outside, command.kind)?,
     };
@@ -92,6 +93,10 @@ pub(super) fn with_exclusions(
     check_exclusions(exclusions, &row)?;
     if row.lease.is_on && row.kind == NetworkKind::Vpc {
         let reason = "\"lease\" is only for routed networks; use \"manual\" in a VPC, where the cloud confirms that an address has moved";
+        return Err(invalid("fencing", reason));
+    }
+    if row.overlay_fencing && (row.lease.is_on || row.kind == NetworkKind::Vpc) {
+        let reason = "\"overlay\" is only for routed networks, in place of \"lease\"; name no fencing in a VPC, where the cloud does it";
         return Err(invalid("fencing", reason));
     }
     match row.cooling_ms > COOLING_MS_MAX {

@@ -57,6 +57,23 @@ fn may_fire(context: &Context, claim: &Claim) -> bool {
         && !context.ledger.is_recovering()
 }
 
+/// Ends a claim, but not its holder, which has the addresses until its sandbox ends.
+pub(super) fn give_way(context: &Context, changes: &mut Vec<Change>, claim: &Arc<Claim>) {
+    match &claim.state {
+        ClaimState::Held { .. } => cool(context, changes, claim),
+        ClaimState::Bound { key, .. } => {
+            let before = context.ledger.allocation(key).cloned();
+            let mut after = before.clone();
+            if let Some(holder) = &mut after {
+                Arc::make_mut(holder).claim = None;
+            }
+            let key = key.clone();
+            changes.push(Change::Allocation { key, before, after });
+        }
+    }
+    changes.push(ending::removed(claim));
+}
+
 /// The addresses of a claim that ends without a holder.
 pub(super) fn cool(context: &Context, changes: &mut Vec<Change>, claim: &Claim) {
     for address in &claim.addresses {

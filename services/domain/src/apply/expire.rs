@@ -169,25 +169,29 @@ fn expire(context: &Context, changes: &mut Vec<Change>, due: Due) {
     }
 }
 
-/// Free again; or warm, if it still stands on an ENI of its node.
 fn cooled(context: &Context, number: u128) -> Option<Change> {
     let address = address(number);
     let vswitch = context.ledger.vswitches.containing(number)?;
     let before = context.ledger.address_state(address)?;
-    let after = match &before {
-        AddressState::Cooling {
+    let after = after_cooling(context, Some(&before));
+    Some(Change::address(vswitch, address, Some(before), Some(after)))
+}
+
+/// The next state of an address that nobody has: free, or warm if it has cooled on an ENI.
+pub(super) fn after_cooling(context: &Context, before: Option<&AddressState>) -> AddressState {
+    match before {
+        Some(AddressState::Cooling {
             node: Some(node),
             eni: Some(eni),
             ..
-        } => AddressState::Idle {
+        }) => AddressState::Idle {
             node: *node,
             eni: Some(eni.clone()),
         },
         _ => AddressState::Free {
             since: context.revision,
         },
-    };
-    Some(Change::address(vswitch, address, Some(before), Some(after)))
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
         not_a_slot(claim, "given another policy")?;
         create_claim::check_policy(&claim.name, policy)?;
         ending::set_policy(context, &mut after, policy);
+        after.first_add_wall_ms = 0;
     }
     if let Some(for_ms) = command.for_ms {
         last(context, &mut after, for_ms)?;

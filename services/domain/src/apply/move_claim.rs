@@ -30,6 +30,7 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     (after.vswitch, after.addresses) = (vswitch.id, addresses.clone());
     // Of one that it has no more.
     after.lost = None;
+    after.first_add_wall_ms = 0;
     after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE;
     changes.push(ending::changed(claim, after));
     let id = claim.id;

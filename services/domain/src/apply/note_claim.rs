@@ -1,6 +1,6 @@
 //! Adds to a claim's life cycle what the leader has learnt from facts or from the history.
 
-use super::{Context, Decision, create_claim, ending};
+use super::{Context, Decision, create_claim, delete_claim, ending};
 use crate::command::{ClaimNote, NoteClaim};
 use crate::outcome::Outcome;
 
@@ -22,6 +22,13 @@ pub(super) fn decide(context: &Context, command: &NoteClaim) -> Decision {
             let policy =
                 create_claim::check_policy(&claim.name, *asked).map_or(claim.policy, |()| *asked);
             ending::set_policy(context, &mut after, policy);
+        }
+        ClaimNote::GivesWay(generation)
+            if *generation == claim.generation
+                && claim.migration.is_none()
+                && !context.ledger.is_recovering() =>
+        {
+            delete_claim::give_way(context, &mut decision.changes, claim);
         }
         _ => {}
     }

@@ -1,24 +1,30 @@
-//! A node's warm addresses become free; or cooling or withheld ones do, for the pod that had or has them.
+//! A node's warm addresses become free; or cooling or withheld ones do, for the pod or claim that had or has them.
 
 use super::bind::addresses::is_ours;
-use super::{Context, Decided, Decision, SETTLE_MS, given, recovering, withhold};
+use super::{Context, Decided, Decision, SETTLE_MS, expire, given, recovering, withhold};
 use crate::command::Reclaim;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, NO_NODE};
+use crate::version::OWNERS;
 use std::net::IpAddr;
 
-/// The ledger time from which the last sandbox of a cooling address has no link any more; none = it does not cool, or is on an ENI.
+/// The ledger time from which the last sandbox of a cooling address has no link any more; none = its cooling cannot end early.
 pub fn settled_at_ms(ledger: &Ledger, address: IpAddr) -> Option<u64> {
     let Some(AddressState::Cooling {
         until_ms,
-        eni: None,
-        ..
+        node,
+        eni,
     }) = ledger.address_state(address)
     else {
         return None;
     };
+    if let Some(eni) = &eni {
+        ledger
+            .eni_named(node?, eni)
+            .filter(|_| ledger.version() >= OWNERS)?;
+    }
     let cooling_ms = ledger.vswitch_containing(address)?.cooling_ms;
     Some(until_ms.saturating_sub(cooling_ms.saturating_sub(SETTLE_MS)))
 }
@@ -56,9 +62,7 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
             }
             _ => return Err(Refusal::Taken { address: *address }),
         }
-        let after = AddressState::Free {
-            since: context.revision,
-        };
+        let after = expire::after_cooling(context, before.as_ref());
         changes.push(Change::address(
             command.vswitch,
             *address,

@@ -48,6 +48,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
         pool: command.pool,
         joined: command.joined,
         usable: known.and_then(|node| node.usable),
+        fences: known.map(|node| node.fences.clone()).unwrap_or_default(),
         endpoint: known.and_then(|node| node.endpoint.clone()),
         uid: known.and_then(|node| node.uid.clone()),
         security_groups: known.map_or_else(Vec::new, |node| node.security_groups.clone()),

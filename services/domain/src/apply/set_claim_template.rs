@@ -1,14 +1,18 @@
 //! Makes a claim template with its slots, or changes how many there are, what overflows and when they end.
 
+mod selection;
+
+mod fill;
+
+pub use fill::open_slots;
+pub(super) use fill::refill;
+
 use super::{
-    Context, Decided, Decision, create_claim, delete_claim, ending, given, invalid, security_groups,
+    Context, Decided, Decision, create_claim, delete_claim, ending, invalid, security_groups,
 };
 use crate::command::SetClaimTemplate;
-use crate::id::ClaimId;
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, Claim, ClaimState, ClaimTemplate, VSwitch};
-use crate::version::OVERLAY;
-use std::net::IpAddr;
+use crate::row::{Change, Claim, ClaimState, ClaimTemplate};
 use std::sync::Arc;
 
 /// Each slot of one command has a place in it, which its id tells; and one command names 512 addresses at most.
@@ -33,17 +37,13 @@ pub(super) fn decide(context: &Context, command: &SetClaimTemplate) -> Decided {
         });
     }
     for (number, claim) in slots(context, known) {
-        match number < template.slots {
-            true => changes.extend(with_policy(context, claim, template)),
-            false => end(context, &mut changes, claim)?,
+        if number >= template.slots {
+            end(context, &mut changes, claim)?;
+        } else if template.permits(&claim.addresses) {
+            changes.extend(with_policy(context, claim, template));
         }
     }
-    fill(
-        context,
-        &mut changes,
-        vswitch,
-        (template, &command.addresses),
-    )?;
+    fill::all(context, &mut changes, template, command)?;
     Ok(Decision {
         changes,
         outcome: Outcome::Done,
@@ -63,34 +63,7 @@ fn check(
         ));
     }
     create_claim::check_policy(&template.name.slot(0), template.policy)?;
-    if let Some(before) = known
-        && (before.workload != template.workload || before.vswitch != template.vswitch)
-    {
-        let reason = format!(
-            "claim template {} is for {}, and its workload and vSwitch cannot be changed; delete it first, or create another template",
-            template.name, before.workload
-        );
-        return Err(invalid("workload", reason));
-    }
-    let name = &template.name;
-    let is_for_it = |other: &&Arc<ClaimTemplate>| {
-        let place = (&other.name.cluster, &other.name.namespace, &other.workload);
-        // The vSwitch tells which of a pod's interfaces a template is for.
-        let is_apart = other.vswitch != template.vswitch && context.ledger.version() >= OVERLAY;
-        other.name != *name
-            && place == (&name.cluster, &name.namespace, &template.workload)
-            && !is_apart
-    };
-    match context.ledger.claim_templates().find(is_for_it) {
-        None => Ok(()),
-        Some(other) => Err(invalid(
-            "workload",
-            format!(
-                "{} already has claim template {}; change or delete that one instead",
-                template.workload, other.name
-            ),
-        )),
-    }
+    selection::check(context, template, known)
 }
 
 /// Pods have the slots on ENIs with these.
@@ -153,43 +126,6 @@ pub(super) fn end(
     }
     delete_claim::cool(context, changes, claim);
     changes.push(ending::removed(claim));
-    Ok(())
-}
-
-/// Every slot without a claim gets one.
-fn fill(
-    context: &Context,
-    changes: &mut Vec<Change>,
-    vswitch: &VSwitch,
-    (template, given): (&ClaimTemplate, &[IpAddr]),
-) -> Result<(), Refusal> {
-    let names = (0..template.slots).map(|number| template.name.slot(number));
-    let missing: Vec<_> = names
-        .filter(|name| context.ledger.claim_named(name).is_none())
-        .collect();
-    let families = vswitch.families().count();
-    if given.len() != missing.len() * families {
-        let reason = format!(
-            "{} address(es) were given, but the {} new slot(s) need {families} each",
-            given.len(),
-            missing.len()
-        );
-        return Err(invalid("addresses", reason));
-    }
-    if !missing.is_empty() {
-        given::distinct(given)?;
-    }
-    let sets = given.chunks_exact(families);
-    for (place, (name, addresses)) in (0..=u8::MAX).zip(missing.iter().zip(sets)) {
-        let id = ClaimId::of(context.revision, place);
-        create_claim::keep(context, changes, vswitch, (id, addresses))?;
-        changes.push(create_claim::made(Claim {
-            vswitch: vswitch.id,
-            addresses: addresses.to_vec(),
-            security_groups: template.security_groups.clone(),
-            ..create_claim::fresh(context, id, name, template.policy)
-        }));
-    }
     Ok(())
 }
 

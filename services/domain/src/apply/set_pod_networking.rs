@@ -1,6 +1,6 @@
 //! Makes a PodNetworking, or changes what a known one says.
 
-mod selector;
+pub(super) mod selector;
 
 use super::{Context, Decided, Decision, invalid, security_groups};
 use crate::address::NetworkKind;

@@ -23,6 +23,7 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
         ipv4: command.ipv4,
         ipv6: command.ipv6,
         cooling_ms: command.cooling_ms,
+        overlay_fencing: command.overlay_fencing,
         lease: match command.lease == before.lease.is_on {
             true => before.lease,
             false => Lease {

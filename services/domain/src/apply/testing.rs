@@ -85,6 +85,7 @@ pub(crate) fn create_vswitch(
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }
 }
@@ -105,6 +106,7 @@ pub(crate) fn set_vswitch(outside: Option<Outside>) -> SetVSwitch {
         exclusions: Vec::new(),
         cooling_ms: COOLING_MS,
         lease: false,
+        overlay_fencing: false,
         outside,
     }
 }
@@ -220,6 +222,7 @@ impl World {
             claim: BindClaim::None,
             parameters: [0; 16],
             session: None,
+            owners: None,
         }
     }
 

@@ -29,6 +29,7 @@ pub(super) fn decide(context: &Context, command: &TransferClaim) -> Decided {
         {
             let after = Arc::make_mut(after);
             (after.name, after.last_use) = (command.to.clone(), None);
+            after.first_add_wall_ms = 0;
             // It waits for its new owner, whose pod may not exist yet.
             if context.ledger.version() >= LIFE_CYCLE
                 && !keeps_its_owner

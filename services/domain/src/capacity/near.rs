@@ -19,7 +19,7 @@ pub(super) fn near<'a>(typed: &str, names: impl Iterator<Item = &'a str>) -> Vec
 }
 
 /// How many bytes have to be put in, left out or replaced to make one of the other (Levenshtein's distance).
-fn changes(one: &str, other: &str) -> usize {
+pub fn changes(one: &str, other: &str) -> usize {
     let mut row: Vec<usize> = (0..=other.len()).collect();
     for (at, left) in one.bytes().enumerate() {
         let mut diagonal = at;

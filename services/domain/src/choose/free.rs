@@ -1,13 +1,16 @@
-//! Free addresses for claims that are made many at a time, or out of a range.
+//! Addresses for claims that are made many at a time, or out of a range.
 //!
-//! They are looked for from a vSwitch's end, because its actor gives dynamic ones out from its beginning: so the two rarely meet.
+//! Unnamed ones are looked for from a vSwitch's end, because its actor gives dynamic ones out from its beginning: so the two rarely meet.
 
 use super::Families;
 use crate::address::{AddressRange, Family, address, number};
-use crate::apply::{in_range, in_use};
+use crate::apply::{in_range, in_use, is_primary};
+use crate::id::{EniId, NodeId};
 use crate::ledger::Ledger;
 use crate::outcome::Refusal;
-use crate::row::{Phase, VSwitch};
+use crate::row::{AddressState, Phase, VSwitch};
+use crate::version::OWNERS;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 /// Addresses looked at for one choice: the largest vSwitch of a cloud has so many, and it takes milliseconds.
@@ -22,58 +25,189 @@ pub struct Short {
     pub why: Option<String>,
 }
 
-/// `count` sets with an address of each family, IPv4 first, one set after the other. Where `ranges` of a family are given it is taken out of
-/// those, the first first.
+/// What it takes to get a named address. The first is preferred.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Effort {
+    OwnCooling,
+    Free,
+    Warm,
+    Lent,
+}
+
+/// `count` sets for claims without a past; see [`complete_sets`].
 pub fn free_sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
     ranges: &[AddressRange],
     count: usize,
 ) -> Result<Vec<IpAddr>, Short> {
-    let families: Vec<Vec<IpAddr>> = Families::of(vswitch)
-        .iter()
-        .map(|family| free(ledger, vswitch, (ranges, family), count))
-        .collect();
-    let found = families.iter().map(Vec::len).min().unwrap_or(0);
-    if found < count {
-        let asked = ranges.iter().flat_map(numbers).take(LOOKS_MAX);
-        let mut refused = asked.filter_map(|at| obstacle(ledger, vswitch, at));
-        let why = refused.next().map(|refusal| refusal.to_string());
-        return Err(Short { found, why });
+    complete_sets(
+        ledger,
+        vswitch,
+        ranges,
+        &BTreeSet::new(),
+        vec![Vec::new(); count],
+    )
+}
+
+/// Gives each set an address of every family that it lacks, and returns one set after the other, IPv4 first.
+///
+/// A family that `ranges` name is taken out of those, in their order. There, warm addresses and the claims' `own_cooling` ones count too,
+/// because the leader takes them back.
+pub fn complete_sets(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    ranges: &[AddressRange],
+    own_cooling: &BTreeSet<IpAddr>,
+    mut sets: Vec<Vec<IpAddr>>,
+) -> Result<Vec<IpAddr>, Short> {
+    let effort = |address| effort(ledger, vswitch, own_cooling, address);
+    let is_unnamed = |family: &Family| listed(ranges, *family).next().is_none();
+    let mut families: Vec<Family> = Families::of(vswitch).iter().collect();
+    families.sort_by_key(is_unnamed);
+    let mut taken: BTreeSet<IpAddr> = sets.iter().flatten().copied().collect();
+    for family in families {
+        let lacks = |set: &[IpAddr]| set.iter().all(|at| Family::of(*at) != family);
+        let count = sets.iter().filter(|set| lacks(set)).count();
+        let mut found = if is_unnamed(&family) {
+            free(ledger, vswitch, family, count).into_iter()
+        } else {
+            easiest(listed(ranges, family), effort, count).into_iter()
+        };
+        for set in sets.iter_mut().filter(|set| lacks(set)) {
+            let beside = set
+                .first()
+                .filter(|_| is_unnamed(&family))
+                .and_then(|named| {
+                    on_same_eni(ledger, *named, |at| {
+                        Family::of(at) == family && !taken.contains(&at) && !is_tied(ledger, at)
+                    })
+                });
+            set.extend(beside.or_else(|| found.next()));
+            set.sort();
+            taken.extend(set.iter());
+        }
+        let found = sets.iter().filter(|set| !lacks(set)).count();
+        if found < sets.len() {
+            let others = listed(ranges, family).filter(|at| !taken.contains(at));
+            // A cooling address is the best news, and one that a claim holds is most likely another slot's.
+            let best = others.min_by_key(|at| {
+                (
+                    ledger.phase(*at) != Phase::Cooling,
+                    ledger.claim_with(*at).is_some(),
+                )
+            });
+            let why = best.and_then(|at| obstacle(ledger, vswitch, at));
+            return Err(Short { found, why });
+        }
     }
-    let sets = (0..count).flat_map(|place| families.iter().map(move |family| family[place]));
-    Ok(sets.collect())
+    Ok(sets.concat())
 }
 
-fn numbers(range: &AddressRange) -> impl Iterator<Item = IpAddr> + use<> {
-    (number(range.first)..=number(range.last)).map(address)
+/// The addresses of one family in these ranges, in their order, as far as a choice looks.
+pub fn listed(ranges: &[AddressRange], family: Family) -> impl Iterator<Item = IpAddr> {
+    let own = ranges
+        .iter()
+        .filter(move |range| Family::of(range.first) == family);
+    own.flat_map(|range| number(range.first)..=number(range.last))
+        .map(address)
+        .take(LOOKS_MAX)
 }
 
-/// Why an address that is asked for cannot be had; none = it can.
-fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<Refusal> {
-    in_range(vswitch, address)
+/// The `count` addresses that take the least effort, in the list's order.
+fn easiest(
+    list: impl Iterator<Item = IpAddr>,
+    effort: impl Fn(IpAddr) -> Option<Effort>,
+    count: usize,
+) -> Vec<IpAddr> {
+    let mut ranked: Vec<_> = list
+        .enumerate()
+        .filter_map(|(place, at)| Some((effort(at)?, place, at)))
+        .collect();
+    ranked.sort_unstable();
+    let mut seen = BTreeSet::new();
+    let mut best: Vec<_> = ranked
+        .into_iter()
+        .filter(|(_, _, at)| seen.insert(*at))
+        .take(count)
+        .collect();
+    best.sort_unstable_by_key(|(_, place, _)| *place);
+    best.into_iter().map(|(_, _, at)| at).collect()
+}
+
+/// None = the address cannot be had.
+fn effort(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    own_cooling: &BTreeSet<IpAddr>,
+    address: IpAddr,
+) -> Option<Effort> {
+    in_range(vswitch, address).ok()?;
+    let effort = match ledger.address_state(address) {
+        None | Some(AddressState::Free { .. }) => return Some(Effort::Free),
+        Some(AddressState::Cooling { .. }) if own_cooling.contains(&address) => Effort::OwnCooling,
+        Some(AddressState::Idle { .. }) => Effort::Warm,
+        Some(AddressState::Lent { node, .. }) if ledger.open_session(node).is_some() => {
+            Effort::Lent
+        }
+        _ => return None,
+    };
+    let is_supported = vswitch.cloud.is_none() || ledger.version() >= OWNERS;
+    (is_supported && !is_tied(ledger, address)).then_some(effort)
+}
+
+/// Where an address is warm or cools, if that is on an ENI.
+fn eni_of(state: &AddressState) -> Option<(NodeId, &EniId)> {
+    match state {
+        AddressState::Idle { node, eni }
+        | AddressState::Lent { node, eni, .. }
+        | AddressState::Cooling {
+            node: Some(node),
+            eni,
+            ..
+        } => Some((*node, eni.as_ref()?)),
+        _ => None,
+    }
+}
+
+fn is_tied(ledger: &Ledger, address: IpAddr) -> bool {
+    let state = ledger.address_state(address);
+    let place = state.as_ref().and_then(eni_of);
+    place.is_some_and(|(node, eni)| is_primary(ledger, (node, Some(eni)), address))
+}
+
+/// A partner for a named address that is on an ENI, since a claim's addresses only move together.
+fn on_same_eni(ledger: &Ledger, named: IpAddr, fits: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+    let state = ledger.address_state(named)?;
+    let (node, _) = eni_of(&state)?;
+    let mut standing = ledger.node_standing(node);
+    standing.find_map(|(at, its)| (its == state && fits(at)).then_some(at))
+}
+
+/// Why an address that is asked for cannot be had.
+fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<String> {
+    if is_tied(ledger, address) {
+        return Some(format!(
+            "{address} is the primary address of a shared ENI, and cannot leave it; choose another address"
+        ));
+    }
+    let refusal = in_range(vswitch, address)
         .err()
-        .or_else(|| in_use(ledger, address))
+        .or_else(|| in_use(ledger, address));
+    refusal.as_ref().map(Refusal::to_string)
 }
 
-/// Free ones of one family, out of the ranges of that family if there are any.
+/// Free addresses of one family, from the vSwitch's end.
 pub(crate) fn free(
     ledger: &Ledger,
     vswitch: &VSwitch,
-    (ranges, family): (&[AddressRange], Family),
+    family: Family,
     count: usize,
 ) -> Vec<IpAddr> {
     let is_free = |at: &IpAddr| {
         let phase = ledger.phase(*at);
         in_range(vswitch, *at).is_ok() && matches!(phase, Phase::NeverUsed | Phase::Free)
     };
-    let asked: Vec<&AddressRange> = { ranges.iter() }
-        .filter(|range| Family::of(range.first) == family)
-        .collect();
-    if !asked.is_empty() {
-        let looked = asked.into_iter().flat_map(numbers).take(LOOKS_MAX);
-        return looked.filter(is_free).take(count).collect();
-    }
     let Some(subnet) = vswitch.subnet(family) else {
         return Vec::new();
     };

@@ -32,6 +32,8 @@ stored! {
         pub parameters: [u8; 16] = 11,
         /// The session of the agent that asks; none = the shim does by itself.
         pub session: Option<SessionEpoch> = 12 => bare,
+        /// The pod's owners, if the facts at decision name them.
+        pub owners: Option<Owners> = 660 => late,
     }
 }
 
@@ -88,5 +90,17 @@ stored! {
             /// Its pod that holds the claim.
             source: PodUid = 4,
         } = 221 hashed 221,
+    }
+}
+
+stored! {
+    /// See [`super::Command::NoteOwners`]. Changes nothing if that bind has ended.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NoteOwners {
+        /// The attachment that was bound.
+        pub key: Arc<AttachmentKey> = 1,
+        /// Tells the bind from later ones of the attachment.
+        pub generation: Generation = 2,
+        pub owners: Owners = 3,
     }
 }

@@ -10,10 +10,12 @@ stored! {
     /// is refused while one of them has a holder.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetClaimTemplate {
-        /// As it is to be. Workload and vSwitch of a known one stay.
+        /// As it is to be. A known one keeps its vSwitch, and its workload while a slot has a holder.
         pub template: ClaimTemplate = 1,
-        /// Chosen by the leader, for the slots without a claim in their order: one per family each, IPv4 first.
+        /// Chosen by the leader, for the [open slots](crate::apply::open_slots) in their order: one per family each, IPv4 first.
         pub addresses: Vec<IpAddr> = 2 => unhashed,
+        /// The binds of the workload's running pods whose dynamic addresses are among these.
+        pub adopted: Vec<Generation> = 640 => unhashed,
     }
 }
 
@@ -99,5 +101,7 @@ stored! {
         RenamingWorkload(workload: WorkloadName = 1) = 2 hashed 2,
         /// From facts, in place of an assumed one.
         Policy(policy: Policy = 1) = 3 hashed 3,
+        /// From facts: a Kubernetes object ends the claim, unless it was bound after this generation. Its holder keeps the addresses as dynamic ones.
+        GivesWay(generation: Generation = 1) = 620 hashed 62,
     }
 }

@@ -61,6 +61,10 @@ impl Import {
 }
 
 impl ImportStep {
+    pub(super) fn has_overlay_fencing(&self) -> bool {
+        matches!(self, Self::CreateVSwitch(create) if create.overlay_fencing)
+    }
+
     pub(super) fn needs_version_8(&self) -> bool {
         match self {
             Self::AdoptEni(adopt) => adopt.has_own_groups,

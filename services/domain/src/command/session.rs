@@ -1,7 +1,9 @@
 //! The commands of a node's agent: its session, and its node's endpoint.
 
-use crate::id::{BootId, NodeId, NodeIdentity, NodeUid, Revision, SessionEpoch};
-use crate::row::NodeEndpoint;
+use crate::id::{
+    AttachmentKey, BootId, Generation, NodeId, NodeIdentity, NodeUid, Revision, SessionEpoch,
+};
+use crate::row::{NodeEndpoint, TunnelledNetwork};
 use crate::stored::stored;
 
 stored! {
@@ -64,5 +66,35 @@ stored! {
         pub node: NodeId = 1,
         /// Replaces the one before.
         pub identity: NodeIdentity = 2,
+    }
+}
+
+stored! {
+    /// See [`super::Command::SetFence`]. Takes no revision if it changes nothing.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct SetFence {
+        /// The node whose row changes.
+        pub node: NodeId = 1,
+        pub change: FenceChange = 2,
+    }
+}
+
+stored! {
+    /// One change of a node's [`crate::row::Fences`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub enum FenceChange {
+        /// Fences a static bind, unless it has ended meanwhile.
+        Add {
+            /// The bind's attachment.
+            key: AttachmentKey = 1,
+            /// Tells the bind from a later one of that attachment.
+            generation: Generation = 2,
+            /// Whether the other nodes must drop its packets.
+            by_overlay: bool = 3,
+        } = 1 hashed 1,
+        /// Forgets the fence of a bind that has ended. A fence is never taken back while its bind lasts.
+        Remove(generation: Generation) = 2 hashed 2,
+        /// Replaces the networks for which fencing `overlay` would hold.
+        Tunnelled(networks: Vec<TunnelledNetwork> = 1) = 3 hashed 3,
     }
 }

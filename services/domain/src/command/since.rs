@@ -7,7 +7,8 @@ use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Report, Vote, Wor
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Outside, Policy};
 use crate::version::{
-    AUDIT, BASE, CARE, CLOUD, ClusterVersion, LIFE_CYCLE, MACHINES, OVERLAY, REHEARSAL, STATIC,
+    AUDIT, BASE, CARE, CLOUD, ClusterVersion, LIFE_CYCLE, MACHINES, OVERLAY, OWNERS, REHEARSAL,
+    STATIC,
 };
 
 /// The first form, or the one that says what the cloud calls it.
@@ -43,6 +44,19 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
+            Self::NoteOwners(_) => OWNERS,
+            Self::Bind(bind) if bind.owners.is_some() => OWNERS,
+            Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,
+            Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => OWNERS,
+            Self::SetClaimTemplate(set) if set.template.selector.is_some() => OWNERS,
+            Self::SetFence(_) => OWNERS,
+            Self::CreateVSwitch(create) if create.overlay_fencing => OWNERS,
+            Self::SetVSwitch(set) if set.overlay_fencing => OWNERS,
+            Self::Import(import) if import.steps.iter().any(ImportStep::has_overlay_fencing) => {
+                OWNERS
+            }
+            Self::SetClaimTemplate(set) if !set.template.ranges.is_empty() => OWNERS,
+            Self::SetClaimTemplate(set) if !set.adopted.is_empty() => OWNERS,
             Self::CreateVSwitch(create) if create.outside.needs_version_8() => LIFE_CYCLE,
             Self::SetVSwitch(set) if set.outside.iter().any(Outside::needs_version_8) => LIFE_CYCLE,
             Self::SetNodeEndpoint(set) if !set.endpoint.macs.is_empty() => LIFE_CYCLE,
@@ -66,6 +80,9 @@ impl Command {
             | Self::RemoveMember(_) => BASE,
             Self::CreateClaim(create) if create.name.has_owner() => OVERLAY,
             Self::TransferClaim(transfer) if transfer.to.has_owner() => OVERLAY,
+            Self::NoteClaim(command) if matches!(command.note, super::ClaimNote::GivesWay(_)) => {
+                crate::version::OWNERS
+            }
             Self::NoteClaim(_) => LIFE_CYCLE,
             Self::SwitchSandbox(_) => OVERLAY,
             Self::CreateClaim(create) if !create.security_groups.is_empty() => STATIC,

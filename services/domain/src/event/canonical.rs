@@ -73,6 +73,13 @@ impl Writer<'_> {
         self.byte(variant);
     }
 
+    /// Marks a vSwitch, or a command for one, that has fencing `overlay`.
+    pub(crate) fn overlay_fencing(&mut self, is_on: bool) {
+        if is_on {
+            self.no_text(169);
+        }
+    }
+
     /// Before a vSwitch's kind, and only where a fencing was said.
     pub(crate) fn leased(&mut self) {
         self.byte(LEASED);

@@ -102,7 +102,9 @@ fn has_its_template(ledger: &Ledger, claim: &Claim) -> bool {
     };
     let template = claim.name.template();
     let template = template.and_then(|name| ledger.claim_template(&name));
-    template.is_some_and(|row| *number < row.slots && row.vswitch == claim.vswitch)
+    template.is_some_and(|row| {
+        *number < row.slots && row.vswitch == claim.vswitch && row.permits(&claim.addresses)
+    })
 }
 
 /// A3: a bind gets a claim only if it says why that is its own: its pod's name, the workload of the slot's template, the key. Both are as

@@ -4,25 +4,15 @@ use crate::id::{ClusterName, Namespace, PodName, VSwitchId, WorkloadName};
 use crate::ledger::Ledger;
 use crate::pod_networking::NAMESPACE_NAME;
 use crate::row::{AllocationType, EniType, LabelOperator, PodNetworking, PodSelector};
+use crate::workload::pod_prefix;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// More are not named one by one: the list goes to every node, again and again.
 const NAMESPACES_MAX: usize = 256;
 /// The same for the pods of all namespaces together. Of a namespace that has more than are left, all are meant.
 const PODS_MAX: usize = 1_024;
-/// Kubernetes cuts the name off there before it adds a random end to it (`GenerateName` in k8s.io/apiserver, names.go).
-const GENERATED_BASE_MAX: usize = 58;
 /// KubeVirt's pods are named with this, their virtual machine, and a random end. It proves nothing.
 pub const VM_POD_PREFIX: &str = "virt-launcher-";
-/// What names its pods after itself.
-const NAMING: [&str; 6] = [
-    "CronJob",
-    "DaemonSet",
-    "Deployment",
-    "Job",
-    "ReplicaSet",
-    "StatefulSet",
-];
 
 /// Whose pods wait for a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,25 +99,14 @@ fn named_pods(ledger: &Ledger, cluster: &ClusterName, namespace: &Namespace) -> 
 
 /// By the names that they get.
 fn pods_of(workload: &WorkloadName) -> Pods {
-    match workload.as_str().split_once('/') {
-        Some((kind, name)) if NAMING.contains(&kind) => {
-            let begin = format!("{name}-");
-            let begin = begin.get(..GENERATED_BASE_MAX).unwrap_or(&begin);
-            Pods::Named(BTreeSet::from([format!("{begin}*")]))
-        }
-        _ => Pods::All,
-    }
+    pod_prefix(workload.as_str()).map_or(Pods::All, |prefix| {
+        Pods::Named(BTreeSet::from([prefix + "*"]))
+    })
 }
 
 /// Whether a workload may have made a pod, as far as its name says.
 pub fn may_be_of(workload: &WorkloadName, pod: &PodName) -> bool {
-    match pods_of(workload) {
-        Pods::All => true,
-        Pods::Named(patterns) => { patterns.iter() }.any(|pattern| {
-            let begin = pattern.strip_suffix('*').unwrap_or(pattern);
-            pod.as_str().starts_with(begin)
-        }),
-    }
+    pod_prefix(workload.as_str()).is_none_or(|prefix| pod.as_str().starts_with(&prefix))
 }
 
 /// Whether a rule may keep a pod of this namespace from having a static address.

@@ -108,7 +108,7 @@ fn pods_with_a_template_are_known_by_their_names() {
             &format!("Deployment/{long}"),
             Some(format!("{}*", &long[..58])),
         ),
-        ("10.0.0.11", "Rollout/web", None),
+        ("10.0.0.11", "Workflow/web", None),
     ] {
         let row = ClaimTemplate {
             name: ClaimTemplateName {
@@ -122,11 +122,14 @@ fn pods_with_a_template_are_known_by_their_names() {
             overflow: Overflow::Wait,
             policy: Policy::Never,
             security_groups: Vec::new(),
+            selector: None,
+            ranges: Vec::new(),
         };
         let name = row.name.clone();
         world.done(Command::SetClaimTemplate(SetClaimTemplate {
             template: row,
             addresses: vec![ip(address)],
+            adopted: Vec::new(),
         }));
         let found: Vec<Pods> = reserved(&world.ledger, &own)
             .namespaces

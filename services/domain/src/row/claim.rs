@@ -78,6 +78,15 @@ stored! {
         pub life_cycle: Option<Arc<LifeCycle>> = 560 => (hash_life_cycle),
         /// An administrator created it, and no pod's ADD. Recorded only in a cloud's vSwitch, from cluster version 8 on.
         pub is_explicit: bool = 561 => (hash_explicit),
+        /// When a pod's ADD made it, ms since 1970, from cluster version 9 on. It is 0 once somebody has moved or transferred it, or set its policy.
+        pub first_add_wall_ms: u64 = 620 => (hash_first_add),
+    }
+}
+
+fn hash_first_add(row: &Claim, to: &mut Writer<'_>) {
+    if row.first_add_wall_ms != 0 {
+        to.no_text(62);
+        to.put(&row.first_add_wall_ms);
     }
 }
 
@@ -101,6 +110,8 @@ stored! {
         pub is_policy_assumed: bool = 4,
         /// It had a holder before it was transferred.
         pub had_former_owner: bool = 5,
+        /// The owners of its last former holder, if facts have named them.
+        pub owners: Option<Owners> = 660 => late,
     }
 }
 
@@ -229,6 +240,11 @@ impl Claim {
     /// See [`LifeCycle::renaming_workload`].
     pub fn renaming_workload(&self) -> Option<&WorkloadName> {
         self.life_cycle.as_ref()?.renaming_workload.as_ref()
+    }
+
+    /// See [`LifeCycle::owners`].
+    pub fn owners(&self) -> Option<&Owners> {
+        self.life_cycle.as_ref()?.owners.as_ref()
     }
 
     /// Only from cluster version 8 on.

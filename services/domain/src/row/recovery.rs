@@ -167,6 +167,7 @@ impl Stray {
             bound_at_ms: 0,
             bound_wall_ms: 0,
             is_standby: false,
+            owners: None,
         }
     }
 }

@@ -40,6 +40,8 @@ pub enum Fencing {
     Manual,
     /// An address sends only while its node's session is renewed, so that the session's end is a proof.
     Lease,
+    /// As `Manual`, but it is also a proof that the other nodes drop the packets of an evicted pod whose node answers nobody.
+    Overlay,
 }
 
 stored! {
@@ -94,6 +96,7 @@ impl Fencing {
             Self::Cloud => "cloud",
             Self::Manual => "manual",
             Self::Lease => "lease",
+            Self::Overlay => "overlay",
         }
     }
 }
@@ -106,6 +109,7 @@ impl VSwitch {
         match self.kind {
             NetworkKind::Vpc => Fencing::Cloud,
             NetworkKind::Routed if self.lease.is_on => Fencing::Lease,
+            NetworkKind::Routed if self.overlay_fencing => Fencing::Overlay,
             NetworkKind::Routed => Fencing::Manual,
         }
     }

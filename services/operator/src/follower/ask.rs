@@ -27,7 +27,7 @@ const ENDED_WITHIN: Duration = Duration::from_secs(8);
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
-/// All that depends on a kind's type. Behind this, the follower is compiled once and not for each of twelve kinds.
+/// All that depends on a kind's type. Behind this, the follower is compiled once and not for each kind.
 pub struct Kind {
     pub name: &'static str,
     pub is_optional: bool,
@@ -116,7 +116,7 @@ async fn page<K: Object>(client: &kube::Client, rest: Option<String>) -> Result<
         continue_token: rest,
         ..ListParams::default()
     };
-    let request = Request::new(K::PATH).list(&parameters);
+    let request = Request::new(K::path()).list(&parameters);
     let request = request.map_err(kube::Error::BuildRequest)?;
     let list: List<K> = timeout(ANSWER_WITHIN, client.request(request)).await??;
     let items = list.items.unwrap_or_default().into_iter();
@@ -133,7 +133,7 @@ async fn changes<K: Object>(client: &kube::Client, since: String) -> Result<Chan
         timeout: Some(WATCH_FOR.as_secs() as u32),
         ..WatchParams::default()
     };
-    let request = Request::new(K::PATH).watch(&parameters, &since);
+    let request = Request::new(K::path()).watch(&parameters, &since);
     let request = request.map_err(kube::Error::BuildRequest)?;
     let events = timeout(ENDED_WITHIN, client.request_events::<K>(request)).await??;
     let events = Box::pin(events.map(|event| match event? {

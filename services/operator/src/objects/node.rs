@@ -8,6 +8,8 @@ use super::{Metadata, Name, Object, Quantities};
 
 /// Set by hand on a node that is shut down; Kubernetes itself then gives its volumes to others.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// The cluster autoscaler and Karpenter set these in place of a cordon.
+const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
 /// `v1/Node`
 #[derive(Clone, Debug, Deserialize)]
@@ -23,6 +25,7 @@ pub struct Node {
 #[serde(default)]
 struct Spec {
     taints: Vec<Taint>,
+    unschedulable: bool,
     #[serde(rename = "providerID")]
     provider_id: String,
 }
@@ -76,8 +79,16 @@ impl Object for Node {
     }
 
     fn fact(self) -> Report {
+        let is_removal = |taint: &Taint| REMOVAL_TAINTS.contains(&taint.key.as_str());
+        let cordoned = self.spec.unschedulable
+            || self.metadata.deletion_timestamp.is_some()
+            || self.spec.taints.iter().any(is_removal);
         let mut taints = self.spec.taints.iter();
-        let mut conditions = self.status.conditions.iter();
+        let ready = self
+            .status
+            .conditions
+            .iter()
+            .find(|one| one.kind == "Ready");
         let addresses = { self.status.addresses.into_iter() }
             .filter(|one| matches!(one.kind.as_str(), "InternalIP" | "ExternalIP"));
         Report::Node(NodeFact {
@@ -87,7 +98,9 @@ impl Object for Node {
             uid: self.metadata.uid,
             labels: self.metadata.labels,
             gone: false,
-            ready: conditions.any(|one| one.kind == "Ready" && one.status == "True"),
+            cordoned,
+            ready: ready.is_some_and(|one| one.status == "True"),
+            reports_not_ready: ready.is_some_and(|one| one.status == "False"),
             boot_id: self.status.node_info.boot_id,
             provider_id: self.spec.provider_id,
         })

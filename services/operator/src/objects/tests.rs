@@ -75,6 +75,19 @@ fn one_taint_puts_a_node_out_of_service() {
     assert!(!node("node.kubernetes.io/unreachable"));
 }
 
+/// Promise: a cordon and an autoscaler's taint mark a node as cordoned. A failure does not (the control).
+#[test]
+fn a_removal_counts_as_a_cordon() {
+    let is_cordoned = |spec: Value| {
+        let report = told::<Node>(json!({"metadata": {"name": "worker-1"}, "spec": spec}));
+        matches!(report, Report::Node(NodeFact { cordoned: true, .. }))
+    };
+    let tainted = |key: &str| json!({"taints": [{"key": key}]});
+    assert!(is_cordoned(json!({"unschedulable": true})));
+    assert!(is_cordoned(tainted("ToBeDeletedByClusterAutoscaler")));
+    assert!(!is_cordoned(tainted("node.kubernetes.io/unreachable")));
+}
+
 /// Promise: replicas that nobody gave are one, as Kubernetes has it; none are none.
 #[test]
 fn replicas_that_nobody_gave_are_one() {
@@ -275,4 +288,24 @@ fn a_pods_addresses_are_told_by_their_source() {
         assert_eq!(addresses.status, ["10.0.0.7"]);
         assert_eq!(addresses.annotated, annotated);
     }
+}
+
+/// Promise: a CronJob reports its pods' labels, and only those of Berth's annotations that its pods lack.
+#[test]
+fn a_cron_job_reports_its_pod_template() {
+    let pod = json!({"labels": {"app": "etl"}, "annotations": {"berth.io/vswitch": "a"}});
+    let object = json!({
+        "metadata": {"annotations": {"berth.io/claim": "vip", "berth.io/vswitch": "a", "note": "x"}},
+        "spec": {"jobTemplate": {"spec": {"template": {"metadata": pod}}}},
+    });
+    let object: super::CronJob = serde_json::from_value(object).expect("a CronJob");
+    let Report::Workload(fact) = object.fact() else {
+        panic!("no workload")
+    };
+    assert_eq!(
+        Vec::from_iter(fact.misplaced_annotations.keys()),
+        ["berth.io/claim"]
+    );
+    assert_eq!(fact.pod_labels["app"], "etl");
+    assert_eq!(fact.replicas, u32::MAX);
 }

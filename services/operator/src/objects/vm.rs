@@ -7,6 +7,7 @@ use berth_proto::v1::{IpamClaimFact, VmInstanceFact, VmMigrationState, WorkloadF
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::workload::named;
 use super::{Metadata, Name, Object};
 
 /// The secondary networks that Multus gives a pod.
@@ -99,15 +100,6 @@ pub(super) fn references(pod: &Metadata) -> HashMap<String, String> {
         .zip(1..)
         .filter_map(reference)
         .collect()
-}
-
-fn named<K: Object>(name: Name, gone: bool) -> WorkloadFact {
-    WorkloadFact {
-        namespace: name.namespace,
-        name: format!("{}/{}", K::TYPE.1, name.name),
-        gone,
-        ..WorkloadFact::default()
-    }
 }
 
 /// What the four kinds have in common.

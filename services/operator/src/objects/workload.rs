@@ -1,33 +1,22 @@
-//! What makes pods: how many there should be decides when a static address is one too many.
+//! The controllers that make pods. Their facts say whether a static address is still needed, and which CronJob a Job belongs to.
 
+use berth_client::annotations::OWN;
 use berth_proto::v1::WorkloadFact;
 use berth_proto::v1::facts_report::Report;
 use serde::Deserialize;
 
 use super::{Metadata, Name, Object};
 
-/// `apps/v1/StatefulSet`
-#[derive(Clone, Debug, Deserialize)]
-pub struct StatefulSet {
-    metadata: Metadata,
-    #[serde(default)]
-    spec: Spec,
-}
-
-/// `apps/v1/Deployment`
-#[derive(Clone, Debug, Deserialize)]
-pub struct Deployment {
-    metadata: Metadata,
-    #[serde(default)]
-    spec: Spec,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-#[serde(default)]
+/// The fields of all these kinds.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 struct Spec {
-    replicas: u32,
+    replicas: Option<u32>,
     /// Only a StatefulSet has them.
     ordinals: Option<Ordinals>,
+    template: Option<PodTemplate>,
+    /// Only a CronJob has one.
+    job_template: Option<Box<Workload>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
@@ -36,67 +25,100 @@ struct Ordinals {
     start: u32,
 }
 
-impl Default for Spec {
-    /// Kubernetes' own.
-    fn default() -> Self {
-        Self {
-            replicas: 1,
-            ordinals: None,
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodTemplate {
+    metadata: Metadata,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Workload {
+    metadata: Metadata,
+    spec: Spec,
+}
+
+macro_rules! workload {
+    ($kind:ident, $version:literal, $plural:literal, is_optional: $is_optional:literal) => {
+        #[doc = concat!("`", $version, "/", stringify!($kind), "`")]
+        #[derive(Clone, Debug, Deserialize)]
+        pub struct $kind(Workload);
+
+        impl Object for $kind {
+            const KIND: &str = $plural;
+            const TYPE: (&str, &str) = ($version, stringify!($kind));
+            const PATH: &str = concat!("/apis/", $version, "/", $plural);
+            const IS_OPTIONAL: bool = $is_optional;
+
+            fn metadata(&self) -> &Metadata {
+                &self.0.metadata
+            }
+
+            fn fact(self) -> Report {
+                let named = named::<Self>(self.metadata().key(), false);
+                Report::Workload(self.0.describe(named))
+            }
+
+            fn gone(name: Name, _: String) -> Report {
+                Report::Workload(named::<Self>(name, true))
+            }
+
+            fn is_complete(is_complete: bool) -> Option<Report> {
+                let nameless = named::<Self>(Metadata::default().key(), !is_complete);
+                Self::IS_OPTIONAL.then_some(Report::Workload(nameless))
+            }
+        }
+    };
+}
+
+workload!(StatefulSet, "apps/v1", "statefulsets", is_optional: false);
+workload!(Deployment, "apps/v1", "deployments", is_optional: false);
+workload!(DaemonSet, "apps/v1", "daemonsets", is_optional: true);
+workload!(Job, "batch/v1", "jobs", is_optional: true);
+workload!(CronJob, "batch/v1", "cronjobs", is_optional: true);
+workload!(Rollout, "argoproj.io/v1alpha1", "rollouts", is_optional: true);
+
+/// The fact that says only whether an object exists.
+pub(super) fn named<K: Object>(name: Name, gone: bool) -> WorkloadFact {
+    WorkloadFact {
+        namespace: name.namespace,
+        name: format!("{}/{}", K::TYPE.1, name.name),
+        gone,
+        ..WorkloadFact::default()
+    }
+}
+
+impl Workload {
+    fn describe(self, named: WorkloadFact) -> WorkloadFact {
+        // Not every release of `kubectl create job --from` marks the CronJob as the controller.
+        let mut owners = self.metadata.owner_references.iter();
+        let owner = owners.find(|owner| owner.kind == CronJob::TYPE.1);
+        let job = self.spec.job_template.unwrap_or_default();
+        let pod = self
+            .spec
+            .template
+            .or(job.spec.template)
+            .unwrap_or_default()
+            .metadata;
+        let mut misplaced = self.metadata.annotations;
+        misplaced.extend(job.metadata.annotations);
+        // A CronJob's Jobs only repeat its mistake.
+        misplaced.retain(|name, _| {
+            owner.is_none() && name.starts_with(OWN) && !pod.annotations.contains_key(name)
+        });
+        let default_replicas = match named.name.split_once('/') {
+            Some(("CronJob" | "DaemonSet" | "Job", _)) => u32::MAX,
+            _ => 1,
+        };
+        WorkloadFact {
+            replicas: self.spec.replicas.unwrap_or(default_replicas),
+            first_ordinal: self.spec.ordinals.unwrap_or_default().start,
+            owner: owner.map_or_else(String::new, |owner| {
+                format!("{}/{}", owner.kind, owner.name)
+            }),
+            misplaced_annotations: misplaced,
+            pod_labels: pod.labels,
+            ..named
         }
     }
-}
-
-impl Object for StatefulSet {
-    const KIND: &str = "statefulsets";
-    const TYPE: (&str, &str) = ("apps/v1", "StatefulSet");
-    const PATH: &str = "/apis/apps/v1/statefulsets";
-
-    fn metadata(&self) -> &Metadata {
-        &self.metadata
-    }
-
-    fn fact(self) -> Report {
-        there("StatefulSet", self.metadata, &self.spec)
-    }
-
-    fn gone(name: Name, _: String) -> Report {
-        gone("StatefulSet", name)
-    }
-}
-
-impl Object for Deployment {
-    const KIND: &str = "deployments";
-    const TYPE: (&str, &str) = ("apps/v1", "Deployment");
-    const PATH: &str = "/apis/apps/v1/deployments";
-
-    fn metadata(&self) -> &Metadata {
-        &self.metadata
-    }
-
-    fn fact(self) -> Report {
-        there("Deployment", self.metadata, &self.spec)
-    }
-
-    fn gone(name: Name, _: String) -> Report {
-        gone("Deployment", name)
-    }
-}
-
-fn there(kind: &str, metadata: Metadata, spec: &Spec) -> Report {
-    Report::Workload(WorkloadFact {
-        namespace: metadata.namespace,
-        name: format!("{kind}/{}", metadata.name),
-        replicas: spec.replicas,
-        first_ordinal: spec.ordinals.unwrap_or_default().start,
-        ..WorkloadFact::default()
-    })
-}
-
-fn gone(kind: &str, name: Name) -> Report {
-    Report::Workload(WorkloadFact {
-        namespace: name.namespace,
-        name: format!("{kind}/{}", name.name),
-        gone: true,
-        ..WorkloadFact::default()
-    })
 }

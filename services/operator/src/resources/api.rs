@@ -34,7 +34,7 @@ pub struct Kind {
     version: &'static str,
     /// "VSwitch"
     pub name: &'static str,
-    plural: &'static str,
+    pub plural: &'static str,
 }
 
 /// All objects of one kind, in all namespaces.
@@ -57,6 +57,12 @@ pub fn has_finalizer(object: &DynamicObject) -> bool {
 /// Whether the status is about the present spec. A deletion counts as a new spec.
 pub fn is_observed(object: &DynamicObject) -> bool {
     object.data["status"]["observedGeneration"].as_i64() == object.metadata.generation
+}
+
+/// When the object was created, in ms since 1970. Kubernetes keeps whole seconds.
+pub fn created_wall_ms(object: &DynamicObject) -> u64 {
+    let created = object.creation_timestamp();
+    created.map_or(0, |time| time.0.as_millisecond().unsigned_abs())
 }
 
 // === impl Kind ===

@@ -1,12 +1,12 @@
-//! `IPClaim`: a static address that lives as long as its object. The operator never gives a claim another address.
+//! `IPClaim`: a static address that lives as long as its object. It replaces only a claim that a faster pod has just made.
 
 use std::collections::{BTreeSet, HashMap};
 
 use berth_address::parse;
 use berth_client::{Client, Error};
 use berth_proto::v1::{
-    CreateClaimRequest, DeleteClaimRequest, ExtendClaimRequest, GetClaimRequest,
-    ListTroublesRequest,
+    CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest, GetClaimRequest,
+    ListTroublesRequest, RefusalCode,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -36,8 +36,19 @@ impl Spec for IpClaim {
     const NOUN: &str = "claim";
 
     fn name(&self, at: &Target) -> String {
-        let own = self.pod(at).unwrap_or_else(|| format!("key={}", self.key));
-        format!("{}/{}/{own}", at.cluster, at.namespace)
+        format!("{}/{}/{}", at.cluster, at.namespace, self.identity(at.name))
+    }
+
+    fn concerns(&self, name: &str) -> Result<DeclaredFact, Problem> {
+        let named = ranges("addresses", &self.addresses).unwrap_or_default();
+        let singles = named
+            .iter()
+            .filter(|range| !self.key.is_empty() && range.first == range.last);
+        Ok(DeclaredFact {
+            addresses: singles.map(|range| range.first.to_string()).collect(),
+            claim: self.identity(name),
+            ..DeclaredFact::default()
+        })
     }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
@@ -54,7 +65,8 @@ impl Spec for IpClaim {
             status: json!({
                 "vSwitch": row.vswitch, "addresses": row.addresses, "state": row.state, "pod": row.holder_pod, "node": row.node,
             }),
-            is_used: !row.holder.is_empty(),
+            // The servers know whether the holder is terminating.
+            is_used: false,
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
             unservable: None,
         })
@@ -66,13 +78,26 @@ impl Spec for IpClaim {
             return Ok(());
         };
         if let Some(field) = self.conflict(settings)? {
+            let replacement = CreateClaimRequest {
+                addresses: self.addresses.clone(),
+                ..self.to_create(at)
+            };
+            match at.berth.create_claim(replacement).await {
+                Ok(_) => return Ok(()),
+                Err(error)
+                    if error
+                        .refusal()
+                        .is_some_and(|why| why.code() == RefusalCode::AlreadyExists) => {}
+                Err(error) => return Err(error.into()),
+            }
             let (name, found) = (self.name(at), &settings[field]);
             let remedy = match field {
                 "securityGroupIDs" => format!(
                     "stop the pod and run `berthctl claim delete {name}`, which releases the address; the operator then creates the claim again"
                 ),
                 _ => format!(
-                    "stop the pod, and give the claim a new address with `berthctl claim move {name} --vswitch VSWITCH [--address ADDRESS]`"
+                    "stop the pod, and give the claim a new address with `berthctl claim move {name} {}`",
+                    self.move_flags(settings)
                 ),
             };
             let message = format!(
@@ -80,7 +105,8 @@ impl Spec for IpClaim {
             );
             return Err(Problem::new("Conflict", message));
         }
-        if settings["policy"] != POLICY {
+        // Setting the policy also takes a pod's claim over, so that no later edit replaces it.
+        if !at.is_owner || settings["policy"] != POLICY {
             let request = ExtendClaimRequest {
                 change: at.change(),
                 name: self.name(at),
@@ -115,9 +141,15 @@ impl Spec for IpClaim {
 }
 
 impl IpClaim {
+    /// The claim's name in its namespace.
+    fn identity(&self, object: &str) -> String {
+        self.pod(object)
+            .unwrap_or_else(|| format!("key={}", self.key))
+    }
+
     /// "db-0" or "db-0@net1"; none for a key's claim.
-    fn pod(&self, at: &Target) -> Option<String> {
-        let pod = self.pod.as_deref().unwrap_or(at.name);
+    fn pod(&self, object: &str) -> Option<String> {
+        let pod = self.pod.as_deref().unwrap_or(object);
         self.key.is_empty().then(|| match self.interface.as_str() {
             "" | "eth0" => pod.to_owned(),
             interface => format!("{pod}@{interface}"),
@@ -135,14 +167,25 @@ impl IpClaim {
             change: at.change(),
             cluster: at.cluster.to_owned(),
             namespace: at.namespace.to_owned(),
-            pod: self.pod(at).unwrap_or_default(),
+            pod: self.pod(at.name).unwrap_or_default(),
             key: self.key.clone(),
             vswitch: vswitches.next().unwrap_or_default(),
             other_vswitches: vswitches.collect(),
             addresses,
             policy: POLICY.to_owned(),
+            declared_wall_ms: at.created_wall_ms,
             security_groups: self.security_groups.iter().cloned().collect(),
         }
+    }
+
+    /// The flags of `berthctl claim move` that make a claim match this spec. It stays in its vSwitch if it may.
+    fn move_flags(&self, settings: &Value) -> String {
+        let options = self.v_switch_options.iter();
+        let vswitch = options.min_by_key(|name| settings["vSwitch"] != **name);
+        let flag = format!("--vswitch {}", vswitch.map_or("", String::as_str));
+        self.addresses.iter().fold(flag, |flags, address| {
+            format!("{flags} --address {}", address.replace(' ', ""))
+        })
     }
 
     /// The first of a claim's settings that this spec rules out.

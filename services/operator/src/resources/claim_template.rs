@@ -2,8 +2,9 @@
 
 use berth_client::Error;
 use berth_proto::v1::{
-    DeleteClaimTemplateRequest, GetClaimTemplateRequest, SetClaimTemplateRequest,
+    DeclaredFact, DeleteClaimTemplateRequest, GetClaimTemplateRequest, SetClaimTemplateRequest,
 };
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -13,7 +14,8 @@ use super::spec::{Problem, Row, Spec, Target, release_policy, texts};
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct IpClaimTemplate {
-    workload: Workload,
+    workload: Option<Workload>,
+    pod_selector: Option<LabelSelector>,
     v_switch: String,
     slots: u32,
     overflow: String,
@@ -40,6 +42,14 @@ impl Spec for IpClaimTemplate {
         format!("{}/{}/{}", at.cluster, at.namespace, at.name)
     }
 
+    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+        Ok(DeclaredFact {
+            workload: self.workload(),
+            pod_selector: self.pod_labels()?,
+            ..DeclaredFact::default()
+        })
+    }
+
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
         let (name, stale) = (self.name(at), false);
         let request = GetClaimTemplateRequest { name, stale };
@@ -50,13 +60,22 @@ impl Spec for IpClaimTemplate {
             .filter(|slot| !slot.holder.is_empty())
             .count();
         let addresses: Vec<_> = row.slots.iter().flat_map(|slot| &slot.addresses).collect();
+        let mut settings = json!({
+            "workload": row.workload, "vSwitch": row.vswitch, "slots": row.slot_count, "overflow": row.overflow,
+            "releaseStrategy": row.policy, "securityGroupIDs": row.security_groups,
+        });
+        // Absent if empty, so that the digests of older releases still match.
+        if !row.addresses.is_empty() {
+            settings["addresses"] = json!(row.addresses);
+        }
+        if !row.pod_labels.is_empty() {
+            settings["podSelector"] = json!(row.pod_labels);
+        }
         Ok(Row {
-            settings: json!({
-                "workload": row.workload, "vSwitch": row.vswitch, "slots": row.slot_count, "overflow": row.overflow,
-                "releaseStrategy": row.policy, "securityGroupIDs": row.security_groups,
-            }),
+            settings,
             status: json!({"used": used, "addresses": addresses}),
-            is_used: used > 0,
+            // The servers know whether the holders are terminating.
+            is_used: false,
             warnings: row.warnings,
             unservable: None,
         })
@@ -69,17 +88,32 @@ impl Spec for IpClaimTemplate {
             cluster: at.cluster.to_owned(),
             namespace: at.namespace.to_owned(),
             name: at.name.to_owned(),
-            workload: format!("{}/{}", self.workload.kind, self.workload.name),
+            workload: self.workload(),
             vswitch: self.v_switch.clone(),
             slots: self.slots,
             overflow: self.overflow.to_lowercase(),
             policy: release_policy(&self.release_strategy, &self.release_after),
-            addresses: last.unwrap_or_else(|| self.addresses.clone()),
+            addresses: self.addresses.clone(),
             security_groups: self.security_groups.clone(),
             update_mask: None,
+            pod_labels: self.pod_labels()?.unwrap_or_default(),
         };
+        // The slots get their former addresses first, and keep them under the spec's list.
+        if let Some(addresses) = last {
+            let former = SetClaimTemplateRequest {
+                addresses,
+                ..request.clone()
+            };
+            at.berth.set_claim_template(former).await?;
+        }
         at.berth.set_claim_template(request).await?;
         Ok(())
+    }
+
+    fn is_incomplete(&self, row: &Row) -> bool {
+        let has_labels = matches!(self.pod_labels(), Ok(Some(text)) if !text.is_empty());
+        !self.addresses.is_empty() && row.settings["addresses"].is_null()
+            || has_labels && row.settings["podSelector"].is_null()
     }
 
     async fn delete(&self, at: &Target<'_>) -> Result<(), Error> {
@@ -90,6 +124,16 @@ impl Spec for IpClaimTemplate {
 }
 
 impl IpClaimTemplate {
+    /// "Deployment/web"; empty if labels alone select the pods.
+    fn workload(&self) -> String {
+        let named = self.workload.as_ref();
+        named.map_or_else(String::new, |one| format!("{}/{}", one.kind, one.name))
+    }
+
+    fn pod_labels(&self) -> Result<Option<String>, Problem> {
+        super::pod_networking::text("podSelector", &self.pod_selector)
+    }
+
     /// What the status shows, if that is enough for all slots. A template that the ledger has lost asks for these again.
     fn last_addresses(&self, at: &Target) -> Option<Vec<String>> {
         let all: Vec<String> = texts(&at.status["addresses"]).map(str::to_owned).collect();

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::marker::PhantomData;
+use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -14,19 +15,20 @@ use serde_json::Value;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::Context;
-use super::api::{Resources, has_finalizer, is_observed};
+use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
 use super::condition::Ready;
 use super::outside::is_announced;
 use super::spec::{INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, hash};
 use super::tenants::hide_holder;
+use super::{Context, Kind};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 
 /// "true" on one of Berth's objects stops the operator from applying it.
 const PAUSED: &str = "berth.io/paused";
-/// Each try of a refused change costs a raft entry, so it waits for this many resyncs.
+/// Each try of a refused change costs a raft entry, so it waits for up to this many resyncs.
 const RETRY_RESYNCS: u32 = 6;
+const RETRY_MIN: Duration = Duration::from_millis(250);
 
 pub struct Controller<'a, S> {
     context: &'a Context<'a>,
@@ -40,7 +42,11 @@ pub struct Controller<'a, S> {
 /// Of one object.
 #[derive(Default)]
 struct Memory {
+    generation: Option<i64>,
+    /// When a refused spec is tried again, and why it was refused.
     refused: Option<(Instant, Problem)>,
+    /// Since when the present spec is not applied.
+    unapplied_at: Option<Instant>,
     deleted_at: Option<Instant>,
 }
 
@@ -52,6 +58,14 @@ struct Round {
     troubles: HashMap<String, Problem>,
     /// After one unanswered call, the other objects do not each wait for a deadline.
     outage: Option<Problem>,
+}
+
+impl Memory {
+    /// The pause before the next try. It begins short, because pods wait, and what is in the way often goes with the same Helm command.
+    fn pause(&self) -> Duration {
+        let since = self.deleted_at.or(self.unapplied_at);
+        since.map_or(Duration::MAX, |since| RETRY_MIN.max(since.elapsed() / 4))
+    }
 }
 
 // === impl Controller ===
@@ -74,7 +88,9 @@ impl<'a, S: Spec> Controller<'a, S> {
                 );
                 None
             });
-            controller.resources.changed(version, context.resync).await;
+            let pauses = controller.memory.values().map(Memory::pause);
+            let pause = pauses.fold(context.resync, Duration::min);
+            controller.resources.changed(version, pause).await;
         }
     }
 
@@ -132,6 +148,10 @@ impl<'a, S: Spec> Controller<'a, S> {
         if is_deleted(object) {
             return self.finalize(object, memory).await;
         }
+        if memory.generation != object.metadata.generation {
+            memory.generation = object.metadata.generation;
+            memory.unapplied_at = Some(Instant::now());
+        }
         let (ready, row) = match self.apply(object, memory).await {
             Ok(applied) => applied,
             // An outage changes no row, and is no reason to rewrite every object.
@@ -140,6 +160,7 @@ impl<'a, S: Spec> Controller<'a, S> {
         };
         // Not earlier: deleting an object that Berth has refused must not delete the row that was in its way.
         if ready.is_applied() {
+            memory.unapplied_at = None;
             self.resources.set_finalizer(object, true).await?;
         }
         self.report(object, &ready, row).await
@@ -154,10 +175,12 @@ impl<'a, S: Spec> Controller<'a, S> {
         let at = Target {
             berth: self.context.berth,
             cluster: self.context.cluster,
+            has_chart: self.context.has_chart,
             kind: S::KIND,
             namespace: object.metadata.namespace.as_deref().unwrap_or_default(),
             name: object.metadata.name.as_deref().unwrap_or_default(),
             is_owner: has_finalizer(object),
+            created_wall_ms: created_wall_ms(object),
             status: &object.data["status"],
         };
         Ok((spec, at))
@@ -210,22 +233,23 @@ impl<'a, S: Spec> Controller<'a, S> {
         let is_lost = at.is_owner && row.is_none();
         let has_same_inputs = row
             .iter()
-            .all(|row| row.status[INPUTS] == at.status[INPUTS]);
+            .all(|row| row.status[INPUTS] == at.status[INPUTS] && !spec.is_incomplete(row));
         let is_unchanged = !is_lost
             && has_same_inputs
             && is_observed(object)
             && at.status["digest"] == digest(row.as_ref());
         let outcome = match &memory.refused {
             _ if is_unchanged && was_applied(object) => Ok(()),
-            Some((since, problem)) if is_unchanged && self.rests(*since, problem) => {
+            Some((until, problem)) if is_unchanged && rests(S::KIND, *until, problem) => {
                 Err(problem.clone())
             }
             _ => {
                 let outcome = spec.put(&at, row.as_ref()).await;
+                let pause = memory.pause().min(self.context.resync * RETRY_RESYNCS);
                 memory.refused = outcome
                     .clone()
                     .err()
-                    .map(|problem| (Instant::now(), problem));
+                    .map(|problem| (Instant::now() + pause, problem));
                 let before = std::mem::replace(&mut row, self.find(&spec, &at).await?);
                 if has_same_inputs {
                     self.report_revert(object, before.as_ref(), row.as_ref())
@@ -249,12 +273,6 @@ impl<'a, S: Spec> Controller<'a, S> {
             ),
         };
         Ok((ready, row))
-    }
-
-    /// Whether a refused spec still waits for its next try. What it misses may come with the same `kubectl apply`.
-    fn rests(&self, since: Instant, problem: &Problem) -> bool {
-        let passes_soon = problem.is_not_found() || problem.is_unavailable();
-        !passes_soon && since.elapsed() < self.context.resync * RETRY_RESYNCS
     }
 
     /// If a spec changes its row a second time, somebody else has changed the row in between.
@@ -345,11 +363,20 @@ impl<'a, S: Spec> Controller<'a, S> {
     }
 }
 
-fn is_deleted(object: &DynamicObject) -> bool {
+/// Whether a refused spec still waits for its next try. What it misses may come with the same `kubectl apply`, and
+/// a claim must take its address soon after a pod has left it.
+fn rests(kind: Kind, until: Instant, problem: &Problem) -> bool {
+    let is_in_use = problem.reason.ends_with("InUse")
+        && [Kind::CLAIM.name, Kind::CLAIM_TEMPLATE.name].contains(&kind.name);
+    let passes_soon = problem.is_not_found() || problem.is_unavailable() || is_in_use;
+    !passes_soon && Instant::now() < until
+}
+
+pub(super) fn is_deleted(object: &DynamicObject) -> bool {
     object.metadata.deletion_timestamp.is_some()
 }
 
-fn was_applied(object: &DynamicObject) -> bool {
+pub(super) fn was_applied(object: &DynamicObject) -> bool {
     let ready = &object.data["status"]["conditions"][0];
     is_observed(object) && (ready["status"] == "True" || ready["reason"] == NO_NODE_CAN_SERVE)
 }
@@ -360,7 +387,7 @@ fn digest(row: Option<&Row>) -> String {
 }
 
 /// Any value but "false" pauses: a misread "yes" would delete a row that was meant to stay.
-fn is_paused(object: &DynamicObject) -> bool {
+pub(super) fn is_paused(object: &DynamicObject) -> bool {
     let value = object.annotations().get(PAUSED);
     value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
 }

@@ -2,7 +2,7 @@
 
 use berth_client::{Client, Error};
 use berth_proto::v1::{
-    DeletePodNetworkingRequest, GetPodNetworkingRequest, ListVSwitchesRequest,
+    DeclaredFact, DeletePodNetworkingRequest, GetPodNetworkingRequest, ListVSwitchesRequest,
     SetPodNetworkingRequest,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -58,6 +58,15 @@ struct SelectOptions {
 impl Spec for PodNetworking {
     const KIND: Kind = Kind::POD_NETWORKING;
     const NOUN: &str = "policy";
+
+    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+        let all = self.selector.match_all.then(String::new);
+        Ok(DeclaredFact {
+            pod_selector: text("podSelector", &self.selector.pod_selector)?.or(all),
+            namespace_selector: text("namespaceSelector", &self.selector.namespace_selector)?,
+            ..DeclaredFact::default()
+        })
+    }
 
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
         let (name, stale) = (self.name(at), false);
@@ -135,7 +144,10 @@ impl PodNetworking {
 }
 
 /// As `kubectl --selector` takes it. The definition keeps commas and brackets out of keys and values.
-fn text(field: &str, selector: &Option<LabelSelector>) -> Result<Option<String>, Problem> {
+pub(super) fn text(
+    field: &str,
+    selector: &Option<LabelSelector>,
+) -> Result<Option<String>, Problem> {
     let read = selector.clone().map(kube::core::Selector::try_from);
     let read = read
         .transpose()

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use berth_address::{AddressRange, parse};
 use berth_client::input::length_of_time;
 use berth_client::{Client, Error};
-use berth_proto::v1::{Change, RefusalCode};
+use berth_proto::v1::{Change, DeclaredFact, RefusalCode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -31,6 +31,11 @@ pub(super) trait Spec: DeserializeOwned {
         at.name.to_owned()
     }
 
+    /// Which pods wait for the object with this name.
+    fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
+        Ok(DeclaredFact::default())
+    }
+
     /// Reads the other Kubernetes objects that the spec refers to.
     async fn resolve(&mut self, _context: &Context<'_>) -> Result<(), Problem> {
         Ok(())
@@ -40,6 +45,11 @@ pub(super) trait Spec: DeserializeOwned {
 
     /// Creates the row, or changes the one that is there. A repeat changes nothing.
     async fn put(&self, at: &Target, before: Option<&Row>) -> Result<(), Problem>;
+
+    /// Whether the row lacks a part of the spec that older cluster versions do not store. It is then applied again.
+    fn is_incomplete(&self, _row: &Row) -> bool {
+        false
+    }
 
     async fn delete(&self, at: &Target) -> Result<(), Error>;
 
@@ -53,12 +63,15 @@ pub(super) trait Spec: DeserializeOwned {
 pub struct Target<'a> {
     pub berth: &'a Client,
     pub cluster: &'a str,
+    /// The chart has installed this operator.
+    pub has_chart: bool,
     pub kind: Kind,
     /// Empty for kinds without one.
     pub namespace: &'a str,
     pub name: &'a str,
     /// It was applied before, so the row is its own.
     pub is_owner: bool,
+    pub created_wall_ms: u64,
     /// As it was last written.
     pub status: &'a Value,
 }
@@ -72,7 +85,7 @@ pub struct Row {
     pub warnings: Vec<String>,
     /// Why no node can serve its pods.
     pub unservable: Option<String>,
-    /// A pod has one of its addresses.
+    /// A pod has one of its addresses, so a deletion is not worth a try.
     pub is_used: bool,
 }
 

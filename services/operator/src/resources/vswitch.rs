@@ -4,8 +4,8 @@ use berth_address::{AddressRange, NetworkKind, Subnet, merge, parse};
 use berth_client::Error;
 use berth_proto::FieldMask;
 use berth_proto::v1::{
-    CreateVSwitchRequest, DeleteVSwitchRequest, GetVSwitchRequest, SetNamespacesRequest,
-    SetVSwitchRequest,
+    self, CreateVSwitchRequest, DeleteVSwitchRequest, GetVSwitchRequest, RefusalCode,
+    SetNamespacesRequest, SetVSwitchRequest,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -106,13 +106,36 @@ impl VSwitch {
     }
 
     async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
-        let created = at.berth.create_vswitch(request.clone()).await?;
+        let created = self.create_with_default_fencing(at, &request).await?;
         self.limit(at).await?;
         // In an upgrade, an older leader ignores these settings here, but refuses them in an update mask.
         if request.outside.is_some() && created.outside.is_none() {
             at.berth.set_vswitch(self.to_set(at, request)).await?;
         }
         Ok(())
+    }
+
+    /// With the chart, a new routed vSwitch gets fencing `overlay`, unless the servers or the cluster version are too old for it. The object
+    /// does not name it, so no upgrade changes an existing vSwitch. A new cluster takes no command before it has its first version.
+    async fn create_with_default_fencing(
+        &self,
+        at: &Target<'_>,
+        request: &CreateVSwitchRequest,
+    ) -> Result<v1::VSwitch, Error> {
+        if at.has_chart && self.fencing.is_empty() && self.cloud_id.is_empty() {
+            let fenced = CreateVSwitchRequest {
+                change: at.change(),
+                fencing: "overlay".into(),
+                ..request.clone()
+            };
+            match at.berth.create_vswitch(fenced).await {
+                Err(Error::Refused(refusal))
+                    if refusal.code() == RefusalCode::ClusterVersion
+                        || refusal.field == "fencing" => {}
+                outcome => return outcome,
+            }
+        }
+        at.berth.create_vswitch(request.clone()).await
     }
 
     async fn limit(&self, at: &Target<'_>) -> Result<(), Problem> {

@@ -2,10 +2,12 @@
 
 mod expiry;
 mod notes;
+mod slots;
 mod waiting;
 mod warnings;
 
 pub use notes::note_from_history;
+pub use slots::{ENDED_SLOT, ordinal_slot};
 pub use warnings::{Kind, Warning, warnings};
 
 use crate::term::LedgerView;

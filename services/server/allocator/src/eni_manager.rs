@@ -16,4 +16,3 @@ mod work;
 mod tests;
 
 pub(crate) use actor::{Changed, End, EniManager, ParkClaim, Wake};
-pub use pod_networking::no_statics;

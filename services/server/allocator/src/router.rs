@@ -7,9 +7,11 @@
 mod actors;
 mod cloud_limits;
 mod handlers;
+mod holders;
 mod housekeeping;
 mod message;
 mod orphans;
+mod owners;
 mod recovery;
 mod sessions;
 mod start;

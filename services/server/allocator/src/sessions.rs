@@ -7,6 +7,7 @@
 mod boots;
 mod bridges;
 mod difference;
+mod fences;
 mod missing;
 mod missing_enis;
 mod network_problems;
@@ -20,6 +21,7 @@ mod unconfirmed;
 mod unshaped;
 
 pub use difference::Difference;
+pub use fences::FenceReport;
 pub(crate) use missing::Gone;
 pub use missing::Missed;
 pub use missing_enis::MissingEnis;
@@ -40,6 +42,7 @@ use bridges::Bridges;
 use state::SessionsState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// When to try again while a session is just being ended: by then the ledger has said it.
@@ -289,6 +292,12 @@ impl Sessions {
     pub fn recall(&self, lent: Lent) {
         let now_ms = self.clock.now_ms();
         self.state().wanted.add(lent, now_ms);
+    }
+
+    /// The addresses that are recalled for somebody who has named them. No other pod gets them meanwhile.
+    pub fn recalled_addresses(&self) -> Vec<IpAddr> {
+        let now_ms = self.clock.now_ms();
+        self.state().wanted.named(now_ms)
     }
 
     /// Whether a node's agent is to return what it was lent of a vSwitch.

@@ -12,7 +12,8 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut found = Vec::new();
     for node in ledger.nodes() {
         if let Some(session) = ledger.open_session(node.id) {
-            let differences = backend.sessions.differences(session.epoch);
+            let mut differences = backend.sessions.differences(session.epoch);
+            differences.retain(|one| ledger.allocation(&one.allocation.key).is_some());
             found.extend(differences.iter().map(|one| of_difference(&node.name, one)));
         }
         if let Some(session) = ledger.last_session(node.id) {

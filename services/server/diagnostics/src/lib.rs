@@ -7,6 +7,7 @@
 
 pub mod audit;
 mod claims;
+mod declared;
 pub mod finding;
 pub mod gateways;
 pub mod lists;
@@ -15,6 +16,8 @@ pub mod objects;
 pub mod outside;
 pub mod reason;
 pub mod usage;
+pub mod workloads;
 
 mod agents;
+mod departures;
 mod recovery;

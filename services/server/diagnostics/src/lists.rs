@@ -81,7 +81,10 @@ fn of_workload(of_pod: &Finding) -> Option<Finding> {
             name: name.into(),
             ..of_pod.subject.clone()
         },
-        message: format!("pod {}: {}", of_pod.subject.name, of_pod.message),
+        message: match of_pod.subject.kind.as_str() {
+            "Pod" => format!("pod {}: {}", of_pod.subject.name, of_pod.message),
+            _ => of_pod.message.clone(),
+        },
         ..of_pod.clone()
     })
 }

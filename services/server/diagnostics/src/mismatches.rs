@@ -1,21 +1,22 @@
-//! Finds pods that did not get what they asked for: a dynamic address in place of a static one, an annotation without effect, or
-//! something else than their network's definition says.
+//! Finds running pods that have something else than their request or their network's definition says, and annotations without effect.
 
 mod bandwidth;
 mod definitions;
+mod difference;
 mod ignored;
+mod running;
 
 use crate::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
-use berth_domain::pod_networking::resolve;
-use berth_domain::row::{Allocation, AllocationType, Overflow, PodNetworking};
-use berthd_facts::annotations::{
-    CLAIM_ANNOTATION, STATIC_ANNOTATION, Said, of_interface, socket_services, unknown,
-};
+use berth_domain::row::{Allocation, ClaimState};
+use berthd_allocator::request::{AddressRequest, Pod};
+use berthd_facts::annotations::{socket_services, unknown};
 use berthd_facts::{Facts, NamedPod};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
+use difference::Comparison;
+use running::{FreeSlots, Running};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -51,6 +52,7 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     // There may be a hundred thousand pods, and this thread serves everybody.
     let found = tokio::task::spawn_blocking(move || {
         let mut pods = asking(&ledger, &facts);
+        let slots = FreeSlots::of(&ledger, &facts, &pods);
         let mut found = definitions::find(&ledger, &defined);
         if let Some(pod) = pod {
             let is_it = (&pod.cluster, &pod.namespace, pod.pod());
@@ -63,7 +65,10 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
             );
             pods.retain(|one| (&one.cluster, &one.namespace, Some(&one.name)) == is_it);
         }
-        found.extend(pods.iter().flat_map(|pod| of_pod(&ledger, pod)));
+        found.extend(
+            pods.iter()
+                .flat_map(|pod| of_pod(&ledger, &facts, &slots, pod)),
+        );
         found.extend(
             pods.iter()
                 .filter_map(|pod| bandwidth::find(&ledger, &sessions, pod)),
@@ -77,119 +82,97 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     })
 }
 
-/// Most pods ask for nothing, and are told from the others without a look at the ledger.
+/// The request of the pod's first interface, or of `eth0` while it has none.
+pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRequest {
+    let rows = running::rows(ledger, &pod.named);
+    let Some(row) = rows.first() else {
+        return AddressRequest::of_pod(pod, ledger);
+    };
+    let place = (
+        row.key.cluster.clone(),
+        row.key.network.clone(),
+        row.pod.namespace.clone(),
+    );
+    let definitions = backend.admission.definitions();
+    let peer_annotations = definitions
+        .get(&place)
+        .is_some_and(|one| one.peer_annotations);
+    Running { row, rows: &rows }.request(ledger, pod, peer_annotations)
+}
+
+/// Without rules and templates, only a pod with an annotation or an unused claim can differ from its request.
 fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
-    let is_fixed =
-        |rule: &Arc<PodNetworking>| matches!(rule.spec.allocation, AllocationType::Fixed(_));
-    let may_fix = ledger.pod_networkings().any(is_fixed);
-    let owners = ledger.claim_templates().map(|row| row.workload.as_str());
-    let owners: BTreeSet<&str> = owners.collect();
+    let has_selectors = ledger.pod_networkings().len() + ledger.claim_templates().len() > 0;
+    let unused = ledger
+        .claims()
+        .filter(|claim| matches!(claim.state, ClaimState::Held { .. }));
+    let beside = unused.filter_map(|claim| {
+        let name = &claim.name;
+        Some(ledger.pod_allocations(&name.cluster, &name.namespace, name.pod()?))
+    });
+    let uids: BTreeSet<String> = beside
+        .flatten()
+        .map(|row| row.pod.uid.to_string())
+        .collect();
     facts.asking(|fact| {
-        may_fix || !fact.annotations.is_empty() || owners.contains(fact.owner.as_str())
+        let may_have_claim = uids.contains(&fact.uid) || uids.contains("") || fact.uid.is_empty();
+        !fact.is_terminating && (has_selectors || !fact.annotations.is_empty() || may_have_claim)
     })
 }
 
-fn of_pod(ledger: &Ledger, pod: &NamedPod) -> Vec<Mismatch> {
-    let mut rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
-    let uid = pod.fact.uid.as_str();
-    let is_its = |row: &Arc<Allocation>| {
-        let of = row.pod.uid.as_str();
-        uid.is_empty() || of.is_empty() || uid == of
+fn of_pod(
+    ledger: &Ledger,
+    facts: &Facts,
+    slots: &FreeSlots<'_>,
+    named: &NamedPod,
+) -> Vec<Mismatch> {
+    let rows = running::rows(ledger, named);
+    let Some(pod) = running::started(facts, named, &rows) else {
+        return Vec::new();
     };
-    rows.retain(is_its);
-    rows.sort_by_key(|row| (!row.key.is_of_cluster_network(), row.generation));
-    let named = format!("{}/{}", pod.namespace, pod.name);
-    let mismatch = |(place, row): (usize, &Arc<Allocation>)| {
-        let dynamic = (row.claim.is_none())
-            .then(|| expected(ledger, pod, row, &rows))
-            .flatten();
-        let is_dynamic = dynamic.is_some();
-        let dynamic = dynamic.map(|(why, next)| {
-            format!("should have a static address ({why}), but has a dynamic one: {next}")
-        });
-        // What is about the whole pod is said once.
-        let strange: Vec<String> = unknown(&pod.fact.annotations)
-            .chain(socket_services(&pod.fact.annotations).err())
-            .filter(|_| place == 0)
-            .collect();
-        let reason = match (is_dynamic, strange.is_empty()) {
-            (true, _) => Reason::NoStaticAddress,
-            (false, false) => Reason::UnknownAnnotation,
-            (false, true) => Reason::AnnotationIgnored,
+    let annotations = &named.fact.annotations;
+    let mismatch = |row: &Arc<Allocation>| {
+        let running = Running { row, rows: &rows };
+        let mut request = running.request(ledger, &pod, false);
+        // A peer's annotation is either honoured or reported, but it must not hide that Berth's own ask for a claim.
+        if !annotations.is_empty() && (row.claim.is_some() || request.claim.get().is_none()) {
+            request = running.request(ledger, &pod, true);
+        }
+        let comparison = Comparison {
+            facts,
+            ledger,
+            slots,
+            pod: &pod,
+            running,
+            request: &request,
         };
-        let ignored = ignored::find(ledger, &pod.fact, row, &rows);
-        let warnings = dynamic.into_iter().chain(strange).chain(ignored);
-        let warnings: Vec<String> = warnings.map(|what| format!("{named} {what}")).collect();
-        (!warnings.is_empty()).then(|| Mismatch {
+        let mut found = comparison.differences();
+        let mut ignored = Vec::from_iter(ignored::never_asked_for(ledger, row));
+        // What is about the whole pod is said once.
+        if running.is_first() {
+            let strange = unknown(annotations).chain(socket_services(annotations).err());
+            found.extend(strange.map(|text| (Reason::UnknownAnnotation, text)));
+            ignored.extend(ignored::of_pod(&named.fact, &rows));
+        }
+        found.extend(
+            ignored
+                .into_iter()
+                .map(|text| (Reason::AnnotationIgnored, text)),
+        );
+        let (reason, _) = found
+            .iter()
+            .min_by_key(|(reason, _)| reason.severity("Pod") != Severity::Error)?;
+        let sentences = found
+            .iter()
+            .map(|(_, text)| format!("{}/{} {text}", named.namespace, named.name));
+        Some(Mismatch {
             allocation: Arc::clone(row),
-            warnings,
-            is_dynamic,
-            reason,
+            warnings: sentences.collect(),
+            is_dynamic: row.claim.is_none() && comparison.claim().is_some(),
+            reason: reason.clone(),
         })
     };
-    rows.iter().enumerate().filter_map(mismatch).collect()
-}
-
-/// Why an interface should have a key's or a slot's address. `rows` are all of the pod, the first interface first.
-fn expected_shared(
-    ledger: &Ledger,
-    pod: &NamedPod,
-    row: &Allocation,
-    rows: &[Arc<Allocation>],
-) -> Option<String> {
-    let is_first = rows.first().is_some_and(|first| first.key == row.key);
-    let claims = || rows.iter().filter_map(|row| ledger.claim(row.claim?));
-    let is_missing = |said: &Said| {
-        said.is_exact || is_first && !claims().any(|claim| ignored::has_key(claim, &said.value))
-    };
-    if let Some(said) =
-        of_interface(&pod.fact.annotations, CLAIM_ANNOTATION, &row.key).filter(is_missing)
-    {
-        return Some(format!("annotation {}: {}", said.name, said.value));
-    }
-    let template = ledger.claim_templates().find(|template| {
-        let name = &template.name;
-        template.workload.as_str() == pod.fact.owner
-            && template.overflow == Overflow::Wait
-            && (&name.cluster, &name.namespace) == (&pod.cluster, &pod.namespace)
-            && (is_first || template.vswitch == row.vswitch)
-            && !claims().any(|claim| claim.vswitch == template.vswitch)
-    });
-    template.map(|template| format!("claim template {}", template.name))
-}
-
-/// Why an interface of a pod should have a static address, and what to do if it has not.
-fn expected(
-    ledger: &Ledger,
-    pod: &NamedPod,
-    row: &Allocation,
-    rows: &[Arc<Allocation>],
-) -> Option<(String, String)> {
-    const ANEW: &str = "delete the pod; its replacement gets the static address if one of its networks uses the claim's vSwitch";
-    if let Some(why) = expected_shared(ledger, pod, row, rows) {
-        return Some((why, ANEW.into()));
-    }
-    let said = |known| {
-        let said = of_interface(&pod.fact.annotations, known, &row.key)?;
-        Some(format!("annotation {}: {}", said.name, said.value))
-    };
-    let rules = ledger.pod_networkings().map(|rule| &**rule);
-    let applies = resolve(rules, pod.subject()).applies;
-    let rule = applies.filter(|rule| matches!(rule.spec.allocation, AllocationType::Fixed(_)));
-    let why = said(STATIC_ANNOTATION).or(rule.map(|rule| format!("PodNetworking {}", rule.name)))?;
-    let interface = match row.key.is_of_cluster_network() {
-        true => String::new(),
-        false => format!("@{}", row.key.interface),
-    };
-    let vswitch = ledger.vswitch(row.vswitch).map(|row| row.name.to_string());
-    let next = format!(
-        "run `berthctl claim create {}/{}{interface} --vswitch {}{}` to make its current address static",
-        pod.namespace,
-        pod.name,
-        vswitch.unwrap_or_default(),
-        cluster_flag(&pod.cluster)
-    );
-    Some((why, next))
+    rows.iter().filter_map(mismatch).collect()
 }
 
 /// What a suggested `berthctl` command needs at its end to find a pod of this cluster.

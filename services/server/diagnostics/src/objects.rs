@@ -1,14 +1,17 @@
 //! Findings about pods, nodes and NetworkPolicies, which only the leader knows. They become Kubernetes events.
 
+use crate::departures::excuse;
 use crate::finding::{Finding, Subject, with_acknowledgements};
 use crate::mismatches::{self, Mismatch};
 use crate::outside::OutsideView;
 use crate::reason::Reason;
+use crate::workloads::Workloads;
 use crate::{agents, audit, claims, gateways};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
 use berth_domain::row::Node;
 use berthd_facts::{Facts, Lookup, PodFact, Waiting};
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_leader::{Backend, outside, scheduling};
 use berthd_replica::failure::Failure;
 use berthd_watch::network_policy::NetworkPolicies;
@@ -46,14 +49,19 @@ pub async fn list(
             let subject = Subject::pod(&one.pod.cluster, &one.pod.namespace, &one.pod.name);
             Finding::new(Reason::NoNodeCanServe, subject, one.message)
         }));
+        found.extend(crate::declared::findings(&facts));
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));
+        found.extend(Workloads::new(&ledger, &facts, now_wall_ms()).findings());
         found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));
         found.extend(of_policies.into_iter().map(Finding::from));
         if let Some(cluster) = cluster {
             found.retain(|one| ["", cluster.as_str()].contains(&one.subject.cluster.as_str()));
         }
-        with_acknowledgements(found, &ledger)
+        let shown = found
+            .into_iter()
+            .filter_map(|one| excuse(&ledger, &facts, one));
+        with_acknowledgements(shown.collect(), &ledger)
     });
     found.await.map_err(|_| Failure::Unavailable {
         reason: "the server was interrupted while checking pods for address problems; try again"
@@ -67,7 +75,16 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let harms = observed.into_iter().flat_map(|observed| observed.harms);
     let current =
         harms.filter(|harm| ledger.allocation(&harm.allocation.key) == Some(&harm.allocation));
+    // A machine takes its ENIs along.
+    let stays = |node: &Arc<Node>| {
+        backend
+            .reads
+            .facts()
+            .departure(ledger, node.name.as_str())
+            .is_none()
+    };
     current
+        .filter(|harm| ledger.node(harm.allocation.node).is_some_and(stays))
         .map(|harm| {
             Finding::new(
                 Reason::ChangedInCloud,
@@ -81,7 +98,10 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let facts = backend.reads.facts();
     let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
-    let refused = facts.refused_nodes().into_iter();
+    // The operator may not have reported a new machine's Node yet.
+    let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
+        Reason::named(wait.reason) != Reason::UnknownNode || !facts.any_predate(wait.since_ms)
+    });
     let refused =
         refused.map(|(name, wait)| of_node(name.as_str(), Reason::named(wait.reason), wait.why));
     let moved = ledger.nodes().filter_map(|node| {
@@ -98,8 +118,10 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
             of_node(node.name.as_str(), Reason::EniMissing, message).about(eni)
         })
     });
-    let silent =
-        carrying_nodes(ledger).filter(|node| backend.sessions.is_agent_silent(ledger, node.id));
+    // A new leader does not know yet which nodes are leaving.
+    let silent = carrying_nodes(ledger).filter(|node| {
+        backend.sessions.is_agent_silent(ledger, node.id) && !backend.sessions.awaits_operator()
+    });
     let silent = silent.map(|node| {
         of_node(
             node.name.as_str(),
@@ -130,8 +152,11 @@ fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
 pub async fn reports_pending(backend: &Backend) -> Result<Option<Finding>, Failure> {
     let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
     let awaits_operator = backend.sessions.awaits_operator();
-    let is_pending = carrying_nodes(&ledger)
-        .any(|node| awaits_operator || backend.sessions.awaits_agent(&ledger, node.id));
+    let is_pending = carrying_nodes(&ledger).any(|node| {
+        awaits_operator
+            || backend.sessions.awaits_agent(&ledger, node.id)
+            || backend.sessions.awaits_peer(&ledger, node.id)
+    });
     let message = "the leader has not heard all agents and the operator yet; ask again in a minute";
     Ok(is_pending.then(|| {
         Finding::new(

@@ -13,7 +13,7 @@ const ROLLBACK_SHOWN_MS: u64 = 24 * 3_600_000;
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut found = Vec::new();
     let mut replaced = None;
-    for (node, denial) in backend.guard.denials() {
+    for (node, denial) in backend.guard.denials(ledger) {
         match denial {
             Denial::Replaced { .. } => replaced = Some(format!("node {node} says that {denial}")),
             Denial::VersionTooLow => {

@@ -54,12 +54,34 @@ pub struct Said {
     pub is_exact: bool,
 }
 
+/// The names by which an annotation can mean one interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Link<'a> {
+    pub interface: &'a str,
+    /// Empty if the caller does not know it.
+    pub network: &'a str,
+}
+
+impl<'a> Link<'a> {
+    pub const ETH0: Self = Self {
+        interface: "eth0",
+        network: "",
+    };
+
+    pub fn of(key: &'a AttachmentKey) -> Self {
+        Self {
+            interface: key.interface.as_str(),
+            network: key.network.as_str(),
+        }
+    }
+
+    fn is_of_cluster_network(self) -> bool {
+        self.interface == Self::ETH0.interface
+    }
+}
+
 /// The annotation `known` for an interface: by its name, else by its network's, else the pod's.
-pub fn of_interface(
-    all: &BTreeMap<String, String>,
-    known: &str,
-    key: &AttachmentKey,
-) -> Option<Said> {
+pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>) -> Option<Said> {
     let get = |name: String, is_exact| {
         let value = all.get(&name)?.clone();
         Some(Said {
@@ -68,25 +90,31 @@ pub fn of_interface(
             is_exact,
         })
     };
-    let listed = || (known == VSWITCH_ANNOTATION).then(|| listed_vswitch(all, key))?;
-    get(format!("{known}.{}", key.interface), true)
-        .or_else(|| get(format!("{known}.{}", key.network), true))
+    let listed = || (known == VSWITCH_ANNOTATION).then(|| listed_vswitch(all, link))?;
+    get(format!("{known}.{}", link.interface), true)
+        .or_else(|| get(format!("{known}.{}", link.network), true))
         .or_else(listed)
         .or_else(|| get(known.to_owned(), false))
 }
 
 /// The vSwitch in the interface's own entry of the pod's list.
-fn listed_vswitch(all: &BTreeMap<String, String>, key: &AttachmentKey) -> Option<Said> {
+fn listed_vswitch(all: &BTreeMap<String, String>, link: Link<'_>) -> Option<Said> {
     all.get(INTERFACES_ANNOTATION)?
         .split(',')
         .find_map(|entry| {
             let (interface, vswitch) = entry.split_once('@')?.1.split_once('=')?;
-            (interface.trim() == key.interface.as_str()).then(|| Said {
+            (interface.trim() == link.interface).then(|| Said {
                 name: INTERFACES_ANNOTATION.to_owned(),
                 value: vswitch.trim().to_owned(),
                 is_exact: true,
             })
         })
+}
+
+/// The interfaces and networks that annotations single out.
+pub fn named_links(all: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
+    all.keys()
+        .filter_map(|name| suffix(name).or_else(|| peers::network(name)))
 }
 
 /// The interface or network that an annotation's name ends in.
@@ -183,10 +211,15 @@ pub fn claim_key(name: &ClaimName) -> Option<&str> {
     }
 }
 
+/// Whether it is one of Berth's annotations of pods.
+pub fn is_known(name: &str) -> bool {
+    KNOWN.contains(&name) || suffix(name).is_some()
+}
+
 /// One warning for each unknown annotation with Berth's prefix.
 pub fn unknown(said: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let own = said.keys().filter(|name| name.starts_with(OWN));
-    let unknown = own.filter(|name| !KNOWN.contains(&name.as_str()) && suffix(name).is_none());
+    let unknown = own.filter(|name| !is_known(name));
     unknown.map(|name| {
         format!(
             "has the unknown annotation {name}, which is ignored; Berth's annotations are {}",

@@ -2,6 +2,8 @@
 
 mod addresses;
 pub mod age;
+pub mod declared;
+pub mod departure;
 pub mod list;
 mod load_test;
 mod observed;
@@ -9,8 +11,10 @@ pub mod place;
 pub mod policies;
 pub mod scheduling;
 pub mod services;
+mod unreachable;
 pub mod vms;
 pub mod waiting;
+mod workloads;
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +34,6 @@ use policies::Journal;
 use services::Services;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -53,6 +56,8 @@ pub struct PodFact {
     pub annotations: BTreeMap<String, String>,
     /// "StatefulSet/web"; empty for a bare pod.
     pub owner: String,
+    /// The owner of that owner: "CronJob/export" or "Rollout/pay"; empty = it has none.
+    pub parent: String,
     /// It needs no address: it is on its host's network, or has ended.
     pub no_address: bool,
     /// Its containers' named ports.
@@ -344,33 +349,6 @@ impl Facts {
     /// What is known of the pod that a claim is for; none = it is for several, one at a time.
     pub fn of_claim(&self, name: &ClaimName) -> Option<Lookup> {
         Some(self.pod(&name.cluster, &name.namespace, name.pod()?))
-    }
-
-    /// How many pods a workload ("Deployment/web") is to have; none = no usable facts name it.
-    pub fn replicas(
-        &self,
-        cluster: &ClusterName,
-        namespace: &Namespace,
-        workload: &str,
-    ) -> Option<(u32, FactsVersion)> {
-        let (ordinals, version) = self.ordinals(cluster, namespace, workload)?;
-        Some((ordinals.end - ordinals.start, version))
-    }
-
-    /// The numbers that its pods are to have, if it is a StatefulSet; else as many from 0 on.
-    pub fn ordinals(
-        &self,
-        cluster: &ClusterName,
-        namespace: &Namespace,
-        workload: &str,
-    ) -> Option<(Range<u32>, FactsVersion)> {
-        let now_ms = self.inner.clock.now_ms();
-        let state = self.state();
-        let list = state.clusters.get(cluster)?.usable(now_ms).ok()??;
-        let key = (namespace.to_string(), workload.to_owned());
-        let fact = list.workloads.get(&key)?;
-        let end = fact.first_ordinal.saturating_add(fact.replicas);
-        Some((fact.first_ordinal..end, list.version()))
     }
 
     /// A namespace's labels, including its name, and whether it was reported. Without facts it has none.
@@ -778,7 +756,12 @@ impl Cluster {
             pods: count(|list| list.pods.len()),
             nodes: count(|list| list.nodes.len()),
             namespaces: count(|list| list.namespaces.len()),
-            workloads: count(|list| list.workloads.len()),
+            workloads: count(|list| {
+                list.workloads
+                    .keys()
+                    .filter(|(namespace, _)| !namespace.is_empty())
+                    .count()
+            }),
             age_ms: self.age.ms(now_ms),
         }
     }

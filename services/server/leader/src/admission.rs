@@ -3,8 +3,10 @@
 //! A call is refused before anything starts if this replica does not lead, the deadline is too short, the disk or the history
 //! cannot keep up, or too many calls are in flight.
 
+mod clearance;
 mod defined_vswitch;
 mod definitions;
+mod ended_slot;
 mod in_use;
 mod limits;
 mod moves;
@@ -15,11 +17,14 @@ mod retry;
 mod take_back;
 mod unconfirmed;
 
+pub use clearance::Clearance;
 pub(crate) use definitions::Definitions;
 pub use definitions::Place;
 pub use in_use::in_use;
 pub(crate) use limits::{DEADLINE_MS_MIN, Limiter, REQUESTS_MAX};
 pub(crate) use moves::{Move, Moves, pod_names};
+pub use own_address::Requester;
+pub use recall::return_of;
 
 use crate::auditor::Auditor;
 use crate::disk::Disk;
@@ -77,8 +82,8 @@ impl AdmissionGate {
                 Box::pin(self.allocate_requested(&request)).await
             }
             None => match self.allocate_once(Arc::clone(&request)).await {
-                // The pod's annotation, or an IPAMClaim's status, has asked for this address.
-                Err(failure) if failure.taken().is_some() => {
+                // The pod's annotation, or an IPAMClaim's status, has asked for this address; or its slot needs one.
+                Err(failure) if failure.taken().is_some() || ended_slot::of(&failure).is_some() => {
                     Box::pin(self.allocate_requested(&request)).await
                 }
                 allocated => allocated,

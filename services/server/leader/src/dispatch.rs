@@ -72,6 +72,30 @@ impl Dispatcher {
         self.answer(timeout_ms, asked).await
     }
 
+    /// Proposes a command right behind those that free its addresses, so that no actor hears of these in between.
+    pub(crate) async fn propose_behind(
+        &self,
+        first: Vec<Proposal>,
+        proposal: Proposal,
+        timeout_ms: u64,
+    ) -> Result<Answer, Failure> {
+        // Their answers do not matter: the command is refused if an address has stayed taken.
+        let mut pending = Vec::new();
+        for proposal in first {
+            let (reply, waiting) = berth_actors::Reply::new();
+            let span = Span::current();
+            self.router
+                .try_send(Admin {
+                    proposal,
+                    span,
+                    reply,
+                })
+                .map_err(|_| inbox_full())?;
+            pending.push(waiting);
+        }
+        self.propose(proposal, timeout_ms).await
+    }
+
     /// Frees the address by a `Reclaim` from this node, and keeps it for the caller.
     pub(crate) async fn reclaim(
         &self,

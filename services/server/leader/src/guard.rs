@@ -7,7 +7,7 @@ use berth_domain::Ledger;
 use berth_domain::apply::JUMP_MIN;
 use berth_domain::command::{Command, Recover};
 use berth_domain::event::Chain;
-use berth_domain::id::{ClusterId, NodeName, Revision};
+use berth_domain::id::{ClusterId, NodeName, Revision, SessionEpoch};
 use berth_domain::ledger::Position;
 use berth_domain::row::{RecoveryKind, UNKNOWN_NODES};
 use berth_domain::version::LIFE_CYCLE;
@@ -41,7 +41,8 @@ pub enum Standing {
 pub enum Denial {
     #[error(
         "cluster {own} was replaced by cluster {by} in a recovery, so agents refuse it; switch its servers off. If the recovery was a \
-         mistake, stop the new servers, and run `berthctl recover reinstate {own}`"
+         mistake, stop the new servers, and run `berthctl recover reinstate {own}`. If this machine only served a copy in a \
+         drill, drain it, stop its agent, empty the agent's --state-dir, and start it again"
     )]
     Replaced { own: ClusterId, by: ClusterId },
     #[error(
@@ -78,8 +79,16 @@ struct Votes {
     newest: Revision,
     /// The ledger's revision when this process last proposed a recovery.
     proposed_at: Option<Revision>,
-    /// Each with the revision of the ledger's last recovery, because the next one ends it.
-    denied: BTreeMap<NodeName, (Denial, Revision)>,
+    /// The founding times of the installations whose empty machines found this ledger empty. Their other machines may have pods.
+    predecessors: BTreeSet<u64>,
+    denied: BTreeMap<NodeName, Denied>,
+}
+
+/// A denial, which ends with the ledger's next recovery, or with the node's next session or removal. Followers see these too.
+struct Denied {
+    denial: Denial,
+    recovered: Revision,
+    session: Option<SessionEpoch>,
 }
 
 impl LedgerGuard {
@@ -210,13 +219,21 @@ impl LedgerGuard {
     }
 
     /// The nodes that this server has turned away, and has not served since.
-    pub fn denials(&self) -> Vec<(NodeName, Denial)> {
-        let recovered = self.position().recovered;
-        let votes = self.votes();
-        let recent = votes.denied.iter().filter(|(_, (_, at))| *at == recovered);
-        recent
-            .map(|(node, (denial, _))| (node.clone(), denial.clone()))
+    pub fn denials(&self, ledger: &Ledger) -> Vec<(NodeName, Denial)> {
+        let recovered = ledger.position().recovered;
+        let denied = &mut self.votes().denied;
+        denied.retain(|node, one| {
+            one.recovered == recovered && one.session == last_session(ledger, node)
+        });
+        denied
+            .iter()
+            .map(|(node, one)| (node.clone(), one.denial.clone()))
             .collect()
+    }
+
+    /// Ends the denial of a node that has opened or resumed its session.
+    pub(crate) fn forget_denial(&self, node: &NodeName) {
+        self.votes().denied.remove(node);
     }
 
     fn position(&self) -> Position {
@@ -258,17 +275,18 @@ impl Witness {
             by: ClusterId::new(&self.seen.cluster_id).ok()?,
         };
         verdict::is_replaced(ledger, &self.node, &self.seen)
-            .then(|| self.deny(&mut self.guard.votes(), denial))
+            .then(|| self.deny(ledger, &mut self.guard.votes(), denial))
     }
 
-    fn deny(&self, votes: &mut Votes, denial: Denial) -> Denial {
+    fn deny(&self, ledger: &Ledger, votes: &mut Votes, denial: Denial) -> Denial {
         votes.newest = votes.newest.max(newest(&self.seen));
         if votes.denied.len() < NODES_MAX {
-            let before = votes.denied.insert(
-                self.node.clone(),
-                (denial.clone(), self.guard.position().recovered),
-            );
-            if before.is_none() {
+            let denied = Denied {
+                denial: denial.clone(),
+                recovered: ledger.position().recovered,
+                session: last_session(ledger, &self.node),
+            };
+            if votes.denied.insert(self.node.clone(), denied).is_none() {
                 tracing::warn!(node = %self.node, "{denial}");
             }
         }
@@ -282,6 +300,13 @@ impl Witness {
         }
         let verdict = verdict::compare(ledger, &self.seen, has_forked);
         let mut votes = self.guard.votes();
+        // Such a machine has nothing that the ledger could have lost, so it has no vote.
+        if self.seen.is_empty && !verdict::is_same_installation(ledger, &self.seen) {
+            if ledger.allocations_len() == 0 && votes.predecessors.len() < NODES_MAX {
+                votes.predecessors.insert(self.seen.founded_wall_ms);
+            }
+            return Step::Answer(Ok(Standing::Ahead));
+        }
         let is_too_old = verdict == Verdict::NewLoss && ledger.version() < LIFE_CYCLE;
         if !is_too_old {
             votes.denied.remove(&self.node);
@@ -305,7 +330,7 @@ impl Witness {
                 .reads
                 .versions()
                 .hear_agent(&self.node, true);
-            return Step::Answer(Err(self.deny(&mut votes, Denial::VersionTooLow)));
+            return Step::Answer(Err(self.deny(ledger, &mut votes, Denial::VersionTooLow)));
         }
         if verdict == Verdict::KnownLoss || self.is_outvoted(ledger, &votes) {
             return Step::Answer(Ok(Standing::Ahead));
@@ -332,9 +357,13 @@ impl Witness {
             return true;
         }
         let ttl = Duration::from_millis(self.guard.admission.sessions.times().ttl_ms);
-        // It comes from another installation, and this one is not empty.
-        let is_stranger =
-            ledger.allocations_len() > 0 && !verdict::is_same_installation(ledger, &self.seen);
+        let is_stranger = !verdict::is_same_installation(ledger, &self.seen);
+        // The servers may have been emptied under this node's pods, and have heard only empty nodes so far.
+        let was_empty = ledger.allocations_len() == 0
+            || votes.predecessors.contains(&self.seen.founded_wall_ms);
+        if is_stranger && was_empty {
+            return false;
+        }
         let mut others = ledger.nodes().filter(|row| row.name != self.node);
         votes.ahead.len() == 1
             && self
@@ -344,6 +373,10 @@ impl Witness {
                 .is_some_and(|since| is_stranger || since.elapsed() >= ttl)
             && others.any(|row| ledger.open_session(row.id).is_some())
     }
+}
+
+fn last_session(ledger: &Ledger, node: &NodeName) -> Option<SessionEpoch> {
+    Some(ledger.last_session(ledger.node_named(node)?.id)?.epoch)
 }
 
 /// As an agent remembers it, but from no server process.

@@ -26,7 +26,7 @@ mod disk;
 mod dispatch;
 mod reads;
 
-pub use admission::{Place, in_use};
+pub use admission::{Clearance, Place, Requester, in_use, return_of};
 pub use backend::Backend;
 pub use cloud::NoAnswer;
 pub use disk::Disk;

@@ -17,6 +17,7 @@ use berth_domain::Ledger;
 use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
+use berthd_allocator::request::Pod;
 use berthd_allocator::router::{CloudLimits, GetCloudLimits};
 use berthd_facts::{Facts, Lookup, NamedPod, PodFact, annotations};
 use berthd_replica::failure::Failure;
@@ -50,16 +51,8 @@ impl Cluster {
     }
 
     fn needs(&self, pod: &NamedPod) -> Needs {
-        let network = self
-            .network
-            .clone()
-            .unwrap_or_else(|| PodNetwork::unnamed(&pod.cluster));
-        Needs::of(
-            &self.ledger,
-            &network,
-            pod,
-            needs::ordinal(pod, &self.facts),
-        )
+        let pod = Pod::reported(pod.clone(), &self.facts).or_counted_from_zero();
+        Needs::of(&self.ledger, self.network.as_ref(), &pod)
     }
 }
 
@@ -107,21 +100,18 @@ pub async fn placement(
     pod: v1::PodFact,
 ) -> Result<v1::GetPodPlacementResponse, Failure> {
     let (facts, cluster) = (backend.reads.facts(), network.cluster.clone());
-    let pod = NamedPod {
-        cluster: cluster.clone(),
-        namespace_labels: Arc::new(facts.namespace(&cluster, &namespace).0),
-        namespace,
-        name,
-        fact: Arc::new(PodFact {
-            labels: Arc::new(pod.labels.into_iter().collect()),
-            annotations: annotations::read(pod.annotations),
-            owner: pod.owner,
-            ..PodFact::default()
-        }),
+    let labels = pod.labels.into_iter().collect();
+    let fact = PodFact {
+        parent: facts.parent_of(&cluster, &namespace, &pod.owner, &labels),
+        labels: Arc::new(labels),
+        annotations: annotations::read(pod.annotations),
+        owner: pod.owner,
+        ..PodFact::default()
     };
-    let ordinal = needs::ordinal(&pod, facts);
+    let pod =
+        Pod::with_fact(&cluster, &namespace, &name, Arc::new(fact), facts).or_counted_from_zero();
     let found = backend.reads.read(move |ledger| {
-        let needs = Needs::of(ledger, &network, &pod, ordinal);
+        let needs = Needs::of(ledger, Some(&network), &pod);
         // Most pods can run anywhere, and need no look at the nodes.
         let copy = needs.is_restricted(ledger).then(|| ledger.clone());
         (placement::anywhere(&needs, ledger), needs, copy)

@@ -15,11 +15,12 @@ use crate::guard::LedgerGuard;
 use crate::reads::Reads;
 use crate::registration::{Joined, Opening, Registration, uid_change};
 use berth_domain::Ledger;
-use berth_domain::command::{Command, OpenSession};
+use berth_domain::command::{Command, FenceChange, OpenSession, SetFence};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
-use berth_domain::row::{Allocation, Node, NodeEndpoint, Stray, VSwitch};
-use berthd_allocator::sessions::{Expected, Missed, Rival, Sessions, TimeLeft, Times};
+use berth_domain::row::{Allocation, FencedBind, Node, NodeEndpoint, Stray, VSwitch};
+use berth_domain::version::OWNERS;
+use berthd_allocator::sessions::{Expected, FenceReport, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
@@ -39,6 +40,7 @@ pub struct Opened {
     pub allocations: Vec<(Arc<Allocation>, Arc<VSwitch>, Option<ClaimName>)>,
     /// Its pods that the ledger could not adopt after a restore. The agent must keep them too.
     pub strays: Vec<Arc<Stray>>,
+    pub block: Vec<BlockOrder>,
     /// The revision at which this was true.
     pub revision: Revision,
     pub lent: Lent,
@@ -65,6 +67,7 @@ pub struct Renewal {
     pub sent_at_ms: u64,
     /// Where other nodes reach this one; none = unchanged.
     pub endpoint: Option<NodeEndpoint>,
+    pub fences: Arc<FenceReport>,
 }
 
 /// The answer to a [`Renewal`].
@@ -81,12 +84,23 @@ pub struct Renewed {
     pub doubted: Vec<Arc<Allocation>>,
     /// What is wrong with the node, in a sentence each.
     pub warnings: Vec<String>,
-    /// For [`NodeSessions::store_later`]: the node's endpoint and uid, where the ledger has others.
+    /// For [`NodeSessions::store_later`]: the node's endpoint, uid and tunnelled networks, where the ledger has others.
     pub changes: Vec<Command>,
     /// For [`NodeSessions::report_outside`].
     pub expected_outside: Vec<Expected>,
     /// Of the node's ENIs; none = it is in no pool.
     pub eni_macs: Option<Vec<MacAddress>>,
+    pub block: Vec<BlockOrder>,
+    /// The nodes that the agent is to probe.
+    pub silent_nodes: Vec<NodeName>,
+}
+
+/// A sandbox that its node's agent must block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockOrder {
+    pub bind: FencedBind,
+    /// The bind's allocation has ended already.
+    pub is_released: bool,
 }
 
 /// So many the agent can name as absent at once.
@@ -142,6 +156,7 @@ impl NodeSessions {
             }
         };
         self.keep_alive(epoch)?;
+        self.guard.forget_denial(&opening.node);
         self.registration.record_machine(&known, &opening).await;
         let mut opened = self
             .reads
@@ -186,6 +201,7 @@ impl NodeSessions {
         let open = renewal.open.clone();
         let (boot, sent_at_ms) = (renewal.boot.clone(), renewal.sent_at_ms);
         let living = renewal.living.clone();
+        let fences = Arc::clone(&renewal.fences);
         let node = renewal.node.clone();
         let place = self.reads.facts().place(&node);
         let look = move |ledger: &Ledger| -> Result<Found, Failure> {
@@ -220,6 +236,7 @@ impl NodeSessions {
         self.sessions
             .report_running(epoch, living, renewed.revision);
         self.sessions.report_open(epoch, open.as_deref());
+        renewed.silent_nodes = self.sessions.report_fences(epoch, fences);
         renewed.lent.annotated = self.reads.facts().clusters_with_source();
         self.mark_recalled(&node, &mut renewed.lent);
         Ok(renewed)
@@ -341,6 +358,7 @@ fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, 
         epoch,
         allocations: ledger.node_allocations(node).filter_map(row).collect(),
         strays: ledger.node_strays(node).cloned().collect(),
+        block: block_orders(ledger, node),
         revision: ledger.revision(),
         lent: Lent::of(ledger, node),
     })
@@ -370,6 +388,12 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         let row = stray.or_else(|| ledger.allocation(key).cloned())?;
         (row.generation == *generation && row.node == node).then_some(row)
     });
+    let stored = ledger.node(node).map(|row| &row.fences.tunnelled);
+    let mut changes = Vec::from_iter(endpoint_change(ledger, node, renewal.endpoint.as_ref()));
+    if stored != Some(&renewal.fences.tunnelled) && ledger.version() >= OWNERS {
+        let change = FenceChange::Tunnelled(renewal.fences.tunnelled.clone());
+        changes.push(Command::SetFence(SetFence { node, change }));
+    }
     let renewed = Renewed {
         ended: ended(ledger, node, renewal.open.as_deref().unwrap_or_default()),
         revision: ledger.revision(),
@@ -379,9 +403,25 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         warnings: Vec::new(),
         eni_macs: eni_macs(ledger, node),
         expected_outside: crate::outside::expected(ledger, node),
-        changes: Vec::from_iter(endpoint_change(ledger, node, renewal.endpoint.as_ref())),
+        changes,
+        block: block_orders(ledger, node),
+        silent_nodes: Vec::new(),
     };
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))
+}
+
+fn block_orders(ledger: &Ledger, node: NodeId) -> Vec<BlockOrder> {
+    let binds = ledger
+        .node(node)
+        .into_iter()
+        .flat_map(|row| &row.fences.binds);
+    let orders = binds.map(|bind| BlockOrder {
+        is_released: ledger
+            .allocation(&bind.key)
+            .is_none_or(|row| row.generation != bind.generation),
+        bind: bind.clone(),
+    });
+    orders.collect()
 }
 
 /// Of these binds, those that are on the node no more.

@@ -65,7 +65,11 @@ impl TerwayReports {
                 let fact = &pod.fact;
                 let is_running =
                     !fact.addresses.is_empty() && !fact.no_address && !fact.is_terminating;
+                // An adopted pod may have ended since the operator last reported.
+                let is_current =
+                    facts.live_age_ms(&pod.cluster).is_some() || !facts.any_predate(facts.now_ms());
                 if is_running
+                    && is_current
                     && ledger
                         .pod_allocations(&pod.cluster, &pod.namespace, &pod.name)
                         .is_empty()

@@ -92,7 +92,7 @@ pub enum Failure {
     /// Every slot of the claim template for the pod's workload is taken.
     #[error(
         "all {slots} slots of claim template {template} are taken by {holders}, so the pod waits for a free one; raise `slots` or set \
-         `overflow: Dynamic` in the IPClaimTemplate (without such an object, use `berthctl claim template set`)"
+         `overflow: Dynamic` in the IPClaimTemplate (without such an object, use `berthctl claim template set`){rollout}"
     )]
     SlotsTaken {
         /// Its name.
@@ -100,6 +100,8 @@ pub enum Failure {
         slots: u32,
         /// Who has them, in words.
         holders: String,
+        /// A further sentence, if running pods of the same workload have them.
+        rollout: String,
         /// When one comes free by itself, ms from now; none = nobody knows.
         retry_after_ms: Option<u64>,
     },
@@ -121,6 +123,12 @@ pub enum Failure {
         cluster: ClusterName,
         /// A plural verb phrase: "are still loading", "are 130 s old".
         reason: String,
+    },
+    /// A Kubernetes object concerns the pod, and the ledger does not have what it declares.
+    #[error("the pod waits, because {why}")]
+    ObjectAwaited {
+        /// The object, its state, and what to do.
+        why: String,
     },
     /// Another replica leads, or none does at the moment. Nothing was started.
     #[error("this server is not the leader; {}", leader_sentence(.leader_endpoint.as_deref()))]
@@ -248,6 +256,7 @@ impl Failure {
             Self::SlotsTaken { .. } => "SlotsTaken",
             Self::OutOfRange { .. } => "AddressOutOfRange",
             Self::FactsMissing { .. } => "FactsMissing",
+            Self::ObjectAwaited { .. } => "WaitingForObject",
             Self::Unregistered { .. } | Self::Missing { what: "node", .. } => "UnknownNode",
             Self::Missing { .. } => "Refused",
             Self::AnotherMachine { .. } => "AnotherMachine",

@@ -51,6 +51,10 @@ pub enum Planted {
     RestsUnheard,
     /// A leader acknowledges the renewal of a session without asking a quorum whether it still leads.
     RenewedAlone,
+    /// A deleted Node proves that its pods are gone, although its agent lives and has blocked nothing.
+    AgentOverruled,
+    /// Fencing by the overlay moves an address before the other nodes have confirmed it.
+    FenceUnconfirmed,
     /// A pod that names a VM instance as its owner counts as the target of a migration.
     MigrationUnproven,
     /// A migration's address stays with the sandbox that the guest has left.

@@ -90,6 +90,7 @@ pub fn create_vswitch(name: &str, cidr: &str, cooling_ms: u64) -> Proposal {
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }))
 }
@@ -118,4 +119,9 @@ pub fn ip(text: &str) -> IpAddr {
 
 pub fn failure<T: std::fmt::Debug>(answer: Result<T, Failure>) -> Failure {
     answer.expect_err("refused")
+}
+
+/// A clock that stays at 0.
+pub fn still_clock() -> std::sync::Arc<dyn berth_actors::Clock> {
+    std::sync::Arc::new(berth_actors::ManualClock::default())
 }

@@ -112,7 +112,7 @@ fn refusal(failure: &Failure) -> v1::Refusal {
             refusal.field = (*field).into();
             RefusalCode::OutOfRange
         }
-        Failure::FactsMissing { .. } => RefusalCode::FactsMissing,
+        Failure::FactsMissing { .. } | Failure::ObjectAwaited { .. } => RefusalCode::FactsMissing,
         Failure::NotLeader { leader_endpoint } => {
             refusal.leader_endpoint = leader_endpoint.clone().unwrap_or_default();
             RefusalCode::NotLeader

@@ -55,7 +55,10 @@ impl Site {
             .list_troubles(v1::ListTroublesRequest::default())
             .await;
         let mut troubles = listed.expect("a list").into_inner().troubles;
-        troubles.retain(|one| one.reason.ends_with("Ignored") || one.reason == "NoStaticAddress");
+        troubles.retain(|one| {
+            one.reason.ends_with("Ignored")
+                || ["NoStaticAddress", "AddressDiffers"].contains(&one.reason.as_str())
+        });
         troubles
     }
 

@@ -10,7 +10,7 @@ const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
 const ADDRESS: &str = "berth.io/address";
 
 /// The site also has the vSwitches storage (10.0.4.0/24) and backup (10.0.5.0/24), and facts.
-async fn site() -> (Site, Source) {
+pub async fn site() -> (Site, Source) {
     let mut site = Site::new().await;
     for (name, cidr) in [("storage", "10.0.4.0/24"), ("backup", "10.0.5.0/24")] {
         let created = site.admin.create_v_switch(vswitch(name, cidr)).await;
@@ -23,7 +23,7 @@ async fn site() -> (Site, Source) {
 }
 
 /// A pod whose uid is that of the sandbox `container`.
-async fn pod(
+pub async fn pod(
     source: &mut Source,
     (container, name): (&str, &str),
     owner: &str,
@@ -54,7 +54,7 @@ fn on(interface: &str, (container, name): (&str, &str)) -> v1::AllocateRequest {
     request
 }
 
-async fn key_claim(site: &mut Site, key: &str, vswitch_name: &str, address: &str) {
+pub async fn key_claim(site: &mut Site, key: &str, vswitch_name: &str, address: &str) {
     let claim = v1::CreateClaimRequest {
         change: vswitch("", "").change,
         cluster: "main".into(),

@@ -224,6 +224,18 @@ async fn a_policy_says_where_it_does_not_hold() {
     assert_eq!(troubles(&client).await, [""; 0]);
 
     let mut source = list(&berthd, "main", ENFORCE, shop()).await;
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    eventually("the nodes have had their time", async || {
+        let traced = trace(&client, "web/front", "web/db", "80").await;
+        traced
+            .expect("a trace")
+            .notes
+            .concat()
+            .contains("is not fetching")
+    })
+    .await;
+    assert_eq!(troubles(&client).await, [""; 0], "no pod runs yet");
+    bind(&client, add("db")).await;
     until_trouble(&client, "an IPAM-only plugin").await;
     let _other = Node::watch(&client, "worker-2").await;
     until_trouble(&client, "node worker-1 is not fetching").await;

@@ -2,8 +2,10 @@
 
 use crate::harness::*;
 use crate::network::{agent, client};
+use crate::network_policy::{bind, list, pod};
 use berth_client::Client;
 use berth_proto::v1;
+use berth_proto::v1::facts_report::Report;
 
 pub fn problem(reason: &str, message: &str, peer: &str) -> v1::NetworkProblem {
     v1::NetworkProblem {
@@ -80,4 +82,86 @@ async fn problems_show_while_their_peer_is_alive() {
             .fresh_scrape()
             .contains("berth_nodes_with_network_problems 0")
     );
+}
+
+/// Promise: a silent node that is drained or deleted is only a note. Any other is an error (the control).
+#[tokio::test]
+async fn a_scale_down_is_no_fault() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &["--session-ttl-s", "4"]);
+    let client = client(&[&berthd]);
+    world(&mut berthd.admin().await, "10.0.3.0/24").await;
+    let request = add("logs");
+    bind(&client, request.clone()).await;
+    let endpoint = v1::NodeEndpoint {
+        addresses: vec!["192.0.2.1".into()],
+        ..Default::default()
+    };
+    let report = v1::NodeReportRequest {
+        node: request.node.clone(),
+        boot_id: request.boot_id.clone(),
+        endpoint: Some(endpoint),
+        ..Default::default()
+    };
+    client.node_report(report).await.expect("taken");
+    let opening = v1::OpenSessionRequest {
+        node: request.node,
+        boot_id: request.boot_id,
+        ..Default::default()
+    };
+    client.open_session(opening).await.expect("a session");
+    let mut source = list(&berthd, "main", None, Vec::new()).await;
+    for (state, owner, expected) in [
+        ("failed", "DaemonSet/logs", "AgentSilent"),
+        ("cordoned", "DaemonSet/logs", "NodeLeaving"),
+        ("cordoned", "StatefulSet/logs", "AgentSilent"),
+        ("deleted", "StatefulSet/logs", "NodeLeaving"),
+        ("cordoned, ready", "DaemonSet/logs", "AgentSilent"),
+    ] {
+        let node = v1::NodeFact {
+            name: "worker-1".into(),
+            cordoned: state.contains("cordoned"),
+            ready: state.contains("ready"),
+            gone: state == "deleted",
+            ..Default::default()
+        };
+        let pod = v1::PodFact {
+            owner: owner.into(),
+            ..pod("logs")
+        };
+        source.say(Report::Node(node)).await.expect("taken");
+        source.say(Report::Pod(pod)).await.expect("taken");
+        eventually(state, async || {
+            let listed = client
+                .list_warnings(Default::default())
+                .await
+                .expect("a list");
+            let errors = listed.warnings.iter().filter(|one| one.severity == "error");
+            let found = errors.chain(&listed.notes).filter(|one| one.kind == "Node");
+            found.map(|one| one.reason.as_str()).eq([expected])
+        })
+        .await;
+    }
+}
+
+/// Promise: a node that is tied to no machine yet can report under any identity. One that is tied cannot (the control).
+#[tokio::test]
+async fn a_node_reports_before_its_first_session() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let client = client(&[&berthd]);
+    for (name, identity, is_taken) in [("n1", "n1", true), ("n2", "i-2", false)] {
+        let register = v1::RegisterNodeRequest {
+            identity: identity.into(),
+            ..node(name)
+        };
+        client.register_node(register).await.expect("a node");
+        let report = v1::NodeReportRequest {
+            node: name.into(),
+            identity: "i-9".into(),
+            boot_id: "boot".into(),
+            ..Default::default()
+        };
+        assert_eq!(client.node_report(report).await.is_ok(), is_taken);
+    }
 }

@@ -202,6 +202,7 @@ impl Sessions for Services {
             revision,
             lending: None,
             registration: None,
+            block: Vec::new(),
         }))
     }
 
@@ -227,6 +228,8 @@ impl Sessions for Services {
             lending: None,
             warnings: Vec::new(),
             enis: None,
+            block: Vec::new(),
+            silent_nodes: Vec::new(),
         }))
     }
 

@@ -8,6 +8,7 @@ mod dhcp;
 mod enis;
 mod fast_path;
 mod faults;
+mod fencing;
 mod first_packet;
 mod hosts;
 mod kube_proxy;

@@ -7,3 +7,4 @@ mod facts;
 mod leader;
 mod mounts;
 mod rights;
+mod workloads;

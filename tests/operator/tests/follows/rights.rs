@@ -66,7 +66,7 @@ async fn the_role_allows_what_is_done_and_no_more() {
     eventually("the lease is renewed", is_enough).await;
     let watches = async || {
         let asked = server.asked();
-        (asked.iter().filter(|asked| asked.verb == "watch").count() == 6).then_some(())
+        (asked.iter().filter(|asked| asked.verb == "watch").count() == 10).then_some(())
     };
     eventually("everything is watched", watches).await;
     let says_again = async || {

@@ -72,6 +72,12 @@ impl Cluster {
         if self.plan.sessions.is_some() && !self.is_healed && !self.is_scripted {
             self.wire.leave_one(now, places, &members, &mut self.random);
         }
+        if self.plan.has_overlay && !self.is_healed && !self.is_scripted {
+            self.fleet.draw_partition(&mut self.random);
+        }
+        for machine in (0..places).filter(|machine| self.fleet.is_cut_off(*machine)) {
+            self.wire.isolate(now, machine, &members);
+        }
         let over = self
             .desk
             .moment(now, &members, &mut self.wire, &mut self.random);

@@ -30,7 +30,7 @@ impl Cluster {
             server.backend(),
             self.oracle.ledger(),
             |machine| !self.wire.is_cut(machine, member) && !self.ahead.contains(&machine),
-            &self.fleet,
+            &mut self.fleet,
         )
     }
 

@@ -90,8 +90,13 @@ impl Fleet {
         }
     }
 
-    /// Whether nobody has confirmed the machine's session for so long that its static addresses are silent.
+    /// Whether the leases of the machine's static addresses have expired.
     pub fn is_silent(&self, machine: usize) -> bool {
+        !self.has_overlay && self.has_lapsed(machine)
+    }
+
+    /// Whether nobody has confirmed the machine's session for as long as a lease lasts.
+    pub fn has_lapsed(&self, machine: usize) -> bool {
         let agent = &self.machines[machine].agent;
         let waited_ms = (self.now - agent.confirmed_at) * self.moment_ms;
         let is_over = |times: berthd_allocator::sessions::Times| waited_ms >= times.fence_after_ms;
@@ -140,19 +145,23 @@ impl Fleet {
             Some(Answer::Opened(Ok(opened))) => self.lent(machine, &opened.lent, opened.revision),
             Some(Answer::Renewed(Ok(renewed))) => {
                 self.lent(machine, &renewed.lent, renewed.revision);
+                self.block(machine, &renewed.block);
             }
             _ => {}
         }
         if let Some(Answer::Opened(Ok(opened))) = answer {
             let opened_at_ms = sent * self.moment_ms + 1;
             self.machines[machine].former = Former::Boot(self.boot_id(machine), opened_at_ms);
+            self.block(machine, &opened.block);
             self.take_generations(opened);
             self.give_up_lost(machine, opened.revision, random, &mut wishes);
         }
-        if self.is_silent(machine) {
+        if self.has_lapsed(machine) {
             return (wishes, None);
         }
-        self.set_silent(machine, false);
+        if !self.has_overlay {
+            self.set_silent(machine, false);
+        }
         let found = oracle.lives_on(machine, epoch).err();
         (wishes, found.or_else(|| self.doubled_on(machine)))
     }
@@ -268,7 +277,8 @@ impl Fleet {
             returned,
             returned_at,
             sent_at_ms,
-            endpoint: None,
+            endpoint: self.endpoint(machine),
+            fences: self.fence_report(machine).into(),
         }))
     }
 }

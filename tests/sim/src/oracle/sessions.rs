@@ -19,7 +19,7 @@ impl Oracle {
         let mut machines = machines.filter(|machine| fleet.boot_id(*machine) == row.boot);
         let sends = machines.find(|machine| {
             fleet.machines[*machine].agent.session() == Some(row.epoch)
-                && !fleet.is_silent(*machine)
+                && !fleet.has_lapsed(*machine)
         });
         match sends {
             None => Ok(()),

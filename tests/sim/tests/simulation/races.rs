@@ -273,6 +273,7 @@ fn r9_half_a_pair() {
             claim: BindClaim::None,
             parameters: [0; 16],
             session: None,
+            owners: None,
         }));
         script.wait(50)
     });

@@ -53,6 +53,7 @@ impl Former {
         PeerNode {
             id: FORMER_NODES,
             name: String::new(),
+            fenced: Vec::new(),
             endpoint: Some(NodeEndpoint {
                 macs: self.macs.iter().map(Mac::to_string).collect(),
                 ..NodeEndpoint::default()

@@ -20,6 +20,7 @@ fn snapshot(revision: u64, locations: &[(u8, u64)]) -> NetworkUpdate {
     let node = |id: u64| PeerNode {
         id,
         name: format!("node-{id}"),
+        fenced: Vec::new(),
         endpoint: Some(endpoint(
             &[[192, 0, 2, id as u8].into()],
             4789,

@@ -67,6 +67,7 @@ impl Create {
             key,
             security_groups: self.security_groups,
             other_vswitches: vswitches.collect(),
+            declared_wall_ms: 0,
         };
         let made = session.patient_client().create_claim(request).await?;
         let made = self

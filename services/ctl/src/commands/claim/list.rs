@@ -26,6 +26,9 @@ pub struct List {
     /// Only claims that expire within this time: 30m, 1h
     #[arg(long, value_name = "WITHIN", value_parser = time::parse_distance)]
     expiring: Option<Duration>,
+    /// Only claims whose workload or namespace is gone; `berthctl claim prune` deletes them
+    #[arg(long, conflicts_with_all = ["expiring", "stale"])]
+    orphaned: bool,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -35,27 +38,36 @@ pub struct List {
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let namespace = self.namespace.unwrap_or_default();
+        if self.orphaned {
+            return Ok(Box::new(super::prune::orphans(session, namespace).await?));
+        }
         let within = self.expiring.map(|within| within.as_millis().max(1));
         let ending_within_ms = within.map_or(0, |ms| ms.try_into().unwrap_or(u64::MAX));
-        let mut page: Page<v1::Claim> = Page {
-            none: within.map(|_| NONE_EXPIRES),
-            ..Page::default()
+        let request = v1::ListClaimsRequest {
+            namespace,
+            stale: self.freshness.stale,
+            ending_within_ms,
+            ..Default::default()
         };
-        let mut page_token = String::new();
-        loop {
-            let request = v1::ListClaimsRequest {
-                namespace: namespace.clone(),
-                page_size: PAGE_SIZE,
-                page_token,
-                stale: self.freshness.stale,
-                ending_within_ms,
-            };
-            let response = session.client().list_claims(request).await?;
-            page.extend(response.claims, response.revision);
-            page_token = response.next_page_token;
-            if page_token.is_empty() {
-                return Ok(Box::new(page));
-            }
+        Ok(Box::new(Page {
+            none: within.map(|_| NONE_EXPIRES),
+            ..all_pages(session, request).await?
+        }))
+    }
+}
+
+pub(super) async fn all_pages(
+    session: &Session,
+    mut request: v1::ListClaimsRequest,
+) -> Result<Page<v1::Claim>, Error> {
+    let mut all = Page::default();
+    request.page_size = PAGE_SIZE;
+    loop {
+        let response = session.client().list_claims(request.clone()).await?;
+        all.extend(response.claims, response.revision);
+        request.page_token = response.next_page_token;
+        if request.page_token.is_empty() {
+            return Ok(all);
         }
     }
 }

@@ -44,7 +44,7 @@ impl Move {
             vswitch: self.vswitch,
             addresses: self.addresses,
         };
-        let claim = session.client().move_claim(request).await?;
+        let claim = session.patient_client().move_claim(request).await?;
         Ok(Box::new(claim))
     }
 }

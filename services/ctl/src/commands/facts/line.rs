@@ -146,7 +146,7 @@ impl Line {
                 ready,
                 boot_id,
                 provider_id,
-                addresses: Vec::new(),
+                ..v1::NodeFact::default()
             }),
             Self::Pod {
                 namespace,

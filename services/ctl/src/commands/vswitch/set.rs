@@ -61,7 +61,7 @@ pub struct Set {
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance, allow_hyphen_values = true)]
     cooling: Option<Duration>,
     /// How a static address leaves an unreachable node; see `berthctl vswitch create --help` [default: unchanged]
-    #[arg(long, value_name = "MODE", value_parser = ["manual", "lease"])]
+    #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
     #[command(flatten)]
     outside: Outside,

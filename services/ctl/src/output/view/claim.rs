@@ -68,3 +68,22 @@ impl Item for v1::Claim {
         ])
     }
 }
+
+/// A claim whose workload or namespace is gone.
+#[derive(Debug, serde::Serialize)]
+pub struct Orphan(pub v1::Claim);
+
+impl Item for Orphan {
+    const HEADER: &'static [&'static str] = &["NAME", "ADDRESSES", "VSWITCH", "GONE"];
+    const NONE: &'static str = "no claim has outlived its workload or namespace";
+
+    fn rows(&self) -> Vec<Vec<String>> {
+        let Self(claim) = self;
+        vec![vec![
+            claim.name.clone(),
+            claim.addresses.join(","),
+            claim.vswitch.clone(),
+            claim.orphaned_by.clone(),
+        ]]
+    }
+}

@@ -33,7 +33,9 @@ impl Item for v1::ClaimTemplate {
     fn rows(&self) -> Vec<Vec<String>> {
         vec![vec![
             self.name.clone(),
-            self.workload.clone(),
+            format!("{} {}", self.workload, self.pod_labels)
+                .trim()
+                .to_owned(),
             self.vswitch.clone(),
             taken(self),
             self.overflow.clone(),
@@ -46,7 +48,9 @@ impl Item for v1::ClaimTemplate {
         let fields = table::fields(&[
             ("name", self.name.clone()),
             ("workload", self.workload.clone()),
+            ("pod labels", self.pod_labels.clone()),
             ("vSwitch", self.vswitch.clone()),
+            ("addresses", self.addresses.join(", ")),
             ("slots taken", taken(self)),
             ("overflow", self.overflow.clone()),
             ("policy", self.policy.clone()),

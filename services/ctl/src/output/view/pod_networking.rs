@@ -139,6 +139,12 @@ impl Document for Match {
                 answer.annotations.join(", ")
             ));
         }
+        if !answer.request.is_empty() {
+            parts.push(format!(
+                "the pod should have:\n  {}",
+                answer.request.join("\n  ")
+            ));
+        }
         parts.extend(answer.applies.as_ref().map(Item::in_full));
         if !answer.others.is_empty() {
             let rows = answer.others.iter().map(|other| {

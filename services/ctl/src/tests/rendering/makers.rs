@@ -278,6 +278,7 @@ pub fn matched() -> impl Document {
             ),
         ],
         annotations: vec![word("berth.io/vswitch=pods-j")],
+        request: vec![word("vSwitch pods-j (annotation berth.io/vswitch: pods-j)")],
         revision: 77,
     };
     Match {
@@ -320,6 +321,7 @@ fn wire_claim() -> v1::Claim {
         holder_pod: word("db-0"),
         security_groups: vec![word("sg-db")],
         awaits_ms: Some(51_300),
+        orphaned_by: String::new(),
     }
 }
 
@@ -382,9 +384,11 @@ pub fn claim_template() -> impl Document {
         policy: word("never"),
         slots: vec![slot(0, "web-5c7f-x2"), slot(1, "")],
         slot_count: 2,
+        addresses: Vec::new(),
         warnings: vec![word("a rolling update would wait for itself")],
         security_groups: Vec::new(),
         revision: 12,
+        pod_labels: String::new(),
     }
 }
 

@@ -26,7 +26,7 @@ fn cluster() -> ClusterState {
             addresses: addresses.map(ip).into(),
             vxlan_port: 4789,
             networks: vec![IpNet::new_assert(ip(addresses[0]), 24).trunc()],
-            macs: Vec::new(),
+            ..Peer::default()
         };
         state.nodes.insert(id, peer);
     }

@@ -77,7 +77,11 @@ fn is_here(command: &Bind, on: Option<&OnEni>, of_the_cloud: bool) -> bool {
 }
 
 /// Whether it is the first address of an ENI that has others: those come and go, it does not.
-fn is_primary(ledger: &Ledger, (node, eni): (NodeId, Option<&EniId>), address: IpAddr) -> bool {
+pub(crate) fn is_primary(
+    ledger: &Ledger,
+    (node, eni): (NodeId, Option<&EniId>),
+    address: IpAddr,
+) -> bool {
     let is_shared = ledger
         .node(node)
         .is_some_and(|row| row.addresses_per_eni != 1);

@@ -135,7 +135,10 @@ pub(super) fn wanted(
             };
             let row = context.ledger.claim_template(&name);
             let fits = |row: &&Arc<ClaimTemplate>| {
-                row.workload == *workload && *number < row.slots && row.vswitch == command.vswitch
+                row.workload == *workload
+                    && *number < row.slots
+                    && row.permits(&command.addresses)
+                    && row.vswitch == command.vswitch
             };
             let row = row.filter(fits).ok_or_else(chosen_again)?;
             let new = Wanted::New {
@@ -397,6 +400,11 @@ pub(super) fn bind(
             last_use: create_claim::last_use(context, name, allocation),
             handover: 0,
             is_explicit: false,
+            first_add_wall_ms: if context.ledger.version() >= crate::version::OWNERS {
+                context.wall_ms
+            } else {
+                0
+            },
             life_cycle: None,
         })),
     }

@@ -105,6 +105,7 @@ impl Work<'_, '_> {
             bound_at_ms: self.context.now_ms,
             bound_wall_ms: self.context.wall_ms,
             is_standby: false,
+            owners: None,
         }
     }
 

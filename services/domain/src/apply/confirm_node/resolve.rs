@@ -102,7 +102,7 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     let name = stray
         .claim()
         .filter(|name| name.admits(&stray.key, &stray.pod, ledger.version()))?;
-    let policy = policy(ledger, name, vswitch, stray.bind()?.policy)?;
+    let policy = policy(ledger, name, vswitch, stray)?;
     if let Some(moved) = ledger.claim_named(name) {
         return end_claim(context, stray, moved);
     }
@@ -134,19 +134,16 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
 }
 
 /// None for a slot that no template has.
-fn policy(
-    ledger: &Ledger,
-    name: &ClaimName,
-    vswitch: VSwitchId,
-    reported: Policy,
-) -> Option<Policy> {
+fn policy(ledger: &Ledger, name: &ClaimName, vswitch: VSwitchId, stray: &Stray) -> Option<Policy> {
+    let reported = stray.bind()?.policy;
     let ClaimIdentity::Slot { number, .. } = name.identity else {
         return Some(
             create_claim::check_policy(name, reported).map_or(Policy::Never, |()| reported),
         );
     };
     let template = ledger.claim_template(&name.template()?)?;
-    (number < template.slots && template.vswitch == vswitch).then_some(template.policy)
+    let fits = template.vswitch == vswitch && template.permits(&stray.addresses);
+    (number < template.slots && fits).then_some(template.policy)
 }
 
 fn adopt(

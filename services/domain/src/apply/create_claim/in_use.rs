@@ -4,7 +4,7 @@ use super::{fresh, last_use, made};
 use crate::apply::bind::is_tied;
 use crate::apply::{Context, Decision, recovering};
 use crate::command::CreateClaim;
-use crate::id::{ClaimId, ClaimIdentity, ClaimName};
+use crate::id::{ClaimId, ClaimIdentity, ClaimName, SecurityGroup};
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Allocation, Change, Claim, ClaimState};
@@ -24,7 +24,7 @@ pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> 
     rows.retain(|row| is_first || own(row) == *name);
     // Of two sandboxes of one name nobody can say which the claim is for.
     let row = rows.pop().filter(|_| rows.is_empty())?;
-    (row.claim.is_none() && !is_tied(ledger, &row)).then_some(row)
+    is_adoptable(ledger, &row, &[]).then_some(row)
 }
 
 /// The imported address that the claim of a virtual machine or an IPAMClaim names. Such a claim has no pod's name to go by.
@@ -34,18 +34,19 @@ fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
         ledger.version(),
     );
     let is_its = command.name.has_owner() && command.name.admits(&row.key, &row.pod, version);
-    let is_dynamic = row.claim.is_none() && !is_tied(ledger, row);
+    let is_dynamic = is_adoptable(ledger, row, &[]);
     (version >= AUDIT && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
 }
 
-/// Whether the pod's ENI has the claim's security groups already.
-fn has_groups(ledger: &Ledger, row: &Allocation, command: &CreateClaim) -> bool {
+/// Whether a claim with these security groups can take a running pod's addresses as they are.
+pub fn is_adoptable(ledger: &Ledger, row: &Allocation, groups: &[SecurityGroup]) -> bool {
     let eni = row
         .eni
         .as_ref()
         .and_then(|id| ledger.eni_named(row.node, id));
-    ledger.version() >= LIFE_CYCLE
-        && eni.is_some_and(|eni| eni.security_groups == command.security_groups)
+    let has_groups =
+        ledger.version() >= LIFE_CYCLE && eni.is_some_and(|eni| eni.security_groups == groups);
+    row.claim.is_none() && !is_tied(ledger, row) && (groups.is_empty() || has_groups)
 }
 
 /// None = the claim is not for what its pod has.
@@ -58,41 +59,53 @@ pub(super) fn decide(
         taken_over(context.ledger, &command.name).or_else(|| imported(context.ledger, command));
     let is_meant = |row: &Arc<Allocation>| {
         let is_it = row.vswitch == command.vswitch && row.addresses == command.addresses;
-        is_it && (command.security_groups.is_empty() || has_groups(context.ledger, row, command))
+        is_it && is_adoptable(context.ledger, row, &command.security_groups)
     };
     let Some(holder) = holder.filter(is_meant) else {
         return Ok(None);
     };
+    let claim = Claim {
+        security_groups: command.security_groups.clone(),
+        is_explicit: holder.eni.is_some() && context.ledger.version() >= LIFE_CYCLE,
+        ..fresh(context, id, &command.name, command.policy)
+    };
+    let changes = adopt(context, &holder, claim)?.into();
+    let addresses = holder.addresses.clone();
+    let outcome = Outcome::Claim { id, addresses };
+    Ok(Some(Decision { changes, outcome }))
+}
+
+/// The changes that create a claim with a running pod as its holder.
+pub(in crate::apply) fn adopt(
+    context: &Context,
+    holder: &Arc<Allocation>,
+    claim: Claim,
+) -> Result<[Change; 2], Refusal> {
     recovering::none_open(context)?;
     let kept = Allocation {
-        claim: Some(id),
-        ..(*holder).clone()
+        claim: Some(claim.id),
+        ..(**holder).clone()
     };
     let claim = Claim {
         vswitch: holder.vswitch,
         addresses: holder.addresses.clone(),
-        security_groups: command.security_groups.clone(),
-        is_explicit: holder.eni.is_some() && context.ledger.version() >= LIFE_CYCLE,
         state: ClaimState::Bound {
             key: holder.key.clone(),
             generation: holder.generation,
             node: holder.node,
         },
         generation: holder.generation,
-        last_use: last_use(context, &command.name, &holder),
-        ..fresh(context, id, &command.name, command.policy)
+        last_use: last_use(context, &claim.name, holder),
+        ..claim
     };
-    let addresses = claim.addresses.clone();
-    let changes = vec![
+    Ok([
         Change::Allocation {
             key: holder.key.clone(),
-            before: Some(holder),
+            before: Some(Arc::clone(holder)),
             after: Some(Arc::new(kept)),
         },
         made(claim),
-    ];
-    let outcome = Outcome::Claim { id, addresses };
-    Ok(Some(Decision { changes, outcome }))
+    ])
 }
 
 #[cfg(test)]

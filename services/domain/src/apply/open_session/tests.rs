@@ -24,6 +24,7 @@ fn set_lease(world: &mut World, lease: bool) {
         exclusions: Vec::new(),
         cooling_ms: row.cooling_ms,
         lease,
+        overlay_fencing: false,
         outside: None,
     }));
 }

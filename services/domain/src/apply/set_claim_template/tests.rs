@@ -4,7 +4,7 @@ use crate::id::*;
 use crate::invariant;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, ClaimState, ClaimTemplate, Overflow, Policy};
-use crate::version::STATIC;
+use crate::version::{OWNERS, STATIC};
 use std::net::IpAddr;
 
 fn template(slots: u32, vswitch: VSwitchId) -> ClaimTemplate {
@@ -20,6 +20,8 @@ fn template(slots: u32, vswitch: VSwitchId) -> ClaimTemplate {
         overflow: Overflow::Wait,
         policy: Policy::Never,
         security_groups: Vec::new(),
+        selector: None,
+        ranges: Vec::new(),
     }
 }
 
@@ -28,6 +30,7 @@ fn set(template: ClaimTemplate, addresses: &[&str]) -> Command {
     Command::SetClaimTemplate(SetClaimTemplate {
         template,
         addresses,
+        adopted: Vec::new(),
     })
 }
 
@@ -210,4 +213,140 @@ fn bad_templates_are_refused() {
             .to_string()
             .contains("claim template set")
     );
+}
+
+fn listed(slots: u32, vswitch: VSwitchId, list: &str) -> ClaimTemplate {
+    ClaimTemplate {
+        ranges: crate::address::parse::ranges(list).expect("a list"),
+        ..template(slots, vswitch)
+    }
+}
+
+/// Promise: a slot gets no address outside its template's list: not when it is added, and not from a bind after it has ended.
+#[test]
+fn a_slot_stays_in_its_list() {
+    let mut world = world(&["10.0.0.10"]);
+    let row = listed(2, world.vswitch, "10.0.0.10-12");
+    let early = world.refused(set(row.clone(), &["10.0.0.11"]));
+    assert!(matches!(early, Refusal::VersionTooLow { .. }), "{early}");
+    let claim = world.ledger.claims().next().expect("one").id;
+    world.done(Command::DeleteClaim(DeleteClaim {
+        claim,
+        override_holder: false,
+        policy_fired: true,
+    }));
+    world.raise(OWNERS);
+    world.refused(set(row.clone(), &["10.0.0.11", "10.0.0.13"]));
+    let policy = Policy::Ttl { ttl_ms: 1 };
+    world.done(set(
+        ClaimTemplate { policy, ..row },
+        &["10.0.0.11", "10.0.0.12"],
+    ));
+    world.bind(bind(&world, "c1", 0, "Deployment/web"));
+    world.release(world.del("c1"));
+    world.now_ms += 60_000;
+    world.expire();
+    let mut next = bind(&world, "c2", 0, "Deployment/web");
+    world.refused(Command::Bind(next.clone()));
+    next.addresses = vec![ip("10.0.0.10")];
+    world.bind(next);
+}
+
+/// Promise (A3): a template adopts only the very bind that the leader has seen, and only in its own namespace.
+#[test]
+fn only_the_named_bind_is_adopted() {
+    let mut world = World::new();
+    world.raise(OWNERS);
+    let running = world.bind(world.add("c1", "10.0.0.10"));
+    let own = template(1, world.vswitch);
+    let adopt = |template, generation| {
+        Command::SetClaimTemplate(SetClaimTemplate {
+            template,
+            addresses: running.addresses.clone(),
+            adopted: vec![generation],
+        })
+    };
+    world.refused(adopt(own.clone(), Generation(1)));
+    let mut foreign = own.clone();
+    foreign.name.namespace = name("other", Namespace::new);
+    world.refused(adopt(foreign, running.generation));
+    world.done(adopt(own, running.generation));
+    assert_eq!(
+        invariant::steps_allowed(world.groups.last().expect("one")),
+        Ok(())
+    );
+    assert!(
+        world
+            .ledger
+            .allocation(&key("c1"))
+            .expect("it runs")
+            .claim
+            .is_some()
+    );
+}
+
+/// Promise: a named address that is warm or cools on an ENI becomes a slot's where it is, with a partner from that ENI. Neither the ENI's
+/// primary address nor half a set does.
+#[test]
+fn a_named_address_stays_on_its_eni() {
+    let mut cloud = jobs::Cloudy::dual_stack();
+    cloud.in_use(&["10.1.0.10", "10.1.0.11", "fd01::10", "fd01::11"]);
+    let jobs::Cloudy {
+        mut world, vswitch, ..
+    } = cloud;
+    let row = template(1, vswitch);
+    let pair = ["10.1.0.11", "fd01::10"];
+    world.raise(STATIC);
+    world.refused(set(row.clone(), &pair));
+    world.raise(OWNERS);
+    world.refused(set(row.clone(), &["10.1.0.10", "fd01::10"]));
+    world.refused(set(row.clone(), &["10.1.0.11", "fd01::99"]));
+    let ranges = listed(1, vswitch, "10.1.0.10-11").ranges;
+    let chosen = crate::choose::free_sets(
+        &world.ledger,
+        world.ledger.vswitch(vswitch).expect("there"),
+        &ranges,
+        1,
+    );
+    assert_eq!(chosen.expect("one set"), pair.map(ip));
+    world.done(set(row.clone(), &pair));
+
+    world.done(Command::DeleteClaimTemplate(DeleteClaimTemplate {
+        name: row.name.clone(),
+    }));
+    world.now_ms += crate::apply::SETTLE_MS;
+    world.refused(set(row.clone(), &pair));
+    world.done(Command::Reclaim(Reclaim {
+        vswitch,
+        node: crate::row::NO_NODE,
+        addresses: pair.map(ip).into(),
+    }));
+    world.done(set(row, &pair));
+    assert!(matches!(
+        world.state(pair[0]),
+        Some(AddressState::Held { on: Some(_), .. })
+    ));
+}
+
+/// Promise: from version 9 on, a template keeps its addresses when its labels change, or its workload while no pod has a slot.
+#[test]
+fn a_selection_can_be_corrected() {
+    let mut world = world(&["10.0.0.10"]);
+    let first = template(1, world.vswitch);
+    let renamed = ClaimTemplate {
+        workload: name("CronJob/web", WorkloadName::new),
+        ..first.clone()
+    };
+    let labelled = |row: &ClaimTemplate| ClaimTemplate {
+        selector: crate::row::LabelSelector::parse("app=web").ok(),
+        ..row.clone()
+    };
+    world.refused(set(renamed.clone(), &[]));
+    world.refused(set(labelled(&first), &[]));
+    world.raise(crate::version::OWNERS);
+    world.done(set(renamed.clone(), &[]));
+    world.bind(bind(&world, "c1", 0, "CronJob/web"));
+    world.done(set(labelled(&renamed), &[]));
+    let said = world.refused(set(first, &[])).to_string();
+    assert!(said.contains("while no pod has a slot"), "{said}");
 }

@@ -34,7 +34,7 @@ pub(super) fn mend(context: &Context, changes: &mut Vec<Change>) {
     let mut free: BTreeMap<VSwitchId, Vec<IpAddr>> = { wanted.into_iter() }
         .filter_map(|(id, count)| {
             let row = ledger.vswitch(id)?;
-            Some((id, choose::free(ledger, row, (&[], Family::V6), count)))
+            Some((id, choose::free(ledger, row, Family::V6, count)))
         })
         .collect();
     let mut next = |vswitch| free.get_mut(&vswitch).and_then(Vec::pop);

@@ -38,7 +38,7 @@ pub(super) fn checked(said: &PodSelector) -> Result<PodSelector, Refusal> {
     })
 }
 
-fn labels(
+pub(in crate::apply) fn labels(
     field: &'static str,
     said: Option<&LabelSelector>,
 ) -> Result<Option<LabelSelector>, Refusal> {

@@ -21,6 +21,7 @@ fn set(cidr: &str, exclusions: &[(&str, &str)]) -> SetVSwitch {
         exclusions: ranges(exclusions),
         cooling_ms: 1_000,
         lease: false,
+        overlay_fencing: false,
         outside: None,
     }
 }

@@ -22,7 +22,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             Held,
             &["create-claim", "set-claim-template", "confirm-node"],
         ),
-        (Gone, Bound, &["bind", "create-claim"]),
+        (Gone, Bound, &["bind", "create-claim", "set-claim-template"]),
         (Held, Bound, &["bind", "confirm-node"]),
         (
             Bound,
@@ -82,13 +82,14 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             &[
                 "expire",
                 "delete-claim",
+                "note-claim",
                 "set-claim-template",
                 "delete-claim-template",
                 "confirm-node",
                 "repair",
             ],
         ),
-        (Bound, Gone, &["release", "delete-claim"]),
+        (Bound, Gone, &["release", "delete-claim", "note-claim"]),
     ]
 };
 

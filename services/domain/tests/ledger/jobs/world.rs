@@ -83,6 +83,7 @@ impl World {
                 kind: NetworkKind::Vpc,
                 cloud: Some(name(text, CloudVSwitchId::new)),
                 lease: false,
+                overlay_fencing: false,
                 outside: Default::default(),
             }));
             match made {
@@ -377,6 +378,7 @@ impl World {
             claim,
             parameters: [0; 16],
             session: None,
+            owners: None,
         }
     }
 

@@ -438,6 +438,8 @@ fn set_template([b, c, d, e, f, g]: [u8; 6], model: &Model) -> Command {
         policy: policy(e),
         name,
         security_groups: Vec::new(),
+        selector: None,
+        ranges: Vec::new(),
     };
     let names = (0..template.slots).map(|number| template.name.slot(number));
     let missing = names.filter(|name| model.id_of(name).is_none()).count();
@@ -453,5 +455,6 @@ fn set_template([b, c, d, e, f, g]: [u8; 6], model: &Model) -> Command {
     Command::SetClaimTemplate(SetClaimTemplate {
         template,
         addresses,
+        adopted: Vec::new(),
     })
 }

@@ -139,6 +139,7 @@ impl Generator {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: a.is_multiple_of(3),
+            overlay_fencing: false,
             outside: Default::default(),
         })
     }
@@ -316,6 +317,7 @@ impl Generator {
             claim: BindClaim::None,
             parameters: [if e % 16 == 0 { 1 } else { 0 }; 16],
             session: session(node, f, model),
+            owners: None,
         };
         let own = Model::own_name(&bind);
         let existing = model.claims.iter().find(|(_, claim)| claim.name == own);

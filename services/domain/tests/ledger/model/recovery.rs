@@ -266,6 +266,7 @@ impl Model {
             claim: BindClaim::None,
             parameters: UNKNOWN_PARAMETERS,
             session: None,
+            owners: None,
         };
         self.sandboxes.insert(
             live.key.clone(),

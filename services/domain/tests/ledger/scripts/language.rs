@@ -248,6 +248,7 @@ fn create_vswitch(words: &Words) -> CreateVSwitch {
             .get("cloud")
             .map(|id| name(id, CloudVSwitchId::new)),
         lease: words.flag("lease"),
+        overlay_fencing: false,
         outside: Default::default(),
     }
 }
@@ -294,6 +295,7 @@ fn bind(words: &Words, now_ms: u64, ledger: &Ledger) -> Bind {
             .named
             .get("session")
             .map(|epoch| SessionEpoch(epoch.parse().expect("an epoch"))),
+        owners: None,
     }
 }
 

@@ -2,13 +2,14 @@
 
 use super::{Due, Inputs};
 use crate::release_policy;
-use crate::rules::applying_rule;
+use crate::request::{AddressRequest, Interface, Pod};
 use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, WorkloadName};
-use berth_domain::row::{Allocation, AllocationType, Change, Claim, ClaimState, Policy};
-use berthd_facts::annotations::{self, STATIC_ANNOTATION};
+use berth_domain::row::{Allocation, Change, Claim, ClaimState, Policy};
+use berthd_facts::annotations::Link;
 use berthd_facts::{Lookup, PodFact};
+use std::sync::Arc;
 
 /// Kubernetes' controllers that give every pod a new name. Others, such as a database's operator, may keep names.
 const RENAMING_KINDS: [&str; 6] = [
@@ -71,24 +72,23 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
 fn asked_policy(
     claim: &Claim,
     holder: &Allocation,
-    fact: &PodFact,
+    fact: &Arc<PodFact>,
     inputs: &Inputs<'_>,
 ) -> Option<Policy> {
     let key = &*holder.key;
-    if let Some(said) = annotations::of_interface(&fact.annotations, STATIC_ANNOTATION, key) {
-        return release_policy::parse(&said.value).ok();
-    }
-    let rule = applying_rule(
+    let pod = Pod::with_fact(
         &key.cluster,
         &holder.pod.namespace,
-        fact,
-        inputs.view,
+        &holder.pod.name,
+        Arc::clone(fact),
         inputs.facts,
     );
-    match (rule.map(|rule| rule.spec.allocation), &claim.name.identity) {
-        (Some(AllocationType::Fixed(policy)), _) => Some(policy),
-        (_, ClaimIdentity::Key(key)) => key.address().and(Some(release_policy::OF_NAMED_ADDRESS)),
-        _ => None,
+    let request = AddressRequest::of(&pod, &Interface::named(Link::of(key)), inputs.view);
+    match (request.asked.policy.checked().ok()?, &claim.name.identity) {
+        (None, ClaimIdentity::Key(key)) => {
+            key.address().and(Some(release_policy::OF_NAMED_ADDRESS))
+        }
+        (policy, _) => policy.copied(),
     }
 }
 

@@ -1,14 +1,12 @@
 //! Finds out whether a pod exists that would get a claim. Keys, slots and machines have no pod's name to look up.
 
-use super::Inputs;
-use berth_client::annotations::{CALICO, KUBE_OVN};
+use super::{Inputs, ordinal_slot};
+use crate::request::{AddressRequest, Interface, Pod};
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
 use berth_domain::row::{ClaimState, ClaimTemplate, Overflow};
-use berthd_facts::annotations::addresses::AddressList;
-use berthd_facts::annotations::{ADDRESS_ANNOTATION, CLAIM_ANNOTATION};
+use berthd_facts::annotations::{Link, named_links};
 use berthd_facts::{INSTANCE, Lookup, NamedPod};
 use std::collections::{HashMap, HashSet};
-use std::net::IpAddr;
 
 /// A scan reads all pods, so it serves several looks.
 const SCAN_EVERY_MS: u64 = 10_000;
@@ -16,12 +14,9 @@ const SCAN_EVERY_MS: u64 = 10_000;
 /// What a pod asks for in its namespace.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Want {
-    /// In lower case.
-    Key(String),
-    Address(IpAddr),
+    Claim(ClaimIdentity),
+    /// The claims of all interfaces of this virtual machine.
     Vm(String),
-    IpamClaim(String),
-    Slot(ClaimIdentity),
 }
 
 #[derive(Debug, Default)]
@@ -38,13 +33,8 @@ impl WaitingPods {
             ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
                 return matches!(inputs.facts.of_claim(name), Some(Lookup::Known(fact, _)) if !fact.no_address);
             }
-            ClaimIdentity::Key(key) => match key.address() {
-                Some(address) => Want::Address(address),
-                None => Want::Key(key.as_str().to_lowercase()),
-            },
             ClaimIdentity::Vm(of) => Want::Vm(of.vm.to_string()),
-            ClaimIdentity::IpamClaim(object) => Want::IpamClaim(object.to_string()),
-            slot @ ClaimIdentity::Slot { .. } => Want::Slot(slot.clone()),
+            other => Want::Claim(other.clone()),
         };
         if inputs.ledger_ms >= self.next_scan_ms {
             self.scan(inputs);
@@ -56,18 +46,16 @@ impl WaitingPods {
     }
 
     fn scan(&mut self, inputs: &Inputs<'_>) {
-        let workloads: HashSet<&str> = inputs
+        let selections: Vec<_> = inputs
             .view
             .claim_templates()
-            .map(|row| row.workload.as_str())
+            .map(|row| row.selection())
             .collect();
         let pods = inputs.facts.asking(|fact| {
-            fact.annotations
-                .keys()
-                .any(|name| is_key(name) || is_address(name))
+            !fact.annotations.is_empty()
                 || fact.owner.starts_with(INSTANCE)
                 || !fact.ipam_claims.is_empty()
-                || workloads.contains(fact.owner.as_str())
+                || !fact.has_address && selections.iter().any(|one| fact.is_selected_by(*one))
         });
         let mut namespaces: HashMap<_, Vec<NamedPod>> = HashMap::new();
         for pod in pods {
@@ -90,55 +78,27 @@ impl WaitingPods {
     }
 }
 
-fn is_key(annotation: &str) -> bool {
-    annotation.starts_with(CLAIM_ANNOTATION)
+/// Asks for each interface that the pod mentions, and for one that it does not. Any network may honour peers' annotations.
+fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
+    let fact = &named.fact;
+    let pod = Pod::reported(named.clone(), inputs.facts).or_counted_from_zero();
+    let names = named_links(&fact.annotations).chain(fact.ipam_claims.keys().map(String::as_str));
+    let claims = names.chain([Link::ETH0.interface, ""]).filter_map(|name| {
+        let interface = Interface {
+            peer_annotations: true,
+            ..Interface::named(Link {
+                interface: name,
+                network: name,
+            })
+        };
+        let claim = AddressRequest::of(&pod, &interface, inputs.view).existing?;
+        Some(Want::Claim(claim.name.identity.clone()))
+    });
+    let vm = fact.owner.strip_prefix(INSTANCE);
+    claims.chain(vm.map(|vm| Want::Vm(vm.to_owned()))).collect()
 }
 
-fn is_address(annotation: &str) -> bool {
-    annotation.starts_with(ADDRESS_ANNOTATION)
-        || CALICO.contains(&annotation)
-        || KUBE_OVN.iter().any(|end| annotation.ends_with(end))
-}
-
-fn named_by(pod: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
-    let fact = &pod.fact;
-    let mut wants: Vec<Want> = fact
-        .ipam_claims
-        .values()
-        .cloned()
-        .map(Want::IpamClaim)
-        .collect();
-    wants.extend(
-        fact.owner
-            .strip_prefix(INSTANCE)
-            .map(|vm| Want::Vm(vm.to_owned())),
-    );
-    for (annotation, value) in &fact.annotations {
-        if is_key(annotation) {
-            wants.push(Want::Key(value.to_lowercase()));
-        } else if is_address(annotation) {
-            wants.extend(own_address(value, pod, inputs).map(Want::Address));
-        }
-    }
-    wants
-}
-
-/// A StatefulSet's pods take a list's addresses by ordinal.
-fn own_address(list: &str, pod: &NamedPod, inputs: &Inputs<'_>) -> Option<IpAddr> {
-    let list = AddressList::parse(list).ok()?;
-    let place = if list.pods() == 1 {
-        0
-    } else {
-        let ordinal: u32 = pod.name.as_str().rsplit_once('-')?.1.parse().ok()?;
-        let ordinals = inputs
-            .facts
-            .ordinals(&pod.cluster, &pod.namespace, &pod.fact.owner);
-        ordinal.checked_sub(ordinals.map_or(0, |(range, _)| range.start))?
-    };
-    list.nth(place)?.first().copied()
-}
-
-/// The lowest free slots, one for each pod of the workload that has none.
+/// One slot for each of the template's pods that has none: that of its ordinal, or else the lowest free one.
 fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();
@@ -149,15 +109,24 @@ fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) 
             ClaimState::Bound { key, .. } => {
                 holders.extend(inputs.view.static_sandbox(key).map(|row| &row.pod.name))
             }
-            ClaimState::Held { .. } => free.push(Want::Slot(claim.name.identity.clone())),
+            ClaimState::Held { .. } => free.push(Want::Claim(claim.name.identity.clone())),
         }
     }
     let waiting = pods.iter().filter(|pod| {
         let has_overflowed = template.overflow != Overflow::Wait && pod.fact.has_address;
-        pod.fact.owner == template.workload.as_str()
+        pod.fact.is_selected_by(template.selection())
             && !has_overflowed
             && !holders.contains(&pod.name)
     });
-    free.truncate(waiting.count());
-    free
+    let mut free = free.into_iter();
+    let slot = |pod: &NamedPod| match ordinal_slot(
+        inputs.facts,
+        &template.name,
+        &pod.name,
+        &pod.fact.owner,
+    ) {
+        Some(number) => Some(Want::Claim(template.name.slot(number).identity)),
+        None => free.next(),
+    };
+    waiting.filter_map(slot).collect()
 }

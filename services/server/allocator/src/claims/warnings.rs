@@ -63,6 +63,8 @@ fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
         Some(workload) => format!(
             "no later pod can use claim {name}, because {workload} gives each pod a new name"
         ),
+        // The holder may be newer than the facts.
+        None if matches!(claim.state, ClaimState::Bound { .. }) => return None,
         None if matches!(pod?, Lookup::Gone(_)) && looks_generated(name.pod()?.as_str()) => {
             format!(
                 "probably no later pod can use claim {name}, because its pod is gone and had a generated name"

@@ -1,6 +1,7 @@
 //! Chooses the vSwitch, claim and addresses to propose for an ADD. Pure.
 
 mod claim;
+mod declared;
 pub(super) mod default_vswitch;
 mod definition;
 pub(super) mod interfaces;
@@ -10,6 +11,7 @@ mod other_zone;
 mod own_claim;
 mod placement;
 mod requirements;
+mod rivals;
 mod slot;
 mod tenants;
 mod vm;
@@ -25,13 +27,12 @@ use super::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{AddressKind, ClaimRequirements, Need, Requirements};
 use crate::out_of_range;
-use crate::release_policy;
+use crate::request::Wanted;
 use crate::term::LedgerView;
 use berth_domain::command::{BindClaim, Command, FactsVersion};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Allocation, BOUND_AHEAD, Node, PodNetworking, Policy, VSwitch};
-use berthd_facts::annotations::*;
+use berth_domain::row::{Allocation, BOUND_AHEAD, Node, PodNetworking, VSwitch};
 use berthd_facts::{Lookup, PodFact};
 use berthd_replica::failure::Failure;
 use std::collections::BTreeMap;
@@ -168,14 +169,17 @@ pub(super) fn decide(
             Err(failure) => Decision::Refuse(failure),
         };
     }
-    let name = own_claim::name(add, allocations, world);
+    if let Some(decision) = declared::decide(add, world) {
+        return decision;
+    }
+    let name = add.wishes.own_claim.clone();
     if let Some(claim) = name.as_ref().and_then(|name| world.view.claim(name)) {
         return claim::decide(add, node, claim, allocations, world);
     }
     if let Some(refusal) = world.view.recovering() {
         return Decision::Refuse(Failure::Refused(refusal));
     }
-    let known = match known(add, node, name.as_ref(), world) {
+    let known = match known(add, node, world) {
         Ok(known) => known,
         Err(decision) => return *decision,
     };
@@ -183,7 +187,7 @@ pub(super) fn decide(
         .or_else(|| key::decide(add, node, &known, allocations, world))
         .or_else(|| slot::decide(add, node, &known, allocations, world))
     {
-        return decision;
+        return rivals::explain(add, decision, world);
     }
     let plan = match plan(add, node, allocations, name, &known, world) {
         Ok(plan) => plan,
@@ -196,55 +200,34 @@ pub(super) fn decide(
 }
 
 /// What the ADD is decided on; else what it waits for.
-fn known(
-    add: &Add,
-    node: &Node,
-    name: Option<&ClaimName>,
-    world: &World<'_>,
-) -> Result<Known, Box<Decision>> {
-    let Some(lookup) = name.and_then(|name| world.facts.of_claim(name)) else {
+fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decision>> {
+    let wishes = &add.wishes;
+    let Some(lookup) = &wishes.lookup else {
         return Ok(Known::default());
     };
-    let is_told = has_waited(add, world) && {
-        let since_ms = add.came_at_ms;
-        world.facts.is_complete(&add.key.cluster, since_ms)
-    };
-    let must_be_exact = |version| {
-        missing_facts::will_be_reported(add, version)
-            && pod_networking::isolating_rule(add, node, world).is_some()
-    };
-    // A late watch may still show an earlier pod of this name, whose labels must not choose this one's security groups.
-    let is_told =
-        is_told && !matches!(&lookup, Lookup::Known(_, version) if must_be_exact(*version));
-    match &lookup {
-        Lookup::Known(fact, version) if is_told || is_of(add, fact) => {
-            if !is_told && pod_networking::lacks_namespace(add, world) {
-                return Err(Box::new(await_fact(
-                    add,
-                    "do not include the pod's namespace yet",
-                    world,
-                )));
-            }
-            let fact = missing_facts::told(add, fact);
-            return Ok(Known {
-                rule: pod_networking::applying(add, &fact, world),
-                fact: Some(fact),
-                version: Some(*version),
-            });
-        }
-        _ => {}
+    if wishes.lacks_namespace {
+        let reason = "do not include the pod's namespace yet";
+        return Err(Box::new(await_fact(add, reason, world)));
     }
-    let why = match missing_facts::known(add, node, &lookup, world) {
+    let decided_on = |version: &FactsVersion| Known {
+        fact: wishes.fact.clone(),
+        rule: wishes.request.rule.clone(),
+        version: Some(*version),
+    };
+    if let Lookup::Known(_, version) = lookup
+        && wishes.is_reported
+    {
+        return Ok(decided_on(version));
+    }
+    let why = match missing_facts::known(add, node, lookup, world) {
         Ok(known) => return Ok(known),
         Err(why) => why,
     };
     let decision = match lookup {
-        Lookup::Gone(version) if is_told && !missing_facts::will_be_reported(add, version) => {
-            return Ok(Known {
-                fact: missing_facts::unnamed(add),
-                version: Some(version),
-                rule: None,
-            });
+        Lookup::Gone(version)
+            if wishes.is_told && !missing_facts::will_be_reported(add, *version) =>
+        {
+            return Ok(decided_on(version));
         }
         Lookup::Gone(_) | Lookup::Known(..) => {
             let reason = format!("do not include the pod yet, and {why}");
@@ -353,14 +336,13 @@ fn plan(
     known: &Known,
     world: &World<'_>,
 ) -> Result<Plan, Failure> {
-    let fact = known.fact.as_deref();
-    let rule = known.rule.as_deref();
-    let said = fact.map(static_policy).transpose()?.flatten();
-    let policy = pod_networking::policy(said, rule)?;
-    let claim = match (key::asked(add, fact)?, policy, name) {
-        (Some(key), policy, name) if requirements::address_key(add).is_some() => {
-            requirements::claim_of_address(key, policy, name)
-        }
+    let request = &add.wishes.request;
+    request.asked.shared.checked()?;
+    let key = request
+        .asked
+        .key()
+        .filter(|_| request.claim.get() != Some(&Wanted::Own));
+    let claim = match (key.cloned(), request.asked.policy_of_new_claim()?, name) {
         (Some(key), Some(policy), _) => BindClaim::Key { key, policy },
         (Some(key), None, _) => return Err(key::missing(add, &key)),
         (None, Some(policy), Some(name)) => BindClaim::New { name, policy },
@@ -381,7 +363,7 @@ fn places(
 ) -> Result<Plan, Failure> {
     let rule = known.rule.as_deref();
     let requested = requested(add)?;
-    let named = named_vswitch(add, known.fact.as_deref(), world)?;
+    let named = named_vswitch(add, world)?;
     if node.pool.is_some() && !requested.is_empty() {
         return Err(Failure::Refused(not_on_enis(node)));
     }
@@ -425,23 +407,6 @@ fn places(
     })
 }
 
-fn static_policy(fact: &PodFact) -> Result<Option<Policy>, Failure> {
-    let said = fact.annotations.get(STATIC_ANNOTATION);
-    let policy = said.map(|text| release_policy::parse(text)).transpose();
-    let is_of_a_set = fact.owner.starts_with("StatefulSet/");
-    let refused = match policy {
-        Ok(Some(Policy::OnScaleDown)) if !is_of_a_set => {
-            "scale-down works only for pods of a StatefulSet; use keep, delete or ttl=10m".into()
-        }
-        Ok(policy) => return Ok(policy),
-        Err(reason) => reason,
-    };
-    Err(Failure::Refused(Refusal::Invalid {
-        field: STATIC_ANNOTATION,
-        reason: refused,
-    }))
-}
-
 /// IPv4 first, at most one per family.
 fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
     let mut families: BTreeMap<bool, IpAddr> = BTreeMap::new();
@@ -459,22 +424,16 @@ fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
 }
 
 /// What the CNI arguments or else the pod's annotation name; none = they leave it open.
-fn named_vswitch(
-    add: &Add,
-    fact: Option<&PodFact>,
-    world: &World<'_>,
-) -> Result<Option<Arc<VSwitch>>, Failure> {
-    let annotated = || fact.and_then(|fact| fact.annotations.get(VSWITCH_ANNOTATION));
-    let said = add.request.vswitch.as_ref().map(VSwitchName::as_str);
-    if let Some(name) = said.or_else(|| annotated().map(String::as_str)) {
-        let found = VSwitchName::new(name)
-            .ok()
-            .and_then(|name| world.view.vswitch(&name).cloned());
+fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, Failure> {
+    if let Some(name) = &add.request.vswitch {
         let missing = || Refusal::NotFound {
             what: "vSwitch",
-            name: name.into(),
+            name: name.to_string(),
         };
-        return Ok(Some(found.ok_or_else(missing)?));
+        return Ok(Some(world.view.vswitch(name).cloned().ok_or_else(missing)?));
+    }
+    if let Some(id) = add.wishes.request.asked.vswitch.checked()? {
+        return Ok(world.view.vswitch_by_id(*id).cloned());
     }
     if let Some(address) = add.request.requested.first() {
         out_of_range::check(REQUESTED, &[*address], world.view.vswitches())?;

@@ -5,14 +5,13 @@
 use super::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{AddressKind, Need, NodeSpec, Requirements};
-use crate::rules::applying_rule;
-use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, Zone};
+use crate::request::{AddressRequest, Pod};
+use berth_domain::id::{ClusterName, Namespace, PodName, Zone};
 use berth_domain::lending::may_select;
 use berth_domain::outcome::Refusal;
 use berth_domain::pod_networking::NAMESPACE_NAME;
-use berth_domain::row::{AllocationType, Node, PodNetworking, Policy, VSwitch, VSwitchChoice};
-use berthd_facts::annotations::STATIC_ANNOTATION;
-use berthd_facts::{Lookup, PodFact};
+use berth_domain::row::{Node, PodNetworking, VSwitch, VSwitchChoice};
+use berthd_facts::Lookup;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,39 +24,6 @@ pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
     let asks = requirements.any(|one| one.key.as_str() != NAMESPACE_NAME);
     let namespace = &add.request.pod.namespace;
     asks && !add.key.cluster.is_load_test() && !world.facts.namespace(&add.key.cluster, namespace).1
-}
-
-/// The one that applies to the pod, if one does.
-pub(super) fn applying(add: &Add, fact: &PodFact, world: &World<'_>) -> Option<Arc<PodNetworking>> {
-    applying_rule(
-        &add.key.cluster,
-        &add.request.pod.namespace,
-        fact,
-        world.view,
-        world.facts,
-    )
-}
-
-/// Whether the pod gets a static address. `said` is its own word.
-pub(super) fn policy(
-    said: Option<Policy>,
-    rule: Option<&PodNetworking>,
-) -> Result<Option<Policy>, Refusal> {
-    match (said, rule.map(|rule| (rule, rule.spec.allocation))) {
-        (Some(_), Some((rule, AllocationType::ElasticOnly))) => {
-            Err(invalid(STATIC_ANNOTATION, no_statics(rule)))
-        }
-        (None, Some((_, AllocationType::Fixed(policy)))) => Ok(Some(policy)),
-        (said, _) => Ok(said),
-    }
-}
-
-/// The rest of a sentence about a static address that was asked for.
-pub fn no_statics(rule: &PodNetworking) -> String {
-    format!(
-        "a static address was requested, but PodNetworking {} does not allow static addresses for its pods; see `berthctl policy show {}`",
-        rule.name, rule.name
-    )
 }
 
 /// The pod's need on this node; none = the node is in no pool.
@@ -92,7 +58,7 @@ pub(super) fn isolating_rule<'a>(
     })
 }
 
-/// What a scheduled pod will need, by its rule. None = it has a static address, or will be refused.
+/// What a scheduled pod will need. None = it has a static address, or will be refused.
 pub(super) fn expected_need(
     cluster: &ClusterName,
     namespace: &Namespace,
@@ -100,19 +66,22 @@ pub(super) fn expected_need(
     spec: &NodeSpec,
     world: &World<'_>,
 ) -> Option<Need> {
-    let claim = ClaimName::of_pod(cluster.clone(), namespace.clone(), name.clone());
-    if world.view.claim(&claim).is_some() {
+    let Lookup::Known(fact, _) = world.facts.pod(cluster, namespace, name) else {
+        return None;
+    };
+    let request = AddressRequest::of_pod(
+        &Pod::with_fact(cluster, namespace, name, fact, world.facts),
+        world.view,
+    );
+    if request.existing.is_some() || request.template().is_some() {
         return None;
     }
-    let rule = match world.facts.pod(cluster, namespace, name) {
-        Lookup::Known(fact, _) => applying_rule(cluster, namespace, &fact, world.view, world.facts),
-        _ => None,
-    };
     let mut pod = Requirements {
-        rule: rule.as_deref(),
+        rule: request.rule.as_deref(),
+        vswitch: request.asked.vswitch.get().copied(),
         ..Requirements::default()
     };
-    if policy(None, pod.rule).ok()?.is_some() {
+    if request.claim.checked().ok()?.is_some() {
         pod.address = AddressKind::NewStatic;
     }
     spec.need(&pod, world.view).ok()

@@ -1,6 +1,7 @@
 //! The EniManager's state by hand: a ledger of its own decides what it proposes.
 
 mod claims;
+mod declared;
 mod default_vswitch;
 mod ends;
 mod interfaces;

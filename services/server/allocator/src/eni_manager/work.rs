@@ -5,7 +5,7 @@ mod bind_group;
 use super::choice::{Choice, Plan, Wishes};
 use berth_actors::Reply;
 use berth_domain::command::Bind;
-use berth_domain::id::{AttachmentKey, NodeId, Revision};
+use berth_domain::id::{AttachmentKey, NodeId, Owners, Revision};
 use berth_domain::row::Provenance;
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
@@ -33,6 +33,8 @@ pub(super) enum Work {
 /// An ADD in hand.
 #[derive(Debug)]
 pub(super) struct Add {
+    /// The pod's owners, by the facts of the last decision.
+    pub owners: Option<Owners>,
     pub request: Arc<Allocate>,
     pub key: Arc<AttachmentKey>,
     /// Digest of what was asked for.
@@ -50,8 +52,8 @@ pub(super) struct Add {
     pub refused: u32,
     /// With whom it is bound; none = by itself.
     pub group: Option<Arc<BindGroup>>,
-    /// What the pod's annotations say for this interface; none = it has none, or they are not known.
-    pub wishes: Option<Box<Wishes>>,
+    /// The pod's request at the last decision.
+    pub wishes: Wishes,
     /// Whether it follows its network's definition; unknown until that is applied.
     pub provenance: Provenance,
     pub phase: Phase,
@@ -165,6 +167,7 @@ impl Add {
                 Provenance::Legacy | Provenance::Unknown => self.parameters,
             },
             session: request.session,
+            owners: self.owners.clone(),
         }
     }
 

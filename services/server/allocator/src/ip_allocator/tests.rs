@@ -214,6 +214,7 @@ fn bind(node: NodeId, container: &str, address: IpAddr) -> Command {
         addresses: vec![address],
         claim: BindClaim::None,
         session: None,
+        owners: None,
     })
 }
 

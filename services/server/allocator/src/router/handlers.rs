@@ -93,7 +93,7 @@ impl Handler<NodeGone> for Router {
 impl Handler<ClaimAwaited> for Router {
     fn handle(&mut self, ClaimAwaited(claim): ClaimAwaited, _: &mut Context<Self>) {
         if let Some(leading) = self.leading() {
-            leading.hand_over(&claim);
+            leading.hand_over(&[claim]);
         }
     }
 }

@@ -177,6 +177,12 @@ impl Handler<Looked> for Router {
         leading.housekeeping.is_seeking = false;
         if let Some((seen, now_ms)) = looked.seen.zip(leading.term.sessions.served_ms()) {
             leading.withdraw_endpoints(&seen.stale_endpoints);
+            for note in &seen.late_owners {
+                // The next look repeats a note that did not work.
+                let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
+                let reason = "Kubernetes has named the pod's owner";
+                leading.say(Command::NoteOwners(note.clone()), None, reason, reply);
+            }
             let orphans = &mut leading.housekeeping.orphans;
             let gone = orphans.take(seen, now_ms);
             let deserted = orphans.take_deserted(now_ms);

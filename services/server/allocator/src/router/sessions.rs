@@ -1,25 +1,20 @@
 //! Handles silent and lost nodes. The leader ends their sessions, and frees sandboxes that the agent misses; for a dynamic
-//! address, Kubernetes must miss the pod too. It hands a static address over once its holder is confirmed gone.
+//! address, Kubernetes must miss the pod too.
 
 use super::Router;
 use super::actors::TermActors;
-use super::orphans::Suspect;
-use crate::cloud::CheckMachine;
-use crate::hand_over;
 use crate::sessions::Gone;
-use crate::term::Holder;
 use berth_actors::{Reply, Unanswered};
 use berth_domain::command::{
     Command, ExpireSession, FactsVersion, Proof, RegisterNode, Release, RemoveNode,
     SetNodeCertificate, SetNodeEndpoint,
 };
 use berth_domain::id::{
-    AttachmentKey, BootId, ClaimName, Generation, NodeId, NodeName, Principal, Reason, SessionEpoch,
+    AttachmentKey, BootId, ClaimName, Generation, NodeId, Principal, Reason, SessionEpoch,
 };
 use berth_domain::outcome::Answer;
-use berth_domain::row::{Claim, ClaimState, Node, NodeEndpoint};
+use berth_domain::row::{ClaimState, Node, NodeEndpoint};
 use berth_domain::version::OVERLAY;
-use berthd_facts::{Lookup, NodeGone};
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::proposal;
 use std::sync::Arc;
@@ -36,6 +31,7 @@ impl Router {
         if let Some(leading) = self.leading() {
             leading.end_silent_sessions();
             leading.release_gone();
+            leading.follow_fences();
             leading.hand_over_all();
         }
     }
@@ -88,22 +84,6 @@ impl TermActors {
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             let facts = gone.without_pod;
             self.say(Command::Release(release_of(&gone)), facts, reason, reply);
-        }
-    }
-
-    /// Holders whose end nobody has said, and something else proves.
-    pub(super) fn release_departed(&self, gone: Vec<Suspect>) {
-        for gone in gone {
-            let row = &gone.allocation;
-            let container = &row.key.container;
-            tracing::info!(%container, reason = gone.reason, "releasing the addresses of a pod that is gone, although no CNI DEL arrived");
-            let release = Release {
-                pod_gone: gone.pod_gone,
-                ..dead(&row.key, row.node, row.generation)
-            };
-            // Found again if it did not work.
-            let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.say(Command::Release(release), gone.facts, &gone.reason, reply);
         }
     }
 
@@ -172,114 +152,6 @@ impl TermActors {
         view.node_by_id(id)
             .filter(|_| !is_open && !is_heard)
             .cloned()
-    }
-
-    /// Claims that somebody waits for; all of them, because facts can change in many ways.
-    pub(super) fn hand_over_all(&self) {
-        let waited: Vec<ClaimName> = {
-            let watchers = self.term.watchers.borrow();
-            let mut names: Vec<ClaimName> = watchers.keys().cloned().collect();
-            names.sort();
-            names
-        };
-        waited.iter().for_each(|name| self.hand_over(name));
-    }
-
-    /// A claim whose holder's node is gone or out of service by the facts is free for the next one.
-    pub(super) fn hand_over(&self, name: &ClaimName) {
-        let Some(claim) = self.term.view.borrow().claim(name).cloned() else {
-            return;
-        };
-        let ClaimState::Bound {
-            key,
-            generation,
-            node,
-        } = &claim.state
-        else {
-            return;
-        };
-        // The wait for the old holder's fence goes by the claim's generation, which a standby would replace. It ends by its DEL.
-        if claim.standby().is_some() {
-            return;
-        }
-        let bind = Holder {
-            node: *node,
-            generation: *generation,
-        };
-        let said = self.word_of_node(&claim);
-        let said = said.map(|(word, version)| (word, Some(version)));
-        let Some((word, version)) = said.or_else(|| Some((self.word_of_cloud(bind)?, None))) else {
-            return;
-        };
-        self.mark_unconfirmed(&claim, *node, *generation);
-        let release = dead(key, *node, *generation);
-        // Looked at again in a second if it did not work.
-        let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-        self.say(Command::Release(release), version, &word, reply);
-    }
-
-    /// The cloud says that the holder's machine was stopped or released since. It is asked as long as somebody waits.
-    fn word_of_cloud(&self, bind: Holder) -> Option<String> {
-        let view = self.term.view.borrow();
-        let node = view
-            .node_by_id(bind.node)
-            .filter(|node| node.pool.is_some())?;
-        if self.term.troubles.borrow().is_off(bind) {
-            let name = &node.name;
-            return Some(format!(
-                "the cloud reports that the instance of node {name} is stopped or released"
-            ));
-        }
-        let cloud = self.cloud.as_ref();
-        if let Some(cloud) = cloud.filter(|_| self.term.makes_enis.get()) {
-            cloud.deliver(CheckMachine(bind));
-        }
-        None
-    }
-
-    /// The node may live all the same, and keep the address open.
-    fn mark_unconfirmed(&self, claim: &Claim, node: NodeId, generation: Generation) {
-        let view = self.term.view.borrow();
-        let fenced = view.session(node).zip(view.vswitch_by_id(claim.vswitch));
-        if let Some((session, vswitch)) = fenced
-            && hand_over::is_fenced(vswitch, session)
-        {
-            self.term
-                .sessions
-                .mark_unconfirmed(session.epoch, generation);
-        }
-    }
-
-    /// Who says what of the node that a claim's holder is on, if that proves that the holder is gone. That Kubernetes has a node no
-    /// more counts once it has the claim's pod no more there either: a node that was deleted by mistake comes back with its pods.
-    fn word_of_node(&self, claim: &Claim) -> Option<(String, FactsVersion)> {
-        let ClaimState::Bound { node, .. } = &claim.state else {
-            return None;
-        };
-        let (facts, view) = (&self.term.facts, self.term.view.borrow());
-        let name = &view.node_by_id(*node)?.name;
-        let cluster = &claim.name.cluster;
-        let known = |name: &str| {
-            let name = NodeName::said(name);
-            name.is_ok_and(|name| view.node(&name).is_some())
-        };
-        let small = name.small();
-        let (what, source, version) = match facts.node(cluster, small.as_str(), known)? {
-            NodeGone::OutOfService(source, version) => ("is out of service", source, version),
-            NodeGone::Gone(source, version) => {
-                let is_there = match facts.of_claim(&claim.name) {
-                    Some(Lookup::Known(fact, _)) => name.is_said(&fact.node),
-                    Some(Lookup::Gone(_)) => false,
-                    // Which pod has a slot or a key Kubernetes does not know.
-                    None | Some(Lookup::NoSource | Lookup::Missing(_)) => true,
-                };
-                if is_there {
-                    return None;
-                }
-                ("was deleted", source, version)
-            }
-        };
-        Some((format!("{source} reports that node {name} {what}"), version))
     }
 
     pub(super) fn say(

@@ -45,7 +45,7 @@ impl TermActors {
     }
 }
 
-fn unheeded() -> Reply<Committed> {
+pub(super) fn unheeded() -> Reply<Committed> {
     Reply::call(|_: Result<Committed, Unanswered>| {})
 }
 

@@ -2,7 +2,11 @@
 
 use super::Sessions;
 use berth_domain::id::{NodeName, SessionEpoch};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Two rounds of probes, in which nodes find a peer that has just started.
+const SETTLED_AFTER_MS: u64 = 10_000;
 
 /// One problem, in the agent's words.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,20 +19,57 @@ pub struct NetworkProblem {
     pub peer: Option<NodeName>,
 }
 
+/// One session's reports. Times are on the leader's clock.
+#[derive(Debug, Default)]
+pub(super) struct Reported {
+    problems: Vec<Arc<NetworkProblem>>,
+    /// Since when all reports have named each peer.
+    peers_since_ms: BTreeMap<NodeName, u64>,
+    first_at_ms: u64,
+    last_at_ms: u64,
+}
+
 impl Sessions {
     /// Replaces what this session's agent reported before.
     pub fn report_network_problems(&self, session: SessionEpoch, problems: Vec<NetworkProblem>) {
-        let problems: Vec<_> = problems.into_iter().map(Arc::new).collect();
-        let reported = &mut self.state().network_problems;
-        match problems.is_empty() {
-            true => reported.remove(&session),
-            false => reported.insert(session, problems),
+        let now_ms = self.clock.now_ms();
+        let mut state = self.state();
+        let reported = state.network_problems.entry(session).or_insert(Reported {
+            first_at_ms: now_ms,
+            ..Reported::default()
+        });
+        let peers = problems.iter().filter_map(|one| one.peer.as_ref());
+        let since_ms = |peer| reported.peers_since_ms.get(peer).copied().unwrap_or(now_ms);
+        reported.peers_since_ms = peers.map(|peer| (peer.clone(), since_ms(peer))).collect();
+        reported.problems = problems.into_iter().map(Arc::new).collect();
+        reported.last_at_ms = now_ms;
+    }
+
+    /// Whether a problem with this peer is a fault: both nodes are past their start, and the peer has renewed since it was named.
+    pub fn is_peer_problem_confirmed(
+        &self,
+        session: SessionEpoch,
+        peer: &NodeName,
+        peer_session: SessionEpoch,
+    ) -> bool {
+        let now_ms = self.clock.now_ms();
+        let all = &self.state().network_problems;
+        let Some((own, other)) = all.get(&session).zip(all.get(&peer_session)) else {
+            return false;
         };
+        let settled_at_ms =
+            own.first_at_ms.max(other.first_at_ms) + SETTLED_AFTER_MS.min(self.times.ttl_ms / 6);
+        let since_ms = own.peers_since_ms.get(peer);
+        now_ms >= settled_at_ms && since_ms.is_some_and(|since_ms| other.last_at_ms > *since_ms)
     }
 
     /// What it reported last; nothing once it is silent itself.
     pub fn network_problems(&self, session: SessionEpoch) -> Vec<Arc<NetworkProblem>> {
-        let reported = self.state().network_problems.get(&session).cloned();
+        let reported = self
+            .state()
+            .network_problems
+            .get(&session)
+            .map(|one| one.problems.clone());
         reported
             .filter(|_| self.is_renewing(session))
             .unwrap_or_default()
@@ -44,5 +85,38 @@ impl Sessions {
     pub fn is_renewing(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
         self.state().is_renewing(session, now_ms, self.times)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sessions::Times;
+    use berth_actors::ManualClock;
+
+    /// Promise: a peer that has stopped or has just started is no fault. One that renews after the failed probes is (the control).
+    #[test]
+    fn only_a_living_peer_confirms_a_problem() {
+        let clock = Arc::new(ManualClock::default());
+        let sessions = Sessions::new(clock.clone(), Times::default());
+        let [own, peer, rebooted] = [1, 2, 3].map(SessionEpoch);
+        let name = NodeName::new("n2").expect("a name");
+        let problem = NetworkProblem {
+            reason: "PeerUnreachable".into(),
+            message: String::new(),
+            peer: Some(name.clone()),
+        };
+        let is_confirmed = |by| {
+            sessions.report_network_problems(own, vec![problem.clone()]);
+            sessions.is_peer_problem_confirmed(own, &name, by)
+        };
+        sessions.report_network_problems(peer, Vec::new());
+        assert!(!is_confirmed(peer));
+        clock.advance(SETTLED_AFTER_MS);
+        assert!(!is_confirmed(peer));
+        sessions.report_network_problems(rebooted, Vec::new());
+        assert!(!is_confirmed(rebooted));
+        sessions.report_network_problems(peer, Vec::new());
+        assert!(is_confirmed(peer));
     }
 }

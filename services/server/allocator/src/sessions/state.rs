@@ -2,14 +2,15 @@
 
 use super::boots::Boots;
 use super::difference::Difference;
+use super::fences::FenceReport;
 use super::missing::{Gone, Missed, Missing};
-use super::network_problems::NetworkProblem;
+use super::network_problems::Reported;
 use super::outside::OutsideStatus;
 use super::recalls::Recalls;
 use super::rivals::{Claimant, Former, Rival, Rivals};
 use super::unconfirmed::Unconfirmed;
 use super::unshaped::Unshaped;
-use berth_domain::id::{BootId, Generation, NodeId, Revision, SessionEpoch};
+use berth_domain::id::{BootId, Generation, NodeId, NodeName, Revision, SessionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -62,9 +63,14 @@ pub struct SessionsState {
     pub(super) locked_out: BTreeMap<NodeId, Option<SessionEpoch>>,
     /// What agents are to return.
     pub(super) wanted: Recalls,
-    pub(super) network_problems: BTreeMap<SessionEpoch, Vec<Arc<NetworkProblem>>>,
+    pub(super) network_problems: BTreeMap<SessionEpoch, Reported>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
     pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
+    pub(super) fences: BTreeMap<SessionEpoch, Arc<FenceReport>>,
+    /// The nodes that agents are to probe.
+    pub(super) silent_nodes: Vec<NodeName>,
+    /// By this monotonic time, all living agents have a session again after a recovery.
+    pub(super) reopened_by_ms: u64,
 }
 
 /// A machine may not speak for the node of a session, or not yet.
@@ -337,6 +343,7 @@ impl SessionsState {
             .retain(|session, _| heard.contains_key(session));
         self.unshaped
             .retain(|session, _| heard.contains_key(session));
+        self.fences.retain(|session, _| heard.contains_key(session));
         self.living.retain(|session, _| heard.contains_key(session));
         let mut due = Vec::new();
         for session in open {

@@ -94,6 +94,7 @@ fn bound(container: &str, is_static: bool) -> Arc<Allocation> {
         bound_at_ms: 0,
         bound_wall_ms: 0,
         is_standby: false,
+        owners: None,
     })
 }
 

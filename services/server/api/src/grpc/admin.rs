@@ -11,6 +11,7 @@ mod description;
 mod eni;
 mod explain;
 mod findings;
+mod give_way;
 mod hints;
 mod history;
 mod history_filter;

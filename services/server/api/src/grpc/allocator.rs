@@ -13,7 +13,7 @@ use berthd_facts::annotations;
 use berthd_facts::{Facts, Lookup};
 use berthd_leader::guard::LedgerGuard;
 use berthd_leader::wall_clock::now_wall_ms;
-use berthd_leader::{Backend, in_use};
+use berthd_leader::{Backend, in_use, return_of};
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::collections::BTreeSet;
@@ -149,7 +149,9 @@ impl AllocatorService {
         }
         let look = move |ledger: &Ledger| {
             let taken = |address: &IpAddr| in_use(ledger, *address, &request);
-            request.requested.iter().find_map(taken)
+            // A lent address is on its way back, so the caller is to ask again.
+            let stays = |address: &&IpAddr| return_of(ledger, **address).is_none();
+            request.requested.iter().filter(stays).find_map(taken)
         };
         match self.backend.reads.read(look).await {
             Ok(Some(refusal)) => Failure::Refused(refusal),

@@ -6,7 +6,7 @@ use berth_domain::address::{AddressRange, NetworkKind, Subnet, parse};
 use berth_domain::command::{Command, Proposal};
 use berth_domain::id::{self, *};
 use berth_domain::outcome::Refusal;
-use berth_domain::row::Policy;
+use berth_domain::row::{Fencing, Policy};
 use berth_proto::v1;
 use berthd_replica::request::{Named, Stranger};
 use ipnet::IpNet;
@@ -263,14 +263,15 @@ pub(crate) fn network_kind(text: &str) -> Decoded<NetworkKind> {
     }
 }
 
-/// Whether fencing is "lease". What else there may be the network's kind says.
-pub(crate) fn lease(text: &str) -> Decoded<bool> {
-    match text {
-        "" | "manual" | "cloud" => Ok(false),
-        "lease" => Ok(true),
-        other => Err(invalid(
+/// The fencing that a routed vSwitch would have. In a VPC, the default means `cloud`.
+pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
+    match text.trim().to_ascii_lowercase().as_str() {
+        "" | "manual" | "cloud" => Ok(Fencing::Manual),
+        "lease" => Ok(Fencing::Lease),
+        "overlay" => Ok(Fencing::Overlay),
+        _ => Err(invalid(
             "fencing",
-            format_args!("{other:?} is neither \"manual\" nor \"lease\""),
+            format_args!("{text:?} is not \"manual\", \"lease\" or \"overlay\""),
         )),
     }
 }

@@ -514,8 +514,12 @@ impl Writer<'_> {
         };
         let node = self.node_name(row.node);
         let role = if row.is_standby { ", standby" } else { "" };
+        let owners = match &row.owners {
+            Some(owners) if self.group.cause == "note-owners" => format!(", owned by {owners}"),
+            _ => String::new(),
+        };
         format!(
-            "{}{pod} on {node}, generation {}{role}",
+            "{}{pod} on {node}, generation {}{role}{owners}",
             addresses.join(" "),
             row.generation
         )

@@ -1,5 +1,6 @@
 //! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to `NodeSessions`.
 
+mod fences;
 pub(super) mod network;
 mod registration;
 mod scan;
@@ -82,6 +83,7 @@ impl Sessions for SessionsService {
             revision: opened.revision.0,
             lending: Some(lending(&opened.lent)),
             registration: registration::encode(&opened.node),
+            block: opened.block.iter().map(fences::order).collect(),
         }))
     }
 
@@ -148,6 +150,12 @@ impl Sessions for SessionsService {
             ended: renewed.ended.iter().map(|one| one.0).collect(),
             doubted: renewed.doubted.iter().map(|row| doubted(row)).collect(),
             warnings: renewed.warnings,
+            block: renewed.block.iter().map(fences::order).collect(),
+            silent_nodes: renewed
+                .silent_nodes
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             enis: renewed.eni_macs.map(|macs| NodeEnis {
                 macs: macs.iter().map(ToString::to_string).collect(),
             }),
@@ -242,6 +250,7 @@ fn renewal(
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         epoch: SessionEpoch(request.epoch),
         absent: absent.collect::<Decoded<_>>()?,
+        fences: fences::report(request.fences).into(),
         open: request.says_open.then(|| {
             let open = request.open.iter().take(OPEN_MAX);
             open.map(|one| Generation(*one)).collect()

@@ -117,6 +117,9 @@ reasons! {
         WaitingForProof(Pod: Warning) alert "BerthStaticPodWithoutAddress",
             "another pod may still use the static address",
             "see `berthctl explain NAMESPACE/POD`";
+        WaitingForObject(Pod: Warning) alert "BerthStaticPodWithoutAddress",
+            "an object that concerns the pod is not applied, or is being deleted",
+            "see `kubectl get berth --all-namespaces --output wide`";
         SlotsTaken(Pod: Warning) alert "BerthStaticPodWithoutAddress",
             "all slots of the claim template are in use",
             "add slots, or run fewer pods";
@@ -143,6 +146,9 @@ reasons! {
         NoStaticAddress(Pod: Error) alert "BerthStaticPodWithoutAddress",
             "a pod should have a static address, and has a dynamic one",
             "claim its address with `berthctl claim create`, or re-create the pod";
+        AddressDiffers(Pod: Warning) alert "",
+            "a running pod has something else than its claim, template or rule declares",
+            "run the command in the message; usually it re-creates the pod";
         UnknownAnnotation(Pod: Error) alert "BerthCheckFails",
             "an annotation of Berth's, or its value, is misspelt",
             "correct it";
@@ -158,6 +164,21 @@ reasons! {
         ClaimUnusable(Pod: Warning, Claim: Warning) alert "",
             "no later pod can use the claim, because its workload gives each pod a new name",
             "use a claim template or a key, and run `berthctl claim delete`";
+        ObjectRefused(IPClaim: Warning, IPClaimTemplate: Warning, PodNetworking: Warning, VSwitch: Warning, NodePool: Warning, IPQuota: Warning, BGPPeer: Warning) alert "",
+            "Berth keeps refusing a Kubernetes object, or its deletion",
+            "remove the cause that the message names, or edit the object";
+        ObjectDeleted(Pod: Warning) alert "",
+            "the pod was installed while its object was being deleted, and the object is gone",
+            "apply the object again, for instance with `helm upgrade`";
+        ClaimOrphaned(Claim: Warning) alert "",
+            "the claim keeps its address, but its workload or namespace is gone",
+            "unless that will be restored, run `berthctl claim prune`";
+        TemplateUnmatched(IPClaimTemplate: Warning) alert "",
+            "the claim template's workload or labels select no pods",
+            "correct them with `berthctl claim template set` or in its object, and re-create the pods; or delete the template";
+        AnnotationMisplaced(Workload: Warning) alert "",
+            "a workload has an annotation that counts only on its pods",
+            "move it into the pod template";
         ClaimInDoubt(Claim: Warning) alert "",
             "Berth cannot tell whether the claim should have ended",
             "run `berthctl claim delete`, or `berthctl claim extend --policy keep`";
@@ -187,6 +208,9 @@ reasons! {
         AgentSilent(Node: Error) alert "BerthCheckFails",
             "the agent of a node whose pods' packets Berth carries has missed two renewals, so its routes and rules may be outdated",
             "start the agent, or delete the node if it is gone";
+        NodeLeaving(Node: Note) alert "",
+            "the agent is silent, and its Node is drained, deleted or out of service",
+            "delete the Node if its machine does not come back";
         NodeSilent(Node: Warning) alert "BerthAddressesLeaked",
             "the node's session has ended, and its pods still hold addresses",
             "if the machine is gone, run `berthctl node remove --confirmed-dead`";

@@ -272,13 +272,14 @@ fn leaked<'a>(ledger: &'a Ledger, facts: &'a Facts) -> impl Iterator<Item = &'a 
             .map(move |row| (&**row, fact(row)))
             .take_while(|(_, fact)| !matches!(fact, Some(Lookup::NoSource | Lookup::Missing(_))))
     });
-    looked_up.filter_map(|(row, fact)| match fact? {
+    let missing = looked_up.filter_map(|(row, fact)| match fact? {
         Lookup::Gone(_) => Some(row),
         // A StatefulSet's next pod has the same name.
         Lookup::Known(fact, _) => Some(row)
             .filter(|row| !fact.uid.is_empty() && !["", &fact.uid].contains(&row.pod.uid.as_str())),
         _ => None,
-    })
+    });
+    missing.filter(|row| !facts.predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()))
 }
 
 fn leak(row: &Allocation) -> Finding {

@@ -76,10 +76,9 @@ impl AddressList {
         self.families.iter().map(of_family).collect()
     }
 
-    /// Whether it has the address, for any pod.
-    pub fn contains(&self, address: IpAddr) -> bool {
-        let mut ranges = self.families.iter().flatten();
-        ranges.any(|range| range.contains(address))
+    /// The addresses of all pods.
+    pub fn ranges(&self) -> Vec<AddressRange> {
+        self.families.concat()
     }
 }
 

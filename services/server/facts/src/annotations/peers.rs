@@ -2,28 +2,23 @@
 //!
 //! A value that makes no sense is passed on as it is, and refused like a wrong value of Berth's annotation.
 
-use super::{ADDRESS_ANNOTATION, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
+use super::{ADDRESS_ANNOTATION, Link, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
 use berth_client::annotations::{
     CALICO, KUBE_OVN, SPIDERPOOL, TERWAY_NETWORKS, TERWAY_RESERVATION,
 };
-use berth_domain::id::AttachmentKey;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 type Annotations = BTreeMap<String, String>;
 
 /// What they say for an interface in place of Berth's annotation `known`. `owner` is the pod's: "StatefulSet/db".
-pub fn of_interface(
-    all: &Annotations,
-    known: &str,
-    (key, owner): (&AttachmentKey, &str),
-) -> Option<Said> {
+pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str) -> Option<Said> {
     let (name, value) = match known {
-        ADDRESS_ANNOTATION => address(all, key),
-        VSWITCH_ANNOTATION => spiderpool(all, key),
-        STATIC_ANNOTATION => terway(all, key).or_else(|| {
+        ADDRESS_ANNOTATION => address(all, link),
+        VSWITCH_ANNOTATION => spiderpool(all, link),
+        STATIC_ANNOTATION => terway(all, link).or_else(|| {
             // Spiderpool keeps the addresses of a StatefulSet's pods until it scales down.
-            let (name, _) = spiderpool(all, key).filter(|_| owner.starts_with("StatefulSet/"))?;
+            let (name, _) = spiderpool(all, link).filter(|_| owner.starts_with("StatefulSet/"))?;
             Some((name, "scale-down".to_owned()))
         }),
         _ => None,
@@ -36,29 +31,34 @@ pub fn of_interface(
 }
 
 /// Those for the pod network say nothing about other interfaces: Calico or kube-ovn may be the main plugin.
-fn address<'a>(all: &'a Annotations, key: &AttachmentKey) -> Option<(&'a str, String)> {
-    let is_main = key.is_of_cluster_network();
+fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)> {
+    let is_main = link.is_of_cluster_network();
     let is_for_it = |name: &str| match KUBE_OVN.iter().find_map(|end| name.strip_suffix(end)) {
         None => is_main && CALICO.contains(&name),
         Some("ovn") => is_main,
-        Some(provider) => {
-            let provider = provider.strip_suffix(".ovn").unwrap_or(provider);
-            let definition = provider.rsplit_once('.').map(|(name, _namespace)| name);
-            definition == Some(key.network.as_str())
-        }
+        Some(_) => network(name) == Some(link.network),
     };
     let (name, value) = all.iter().find(|(name, _)| is_for_it(name))?;
     Some((name, value.clone()))
 }
 
+/// The secondary network that one of kube-ovn's annotations is for.
+pub(super) fn network(annotation: &str) -> Option<&str> {
+    let provider = KUBE_OVN
+        .iter()
+        .find_map(|end| annotation.strip_suffix(end))?;
+    let provider = provider.strip_suffix(".ovn").unwrap_or(provider);
+    provider.rsplit_once('.').map(|(name, _namespace)| name)
+}
+
 /// The vSwitch has the name of the first pool or subnet.
-fn spiderpool(all: &Annotations, key: &AttachmentKey) -> Option<(&'static str, String)> {
+fn spiderpool(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     let mut present = SPIDERPOOL.into_iter();
     let (name, text) = present.find_map(|name| Some((name, all.get(name)?)))?;
     let Ok(said) = serde_json::from_str::<Value>(text) else {
         return Some((name, text.clone()));
     };
-    let interface = key.interface.as_str();
+    let interface = link.interface;
     let entry = match said.as_array() {
         None => {
             Some(&said).filter(|one| one["interface"].as_str().is_none_or(|of| of == interface))
@@ -83,20 +83,20 @@ fn is(value: &Value, word: &str) -> bool {
         .is_some_and(|text| text.trim().eq_ignore_ascii_case(word))
 }
 
-fn terway(all: &Annotations, key: &AttachmentKey) -> Option<(&'static str, String)> {
+fn terway(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     let Some(text) = all.get(TERWAY_NETWORKS) else {
         let is_set = all
             .get(TERWAY_RESERVATION)?
             .trim()
             .eq_ignore_ascii_case("true");
-        return (is_set && key.is_of_cluster_network())
+        return (is_set && link.is_of_cluster_network())
             .then(|| (TERWAY_RESERVATION, "ttl=5m".to_owned()));
     };
     let Ok(said) = serde_json::from_str::<Value>(text) else {
         return Some((TERWAY_NETWORKS, text.clone()));
     };
     let mut networks = said["podNetworks"].as_array()?.iter();
-    let own = networks.find(|one| is(&one["interface"], key.interface.as_str()))?;
+    let own = networks.find(|one| is(&one["interface"], link.interface))?;
     let allocation = Some(&own["allocationType"]).filter(|one| is(&one["type"], "Fixed"))?;
     let policy = match allocation["releaseAfter"].as_str() {
         Some(after) if is(&allocation["releaseStrategy"], "TTL") => format!("ttl={after}"),
@@ -156,7 +156,7 @@ mod tests {
             for (interface, expected) in [("eth0", on_eth0), ("net1", on_net1)] {
                 let mut key = key("c1");
                 key.interface = InterfaceName::new(interface).expect("a name");
-                let said = of_interface(&all, known, (&key, "StatefulSet/db"));
+                let said = of_interface(&all, known, Link::of(&key), "StatefulSet/db");
                 let value = said.map(|said| said.value);
                 assert_eq!(value.as_deref(), expected, "{name} {interface}");
             }

@@ -1,6 +1,6 @@
 //! The age of a cluster's facts: the time since the API server last confirmed them. No two machines' clocks are compared.
 
-use super::Facts;
+use super::{Cluster, FENCED, Facts};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
 use std::time::Duration;
@@ -9,6 +9,10 @@ use std::time::Duration;
 pub const AGE_EVERY: Duration = Duration::from_secs(3);
 /// A source that says ages does so every 2 s.
 const SILENT_AT_MOST_MS: u64 = 3_500;
+/// A restarted operator has its Lease by then. Nodes report older facts themselves.
+const RESTART_MS: u64 = 40_000;
+/// The nodes have reported the effect of a new list by then.
+const SPREAD_MS: u64 = 15_000;
 
 /// Times are on this server's monotonic clock, and may lie before its start.
 #[derive(Default)]
@@ -46,9 +50,53 @@ impl Facts {
             .then(|| now_ms.saturating_sub_signed(at_ms))
     }
 
+    /// Whether the cluster's facts may not show yet what happened at this wall time. No finding about it may rest on them then.
+    pub fn predate(&self, cluster: &ClusterName, wall_ms: u64, now_wall_ms: u64) -> bool {
+        let now_ms = self.now_ms();
+        // A former leader's fast clock must not hide findings until this one has caught up.
+        let ago_ms = now_wall_ms.abs_diff(wall_ms);
+        let state = self.state();
+        let known = state.clusters.get(cluster);
+        known.is_some_and(|known| known.is_older_than(ago_ms, now_ms))
+    }
+
+    /// [`Self::predate`] for a node, whose cluster is not known, and for a time on the facts' own clock.
+    pub fn any_predate(&self, at_ms: u64) -> bool {
+        let now_ms = self.now_ms();
+        let ago_ms = now_ms.saturating_sub(at_ms);
+        self.state()
+            .real_clusters()
+            .any(|(_, known)| known.is_older_than(ago_ms, now_ms))
+    }
+
+    /// Whether an operator has just fallen silent, or has just come back.
+    pub fn is_operator_restarting(&self) -> bool {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let mut lists = state
+            .real_clusters()
+            .filter_map(|(_, known)| known.current.as_ref());
+        lists.any(|list| {
+            let is_away =
+                (SILENT_AT_MOST_MS..RESTART_MS).contains(&now_ms.saturating_sub(list.heard_at_ms));
+            list.epoch >= FENCED && (is_away || now_ms < list.synced_at_ms + SPREAD_MS)
+        })
+    }
+
     /// None while the cluster has no complete list.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.state().clusters.get(cluster)?.age.ms(self.now_ms())
+    }
+}
+
+impl Cluster {
+    /// A list that a person reports is current by that person's word.
+    fn is_older_than(&self, ago_ms: u64, now_ms: u64) -> bool {
+        match (self.usable(now_ms), self.age.ms(now_ms)) {
+            (Ok(None), _) => false,
+            (_, Some(age_ms)) => self.epoch >= FENCED && age_ms > ago_ms,
+            (_, None) => true,
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! One source's list of one cluster's pods, nodes, namespaces, workloads and NetworkPolicies.
 
 use super::addresses::Addresses;
+use super::declared;
 use super::vms::{self, Vms};
 use super::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;
@@ -37,7 +38,10 @@ pub(super) struct List {
     pub(super) ended_pods: HashSet<String>,
     pub(super) namespaces: HashMap<String, v1::NamespaceFact>,
     pub(super) workloads: HashMap<(String, String), v1::WorkloadFact>,
+    /// The pods of each Job, whose fact may come after theirs.
+    pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
     pub(super) vms: Vms,
+    pub(super) declared: declared::Objects,
     pub(super) policies: HashMap<(String, String), Arc<v1::NetworkPolicyFact>>,
     /// Without this, an empty `policies` says nothing.
     pub(super) reports_policies: bool,
@@ -91,6 +95,7 @@ impl List {
         let gone = gone.filter(|name| !self.nodes.contains_key(name));
         self.gone_nodes.extend(gone.collect::<Vec<_>>());
         self.ended_pods.extend(before.ended_pods);
+        self.declared.follow(before.declared);
     }
 
     /// Whether there is no such node. `is_ours` knows the nodes that Berth has: a source that names none of them speaks of other nodes, or of
@@ -162,9 +167,19 @@ impl List {
                     namespace,
                 )
             }
+            Report::Workload(object) if object.declared.is_some() => {
+                self.declared.take(object, self.heard_at_ms);
+                Ok(())
+            }
             Report::Workload(object) if vms::is_its_kind(&object) => self.vms.take(object),
             Report::Workload(workload) => {
                 let key = (workload.namespace.clone(), workload.name.clone());
+                if !workload.gone {
+                    self.set_parent(&key, &workload.owner);
+                }
+                if self.synced_at_ms > 0 && workload.gone == self.workloads.contains_key(&key) {
+                    self.declared.note_workload(&key, workload.gone);
+                }
                 put(&mut self.workloads, key, workload.gone, workload)
             }
             Report::NetworkPolicy(policy) => {
@@ -223,7 +238,7 @@ impl List {
         let mut requests = Vec::from_iter(pod.requests);
         requests.sort();
         let shown = pod.addresses.unwrap_or_default();
-        let fact = PodFact {
+        let mut fact = PodFact {
             is_terways: pod.annotations.contains_key(TERWAY_ADDRESSES),
             addresses: shown
                 .status
@@ -236,6 +251,7 @@ impl List {
             labels: Arc::new(pod.labels.into_iter().collect()),
             annotations: annotations::read(pod.annotations),
             owner: pod.owner,
+            parent: String::new(),
             no_address: pod.no_address,
             ports: pod.ports,
             unconfined: pod.unconfined,
@@ -246,6 +262,14 @@ impl List {
         let key = (namespace, name);
         if pod.gone {
             self.note_end(&key, &fact.uid);
+        }
+        self.follow_owner(&key, pod.gone, &mut fact);
+        if self.synced_at_ms > 0
+            && fact.owner.is_empty()
+            && pod.gone == self.pods.contains_key(&key)
+        {
+            let bare = (pod.namespace, format!("Pod/{}", pod.name));
+            self.declared.note_workload(&bare, pod.gone);
         }
         self.schedule(&key, pod.gone, &fact);
         put(&mut self.pods, key, pod.gone, Arc::new(fact))

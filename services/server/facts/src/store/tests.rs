@@ -435,3 +435,84 @@ fn a_load_test_says_nothing_about_real_nodes() {
         assert!(world.facts.reporting_clusters().is_empty());
     }
 }
+
+/// Promise: an operator's facts predate whatever happened after its last word. A person's list does not age so (the control).
+#[test]
+fn facts_predate_what_came_after_them() {
+    let cluster = ClusterName::new("one").expect("a name");
+    for epoch in [FENCED, 1] {
+        let mut world = World::leading();
+        assert!(!world.facts.predate(&cluster, 0, 0));
+        let mut session = world.begin(epoch).expect("begins");
+        assert!(world.facts.predate(&cluster, 0, 60_000));
+        world
+            .say(&mut session, Report::Synced(v1::FactsSynced {}))
+            .expect("taken");
+        world.clock.advance(10_000);
+        assert!(!world.facts.predate(&cluster, 49_000, 60_000));
+        assert_eq!(
+            world.facts.predate(&cluster, 51_000, 60_000),
+            epoch == FENCED
+        );
+    }
+}
+
+/// Promise: a pod belongs to its Job's CronJob, whichever is reported or deleted first. A Job's name counts only until its fact comes.
+#[test]
+fn a_pod_follows_its_job() {
+    let mut world = World::leading();
+    let mut session = world.begin(1).expect("begins");
+    let of = |owner: &str| {
+        Report::Pod(v1::PodFact {
+            namespace: "web".into(),
+            name: "run".into(),
+            owner: owner.into(),
+            ..Default::default()
+        })
+    };
+    let job = |name: &str, owner: &str, gone| {
+        Report::Workload(v1::WorkloadFact {
+            namespace: "web".into(),
+            name: name.into(),
+            owner: owner.into(),
+            gone,
+            ..Default::default()
+        })
+    };
+    world
+        .say(&mut session, Report::Synced(v1::FactsSynced {}))
+        .expect("taken");
+    for (report, workload) in [
+        (of("Job/now"), "Job/now"),
+        (job("Job/now", "CronJob/export", false), "CronJob/export"),
+        (job("Job/now", "", true), "CronJob/export"),
+        (of("Job/now"), "CronJob/export"),
+        (of("Job/fix-20260101"), "CronJob/fix"),
+        (job("Job/fix-20260101", "", false), "Job/fix-20260101"),
+        (job("Job/now", "CronJob/etl", false), "Job/fix-20260101"),
+        (of("Job/now"), "CronJob/etl"),
+    ] {
+        world.say(&mut session, report).expect("taken");
+        let Lookup::Known(fact, _) = world.lookup("run") else {
+            panic!("the pod is unknown")
+        };
+        assert_eq!(fact.workload(), workload);
+    }
+}
+
+/// Promise: an operator's short silence counts as a restart. Neither its steady reports nor an outage do (the controls).
+#[test]
+fn a_restart_is_short() {
+    let mut world = World::leading();
+    let mut session = world.begin(FENCED).expect("begins");
+    world
+        .say(&mut session, Report::Synced(v1::FactsSynced {}))
+        .expect("taken");
+    assert!(world.facts.is_operator_restarting());
+    world.clock.advance(20_000);
+    world.say(&mut session, pod("web-0", false)).expect("taken");
+    for expected in [false, true, false] {
+        assert_eq!(world.facts.is_operator_restarting(), expected);
+        world.clock.advance(20_000);
+    }
+}

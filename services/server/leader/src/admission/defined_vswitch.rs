@@ -138,6 +138,7 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
         exclusions: merge(ends.chain(row.exclusions()).collect()),
         cooling_ms: row.cooling_ms,
         lease: row.lease.is_on,
+        overlay_fencing: row.overlay_fencing,
         outside: None,
     })
 }
@@ -183,6 +184,7 @@ fn new_vswitch(
         kind: NetworkKind::Routed,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }))
 }

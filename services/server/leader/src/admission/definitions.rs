@@ -146,8 +146,8 @@ impl AdmissionGate {
         if warm.is_empty() || matches!(cause, Failure::OutOfRange { .. }) {
             return Ok(Remedy::None);
         }
+        self.recall_addresses(warm.clone()).await?;
         for address in warm {
-            self.recall_address(address).await?;
             // Free again, it goes to the next ADD: nodes stock never-used addresses first.
             drop(self.take_back(address, end).await);
         }

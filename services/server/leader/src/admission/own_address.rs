@@ -1,4 +1,4 @@
-//! Gives a re-created pod the address that it asks for again, without cooling.
+//! Gives a re-created pod, claim or template the address that it asks for again, without cooling.
 //!
 //! Cooling keeps one pod's traffic from reaching another, so the pod itself need not wait for it. It only waits for proof that its old
 //! sandbox is gone, like the next holder of a claim. No row names the last holder of a cooling address; the history does.
@@ -6,23 +6,94 @@
 use super::AdmissionGate;
 use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
-use berth_domain::apply::settled_at_ms;
-use berth_domain::id::{Revision, WorkloadName};
+use berth_domain::address::{AddressRange, Family};
+use berth_domain::apply::{ADDRESSES_MAX, SETTLE_MS, settled_at_ms};
+use berth_domain::choose::listed;
+use berth_domain::event::EventGroup;
+use berth_domain::id::{ClaimIdentity, ClaimName, Revision, WorkloadName};
 use berth_domain::lending::may_be_of;
-use berth_domain::row::{Allocation, Change, NO_NODE};
+use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimTemplate, NO_NODE};
 use berth_domain::version::OVERLAY;
 use berthd_facts::Lookup;
+use berthd_facts::annotations::{self, CLAIM_ANNOTATION};
+use berthd_replica::failure::Failure;
 use berthd_replica::history::{Query, Subject};
 use berthd_replica::request::{Allocate, Release};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Ledger time is rounded down to milliseconds.
-const ROUNDING_MS: u64 = 2;
+pub(super) const ROUNDING_MS: u64 = 2;
+/// How many of a pod's newest events are searched for the end of its claim.
+const POD_EVENTS_MAX: usize = 16;
+
+/// The claim or template that asks for addresses.
+pub enum Requester {
+    Claim(ClaimName),
+    Template(Arc<ClaimTemplate>),
+}
+
+/// Who had a cooling address last: a sandbox, a claim, or both.
+struct LastHolder {
+    sandbox: Option<Arc<Allocation>>,
+    claim: Option<Arc<Claim>>,
+}
+
+impl Requester {
+    fn was(&self, last: &LastHolder) -> bool {
+        let claim = last.claim.as_ref().map(|row| &row.name);
+        match self {
+            Self::Claim(name) => {
+                let is_its_pod = last.sandbox.as_ref().is_some_and(|row| {
+                    row.key.cluster == name.cluster
+                        && row.pod.namespace == name.namespace
+                        && name.pod() == Some(&row.pod.name)
+                });
+                claim == Some(name) || is_its_pod
+            }
+            Self::Template(row) => claim.and_then(ClaimName::template).as_ref() == Some(&row.name),
+        }
+    }
+}
 
 impl AdmissionGate {
+    /// The cooling addresses in these ranges that the requester had last, and so may have again.
+    pub async fn own_cooling(
+        &self,
+        requester: &Requester,
+        ranges: &[AddressRange],
+    ) -> Result<BTreeSet<IpAddr>, Failure> {
+        let mut own = BTreeSet::new();
+        if ranges.is_empty() {
+            return Ok(own);
+        }
+        let ranges = ranges.to_vec();
+        let look = move |ledger: &Ledger| {
+            let all = Family::ALL
+                .into_iter()
+                .flat_map(|family| listed(&ranges, family));
+            let cooling = all.filter(|at| settled_at_ms(ledger, *at).is_some());
+            (
+                cooling.take(ADDRESSES_MAX).collect::<Vec<_>>(),
+                ledger.revision(),
+            )
+        };
+        let (cooling, revision) = self.reads.read(look).await?;
+        for address in cooling {
+            if self
+                .last_holder(address, revision)
+                .await
+                .is_some_and(|last| requester.was(&last))
+            {
+                own.insert(address);
+            }
+        }
+        Ok(own)
+    }
+
     /// None = another pod had it last, its sandbox may still live, or there is no time to wait.
     pub(super) async fn take_own(
         &self,
@@ -47,7 +118,7 @@ impl AdmissionGate {
         let last = timeout_at(end, self.last_holder(address, revision))
             .await
             .ok()??;
-        if settled >= end || !requests.iter().any(|one| self.is_same_pod(one, &last)) {
+        if settled >= end || !requests.iter().any(|one| self.is_own(one, &last)) {
             return None;
         }
         sleep_until(settled).await;
@@ -84,27 +155,104 @@ impl AdmissionGate {
         }
     }
 
-    /// The allocation whose end made the address cool.
-    async fn last_holder(&self, address: IpAddr, revision: Revision) -> Option<Arc<Allocation>> {
+    /// Whose end made the address cool. None also if its sandbox may still live: then only the whole cooling protects the next holder.
+    async fn last_holder(&self, address: IpAddr, revision: Revision) -> Option<LastHolder> {
+        let end = self
+            .newest(Subject::Address(address), 1, revision)
+            .await?
+            .pop()?;
+        let sandbox = end.changes.iter().find_map(|change| match change {
+            Change::Allocation { before, .. } => before
+                .clone()
+                .filter(|row| row.addresses.contains(&address)),
+            _ => None,
+        });
+        // A claim may have ended just before its terminating pod.
+        let mut earlier = Vec::new();
+        if let Some(row) = sandbox.as_ref().filter(|row| row.claim.is_none()) {
+            let pod = Subject::Pod {
+                namespace: row.pod.namespace.clone(),
+                name: row.pod.name.clone(),
+            };
+            earlier = self.newest(pod, POD_EVENTS_MAX, revision).await?;
+        }
+        let mut changes = end
+            .changes
+            .iter()
+            .chain(earlier.iter().flat_map(|group| &group.changes));
+        let claim = changes.find_map(|change| match change {
+            Change::Claim { before, .. } => before.clone().filter(|row| {
+                row.addresses.contains(&address)
+                    && sandbox
+                        .as_ref()
+                        .is_none_or(|its| its.generation == row.generation)
+            }),
+            _ => None,
+        });
+        // A full exclusive node shortens the cooling to the time that the old link may stay.
+        let is_short = end.changes.iter().any(|change| {
+            matches!(change, Change::Address { after: Some(AddressState::Cooling { until_ms, eni: Some(_), .. }), .. }
+                if *until_ms <= end.ledger_time_ms + SETTLE_MS)
+        });
+        let is_overridden = sandbox.is_some() && end.cause == "delete-claim";
+        let is_unconfirmed = claim
+            .as_ref()
+            .is_some_and(|row| self.sessions.unconfirmed_release(row.generation).is_some());
+        (!is_short && !is_overridden && !is_unconfirmed).then_some(LastHolder { sandbox, claim })
+    }
+
+    async fn newest(
+        &self,
+        subject: Subject,
+        limit: usize,
+        revision: Revision,
+    ) -> Option<Vec<EventGroup>> {
         let query = Query {
-            subject: Subject::Address(address),
+            subject,
             from_wall_ms: None,
             until_wall_ms: None,
             after: Revision(0),
-            limit: 1,
+            limit,
             newest_first: true,
         };
-        let page = self.reads.history().list(query, revision).await.ok()?;
-        page.groups
-            .first()?
-            .changes
-            .iter()
-            .find_map(|change| match change {
-                Change::Allocation {
-                    before: Some(row), ..
-                } if row.addresses.contains(&address) => Some(Arc::clone(row)),
-                _ => None,
-            })
+        Some(
+            self.reads
+                .history()
+                .list(query, revision)
+                .await
+                .ok()?
+                .groups,
+        )
+    }
+
+    /// Whether this pod had the address last, or a claim that it would make again.
+    fn is_own(&self, request: &Allocate, last: &LastHolder) -> bool {
+        let is_its_claim = |name: &ClaimName| {
+            let said = request.annotations.as_ref().and_then(|all| {
+                annotations::of_interface(
+                    all,
+                    CLAIM_ANNOTATION,
+                    annotations::Link::of(&request.key),
+                )
+            });
+            let is_named = match &name.identity {
+                ClaimIdentity::Key(key) => {
+                    key.address().is_some()
+                        || said.is_some_and(|said| said.value.eq_ignore_ascii_case(key.as_str()))
+                }
+                _ => name.pod() == Some(&request.pod.name),
+            };
+            is_named
+                && name.cluster == request.key.cluster
+                && name.namespace == request.pod.namespace
+        };
+        last.sandbox
+            .as_ref()
+            .is_some_and(|row| self.is_same_pod(request, row))
+            || last
+                .claim
+                .as_ref()
+                .is_some_and(|row| is_its_claim(&row.name))
     }
 
     /// A Deployment re-creates its pod under another name.

@@ -2,6 +2,7 @@
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
+use berth_domain::command::{Command, Lend};
 use berth_domain::id::{NodeId, VSwitchId};
 use berth_domain::row::AddressState;
 use berthd_allocator::sessions::Lent as Of;
@@ -48,16 +49,24 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// For a requested address that is lent: fails until its agent has returned it. For a silent agent the ledger decides.
-    pub(super) async fn recall_address(&self, address: IpAddr) -> Result<(), Failure> {
-        let look = move |ledger: &Ledger| match ledger.address_state(address)? {
-            AddressState::Lent { node, .. } if ledger.open_session(node).is_some() => {
-                Some((Of::To(ledger.node(node)?.name.clone()), 1))
-            }
-            _ => None,
+    /// Fails until agents have returned those of these named addresses that they were lent. For a silent agent the ledger decides.
+    pub async fn recall_addresses(&self, mut addresses: Vec<IpAddr>) -> Result<(), Failure> {
+        let look = move |ledger: &Ledger| {
+            addresses.retain(|at| return_of(ledger, *at).is_some());
+            addresses
         };
-        let found = self.reads.read(look).await?;
-        self.recall(found)
+        let lent = self.reads.read(look).await?;
+        for address in &lent {
+            self.sessions.recall(Of::Named(*address));
+        }
+        match lent.first() {
+            None => Ok(()),
+            Some(address) => Err(Failure::Unavailable {
+                reason: format!(
+                    "a node's agent still holds {address} as a warm address for new pods; {HINT}"
+                ),
+            }),
+        }
     }
 
     fn recall(&self, found: Option<(Of, usize)>) -> Result<(), Failure> {
@@ -72,6 +81,19 @@ impl AdmissionGate {
             },
         })
     }
+}
+
+/// The command by which an agent would return this address. None = it is not lent, or its agent cannot be asked.
+pub fn return_of(ledger: &Ledger, address: IpAddr) -> Option<Command> {
+    let AddressState::Lent { node, since, .. } = ledger.address_state(address)? else {
+        return None;
+    };
+    Some(Command::Lend(Lend {
+        node,
+        session: ledger.open_session(node)?.epoch,
+        addresses: vec![address],
+        returned: Some(since),
+    }))
 }
 
 fn is_lent(state: &AddressState) -> bool {

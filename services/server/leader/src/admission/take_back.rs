@@ -2,18 +2,18 @@
 //!
 //! Without an agent on the node the servers' word is enough: only they bind there.
 
-use super::{AdmissionGate, in_use};
+use super::{AdmissionGate, clearance, ended_slot, in_use};
 use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal};
 use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::row::AddressState;
+use berth_domain::row::{AddressState, Phase};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
 use std::future::Future;
 use std::net::IpAddr;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 /// Addresses taken back for one request: one of each family, and once more each if somebody was quicker.
 const TAKEN_BACK_MAX: usize = 4;
@@ -33,6 +33,20 @@ impl AdmissionGate {
         let mut kept = Vec::new();
         loop {
             let answer = ask(deadline_ms).await;
+            let ended = answer
+                .as_ref()
+                .err()
+                .and_then(ended_slot::of)
+                .map(str::to_owned);
+            if let Some((slot, request)) = ended.zip(requests.first()) {
+                let refilled =
+                    timeout_at(end, Box::pin(self.refill(&slot, request, deadline_ms))).await;
+                refilled.map_err(|_| Failure::Unavailable {
+                    reason: format!("slot {slot} is still getting its address; try again"),
+                })??;
+                deadline_ms = left_ms(end);
+                continue;
+            }
             // The node's actor chooses again by itself, unless the request or the pod's annotation has named the address.
             let address = answer.as_ref().err().and_then(Failure::taken);
             let Some((address, request)) = address.zip(requests.first()) else {
@@ -41,7 +55,7 @@ impl AdmissionGate {
             if kept.len() >= TAKEN_BACK_MAX {
                 return Err(self.who_has(address, request).await);
             }
-            self.recall_address(address).await?;
+            self.recall_addresses(vec![address]).await?;
             let mut taken = self.take_back(address, end).await;
             if taken.is_none() {
                 taken = self.take_own(address, requests, end).await;
@@ -53,8 +67,7 @@ impl AdmissionGate {
                 Some(taken) => kept.push(taken),
                 None => return Err(self.who_has(address, request).await),
             }
-            let left = end.saturating_duration_since(Instant::now()).as_millis();
-            deadline_ms = u64::try_from(left).unwrap_or(deadline_ms);
+            deadline_ms = left_ms(end);
         }
     }
 
@@ -65,34 +78,31 @@ impl AdmissionGate {
         timeout_ms: u64,
     ) -> Result<Answer, Failure> {
         let end = Instant::now() + Duration::from_millis(timeout_ms);
-        let names_addresses = matches!(
-            &proposal.command,
-            Command::CreateClaim(_) | Command::Adopt(_)
-        );
+        let names_addresses = !clearance::named(&proposal.command).is_empty();
         let mut kept = Vec::new();
+        let mut tries = 0;
         loop {
-            let answer = self
-                .dispatcher
-                .propose(proposal.clone(), timeout_ms)
-                .await?;
-            let in_use = match &answer.result {
-                Err(Refusal::AddressInUse { address, .. }) => Some(*address),
-                _ => None,
+            let answer = self.propose_cleared(proposal.clone(), timeout_ms).await?;
+            tries += 1;
+            let (address, state) = match answer.result {
+                Err(Refusal::AddressInUse { address, state, .. })
+                    if names_addresses && tries <= TAKEN_BACK_MAX =>
+                {
+                    (address, state)
+                }
+                _ => return Ok(answer),
             };
-            let wanted = in_use.filter(|_| names_addresses && kept.len() < TAKEN_BACK_MAX);
-            let Some(address) = wanted else {
-                return Ok(answer);
-            };
-            self.recall_address(address).await?;
-            let taken = match (self.take_back(address, end).await, &proposal.command) {
-                (None, Command::CreateClaim(claim)) if self.auditor.state().is_running => {
+            let taken = match &proposal.command {
+                // A node may have stocked or lent it meanwhile.
+                _ if state == Phase::Idle.name() => continue,
+                Command::CreateClaim(claim) if self.auditor.state().is_running => {
                     self.auditor
                         .take_withheld(address, end, |audit, now_ms| {
                             audit.allow_claim(address, &claim.name, now_ms)
                         })
                         .await
                 }
-                (taken, _) => taken,
+                _ => None,
             };
             match taken {
                 Some(taken) => kept.push(taken),
@@ -129,4 +139,9 @@ impl AdmissionGate {
             Err(failure) => failure,
         }
     }
+}
+
+fn left_ms(end: Instant) -> u64 {
+    let left = end.saturating_duration_since(Instant::now());
+    u64::try_from(left.as_millis()).unwrap_or(u64::MAX)
 }

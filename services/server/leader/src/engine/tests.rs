@@ -5,6 +5,7 @@ mod guard;
 mod joining;
 mod lending;
 mod machine_id;
+mod named;
 mod one;
 mod reimaged;
 mod samples;

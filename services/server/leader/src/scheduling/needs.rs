@@ -1,27 +1,18 @@
-//! Collects what is said about a pod's `eth0`, in the order in which an ADD does (`eni_manager/choice`), for the model of ENIs to judge.
+//! Turns the request of a pod's `eth0` into what the model of ENIs judges.
 //!
 //! An annotation that makes no sense restricts nothing: the pod's ADD is refused with the reason.
 
 use berth_domain::Ledger;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::pod_networking::resolve;
 use berth_domain::row::{
-    AddressState, AllocationType, Claim, ClaimState, ClaimTemplate, Eni, EniKind, EniType,
-    Overflow, PodNetworking, VSwitch,
+    AddressState, Allocation, AllocationType, Claim, ClaimState, ClaimTemplate, Eni, EniKind,
+    EniType, Overflow, PodNetworking, VSwitch,
 };
 use berthd_allocator::eni_model::{AddressKind, ClaimRequirements, Need, NodeSpec, Requirements};
+use berthd_allocator::request::{AddressRequest, Fit, Interface, Placement, Pod};
 use berthd_allocator::router::CloudLimits;
-use berthd_facts::annotations::addresses::AddressList;
-use berthd_facts::annotations::{
-    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, OTHER_ZONE_ANNOTATION, STATIC_ANNOTATION,
-    VSWITCH_ANNOTATION, peers,
-};
-use berthd_facts::{Facts, NamedPod};
-use std::net::IpAddr;
 use std::sync::Arc;
-
-const INTERFACE: &str = "eth0";
 
 /// The CNI network that gives pods their `eth0`.
 #[derive(Clone, Debug)]
@@ -48,84 +39,27 @@ pub struct Needs {
     pub(super) preferred_zone: Option<Zone>,
 }
 
-/// The pod's place in its StatefulSet.
-pub(super) fn ordinal(pod: &NamedPod, facts: &Facts) -> Option<u32> {
-    let number: u32 = pod.name.as_str().rsplit_once('-')?.1.parse().ok()?;
-    let ordinals = facts.ordinals(&pod.cluster, &pod.namespace, &pod.fact.owner);
-    number.checked_sub(ordinals.map_or(0, |(all, _)| all.start))
-}
+/// Places on `eth0` what is in the cloud.
+struct OnEnis;
 
-impl PodNetwork {
-    /// For callers that do not know the conflist. Annotations that name the network, or are another IPAM's, do not count.
-    pub fn unnamed(cluster: &ClusterName) -> Self {
-        Self {
-            cluster: cluster.clone(),
-            name: NetworkName::new("none").expect("a valid name"),
-            peer_annotations: false,
+impl Placement for OnEnis {
+    fn fit(
+        &self,
+        vswitch: Option<&VSwitch>,
+        _: Option<&str>,
+        _: &dyn Fn(&Allocation) -> bool,
+    ) -> Fit {
+        if vswitch.is_none_or(|row| row.cloud.is_some()) {
+            Fit::Yes
+        } else {
+            Fit::No
         }
-    }
-
-    fn annotation(&self, pod: &NamedPod, name: &str) -> Option<String> {
-        let key = AttachmentKey {
-            cluster: self.cluster.clone(),
-            network: self.name.clone(),
-            container: ContainerId::new("none").ok()?,
-            interface: InterfaceName::new(INTERFACE).ok()?,
-        };
-        let (all, owner) = (&pod.fact.annotations, pod.fact.owner.as_str());
-        let of_peers =
-            || peers::of_interface(all, name, (&key, owner)).filter(|_| self.peer_annotations);
-        Some(
-            annotations::of_interface(all, name, &key)
-                .or_else(of_peers)?
-                .value,
-        )
-    }
-
-    fn annotated_address(&self, pod: &NamedPod, ordinal: Option<u32>) -> Option<IpAddr> {
-        let list = AddressList::parse(&self.annotation(pod, ADDRESS_ANNOTATION)?).ok()?;
-        let place = if list.pods() == 1 { 0 } else { ordinal? };
-        list.nth(place)?.first().copied()
-    }
-
-    /// The pod's own claim, else its virtual machine's, else the one that it names.
-    fn claim<'a>(&self, ledger: &'a Ledger, pod: &NamedPod) -> Option<&'a Arc<Claim>> {
-        let vm = pod.fact.owner.strip_prefix("VirtualMachineInstance/");
-        let key = self.annotation(pod, CLAIM_ANNOTATION);
-        let of_key = |key: &str| ClaimKey::new(key).ok().map(ClaimIdentity::Key);
-        let identities = [
-            Some(ClaimIdentity::Pod(pod.name.clone())),
-            vm.and_then(|vm| ClaimIdentity::parse(&format!("vm={vm}")).ok()),
-            key.as_deref().and_then(of_key),
-        ];
-        let named = |identity| {
-            ledger.claim_named(&ClaimName {
-                cluster: pod.cluster.clone(),
-                namespace: pod.namespace.clone(),
-                identity,
-            })
-        };
-        let exact = identities.into_iter().flatten().find_map(named);
-        exact.or_else(|| {
-            let key = key.as_deref()?;
-            let claims = ledger.claims_of(&pod.cluster, &pod.namespace);
-            let keys = claims.filter_map(|claim| annotations::claim_key(&claim.name));
-            named(of_key(annotations::meant(key, keys))?)
-        })
     }
 }
 
 /// Other vSwitches are for secondary networks, or for nodes outside pools.
 fn in_cloud(ledger: &Ledger, id: VSwitchId) -> Option<&Arc<VSwitch>> {
     ledger.vswitch(id).filter(|row| row.cloud.is_some())
-}
-
-fn template<'a>(ledger: &'a Ledger, pod: &NamedPod) -> Option<&'a Arc<ClaimTemplate>> {
-    ledger.claim_templates().find(|row| {
-        row.workload.as_str() == pod.fact.owner
-            && (&row.name.cluster, &row.name.namespace) == (&pod.cluster, &pod.namespace)
-            && in_cloud(ledger, row.vswitch).is_some()
-    })
 }
 
 /// Whether the template's next pod gets an address that a slot has already.
@@ -155,45 +89,44 @@ fn without(
 }
 
 impl Needs {
-    /// `ordinal` is the pod's place in its StatefulSet.
-    pub fn of(ledger: &Ledger, network: &PodNetwork, pod: &NamedPod, ordinal: Option<u32>) -> Self {
-        let rules = ledger.pod_networkings().map(|rule| &**rule);
-        let rule = resolve(rules, pod.subject()).applies;
-        let rule = rule.and_then(|rule| ledger.pod_networking_named(&rule.name));
-        let mut needs = rule.map(Self::of_rule).unwrap_or_default();
-        let address = network.annotated_address(pod, ordinal);
-        let claim = network
-            .claim(ledger, pod)
-            .or_else(|| ledger.claim_with(address?));
-        let named = network.annotation(pod, VSWITCH_ANNOTATION);
-        let named = named.and_then(|name| {
-            let names = ledger.vswitches().map(|row| row.name.as_str());
-            ledger.vswitch_named(&VSwitchName::new(annotations::meant(&name, names)).ok()?)
-        });
-        let named = named.or_else(|| ledger.vswitch_containing(address?));
-        needs.vswitch = named.filter(|row| row.cloud.is_some()).map(|row| row.id);
-        if let Some(claim) = claim.filter(|claim| in_cloud(ledger, claim.vswitch).is_some()) {
+    /// Without `network`, annotations that name it, or are another IPAM's, do not count.
+    pub fn of(ledger: &Ledger, network: Option<&PodNetwork>, pod: &Pod) -> Self {
+        let mut interface = Interface::eth0(pod, ledger);
+        interface.placement = &OnEnis;
+        if let Some(network) = network {
+            interface.link.network = network.name.as_str();
+            interface.peer_annotations = network.peer_annotations;
+        }
+        let request = AddressRequest::of(pod, &interface, ledger);
+        let asked = &request.asked;
+        let is_in_cloud = |id: &VSwitchId| in_cloud(ledger, *id).is_some();
+        let mut needs = request.rule.as_ref().map(Self::of_rule).unwrap_or_default();
+        needs.vswitch = asked.vswitch.get().copied().filter(is_in_cloud);
+        if let Some(claim) = request
+            .existing
+            .as_ref()
+            .filter(|claim| is_in_cloud(&claim.vswitch))
+        {
             needs.claim = Some(Arc::clone(claim));
             needs.address = AddressKind::Static;
-            let other_zone = pod.fact.annotations.get(OTHER_ZONE_ANNOTATION);
-            let may_leave = other_zone.is_some_and(|value| value == "new-address");
-            if may_leave && claim.name.pod().is_some() && address.is_none() {
+            let may_leave = asked.may_change_zone.get() == Some(&true);
+            if may_leave && claim.name.pod().is_some() && asked.addresses.get().is_none() {
                 needs.preferred_zone = ledger.vswitch(claim.vswitch).map(|row| row.zone.clone());
             }
-        } else if let Some(template) = template(ledger, pod) {
+        } else if let Some(template) = request.template() {
             needs.template = Some((Arc::clone(template), template.name.slot(0)));
             needs.address = if has_address(ledger, template) {
                 AddressKind::Static
             } else {
                 AddressKind::NewStatic
             };
-        } else if address.is_some() || network.annotation(pod, STATIC_ANNOTATION).is_some() {
+        } else if matches!(asked.policy_of_new_claim(), Ok(Some(_))) {
             needs.address = AddressKind::NewStatic;
         }
         if needs.requirements().claim.is_none() {
             let rows = needs.vswitches(ledger).into_iter();
             needs.barred = rows
-                .filter(|row| row.check_namespace(&pod.namespace).is_err())
+                .filter(|row| row.check_namespace(&pod.named.namespace).is_err())
                 .map(|row| row.id)
                 .collect();
         }

@@ -1,6 +1,7 @@
 //! Compares the addresses that an agent sees in its pods with the ledger, and remembers the differences for diagnostics.
 
 use super::NodeSessions;
+use crate::wall_clock::now_wall_ms;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, EniId, Generation, NodeName, SessionEpoch};
 use berth_domain::row::{Allocation, VSwitch};
@@ -67,12 +68,12 @@ impl NodeSessions {
         all
     }
 
-    /// gVisor and virtual machines take the addresses off the interface. A new leader cannot tell before it has the operator's list.
+    /// gVisor and virtual machines take the addresses off the interface. Facts that are older than the pod cannot tell.
     fn may_have_own_kernel(&self, row: &Allocation) -> bool {
         let facts = self.reads.facts();
         match facts.last_of(&row.key.cluster, &row.pod) {
             Some(fact) => has_own_kernel(&fact.unconfined),
-            None => facts.is_loading(),
+            None => facts.predate(&row.key.cluster, row.bound_wall_ms, now_wall_ms()),
         }
     }
 }

@@ -78,7 +78,9 @@ impl Lent {
 impl NodeSessions {
     /// Marks the sets that an administrator or the audit wants back.
     pub(super) fn mark_recalled(&self, node: &NodeName, lent: &mut Lent) {
+        let named = self.sessions.recalled_addresses();
         for set in &mut lent.sets {
+            set.is_wanted_back |= set.addresses.iter().any(|at| named.contains(at));
             set.is_wanted_back |= self.sessions.is_recalled(node, set.vswitch.id);
             set.is_wanted_back |= self.auditor.state().bars(&set.addresses);
         }
@@ -147,6 +149,7 @@ impl NodeSessions {
             claim: BindClaim::None,
             parameters,
             session,
+            owners: None,
         };
         let lent = BindLent {
             bind,

@@ -7,6 +7,7 @@ use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, SessionEpoch};
 use berth_domain::row::{EniKind, NodeEndpoint};
 use berth_domain::version::{AUDIT, LIFE_CYCLE, OVERLAY};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
+use berthd_facts::Departure;
 use berthd_replica::request::proposal;
 use std::sync::Arc;
 
@@ -87,24 +88,50 @@ impl NodeSessions {
         })
     }
 
+    /// Whether this leader is new, and cannot tell yet if one of the node's problems with a peer is a fault.
+    pub fn awaits_peer(&self, ledger: &Ledger, node: NodeId) -> bool {
+        let is_new = self.sessions.served_ms() < Some(self.times().ttl_ms / 2);
+        is_new
+            && ledger.open_session(node).is_some_and(|row| {
+                let problems = self.sessions.network_problems(row.epoch);
+                let mut peers = problems.iter().filter_map(|one| one.peer.as_ref());
+                peers.any(|peer| self.confirms(ledger, row.epoch, peer) == Some(false))
+            })
+    }
+
     /// Whether this leader is new, and still expects the operator's first list.
     pub fn awaits_operator(&self) -> bool {
         self.sessions.served_ms() < Some(OPERATOR_AWAITED_MS) && self.reads.facts().is_loading()
     }
 
-    /// A node's problems, on the leader. Those that concern a silent peer are left out: that node may just be off.
+    /// A node's problems, on the leader. Those with a peer that may just be off are left out, and so are a deleted Node's.
     pub fn network_problems(&self, ledger: &Ledger, node: NodeId) -> Vec<Arc<NetworkProblem>> {
-        let sessions = &self.sessions;
-        let session = ledger.open_session(node);
-        let mut problems =
-            session.map_or_else(Vec::new, |row| sessions.network_problems(row.epoch));
-        let is_alive = |peer: &NodeName| {
-            let session = ledger
-                .node_named(peer)
-                .and_then(|row| ledger.open_session(row.id));
-            session.is_some_and(|row| sessions.is_renewing(row.epoch))
+        let Some((row, session)) = ledger.node(node).zip(ledger.open_session(node)) else {
+            return Vec::new();
         };
-        problems.retain(|problem| problem.peer.as_ref().is_none_or(is_alive));
+        let mut problems = self.sessions.network_problems(session.epoch);
+        problems.retain(|problem| {
+            let is_confirmed = |peer| self.confirms(ledger, session.epoch, peer) == Some(true);
+            problem.peer.as_ref().is_none_or(is_confirmed) && !self.is_deleted(ledger, &row.name)
+        });
+        // A pod that is newer than the facts gets its rules with the operator's next list.
+        problems.retain(|one| {
+            one.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
+        });
         problems
+    }
+
+    /// Whether a peer has confirmed this session's problem with it; none = the peer is silent or deleted.
+    fn confirms(&self, ledger: &Ledger, session: SessionEpoch, peer: &NodeName) -> Option<bool> {
+        let epoch = ledger.open_session(ledger.node_named(peer)?.id)?.epoch;
+        let is_alive = self.sessions.is_renewing(epoch) && !self.is_deleted(ledger, peer);
+        is_alive.then(|| {
+            self.sessions
+                .is_peer_problem_confirmed(session, peer, epoch)
+        })
+    }
+
+    fn is_deleted(&self, ledger: &Ledger, node: &NodeName) -> bool {
+        self.reads.facts().departure(ledger, node.as_str()) == Some(Departure::Deleted)
     }
 }

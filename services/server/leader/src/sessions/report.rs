@@ -11,9 +11,9 @@ use berth_domain::id::{
 use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berth_domain::row::{Allocation, Node, NodeEndpoint, Policy, UNKNOWN_NODES};
 use berth_domain::version::{AUDIT, LIFE_CYCLE};
-use berthd_allocator::release_policy;
+use berthd_allocator::request::{AddressRequest, Interface, Part, Pod, Source};
 use berthd_facts::Lookup;
-use berthd_facts::annotations::{STATIC_ANNOTATION, of_interface};
+use berthd_facts::annotations::Link;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
 use berthd_replica::versions::server_proposal;
@@ -123,7 +123,7 @@ impl NodeSessions {
     /// Commits a node's report. A new machine under an old name is refused.
     pub async fn report_node(&self, mut report: Report) -> Result<Answer, Failure> {
         self.reads.require_leader()?;
-        self.find_policies(&mut report.live).await;
+        self.find_policies(&mut report.live).await?;
         let (principal, trace_id) = (report.principal.clone(), report.trace_id);
         let cluster = self.reads.facts().policy_cluster_of(report.node.as_str());
         let (name, unrecorded) = (
@@ -154,7 +154,7 @@ impl NodeSessions {
             self.admission
                 .propose(proposal(&principal, trace_id, None, command))
         };
-        if is_outvoted {
+        if is_outvoted && !confirm.live.is_empty() {
             tracing::warn!(node = %name, "this node alone has seen changes that the ledger lacks; its pods keep the addresses that \
                 are free, and `berthctl check` reports the others");
             let each = confirm.live.iter().take(LIVE_MAX).map(|live| ConfirmNode {
@@ -213,7 +213,7 @@ impl NodeSessions {
     }
 
     /// An agent does not know its claims' release policies, but the pods' annotations may say them.
-    async fn find_policies(&self, all: &mut [Live]) {
+    async fn find_policies(&self, all: &mut [Live]) -> Result<(), Failure> {
         let deadline = Instant::now() + FACTS_WITHIN;
         for Live { key, pod, bind, .. } in all {
             let Some(bind) = bind.as_mut().filter(|bind| bind.claim.is_some()) else {
@@ -226,16 +226,33 @@ impl NodeSessions {
             while matches!(look(), Lookup::Missing(_)) && Instant::now() < deadline {
                 sleep(FACTS_POLL).await;
             }
-            bind.policy = annotated_policy(look(), key).unwrap_or(bind.policy);
+            let Lookup::Known(fact, _) = look() else {
+                continue;
+            };
+            let pod = Pod::with_fact(
+                &key.cluster,
+                &pod.namespace,
+                &pod.name,
+                fact,
+                self.reads.facts(),
+            );
+            let key = key.clone();
+            let annotated = self
+                .reads
+                .read_stale(move |ledger, _| annotated_policy(ledger, &pod, &key));
+            bind.policy = annotated.await?.unwrap_or(bind.policy);
         }
+        Ok(())
     }
 }
 
-fn annotated_policy(pod: Lookup, key: &AttachmentKey) -> Option<Policy> {
-    let Lookup::Known(fact, _) = pod else {
-        return None;
-    };
-    release_policy::parse(&of_interface(&fact.annotations, STATIC_ANNOTATION, key)?.value).ok()
+/// A rule's policy is left to the claims' life cycle, because the restored rules may be outdated at this moment.
+fn annotated_policy(ledger: &Ledger, pod: &Pod, key: &AttachmentKey) -> Option<Policy> {
+    let request = AddressRequest::of(pod, &Interface::named(Link::of(key)), ledger);
+    match request.asked.policy {
+        Part::Set(policy, Source::Annotation(_)) => Some(policy),
+        _ => None,
+    }
 }
 
 pub(super) fn registered(
@@ -248,7 +265,8 @@ pub(super) fn registered(
         name: name.to_string(),
     })?;
     match identity {
-        Some(said) if *said != row.identity && !is_its_name(row, said) => {
+        // A report precedes the session that ties a node to its machine, so it must pass wherever an opening does.
+        Some(said) if *said != row.identity && row.names_its_machine() => {
             let known = &row.identity;
             Err(Failure::Refused(Refusal::Invalid {
                 field: "identity",
@@ -260,9 +278,4 @@ pub(super) fn registered(
         }
         _ => Ok(row.id),
     }
-}
-
-/// Of a node that has its name for an identity, however that is written, or whose identity is Kubernetes' word.
-fn is_its_name(node: &Node, said: &NodeIdentity) -> bool {
-    !node.names_its_machine() && node.name.is_said(said.as_str())
 }

@@ -86,6 +86,7 @@ fn a_move_is_heard_by_both() {
             policy: berth_domain::row::Policy::Never,
         },
         session: None,
+        owners: None,
     });
     let mut groups = apply(&mut ledger, bind);
     for change in &mut groups[0].changes {

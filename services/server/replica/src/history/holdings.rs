@@ -12,7 +12,7 @@ mod timeline;
 pub use coverage::{Gap, GapCause};
 pub use cursor::Cursor;
 pub use holder::{End, Holder, Holding};
-pub use names::{Pattern, workload};
+pub use names::{Pattern, is_misleading, workload_of};
 pub use present::Present;
 pub use query::{Addresses, Period, Query};
 pub(super) use timeline::Timeline;

@@ -1,5 +1,6 @@
 //! The index keys of an event group.
 
+use super::holdings::is_misleading;
 use super::reader::Subject;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimName, EniId, Namespace, NodeId, NodeName, PodName, VSwitchName};
@@ -7,6 +8,8 @@ use berth_domain::row::{AddressState, Change, Claim};
 use berth_store::history::KEY_BYTES_MAX;
 
 use std::net::IpAddr;
+
+const MISLEADING_NAME: &[u8] = b"W";
 
 /// What a stored key says, as far as a scan without the index needs it.
 pub(super) enum Key<'a> {
@@ -18,6 +21,8 @@ pub(super) enum Key<'a> {
     Claim,
     /// Of a pod whose name was too long.
     Digest,
+    /// The event has a pod whose name does not tell its owners.
+    MisleadingName,
     Other,
 }
 
@@ -37,6 +42,7 @@ impl<'a> Key<'a> {
                     name,
                 }),
             [b'c', ..] => Self::Claim,
+            MISLEADING_NAME => Self::MisleadingName,
             _ => Self::Other,
         }
     }
@@ -68,6 +74,11 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
                     keys.push(pod(&row.pod.namespace, &row.pod.name));
                     keys.push(node(row.node));
                     keys.extend(row.eni.as_ref().map(eni));
+                    if let Some(owners) = &row.owners
+                        && is_misleading(row.pod.name.as_str(), owners)
+                    {
+                        keys.push(MISLEADING_NAME.to_vec());
+                    }
                 }
             }
             Change::Claim { before, after, .. } => {

@@ -109,6 +109,7 @@ fn bind(container: &str, number: u32) -> Command {
         addresses: vec![[10, 0, 0, (number + 1) as u8].into()],
         claim: berth_domain::command::BindClaim::None,
         session: None,
+        owners: None,
     })
 }
 

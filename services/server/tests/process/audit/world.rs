@@ -104,6 +104,7 @@ impl World {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: false,
+            overlay_fencing: false,
             outside: Outside {
                 announce,
                 ..Outside::default()

@@ -254,8 +254,15 @@ impl Tracker {
             Change::Node { id, before, after } => {
                 let [before, after] =
                     [before, after].map(|row| row.as_ref().filter(|row| !row.zone.is_load_test()));
-                let [from, to] =
-                    [before, after].map(|row| row.map(|row| (&row.name, &row.endpoint)));
+                let [from, to] = [before, after].map(|row| {
+                    row.map(|row| {
+                        (
+                            &row.name,
+                            &row.endpoint,
+                            Vec::from_iter(row.fences.by_overlay()),
+                        )
+                    })
+                });
                 if from != to {
                     self.changes.nodes.insert(*id, after.cloned());
                 }

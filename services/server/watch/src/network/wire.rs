@@ -109,10 +109,15 @@ fn updates(head: &Head, changes: &Changes) -> Vec<v1::NetworkUpdate> {
 }
 
 fn peer(row: &Node) -> v1::PeerNode {
+    let fenced = row.fences.by_overlay().map(|bind| v1::FencedAddresses {
+        generation: bind.generation.0,
+        addresses: bind.addresses.iter().map(ToString::to_string).collect(),
+    });
     v1::PeerNode {
         id: row.id.0,
         name: row.name.to_string(),
         endpoint: row.endpoint.as_ref().map(endpoint),
+        fenced: fenced.collect(),
     }
 }
 

@@ -3,10 +3,10 @@
 use super::enforcement::{Enforcement, Gap, NOT_ENFORCED, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
-use berth_domain::id::ClusterName;
-use berth_policy::{Direction, ENTRIES_MAX, Policy};
+use berth_domain::id::{ClusterName, Namespace, PodName};
+use berth_policy::{Direction, ENTRIES_MAX, Pod, Policy};
 use berth_proto::v1::{NetworkPolicyMode, Trouble};
-use berthd_facts::Facts;
+use berthd_facts::{Facts, Lookup};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashSet};
 
@@ -80,6 +80,8 @@ impl Enforcement<'_> {
         let mut found = Found::default();
         let everywhere = match self.list.mode {
             NetworkPolicyMode::Unspecified => Some(UNCHOSEN),
+            // Before Berth's first pod the agents may still be starting.
+            _ if self.ledger.allocations_len() == 0 => None,
             _ => (self.nodes.is_empty() && self.list.synced_ms_ago >= SETTLE_MS).then_some(NO_NODE),
         };
         for policy in policies.values().flatten() {
@@ -133,6 +135,9 @@ impl Enforcement<'_> {
             let Some(Gap { reason, cause }) = self.gap(&pod) else {
                 continue;
             };
+            if !self.is_running(facts, &pod) {
+                continue;
+            }
             let own = policies.get(pod.namespace.as_str()).into_iter().flatten();
             for policy in own.filter(|one| {
                 Direction::ALL
@@ -149,6 +154,27 @@ impl Enforcement<'_> {
                 );
             }
         }
+    }
+
+    /// False for a pod that still waits for a new node's agent, or whose node has left.
+    fn is_running(&self, facts: &Facts, pod: &Pod) -> bool {
+        if self
+            .nodes
+            .get(&pod.node)
+            .is_some_and(|node| node.is_watching)
+        {
+            return true;
+        }
+        let cluster = &self.list.cluster;
+        let (Ok(namespace), Ok(name)) = (Namespace::new(&pod.namespace), PodName::new(&pod.name))
+        else {
+            return true;
+        };
+        let rows = self.ledger.pod_allocations(cluster, &namespace, &name);
+        let mut nodes = rows.iter().filter_map(|row| self.ledger.node(row.node));
+        let has_address = nodes.any(|node| node.name.is_said(&pod.node))
+            || matches!(facts.pod(cluster, &namespace, &name), Lookup::Known(fact, _) if fact.has_address);
+        has_address && facts.departure(self.ledger, &pod.node).is_none()
     }
 
     fn find_truncated(

@@ -115,6 +115,7 @@ impl World {
             kind: NetworkKind::Vpc,
             cloud: None,
             lease: false,
+            overlay_fencing: false,
             outside: Default::default(),
         }));
         let Ok(Outcome::VSwitch(vswitch)) = made else {
@@ -365,6 +366,7 @@ impl World {
             claim: BindClaim::None,
             parameters: [0; 16],
             session: None,
+            owners: None,
         }
     }
 }

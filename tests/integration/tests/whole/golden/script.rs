@@ -94,6 +94,7 @@ fn vswitch(text: &str, ipv4: &str, ipv6: Option<&str>, kind: NetworkKind) -> Cre
         kind,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }
 }
@@ -130,6 +131,7 @@ fn bind(container: &str, node: NodeId, addresses: &[&str], claim: BindClaim) -> 
         claim,
         parameters: [7; 16],
         session: None,
+        owners: None,
     }
 }
 

@@ -15,6 +15,7 @@ Examples:
   berthctl claim template set shop/web --workload Deployment/web --slots 5 --vswitch pods --reason 'firewall rule 12'
   berthctl claim template set shop/web --workload Deployment/web --slots 5 --vswitch pods --address 10.0.3.10-10.0.3.20
   berthctl claim template set shop/web --workload Deployment/web --slots 3 --vswitch pods --overflow dynamic
+  berthctl claim template set shop/etl --pod-labels app=etl --slots 4 --vswitch pods
 
 A Deployment's pods get new names each time, so they cannot have claims of their own. Instead they share the template's slots: each slot is
 a claim with an address, and a new pod takes the free slot with the lowest number. A rolling update starts new pods before it stops old
@@ -22,7 +23,7 @@ ones, so allow enough slots for the surge, or the update stalls; Berth warns abo
 from berth-operator or `berthctl facts report`; without either, the pods get dynamic addresses. When you change an existing template,
 options that you omit keep their values.";
 
-/// Give a Deployment's pods static addresses, or change how many
+/// Give a workload's pods static addresses, or change how many
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
@@ -32,9 +33,12 @@ pub struct Set {
     /// The Kubernetes cluster, if this Berth serves several
     #[arg(long, value_name = "NAME", default_value = crate::commands::claim::name::CLUSTER_DEFAULT)]
     cluster: String,
-    /// The workload whose pods get the addresses, as KIND/NAME. Required for a new template; cannot be changed
+    /// The workload whose pods get the addresses, such as Deployment/web, cronjob/export or rollout/pay. It can be changed while no pod has a slot
     #[arg(long, value_name = "KIND/NAME")]
     workload: Option<String>,
+    /// The labels that the pods must have, such as app=web,tier!=canary. A new template needs this, --workload, or both
+    #[arg(short = 'l', long, visible_alias = "selector", value_name = "SELECTOR")]
+    pod_labels: Option<String>,
     /// The vSwitch to take the addresses from. Required for a new template; cannot be changed
     #[arg(long, value_name = "NAME")]
     vswitch: Option<String>,
@@ -47,7 +51,7 @@ pub struct Set {
     /// When to release a slot's address: "keep" (or "never"), "scale-down" (when the workload is scaled down below the slot's number), or "ttl=10m" (that long after its last pod is gone) [default: never]
     #[arg(long)]
     policy: Option<String>,
-    /// An address or a range for new slots to choose from; may be repeated [default: any free addresses]
+    /// An address or a range that the slots stay within; may be repeated. A new list moves free slots, and '' removes the list [default: any free addresses]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
     /// A security group for the ENIs that carry the addresses; may be repeated, cannot be changed [default: from the pods' PodNetworking rule or their nodes' pool]
@@ -74,6 +78,7 @@ impl Set {
         }
         let named = field_mask::of([
             ("workload", self.workload.is_some()),
+            ("pod_labels", self.pod_labels.is_some()),
             ("vswitch", self.vswitch.is_some()),
             ("slots", self.slots.is_some()),
             ("overflow", self.overflow.is_some()),
@@ -87,15 +92,16 @@ impl Set {
             namespace: self.name.namespace,
             name: self.name.name,
             workload: self.workload.unwrap_or_default(),
+            pod_labels: self.pod_labels.unwrap_or_default(),
             vswitch: self.vswitch.unwrap_or_default(),
             slots: self.slots.unwrap_or(0),
             overflow: self.overflow.unwrap_or_default(),
             policy: self.policy.unwrap_or_default(),
-            addresses: self.addresses,
+            addresses: field_mask::listed(self.addresses),
             security_groups: field_mask::listed(self.security_groups),
             update_mask: named,
         };
-        let made = session.client().set_claim_template(request).await?;
+        let made = session.patient_client().set_claim_template(request).await?;
         Ok(Box::new(made))
     }
 }

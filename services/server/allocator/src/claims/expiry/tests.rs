@@ -82,6 +82,7 @@ impl World {
             claim: BindClaim::Existing(world.claim().expect("made").id),
             parameters: [0; 16],
             session: None,
+            owners: None,
         }));
         world.apply(Command::Release(Release {
             key,

@@ -117,6 +117,7 @@ fn vswitch() -> CreateVSwitch {
         kind: NetworkKind::Vpc,
         cloud: None,
         lease: false,
+        overlay_fencing: false,
         outside: Default::default(),
     }
 }

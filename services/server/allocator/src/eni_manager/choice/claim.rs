@@ -7,6 +7,8 @@ use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{Class, Need, Requirements};
 use crate::hand_over;
+use crate::holder::{Judge, Verdict};
+use crate::request::Pod;
 use crate::sessions::UnconfirmedRelease;
 use crate::term::Standing;
 use berth_domain::command::BindClaim;
@@ -119,7 +121,7 @@ fn try_decide(
                 && eni.as_ref().is_none_or(suits)
             {
                 bind(eni)
-            } else if is_silenced(claim, *generation, *at, world) {
+            } else if verdict(key, world) == Verdict::Silenced {
                 bind(None)
             } else {
                 let ready = move_from(Source::Holder(*at, *generation));
@@ -156,18 +158,23 @@ fn need(
     if node.pool.is_none() && claim.security_groups.is_empty() {
         return Ok(None);
     }
-    let pod = &add.request.pod;
-    let own = ClaimName::of_pod(
-        add.key.cluster.clone(),
-        pod.namespace.clone(),
-        pod.name.clone(),
-    );
-    let rule = match world.facts.of_claim(&own) {
+    let rule = match &add.wishes.lookup {
         _ if pod_networking::isolating_rule(add, node, world).is_some() => {
-            known(add, node, Some(&own), world)?.rule
+            known(add, node, world)?.rule
         }
-        Some(Lookup::Known(fact, _)) => pod_networking::applying(add, &fact, world),
-        _ => None,
+        // The last pod of this name probably had the same rule.
+        Some(Lookup::Known(fact, _)) if !add.wishes.is_reported => {
+            let pod = &add.request.pod;
+            Pod::with_fact(
+                &add.key.cluster,
+                &pod.namespace,
+                &pod.name,
+                Arc::clone(fact),
+                world.facts,
+            )
+            .rule(world.view)
+        }
+        _ => add.wishes.request.rule.clone(),
     };
     let pod = Requirements::of_claim(claim, rule.as_deref());
     let mut need = pod_networking::need(&pod, node, world).map_err(refuse)?;
@@ -236,18 +243,14 @@ pub(in crate::eni_manager) fn held(refusal: Refusal, world: &World<'_>) -> Failu
     }
 }
 
-/// The end of its node's session proves that the holder is silent. The ledger decides it again.
-pub(super) fn is_silenced(
-    claim: &Claim,
-    generation: Generation,
-    node: NodeId,
-    world: &World<'_>,
-) -> bool {
-    let session = world.view.session(node);
-    let vswitch = world.view.vswitch_by_id(claim.vswitch);
-    session
-        .zip(vswitch)
-        .is_some_and(|(session, vswitch)| session.silences(generation, claim.id, vswitch))
+pub(super) fn judge<'a>(world: &World<'a>) -> Judge<'a> {
+    Judge::new(world.view, world.facts, world.sessions)
+}
+
+/// The verdict on the static sandbox with this key. An ADD acts only on those that the ledger or the cloud checks again.
+pub(super) fn verdict(key: &AttachmentKey, world: &World<'_>) -> Verdict {
+    let row = world.view.static_sandbox(key);
+    row.map_or(Verdict::Stays, |row| judge(world).awaited(row, false))
 }
 
 /// In a cloud, taking the address off the holder's ENI proves that the holder is silent. That is `ready` once Kubernetes has the pod here,
@@ -262,13 +265,21 @@ fn take_over(
 ) -> Option<Decision> {
     let name = &claim.name;
     let has_enis = world.view.node_by_id(at)?.pool.is_some() && world.cloud.is_some();
-    let fact = match world.facts.of_claim(name)? {
+    // A new pod of the holder's name shows that the holder is deleted. A shared claim's holder needs a verdict.
+    let can_detach = || matches!(&claim.state, ClaimState::Bound { key, .. } if verdict(key, world) == Verdict::Detach);
+    if !has_enis || name.pod().is_none() && !can_detach() {
+        return None;
+    }
+    let fact = match world
+        .facts
+        .pod(&name.cluster, &name.namespace, &add.request.pod.name)
+    {
         Lookup::Known(fact, _) => fact,
         _ => return None,
     };
     let uid = add.request.pod.uid.as_str();
     let is_here = !uid.is_empty() && fact.uid == uid && node.name.is_said(&fact.node);
-    if !has_enis || !is_here || at == node.id {
+    if !is_here || at == node.id {
         return None;
     }
     // What was said before the holder had the address may be of a pod that came before the holder's.
@@ -316,7 +327,11 @@ fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<
         failure: Failure::HandOverAwaited {
             holder: holder(key, node, world),
             awaited: vswitch.map_or_else(String::new, |vswitch| {
-                hand_over::awaited(&claim.name, vswitch, holder_of)
+                let proofs = hand_over::awaited(&claim.name, vswitch, holder_of);
+                match judge(world).obstacle(&claim.name) {
+                    Some(obstacle) => format!("{proofs}. {obstacle}"),
+                    None => proofs,
+                }
             }),
             retry_after_ms: vswitch.and_then(|vswitch| hand_over::by_itself_ms(vswitch, holder_of)),
         },

@@ -1,6 +1,6 @@
 //! Chooses for a pod that was scheduled outside its claim's zone. If the pod allows it, its claim gets a new address there.
 
-use super::{Allocations, Decision, Known, OTHER_ZONE_ANNOTATION, Plan, known, places, room};
+use super::{Allocations, Decision, Known, Plan, known, places, room};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::ClaimRequirements;
@@ -8,6 +8,7 @@ use berth_domain::command::BindClaim;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, Node};
+use berthd_facts::annotations::OTHER_ZONE_ANNOTATION;
 use berthd_replica::failure::Failure;
 
 /// A static address is pinned to its zone.
@@ -54,15 +55,21 @@ pub(super) fn decide(
     if claim.name.pod().is_none() || is_asked_for {
         return Err(refuse(pinned));
     }
-    let known = match known(add, node, Some(&claim.name), world) {
+    let known = match known(add, node, world) {
         Ok(known) => known,
         Err(parked) => return Err(Box::new(pinned_too(*parked, &pinned))),
     };
     let Some(fact) = &known.fact else {
         return Err(refuse(pinned));
     };
-    let said = fact.annotations.get(OTHER_ZONE_ANNOTATION);
-    let may_leave = may_leave(said.map(String::as_str)).map_err(refuse)?;
+    let may_leave = add
+        .wishes
+        .request
+        .asked
+        .may_change_zone
+        .checked()
+        .map_err(refuse)?
+        == Some(&true);
     // The ADD of a pod that is deleted by now would take the address from the next one, which may be in its zone.
     let is_its_own = fact.uid == add.request.pod.uid.as_str();
     if !may_leave || !is_its_own {
@@ -115,15 +122,4 @@ fn plan(
         .retain(|row| row.id != claim.vswitch && is_near(row.id));
     room::check(add, node, allocations, &plan)?;
     Ok(plan)
-}
-
-fn may_leave(said: Option<&str>) -> Result<bool, Refusal> {
-    match said {
-        None | Some("wait") => Ok(false),
-        Some("new-address") => Ok(true),
-        Some(other) => Err(Refusal::Invalid {
-            field: OTHER_ZONE_ANNOTATION,
-            reason: format!("must be wait or new-address, not {other:?}"),
-        }),
-    }
 }

@@ -2,13 +2,14 @@
 //!
 //! Multus numbers interfaces by position, so `net1` may be another network after an edit. A claim keeps its name, and follows its network.
 
-use super::{Allocations, is_first};
+use super::{Allocations, is_first, requirements};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::request::Interface;
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, InterfaceName, NetworkName};
 use berth_domain::row::Claim;
 use berth_domain::version::AUDIT;
-use berthd_facts::annotations::{STATIC_ANNOTATION, network_names, secondary_networks};
+use berthd_facts::annotations::{Link, STATIC_ANNOTATION, network_names, secondary_networks};
 
 /// The interface's claim, or the name that a new one gets. A pod without a name has none.
 pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> Option<ClaimName> {
@@ -158,7 +159,7 @@ fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     if is_in_range(add, claim)
         || networks(add) < 2
         || add.group.is_some()
-        || !has_annotation(add, STATIC_ANNOTATION)
+        || !asks_to_be_static(add)
     {
         return false;
     }
@@ -176,8 +177,20 @@ fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     is_newcomer || others.any(|range| claim.addresses.iter().any(|at| range.contains(*at)))
 }
 
+fn asks_to_be_static(add: &Add) -> bool {
+    let interface = Interface {
+        peer_annotations: requirements::honours_peers(add),
+        ..Interface::named(Link::of(&add.key))
+    };
+    add.wishes
+        .fact
+        .as_ref()
+        .is_some_and(|fact| interface.said(fact, STATIC_ANNOTATION).is_some())
+}
+
 fn has_annotation(add: &Add, key: &str) -> bool {
     add.wishes
+        .fact
         .as_ref()
         .is_some_and(|own| own.annotations.contains_key(key))
 }
@@ -189,6 +202,7 @@ fn position(interface: &str) -> Option<usize> {
 
 fn listed(add: &Add) -> Vec<String> {
     add.wishes
+        .fact
         .as_ref()
         .map_or_else(Vec::new, |own| network_names(&own.annotations))
 }
@@ -196,6 +210,7 @@ fn listed(add: &Add) -> Vec<String> {
 /// How many secondary networks the pod lists; 0 = that is not known.
 fn networks(add: &Add) -> usize {
     add.wishes
+        .fact
         .as_ref()
         .map_or(0, |own| secondary_networks(&own.annotations))
 }

@@ -2,79 +2,43 @@
 //!
 //! It goes to the first interface whose network uses the address' vSwitch. A pod's only interface gets it in any case, or a refusal.
 
-use super::{Allocations, is_first, requirements};
+use super::{Allocations, is_first};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::request::{Fit, Placement};
 use berth_domain::id::{AttachmentKey, VSwitchName};
-use berth_domain::row::{Allocation, ClaimTemplate, VSwitch};
-use berthd_facts::PodFact;
+use berth_domain::row::{Allocation, VSwitch};
 use berthd_facts::annotations::{INTERFACES_ANNOTATION, secondary_networks};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// One interface of a pod that is being started.
-pub(super) struct Interface<'a> {
+pub(super) struct Starting<'a> {
     pub add: &'a Add,
     /// The pod's.
     pub annotations: &'a BTreeMap<String, String>,
-    /// The vSwitch that the network, or an annotation for this very interface, names.
-    pub named: Option<&'a str>,
     pub allocations: &'a Allocations,
     pub world: &'a World<'a>,
 }
 
-/// The claim template of the pod's workload that is for this interface.
-pub(super) fn template<'a>(
-    add: &'a Add,
-    fact: &PodFact,
-    allocations: &Allocations,
-    world: &World<'a>,
-) -> Option<&'a Arc<ClaimTemplate>> {
-    let all = { world.view }.claim_templates_of(&add.key.cluster, &add.request.pod.namespace);
-    let own: Vec<_> = all
-        .filter(|row| row.workload.as_str() == fact.owner)
-        .collect();
-    if own.is_empty() || requirements::address_key(add).is_some() {
-        return None;
-    }
-    let annotated = add.wishes.as_ref().and_then(|own| own.vswitch.as_deref());
-    let interface = Interface {
-        add,
-        annotations: &fact.annotations,
-        named: { add.request.vswitch.as_ref() }
-            .map(VSwitchName::as_str)
-            .or(annotated),
-        allocations,
-        world,
-    };
-    let fits = |row: &&Arc<ClaimTemplate>| {
-        let has_slot = |other: &Allocation| {
-            let claim = other.claim.and_then(|id| world.view.claim_by_id(id));
-            claim.is_some_and(|claim| claim.name.template().as_ref() == Some(&row.name))
-        };
-        let vswitch = world.view.vswitch_by_id(row.vswitch);
-        !interface.others().any(has_slot) && vswitch.is_some_and(|row| interface.fits(row))
-    };
-    let fallback = own.first().copied().filter(|_| interface.is_only());
-    own.into_iter().find(fits).or(fallback)
-}
-
-// === impl Interface ===
-
-impl Interface<'_> {
-    /// Whether it gets a static address of this vSwitch; none = that is not known yet. `has_it` tells an interface that has it already.
-    pub(crate) fn takes(
+impl Placement for Starting<'_> {
+    fn fit(
         &self,
         vswitch: Option<&VSwitch>,
-        has_it: impl Fn(&Allocation) -> bool,
-    ) -> bool {
+        annotated: Option<&str>,
+        has_it: &dyn Fn(&Allocation) -> bool,
+    ) -> Fit {
+        let configured = self.add.request.vswitch.as_ref().map(VSwitchName::as_str);
         match vswitch {
-            _ if self.others().any(has_it) => false,
-            Some(vswitch) => self.fits(vswitch) || self.is_only(),
-            None => self.is_first(),
+            _ if self.others().any(has_it) => Fit::No,
+            Some(vswitch) if self.fits(vswitch, configured.or(annotated)) => Fit::Yes,
+            Some(_) if self.is_only() => Fit::LastResort,
+            None if self.is_first() => Fit::Yes,
+            _ => Fit::No,
         }
     }
+}
 
+impl Starting<'_> {
     /// The sandbox' other interfaces that have addresses.
     fn others(&self) -> impl Iterator<Item = &Allocation> {
         let own = &self.add.key;
@@ -96,10 +60,10 @@ impl Interface<'_> {
     }
 
     /// Interfaces that are bound together choose at once, so the first of them must be known to leave the vSwitch alone.
-    fn fits(&self, vswitch: &VSwitch) -> bool {
+    fn fits(&self, vswitch: &VSwitch, named: Option<&str>) -> bool {
         let first = self.add.group.as_ref().map(|group| &group.first);
         let leader = first.filter(|first| **first != self.add.key);
-        match self.named {
+        match named {
             Some(named) => {
                 named == vswitch.name.as_str()
                     && !leader.is_some_and(|key| self.may_use(key, vswitch))

@@ -1,36 +1,42 @@
-//! Turns a network's definition and a pod's annotations into what one interface asks for, before anything is chosen.
+//! Collects what an ADD knows about its pod, and asks [`AddressRequest`] what the interface should have.
 //!
-//! The rest of `choice` then sees a request that names its vSwitch and addresses, and annotations that are all for this interface.
+//! The facts are read once for each decision, so that a pod which they name meanwhile is not judged by two states of them.
 
-use super::placement::Interface;
-use super::{Allocations, Decision, await_fact, definition, has_waited, is_of, key, missing_facts};
+use super::placement::Starting;
+use super::{
+    Allocations, Decision, await_fact, definition, has_waited, is_of, missing_facts, own_claim,
+};
+use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
-use crate::{out_of_range, release_policy};
-use berth_domain::command::BindClaim;
-use berth_domain::id::{ClaimKey, ClaimName, VSwitchName};
+use crate::out_of_range;
+use crate::request::{AddressRequest, Addresses, Interface, Pod};
+use berth_domain::id::ClaimName;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Allocation, BOUND_AHEAD, Node, Policy};
-use berthd_facts::annotations::addresses::AddressList;
-use berthd_facts::annotations::{self, peers};
-use berthd_facts::annotations::{
-    ADDRESS_ANNOTATION, CLAIM_ANNOTATION, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION,
-};
-use berthd_facts::{Lookup, PodFact};
+use berth_domain::row::{BOUND_AHEAD, Node};
+use berthd_facts::annotations::{ADDRESS_ANNOTATION, Link};
+use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What a pod's annotations say for one interface.
-#[derive(Debug)]
+/// A pod's request, and what it was computed from. The default is that of a sandbox without a pod's name.
+#[derive(Debug, Default)]
 pub(in crate::eni_manager) struct Wishes {
-    /// The pod's, where Berth's plain names have the values for this interface.
-    pub(super) annotations: BTreeMap<String, String>,
-    /// The vSwitch, if an annotation names it for this very interface.
-    pub(super) vswitch: Option<String>,
-    /// The claim that keeps an annotated address. It is named after the address, so it follows that from pod to pod.
-    address_key: Option<ClaimKey>,
+    pub(super) request: AddressRequest,
+    /// What the facts say under the pod's name.
+    pub(super) lookup: Option<Lookup>,
+    /// Whether that counts as this pod's.
+    pub(super) is_reported: bool,
+    /// Whether its source has had its chance to name the pod.
+    pub(super) is_told: bool,
+    /// Whether a rule needs the labels of a namespace that is still to be reported.
+    pub(super) lacks_namespace: bool,
+    /// Whether any facts, however old, say whose the pod is.
+    pub(super) knows_owner: bool,
+    /// The pod's last facts, with the annotations from its runtime.
+    pub(super) fact: Option<Arc<PodFact>>,
+    /// The name of the interface's own claim, which may not exist.
+    pub(super) own_claim: Option<ClaimName>,
 }
 
 /// Runs before each decision. An error is the decision.
@@ -40,7 +46,6 @@ pub(in crate::eni_manager) fn prepare(
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Result<(), Box<Decision>> {
-    add.wishes = None;
     let bound = allocations.get(&add.key);
     if let Some(row) =
         bound.filter(|row| row.boot == add.request.boot && row.parameters != BOUND_AHEAD)
@@ -49,213 +54,126 @@ pub(in crate::eni_manager) fn prepare(
         return Ok(()); // a repeat gets what it has
     }
     definition::apply(add, node, world).map_err(refuse)?;
-    if let Some(fact) = fact(add, world).filter(|fact| !fact.annotations.is_empty()) {
-        let (wishes, addresses) = read(add, &fact, allocations, world)?;
-        add.wishes = Some(Box::new(wishes));
-        if let Some(addresses) = addresses {
-            Arc::make_mut(&mut add.request).requested = addresses;
-        }
+    if !add.request.pod.name.as_str().is_empty() {
+        add.wishes = look_up(add, node, world);
+        add.wishes.own_claim = own_claim::name(add, allocations, world);
+        add.wishes.request = request(add, allocations, world);
+        request_annotated(add, world)?;
     }
     definition::check_requested(add).map_err(refuse)
 }
 
-/// The key of the claim for the address that the pod's annotation asks for.
-pub(super) fn address_key(add: &Add) -> Option<&ClaimKey> {
-    add.wishes.as_ref()?.address_key.as_ref()
-}
-
-/// The new claim of an annotated address.
-pub(super) fn claim_of_address(
-    key: ClaimKey,
-    policy: Option<Policy>,
-    pods: Option<ClaimName>,
-) -> BindClaim {
-    match (policy.unwrap_or(release_policy::OF_NAMED_ADDRESS), pods) {
-        // These go by one pod's name.
-        (policy @ (Policy::Delete | Policy::OnScaleDown), Some(name)) => {
-            BindClaim::New { name, policy }
-        }
-        (policy, _) => BindClaim::Key { key, policy },
-    }
-}
-
-/// A pod that waits for its annotated address hears that another pod may have the same annotation.
-pub(super) fn with_rival(add: &Add, mut decision: Decision) -> Decision {
-    if let Decision::Park {
-        claim: Some(claim),
-        failure: Failure::HandOverAwaited { holder, .. },
-        ..
-    } = &mut decision
-        && let Some(address) = address_key(add).and(add.request.requested.first())
-    {
-        *holder = format!(
-            "{holder}, which requested {address} first (two pods cannot share an address; `berthctl claim show {claim}` shows the other pod)"
-        );
-    }
-    decision
-}
-
-/// The same facts that `choice::known` goes by, with the runtime's annotations.
-fn fact(add: &Add, world: &World<'_>) -> Option<Arc<PodFact>> {
+fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
-    if pod.name.as_str().is_empty() {
-        return None;
-    }
-    let known = match world.facts.pod(cluster, &pod.namespace, &pod.name) {
-        Lookup::Known(fact, _) if is_of(add, &fact) || is_told(add, world) => Some(fact),
-        _ => world.facts.last_of(cluster, pod),
+    let lookup = world.facts.pod(cluster, &pod.namespace, &pod.name);
+    // A late watch may still show an earlier pod of this name, whose labels must not choose this one's security groups.
+    let must_be_exact = |version| {
+        missing_facts::will_be_reported(add, version)
+            && pod_networking::isolating_rule(add, node, world).is_some()
     };
-    let said = add.request.annotations.as_ref();
-    match known {
-        Some(fact) => Some(missing_facts::told(add, &fact)),
-        None if said.is_some_and(|said| !said.is_empty()) => missing_facts::unnamed(add),
-        None => None,
+    let is_told = has_had_its_chance(add, world)
+        && !matches!(&lookup, Lookup::Known(_, version) if must_be_exact(*version));
+    let reported = match &lookup {
+        Lookup::Known(fact, _) if is_told || is_of(add, fact) => Some(Arc::clone(fact)),
+        _ => None,
+    };
+    let is_reported = reported.is_some();
+    let last = reported.or_else(|| world.facts.last_of(cluster, pod));
+    Wishes {
+        lookup: Some(lookup),
+        is_reported,
+        is_told,
+        lacks_namespace: is_reported && !is_told && pod_networking::lacks_namespace(add, world),
+        knows_owner: last.is_some(),
+        fact: missing_facts::with_runtime(add, last),
+        ..Wishes::default()
     }
 }
 
-/// Whether the source of facts has had its chance to name the pod.
-fn is_told(add: &Add, world: &World<'_>) -> bool {
+/// Whether the source of facts would have named the pod by now.
+fn has_had_its_chance(add: &Add, world: &World<'_>) -> bool {
     has_waited(add, world) && world.facts.is_complete(&add.key.cluster, add.came_at_ms)
 }
 
-/// The wishes, and the addresses that they name.
-fn read(
-    add: &Add,
-    fact: &PodFact,
-    allocations: &Allocations,
-    world: &World<'_>,
-) -> Result<(Wishes, Option<Vec<IpAddr>>), Box<Decision>> {
-    let honours_peers = { add.request.definition.as_ref() }.is_some_and(|one| one.peer_annotations);
-    let said = |known| {
-        let of_peers = || peers::of_interface(&fact.annotations, known, (&add.key, &fact.owner));
-        let own = annotations::of_interface(&fact.annotations, known, &add.key);
-        own.or_else(|| honours_peers.then(of_peers)?)
+fn request(add: &Add, allocations: &Allocations, world: &World<'_>) -> AddressRequest {
+    let wishes = &add.wishes;
+    let cluster = &add.key.cluster;
+    let identity = &add.request.pod;
+    let needs_namespace = wishes.is_reported && world.view.pod_networkings().len() > 0;
+    let labels = needs_namespace.then(|| world.facts.namespace(cluster, &identity.namespace).0);
+    let named = NamedPod {
+        cluster: cluster.clone(),
+        namespace: identity.namespace.clone(),
+        name: identity.name.clone(),
+        fact: wishes.fact.clone().unwrap_or_default(),
+        namespace_labels: Arc::new(labels.unwrap_or_default()),
     };
-    let vswitch = said(VSWITCH_ANNOTATION).map(|said| Said {
-        value: world.view.vswitch_meant(&said.value).to_owned(),
-        ..said
-    });
-    let exact = vswitch.as_ref().filter(|said| said.is_exact);
-    let exact = exact.map(|said| said.value.clone());
-    let configured = add.request.vswitch.as_ref().map(VSwitchName::as_str);
+    let mut pod = Pod {
+        has_labels: wishes.is_reported,
+        ..Pod::reported(named, world.facts)
+    };
+    if wishes.lookup == Some(Lookup::NoSource) || has_had_its_chance(add, world) {
+        pod = pod.or_counted_from_zero();
+    }
     let interface = Interface {
-        add,
-        annotations: &fact.annotations,
-        named: configured.or(exact.as_deref()),
-        allocations,
-        world,
+        link: Link::of(&add.key),
+        peer_annotations: honours_peers(add),
+        own_claim: wishes
+            .own_claim
+            .as_ref()
+            .and_then(|name| world.view.claim(name)),
+        placement: &Starting {
+            add,
+            annotations: &pod.named.fact.annotations,
+            allocations,
+            world,
+        },
     };
-    let claim = said(CLAIM_ANNOTATION).map(|said| key::meant(add, said, world));
-    let claim = claim.filter(|said| takes_claim(&interface, said));
-    let addresses = said(ADDRESS_ANNOTATION).map(|said| addresses(&interface, &said, fact));
-    let addresses = addresses.transpose()?.flatten();
-    let first = addresses
-        .iter()
-        .flatten()
-        .next()
-        .filter(|_| claim.is_none());
-    let mut annotations = fact.annotations.clone();
-    for (known, said) in [
-        (VSWITCH_ANNOTATION, vswitch),
-        (CLAIM_ANNOTATION, claim),
-        (STATIC_ANNOTATION, said(STATIC_ANNOTATION)),
-    ] {
-        annotations.remove(known);
-        annotations.extend(said.map(|said| (known.to_owned(), said.value)));
-    }
-    let wishes = Wishes {
-        annotations,
-        vswitch: exact,
-        // An address has only characters that a key may have, and is short enough.
-        address_key: first.and_then(|address| ClaimKey::of_address(*address).ok()),
-    };
-    Ok((wishes, addresses))
+    AddressRequest::of(&pod, &interface, world.view)
 }
 
-fn takes_claim(interface: &Interface<'_>, said: &Said) -> bool {
-    let view = interface.world.view;
-    let name = ClaimKey::new(&said.value).map(|own| key::name(interface.add, &own));
-    let claim = name.ok().and_then(|name| view.claim(&name));
-    let vswitch = claim.and_then(|claim| view.vswitch_by_id(claim.vswitch));
-    let has_it = |other: &Allocation| claim.is_some_and(|claim| other.claim == Some(claim.id));
-    said.is_exact || interface.takes(vswitch.map(|row| &**row), has_it)
+pub(super) fn honours_peers(add: &Add) -> bool {
+    add.request
+        .definition
+        .as_ref()
+        .is_some_and(|one| one.peer_annotations)
 }
 
-/// None = they are for another interface.
-fn addresses(
-    interface: &Interface<'_>,
-    said: &Said,
-    fact: &PodFact,
-) -> Result<Option<Vec<IpAddr>>, Box<Decision>> {
-    let (add, world) = (interface.add, interface.world);
-    let list = AddressList::parse(&said.value).map_err(|reason| wrong(said, &reason))?;
-    let place = match list.pods() {
-        1 => 0,
-        _ => ordinal(add, said, fact, world)?,
+/// Makes the ADD request the addresses in the pod's annotation.
+fn request_annotated(add: &mut Add, world: &World<'_>) -> Result<(), Box<Decision>> {
+    let addresses = match add
+        .wishes
+        .request
+        .asked
+        .addresses
+        .checked()
+        .map_err(refuse)?
+    {
+        None => return Ok(()),
+        Some(Addresses::Exactly(addresses)) => addresses.clone(),
+        Some(Addresses::Within(_)) => {
+            let reason = "do not include the pod's StatefulSet yet, whose first ordinal determines the pod's address";
+            return Err(Box::new(await_fact(add, reason, world)));
+        }
     };
-    let (pod, count) = (&add.request.pod.name, list.pods());
-    let too_few =
-        || format!("lists addresses for {count} pods, so there is none for pod {pod}; add more");
-    let addresses = list.nth(place).ok_or_else(|| wrong(said, &too_few()))?;
-    let vswitch = addresses.first().and_then(|at| world.view.vswitch_of(*at));
-    let has_it = |other: &Allocation| other.addresses.iter().any(|at| addresses.contains(at));
-    if !said.is_exact && !interface.takes(vswitch.map(|row| &**row), has_it) {
-        return Ok(None);
-    }
     out_of_range::check(ADDRESS_ANNOTATION, &addresses, world.view.vswitches()).map_err(refuse)?;
-    match add
+    if let Some(other) = add
         .request
         .requested
         .iter()
         .find(|at| !addresses.contains(at))
     {
-        None => Ok(Some(addresses)),
-        Some(other) => Err(wrong(
-            said,
-            &format!(
+        return Err(refuse(Refusal::Invalid {
+            field: ADDRESS_ANNOTATION,
+            reason: format!(
                 "does not include {other}, which the pod also requests through its network's \"ips\"; remove one of the two requests"
             ),
-        )),
+        }));
     }
+    Arc::make_mut(&mut add.request).requested = addresses;
+    Ok(())
 }
 
-/// The pod's place in its StatefulSet, from 0 on.
-fn ordinal(
-    add: &Add,
-    said: &Said,
-    fact: &PodFact,
-    world: &World<'_>,
-) -> Result<u32, Box<Decision>> {
-    let (cluster, pod) = (&add.key.cluster, &add.request.pod);
-    let may_have_one = fact.owner.is_empty() || fact.owner.starts_with("StatefulSet/");
-    let parts = pod.name.as_str().rsplit_once('-').filter(|_| may_have_one);
-    let Some((set, Ok(ordinal))) = parts.map(|(set, end)| (set, end.parse::<u32>())) else {
-        let reason = "a list of addresses works only for pods of a StatefulSet; give one address, or create a claim template with these addresses";
-        return Err(wrong(said, reason));
-    };
-    let set = format!("StatefulSet/{set}");
-    let first = match world.facts.ordinals(cluster, &pod.namespace, &set) {
-        Some((ordinals, _)) => ordinals.start,
-        None if world.facts.last_version(cluster).is_none() || is_told(add, world) => 0,
-        None => {
-            let reason = format!(
-                "do not include {set} yet, whose first ordinal determines the pod's address"
-            );
-            return Err(Box::new(await_fact(add, &reason, world)));
-        }
-    };
-    Ok(ordinal.checked_sub(first).unwrap_or(u32::MAX))
-}
-
-fn wrong(said: &Said, reason: &str) -> Box<Decision> {
-    let reason = match said.name == ADDRESS_ANNOTATION {
-        true => reason.to_owned(),
-        false => format!("{reason} (in {})", said.name),
-    };
-    let field = ADDRESS_ANNOTATION;
-    refuse(Failure::Refused(Refusal::Invalid { field, reason }))
-}
-
-fn refuse(failure: Failure) -> Box<Decision> {
-    Box::new(Decision::Refuse(failure))
+fn refuse(failure: impl Into<Failure>) -> Box<Decision> {
+    Box::new(Decision::Refuse(failure.into()))
 }

@@ -1,16 +1,20 @@
-//! Chooses for a pod whose workload has a claim template: the free slot with the lowest number.
+//! Chooses for a pod whose workload has a claim template: the slot of its ordinal, or else the free slot with the lowest number.
 
-use super::claim::{self, doubted, holder, is_silenced, supersedes};
+use super::claim::{self, doubted, holder, judge, supersedes, verdict};
 use super::other_zone::check_zone;
-use super::{Allocations, Decision, Known, Move, Plan, placement, room, shared};
+use super::{Allocations, Decision, Known, Move, Plan, await_fact, has_waited, room, shared};
+use crate::claims::{ENDED_SLOT, ordinal_slot};
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{ClaimRequirements, Requirements};
+use crate::holder::Verdict;
 use crate::term::Promised;
 use berth_domain::command::BindClaim;
 use berth_domain::id::ClaimName;
+use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate, Node, Overflow};
+use berth_domain::version::OWNERS;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -45,34 +49,60 @@ pub(super) fn decide(
     allocations: &Allocations,
     world: &World<'_>,
 ) -> Option<Decision> {
-    let template = placement::template(add, known.fact.as_ref()?, allocations, world)?;
+    let template = add.wishes.request.template()?;
     let asked = Asked {
         add,
         node,
         allocations,
         world,
     };
+    let owner = known.fact.as_ref().map_or("", |fact| &fact.owner);
+    let ordinal = ordinal_slot(world.facts, &template.name, &add.request.pod.name, owner);
+    if let Some(ordinal) = ordinal.filter(|_| world.view.version() >= OWNERS) {
+        if let Some(wait) = asked.await_ordinals(owner) {
+            return Some(wait);
+        }
+        match asked.own_slot(template, ordinal) {
+            Some(number) if number < template.slots => {
+                return Some(asked.take(template, number, known));
+            }
+            Some(number) => return beyond_the_slots(template, number, world),
+            None => {}
+        }
+    }
     let slots: Vec<Slot> = (0..template.slots)
         .map(|number| asked.state_of(&template.name.slot(number)))
         .collect();
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
-        Slot::Free(promised, claim) => Some((*promised, number, claim.as_ref())),
+        // A list may have no address left for an ended slot, so the others come first.
+        Slot::Free(promised, claim) => Some((
+            *promised,
+            claim.is_none() && !template.ranges.is_empty(),
+            number,
+        )),
         _ => None,
     });
-    let Some((_, number, claim)) = free.min_by_key(|(promised, number, _)| (*promised, *number))
-    else {
-        return none_free(template, slots, world);
-    };
-    let bind = BindClaim::Slot {
-        template: template.name.name.clone(),
-        number,
-        workload: template.workload.clone(),
-    };
-    let decision = match claim {
-        Some(claim) => claim::decide(add, node, claim, allocations, world),
-        None => asked.make(template, (number, &bind), known),
-    };
-    Some(shared(decision, bind, known.version))
+    match free.min() {
+        Some((_, _, number)) => Some(asked.take(template, number, known)),
+        None => none_free(template, slots, world),
+    }
+}
+
+/// A StatefulSet's pod without a slot of its own takes no other pod's, even while that is free.
+fn beyond_the_slots(template: &ClaimTemplate, number: u32, world: &World<'_>) -> Option<Decision> {
+    let ClaimTemplate { name, slots, .. } = template;
+    let reason = format!(
+        "the pod's ordinal needs {} slots, but claim template {name} has {slots}; raise its slots, or scale the StatefulSet down",
+        number.saturating_add(1)
+    );
+    (template.overflow == Overflow::Wait).then_some(Decision::Park {
+        until_ms: Some(world.now_ms + PROMISE_MS),
+        claim: None,
+        failure: Failure::Refused(Refusal::Invalid {
+            field: "claim",
+            reason,
+        }),
+    })
 }
 
 /// What was decided for this ADD is passed over by others, until the ledger has decided or the ADD is given up.
@@ -129,6 +159,11 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
     if until_ms.is_some() {
         holders.push("a pod that is just starting or was just deleted".into());
     }
+    let judge = judge(world);
+    let names = (0..template.slots).map(|number| template.name.slot(number));
+    let obstacle = names
+        .filter(|name| judge.is_in_doubt(name))
+        .find_map(|name| Some(format!(" (Slot {name}: {})", judge.obstacle(&name)?)));
     Some(Decision::AwaitSlot {
         until_ms,
         slots: (0..template.slots)
@@ -137,7 +172,8 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
         failure: Failure::SlotsTaken {
             template: template.name.to_string(),
             slots: template.slots,
-            holders: holders.join(", "),
+            holders: holders.join(", ") + &obstacle.unwrap_or_default(),
+            rollout: String::new(),
             retry_after_ms: until_ms.map(|at_ms| at_ms.saturating_sub(world.now_ms).max(1)),
         },
     })
@@ -146,6 +182,42 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
 // === impl Asked ===
 
 impl Asked<'_> {
+    /// Waits briefly for a StatefulSet's first ordinal, which may be reported just after its pods.
+    fn await_ordinals(&self, set: &str) -> Option<Decision> {
+        let Self { add, world, .. } = *self;
+        let ordinals = world
+            .facts
+            .ordinals(&add.key.cluster, &add.request.pod.namespace, set);
+        (ordinals.is_none() && !has_waited(add, world))
+            .then(|| await_fact(add, &format!("do not include {set} yet"), world))
+    }
+
+    /// The slot that an earlier sandbox of this name has, or else the ordinal's. None = another pod has that one, as before cluster version 9;
+    /// waiting for it would stall a rolling update.
+    fn own_slot(&self, template: &ClaimTemplate, ordinal: u32) -> Option<u32> {
+        let view = self.world.view;
+        let pod_of = |number| match &view.claim(&template.name.slot(number))?.state {
+            ClaimState::Bound { key, .. } => Some(&view.static_sandbox(key)?.pod.name),
+            ClaimState::Held { .. } => None,
+        };
+        let held =
+            (0..template.slots).find(|number| pod_of(*number) == Some(&self.add.request.pod.name));
+        held.or_else(|| pod_of(ordinal).is_none().then_some(ordinal))
+    }
+
+    fn take(&self, template: &ClaimTemplate, number: u32, known: &Known) -> Decision {
+        let bind = BindClaim::Slot {
+            template: template.name.name.clone(),
+            number,
+            workload: template.workload.clone(),
+        };
+        let decision = match self.world.view.claim(&template.name.slot(number)) {
+            Some(claim) => claim::decide(self.add, self.node, claim, self.allocations, self.world),
+            None => self.make(template, number, &bind, known),
+        };
+        shared(decision, bind, known.version)
+    }
+
     fn state_of(&self, name: &ClaimName) -> Slot {
         let Self {
             add,
@@ -175,12 +247,9 @@ impl Asked<'_> {
             ClaimState::Bound { key, .. } if self.is_own(key) => {
                 Slot::Free(Promised::Own, Some(Arc::clone(claim)))
             }
-            ClaimState::Bound {
-                generation,
-                node: at,
-                ..
-            } if supersedes(add, node, claim, allocations)
-                || is_silenced(claim, *generation, *at, world) =>
+            ClaimState::Bound { key, .. }
+                if supersedes(add, node, claim, allocations)
+                    || matches!(verdict(key, world), Verdict::Silenced | Verdict::Detach) =>
             {
                 free(Some(claim))
             }
@@ -201,7 +270,8 @@ impl Asked<'_> {
     fn make(
         &self,
         template: &ClaimTemplate,
-        (number, claim): (u32, &BindClaim),
+        number: u32,
+        claim: &BindClaim,
         known: &Known,
     ) -> Decision {
         let (node, world) = (self.node, self.world);
@@ -221,6 +291,16 @@ impl Asked<'_> {
             Ok(need) => need,
             Err(refusal) => return Decision::Refuse(Failure::Refused(refusal)),
         };
+        if !template.ranges.is_empty() {
+            let name = name.identity.to_string();
+            return Decision::Refuse(
+                Refusal::NotFound {
+                    what: ENDED_SLOT,
+                    name,
+                }
+                .into(),
+            );
+        }
         let plan = Plan {
             candidates: { world.view.vswitch_by_id(template.vswitch).into_iter() }
                 .cloned()

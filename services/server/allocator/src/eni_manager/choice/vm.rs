@@ -6,8 +6,8 @@ mod instance;
 mod takeover;
 
 use super::{
-    Allocations, Choice, Decision, Found, Known, Plan, claim, has_waited, is_of, key, not_on_enis,
-    plan, shared,
+    Allocations, Choice, Decision, Found, Known, Plan, claim, has_waited, is_of, not_on_enis, plan,
+    shared,
 };
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -202,8 +202,8 @@ impl Case<'_> {
     }
 
     fn by_identity(&self, vm: &str) -> Step<Option<Decision>> {
-        if let Ok(Some(key)) = key::asked(self.add, self.known.fact.as_deref()) {
-            return self.by_key(&self.name(ClaimIdentity::Key(key)), vm);
+        if let Some(key) = self.add.wishes.request.asked.key() {
+            return self.by_key(&self.name(ClaimIdentity::Key(key.clone())), vm);
         }
         let Some(name) = self.of_vm(vm) else {
             return Ok(None);

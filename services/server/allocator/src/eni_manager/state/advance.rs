@@ -9,6 +9,7 @@ use crate::term::message::without;
 use berth_domain::choose::{Barred, Families};
 use berth_domain::command::{self, BindLent, Command, FactsVersion, Proof, Proposal};
 use berth_domain::id::{AttachmentKey, Reason};
+use berth_domain::version::OWNERS;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
@@ -89,6 +90,9 @@ impl EniManagerState {
             Ok(()) => choice::decide(&add, &self.node, &self.allocations, &world),
             Err(decision) => *decision,
         };
+        if world.view.version() >= OWNERS {
+            add.owners = world.facts.owners(&add.key.cluster, &add.request.pod);
+        }
         let decision = self.with_drift(&add, decision, world);
         choice::promise(&add, &decision, &world);
         match decision {
@@ -139,7 +143,17 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) -> Option<Box<Add>> {
-        let reason = "the claim for the virtual machine's current address could not be created yet; try again".into();
+        let (what, why) = match command {
+            Command::NoteClaim(_) => (
+                "the pod's earlier claim could not be ended",
+                "the pod was faster than its claim template or rule",
+            ),
+            _ => (
+                "the claim for the virtual machine's current address could not be created",
+                crate::imported::REASON,
+            ),
+        };
+        let reason = format!("{what} yet; try again");
         let failure = Failure::Unavailable { reason };
         if world.now_ms >= add.give_up_at_ms {
             add.answer(Err(failure));
@@ -149,7 +163,7 @@ impl EniManagerState {
         if !matches!(&add.phase, Phase::Parked(before) if *before == failure) {
             let mut proposal =
                 request::proposal(&add.request.principal, add.request.trace_id, None, command);
-            proposal.reason = Reason::new(crate::imported::REASON).unwrap_or(proposal.reason);
+            proposal.reason = Reason::new(why).unwrap_or(proposal.reason);
             self.propose(&add.key, proposal, (&add.span, add.until_ms), out);
         }
         Some(park(
@@ -175,10 +189,12 @@ impl EniManagerState {
             return self.propose_bind(add, choice, out);
         }
         let ranges = add.ranges().cloned();
+        let barred = Barred {
+            enis: &[],
+            addresses: &world.sessions.recalled_addresses(),
+        };
         if ranges.is_none()
-            && let Some((eni, set)) =
-                self.warm
-                    .take(vswitch.id, families, Barred::default(), world.facts)
+            && let Some((eni, set)) = self.warm.take(vswitch.id, families, barred, world.facts)
         {
             let choice = chosen(&plan, &vswitch, eni, set.clone(), Found::Warm(set));
             return self.propose_bind(add, choice, out);

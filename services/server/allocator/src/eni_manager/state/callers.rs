@@ -95,9 +95,10 @@ impl EniManagerState {
             callers: Vec::new(),
             refused: 0,
             group: None,
-            wishes: None,
+            wishes: Default::default(),
             provenance: Provenance::Unknown,
             phase: Phase::New,
+            owners: None,
         }
     }
 

@@ -107,6 +107,7 @@ impl EniManagerState {
             enis: self.closed_enis(world),
             addresses: self.missing_addresses(world),
         };
+        unfit.addresses.extend(world.sessions.recalled_addresses());
         let Some(spec) = world.spec_of(&self.node) else {
             return unfit;
         };

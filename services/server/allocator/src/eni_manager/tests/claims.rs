@@ -186,6 +186,7 @@ fn the_end_of_a_session_is_waited_for() {
         exclusions: Vec::new(),
         cooling_ms: 0,
         lease: true,
+        overlay_fencing: false,
         outside: None,
     };
     assert!(play.apply(Command::SetVSwitch(lease)).result.is_ok());
@@ -206,6 +207,7 @@ fn the_end_of_a_session_is_waited_for() {
         claim: BindClaim::Existing(claim.id),
         parameters: request.parameters(),
         session: Some(session),
+        owners: None,
     };
     assert!(play.apply(Command::Bind(bind)).result.is_ok());
     play.sessions.extend(session).expect("it leads");
@@ -487,10 +489,13 @@ fn owners_are_a_matter_of_facts() {
         overflow: Overflow::Wait,
         policy: Policy::Never,
         security_groups: Vec::new(),
+        selector: None,
+        ranges: Vec::new(),
     };
     let template = SetClaimTemplate {
         template,
         addresses: vec![ip("10.0.0.50")],
+        adopted: Vec::new(),
     };
     let answer = play.apply(Command::SetClaimTemplate(template));
     assert!(answer.result.is_ok(), "{answer:?}");

@@ -162,6 +162,7 @@ fn announce(play: &mut Play, id: VSwitchId, announce: Announce) {
         exclusions: Vec::new(),
         cooling_ms: row.cooling_ms,
         lease: false,
+        overlay_fencing: false,
         outside: Some(Outside {
             announce,
             ..Outside::default()

@@ -261,6 +261,7 @@ fn bound_on_n2(play: &mut Play, pod: PodIdentity) {
         },
         parameters: [0; 16],
         session: None,
+        owners: None,
     };
     apply(play, Command::Bind(bind));
 }

@@ -25,6 +25,8 @@ fn template(slots: u32, overflow: Overflow) -> ClaimTemplate {
         overflow,
         policy: Policy::Never,
         security_groups: Vec::new(),
+        selector: None,
+        ranges: Vec::new(),
     }
 }
 
@@ -42,6 +44,7 @@ fn playing(slots: u32, overflow: Overflow, pods: &[Pod<'_>]) -> (Play, Session) 
         let set = SetClaimTemplate {
             template: template(slots, overflow),
             addresses,
+            adopted: Vec::new(),
         };
         let answer = play.apply(Command::SetClaimTemplate(set));
         assert!(answer.result.is_ok(), "{answer:?}");

@@ -93,6 +93,7 @@ impl World {
             claim: BindClaim::None,
             parameters: [0; 16],
             session: None,
+            owners: None,
         }));
         for report in [node(false, true, ""), pod("uid-c1", false)] {
             world.say(report);

@@ -5,20 +5,47 @@ use crate::grpc::decode;
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::address::{AddressRange, merge};
-use berth_domain::choose::free_sets;
+use berth_domain::choose::complete_sets;
 use berth_domain::command::Command;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
+use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Choices that others may overtake before the caller is told who has the address.
 const TRIES: u32 = 3;
 
+/// The addresses that a request names.
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    /// Empty = it leaves the choice to the server.
+    pub ranges: Vec<AddressRange>,
+    /// The addresses that cool, and that the same claim or template had last.
+    pub own_cooling: BTreeSet<IpAddr>,
+}
+
 // === impl AdminService ===
 
 impl AdminService {
+    pub(super) async fn named_by(
+        &self,
+        requester: Requester,
+        ranges: Vec<AddressRange>,
+    ) -> Result<Named, Failure> {
+        let own_cooling = self
+            .backend
+            .admission
+            .own_cooling(&requester, &ranges)
+            .await?;
+        Ok(Named {
+            ranges,
+            own_cooling,
+        })
+    }
+
     /// Proposes what is chosen by looking at the ledger, and looks again if somebody was faster.
     pub(super) async fn propose_chosen(
         &self,
@@ -51,20 +78,32 @@ pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
     merge(networks.flat_map(|one| one.ranges.clone()).collect())
 }
 
-/// So many sets of free addresses; else the refusal that says what there is.
+/// The addresses for one claim.
+pub(super) fn set(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    field: &'static str,
+    named: &Named,
+) -> Result<Vec<IpAddr>, Refusal> {
+    sets(ledger, vswitch, field, named, vec![Vec::new()])
+}
+
+/// Completes these sets with addresses that can be obtained; else the refusal that says what there is.
 pub(super) fn sets(
     ledger: &Ledger,
     vswitch: &VSwitch,
-    (field, ranges): (&'static str, &[AddressRange]),
-    count: usize,
+    field: &'static str,
+    named: &Named,
+    partial: Vec<Vec<IpAddr>>,
 ) -> Result<Vec<IpAddr>, Refusal> {
     let defined = defined_ranges(vswitch);
-    let ranges = if ranges.is_empty() {
-        &defined[..]
+    let ranges = if named.ranges.is_empty() {
+        &defined
     } else {
-        ranges
+        &named.ranges
     };
-    free_sets(ledger, vswitch, ranges, count).map_err(|short| {
+    let count = partial.len();
+    complete_sets(ledger, vswitch, ranges, &named.own_cooling, partial).map_err(|short| {
         let (name, found) = (&vswitch.name, short.found);
         let reason = match short.why {
             Some(why) => format!("not enough of the requested addresses are free ({count} needed, {found} free): {why}"),

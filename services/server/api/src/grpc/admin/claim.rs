@@ -1,11 +1,13 @@
 //! Claims: create, delete, show, list.
 
 mod change;
+mod orphans;
 
 pub(super) use change::{extend, relocate, transfer};
 
+use super::chosen::Named;
 use super::pool::{self, groups};
-use super::{AdminService, chosen, pod_networking, view};
+use super::{AdminService, chosen, give_way, pod_networking, view};
 use crate::grpc::decode::{self, name};
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
@@ -16,7 +18,9 @@ use berth_domain::id::{ClaimIdentity, ClaimKey, ClaimName, Namespace, VSwitchId,
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{ClaimState, VSwitch};
 use berth_proto::v1;
+use berthd_allocator::holder::Judge;
 use berthd_allocator::out_of_range;
+use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -36,7 +40,17 @@ pub(super) async fn create(
     let security_groups = groups(&request.security_groups)?;
     let vswitches = vswitches(&request)?;
     pod_networking::check_claim(service, &claim).await?;
-    let ranges = earlier(service, (caller, &change)).await?.unwrap_or(ranges);
+    let repeated = earlier(service, (caller, &change)).await?;
+    if request.declared_wall_ms != 0 && repeated.is_none() {
+        let declared = give_way::Declaration {
+            name: claim.clone(),
+            vswitches: vswitches.clone(),
+            ranges: ranges.clone(),
+            created_wall_ms: request.declared_wall_ms,
+        };
+        give_way::to_declared(service, caller, &change, declared).await?;
+    }
+    let ranges = repeated.unwrap_or(ranges);
     // A new ENI may be needed for these.
     let running = claim.clone();
     let running = security_groups.is_empty().then_some(running);
@@ -49,8 +63,10 @@ pub(super) async fn create(
             security_groups: security_groups.clone(),
         })
     };
-    let wanted = (running, vswitches, ranges);
-    propose_somewhere(service, (caller, change), wanted, make).await?;
+    let named = service
+        .named_by(Requester::Claim(claim.clone()), ranges)
+        .await?;
+    propose_somewhere(service, caller, change, running, vswitches, &named, make).await?;
     let made = find(service, claim, false).await;
     made.map_err(Failure::after_it_was_done)
 }
@@ -58,26 +74,34 @@ pub(super) async fn create(
 /// In the first vSwitch that has an address, also if others are faster than we.
 async fn propose_somewhere(
     service: &AdminService,
-    (caller, change): (&Caller, decode::Change),
-    (running, mut vswitches, ranges): (Option<ClaimName>, Vec<VSwitchName>, Vec<AddressRange>),
+    caller: &Caller,
+    change: decode::Change,
+    running: Option<ClaimName>,
+    mut vswitches: Vec<VSwitchName>,
+    named: &Named,
     make: impl Fn((VSwitchId, Vec<IpAddr>)) -> Command,
 ) -> Result<(), Failure> {
-    let ranges: Arc<[AddressRange]> = ranges.into();
+    let ranges = &named.ranges;
     let mut overtaken = 0;
     loop {
-        let (names, wanted) = (vswitches.clone(), Arc::clone(&ranges));
+        let names = vswitches.clone();
+        let wanted = named.clone();
         let running = running.clone();
         let look = move |ledger: &Ledger| match running {
-            Some(claim) if let Some(kept) = of_running(ledger, &claim, (&names, &wanted)) => kept,
+            Some(claim)
+                if let Some(kept) = of_running(ledger, &claim, (&names, &wanted.ranges)) =>
+            {
+                kept
+            }
             _ => place_with_addresses(ledger, &names, &wanted),
         };
         let (vswitch, addresses) = service.backend.reads.read(look).await??;
         out_of_range::check("addresses", &addresses, [&vswitch].into_iter())?;
-        let is_chosen = { addresses.iter() }.any(|at| !is_named(&ranges, *at));
+        let is_chosen = { addresses.iter() }.any(|at| !is_named(ranges, *at));
         let command = make((vswitch.id, addresses));
         match service.propose(caller, change.clone(), command).await {
             Err(failure)
-                if vswitches.len() > 1 && leaves_a_choice(&ranges) && has_none_left(&failure) =>
+                if vswitches.len() > 1 && leaves_a_choice(ranges) && has_none_left(&failure) =>
             {
                 vswitches.retain(|name| *name != vswitch.name);
             }
@@ -179,8 +203,9 @@ fn of_running(
 type Placed = Result<(Arc<VSwitch>, Vec<IpAddr>), Refusal>;
 
 /// Addresses that are named are taken, and one of a family that is not is chosen. Without any the vSwitch chooses later.
-fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], ranges: &[AddressRange]) -> Placed {
-    let vswitch = place(ledger, names, ranges)?;
+fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Placed {
+    let ranges = &named.ranges;
+    let vswitch = place(ledger, names, named)?;
     let is_whole = !leaves_a_choice(ranges) && ranges.len() >= vswitch.families().count();
     let addresses =
         match is_whole || ranges.is_empty() && chosen::defined_ranges(&vswitch).is_empty() {
@@ -188,23 +213,20 @@ fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], ranges: &[Addres
                 let single = ranges.iter().map(|range| range.first.to_string());
                 decode::addresses("addresses", &single.collect::<Vec<_>>())?
             }
-            false => chosen::sets(ledger, &vswitch, ("addresses", ranges), 1)?,
+            false => chosen::set(ledger, &vswitch, "addresses", named)?,
         };
     Ok((vswitch, addresses))
 }
 
 /// The first that has what is asked for. If none has, one whose refusal says why: of those that the addresses are of, else of all.
-fn place(
-    ledger: &Ledger,
-    names: &[VSwitchName],
-    ranges: &[AddressRange],
-) -> Result<Arc<VSwitch>, Refusal> {
+fn place(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Result<Arc<VSwitch>, Refusal> {
     let ids = pool::ids(ledger, names)?;
     let rows = || ids.iter().filter_map(|id| ledger.vswitch(*id));
     let has = |row: &&Arc<VSwitch>| {
-        ids.len() == 1 || chosen::sets(ledger, row, ("addresses", ranges), 1).is_ok()
+        ids.len() == 1 || chosen::set(ledger, row, "addresses", named).is_ok()
     };
-    let is_theirs = |row: &&Arc<VSwitch>| ranges.iter().any(|range| row.contains(range.first));
+    let is_theirs =
+        |row: &&Arc<VSwitch>| named.ranges.iter().any(|range| row.contains(range.first));
     let found = rows().find(has).or_else(|| rows().find(is_theirs));
     let found = found.or_else(|| rows().next()).cloned();
     found.ok_or_else(|| decode::invalid("vswitch", "is missing"))
@@ -217,6 +239,11 @@ pub(super) async fn delete(
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
     let claim = decode::claim_name("name", &request.name)?;
+    if !request.override_holder
+        && let Some(ended) = give_way::to_deleted_claim(service, caller, &change, &claim).await?
+    {
+        return Ok(ended);
+    }
     let missing = missing(&claim);
     let claim = service
         .backend
@@ -293,6 +320,9 @@ pub(super) async fn list(
     let size = decode::page_size(request.page_size)?;
     let after = decode::page_number(&request.page_token)?;
     let namespace = decode::optional_name("namespace", &request.namespace, Namespace::new)?;
+    if request.orphaned {
+        return orphans::list(service, namespace, after, size).await;
+    }
     let page = service.look(request.stale, move |ledger| {
         let asked = (namespace.as_ref(), request.ending_within_ms);
         view::claims(ledger, asked, after, size)
@@ -307,9 +337,14 @@ pub(super) async fn list(
 
 async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v1::Claim, Failure> {
     let missing = missing(&claim);
+    let backend = service.backend.clone();
     let found = service.look(stale, move |ledger| {
-        let session = view::session_of(ledger, &claim);
-        view::claim_named(ledger, &claim).map(|shown| (shown, session))
+        let mut shown = view::claim_named(ledger, &claim)?;
+        let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
+        if let Some(obstacle) = judge.obstacle(&claim) {
+            shown.awaits = format!("{}. {obstacle}", shown.awaits);
+        }
+        Some((shown, view::session_of(ledger, &claim)))
     });
     let (mut shown, session) = found.await?.ok_or(Failure::Refused(missing))?;
     let left = session.and_then(|epoch| service.backend.sessions.time_left(epoch));

@@ -1,16 +1,18 @@
 //! Claim templates: set, delete, show, list; and whether a rolling update would wait for itself.
 
+mod slots;
+
 use super::mask::fill_up;
 use super::pool::groups;
-use super::{AdminService, chosen, pod_networking, view};
+use super::{AdminService, pod_networking, view};
 use crate::grpc::decode::{self, Decoded, invalid, name, optional_name};
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
-use berth_domain::address::AddressRange;
-use berth_domain::command::{Command, DeleteClaimTemplate, SetClaimTemplate};
+use berth_domain::command::{Command, DeleteClaimTemplate};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{ClaimTemplate, Overflow, Policy};
+use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow, Policy};
+use berth_domain::workload::{canonical, is_same, split};
 use berth_proto::v1;
 use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
@@ -28,7 +30,8 @@ pub(super) async fn set(
     let change = decode::change(request.change.clone())?;
     let known = format!("{}/{}/{}", request.cluster, request.namespace, request.name);
     let _alone = service.alone(&known).await;
-    if request.update_mask.is_some() {
+    let is_masked = request.update_mask.is_some();
+    if is_masked {
         let known = decode::claim_template_name("name", &known)?;
         let look = move |ledger: &Ledger| {
             let row = ledger.claim_template(&known)?;
@@ -40,6 +43,7 @@ pub(super) async fn set(
             there,
             [
                 workload,
+                pod_labels,
                 vswitch,
                 slots,
                 overflow,
@@ -51,10 +55,10 @@ pub(super) async fn set(
     }
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
     let template = template(&request)?;
-    let ranges = decode::ranges("addresses", &request.addresses)?;
     pod_networking::check_claim(service, &template.name.slot(0)).await?;
     let name = template.name.clone();
-    let choose = move |ledger: &Ledger| command(ledger, &template, &vswitch, &ranges);
+    let wanted = slots::Wanted::new(service, template, vswitch, is_masked).await?;
+    let choose = move |ledger: &Ledger| wanted.command(ledger);
     service.propose_chosen(caller, change, choose).await?;
     let made = find(service, name, false).await;
     made.map_err(Failure::after_it_was_done)
@@ -64,10 +68,12 @@ pub(super) async fn set(
 fn as_said(there: v1::ClaimTemplate) -> v1::SetClaimTemplateRequest {
     v1::SetClaimTemplateRequest {
         workload: there.workload,
+        pod_labels: there.pod_labels,
         vswitch: there.vswitch,
         slots: there.slot_count,
         overflow: there.overflow,
         policy: there.policy,
+        addresses: there.addresses,
         security_groups: there.security_groups,
         ..v1::SetClaimTemplateRequest::default()
     }
@@ -79,20 +85,14 @@ fn template(request: &v1::SetClaimTemplateRequest) -> Decoded<ClaimTemplate> {
         cluster, namespace, ..
     } = request;
     let full = format!("{cluster}/{namespace}/{}", request.name);
-    let workload = name("workload", &request.workload, WorkloadName::new)?;
-    if workload
-        .as_str()
-        .split('/')
-        .filter(|part| !part.is_empty())
-        .count()
-        != 2
-    {
-        let reason = format!("{workload:?} is not of the form KIND/NAME, such as Deployment/web");
-        return Err(invalid("workload", reason));
-    }
+    let selector = LabelSelector::parse(&request.pod_labels)
+        .map_err(|reason| invalid("pod_labels", reason))?;
+    let selector = Some(selector).filter(|one| !one.requirements.is_empty());
+    let workload = workload_name(&request.workload, selector.is_some())?;
     Ok(ClaimTemplate {
         name: decode::claim_template_name("name", &full)?,
         workload,
+        selector,
         vswitch: VSwitchId(0),
         slots: request.slots,
         overflow: overflow(&request.overflow)?,
@@ -101,7 +101,36 @@ fn template(request: &v1::SetClaimTemplateRequest) -> Decoded<ClaimTemplate> {
             text => decode::policy(text)?,
         },
         security_groups: groups(&request.security_groups)?,
+        ranges: decode::ranges("addresses", &request.addresses)?,
     })
+}
+
+fn workload_name(text: &str, has_labels: bool) -> Decoded<WorkloadName> {
+    let clean = match text.split('/').map(str::trim).collect::<Vec<_>>()[..] {
+        [""] if has_labels => String::new(),
+        [""] => {
+            let reason =
+                "is empty; name a workload such as Deployment/web, or select pods by their labels";
+            return Err(invalid("workload", reason));
+        }
+        [kind, name] if !kind.is_empty() && !name.is_empty() => {
+            canonical(&format!("{kind}/{}", name.to_lowercase()))
+        }
+        _ => {
+            let reason = format!("{text:?} is not of the form KIND/NAME, such as Deployment/web");
+            return Err(invalid("workload", reason));
+        }
+    };
+    name("workload", &clean, WorkloadName::new)
+}
+
+/// Releases up to 0.5.0 stored the workload as it was typed. Another spelling of it is no change.
+fn stored_spelling(ledger: &Ledger, template: &ClaimTemplate) -> WorkloadName {
+    let known = ledger
+        .claim_template(&template.name)
+        .map(|row| &row.workload);
+    let same = known.filter(|known| is_same(known.as_str(), template.workload.as_str()));
+    same.unwrap_or(&template.workload).clone()
 }
 
 fn overflow(text: &str) -> Decoded<Overflow> {
@@ -115,41 +144,6 @@ fn overflow(text: &str) -> Decoded<Overflow> {
     })
 }
 
-/// With an address for each slot that has none yet.
-fn command(
-    ledger: &Ledger,
-    template: &ClaimTemplate,
-    vswitch: &VSwitchName,
-    ranges: &[AddressRange],
-) -> Result<Command, Refusal> {
-    let row = ledger.vswitch_named(vswitch);
-    let row = row.ok_or_else(|| Refusal::NotFound {
-        what: "vSwitch",
-        name: vswitch.to_string(),
-    })?;
-    // What is beyond every limit the ledger refuses, without any address.
-    let slots = match template.slots {
-        slots @ 1..=berth_domain::apply::SLOTS_MAX => slots,
-        _ => 0,
-    };
-    let missing = (0..slots).filter(|number| {
-        let name = template.name.slot(*number);
-        ledger.claim_named(&name).is_none()
-    });
-    let count = missing.count();
-    let addresses = match count {
-        0 => Vec::new(),
-        _ => chosen::sets(ledger, row, ("slots", ranges), count)?,
-    };
-    Ok(Command::SetClaimTemplate(SetClaimTemplate {
-        template: ClaimTemplate {
-            vswitch: row.id,
-            ..template.clone()
-        },
-        addresses,
-    }))
-}
-
 pub(super) async fn delete(
     service: &AdminService,
     caller: &Caller,
@@ -157,6 +151,7 @@ pub(super) async fn delete(
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
     let name = decode::claim_template_name("name", &request.name)?;
+    super::give_way::to_deleted_template(service, caller, &change, &name).await?;
     let command = Command::DeleteClaimTemplate(DeleteClaimTemplate { name });
     service.propose_end(caller, change, command).await
 }
@@ -229,7 +224,7 @@ fn warning(row: &ClaimTemplate, replicas: u32) -> Option<String> {
     let ClaimTemplate {
         workload, slots, ..
     } = row;
-    if row.overflow == Overflow::Dynamic {
+    if row.overflow == Overflow::Dynamic || row.selector.is_some() {
         return None;
     }
     if *slots < replicas {
@@ -239,15 +234,16 @@ fn warning(row: &ClaimTemplate, replicas: u32) -> Option<String> {
              raise the slots to at least {replicas}"
         ));
     }
-    let surge = match workload.as_str().starts_with("Deployment/") {
-        true => replicas.saturating_mul(SURGE_PERCENT).div_ceil(100),
-        false => 0,
+    let (kind, _) = split(workload.as_str());
+    let surge = match kind {
+        "Deployment" | "Rollout" => replicas.saturating_mul(SURGE_PERCENT).div_ceil(100),
+        _ => 0,
     };
     let needed = replicas.saturating_add(surge);
     (*slots < needed).then(|| {
         format!(
             "{workload} has {replicas} replicas, and a rolling update by default starts {surge} more before it stops old ones, so it can \
-             stall with only {slots} slots; give the claim template {needed} slots or overflow dynamic, or set the Deployment's maxSurge to \
+             stall with only {slots} slots; give the claim template {needed} slots or overflow dynamic, or set the {kind}'s maxSurge to \
              0"
         )
     })
@@ -266,6 +262,8 @@ mod tests {
             overflow,
             policy: Policy::Never,
             security_groups: Vec::new(),
+            selector: None,
+            ranges: Vec::new(),
         }
     }
 

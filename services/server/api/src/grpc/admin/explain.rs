@@ -1,13 +1,16 @@
 //! Collects everything about one pod, and explains what it waits for.
 
-use super::{AdminService, holdings, pod_networking, view};
+use super::{AdminService, holdings, view};
 use crate::grpc::decode::{self, name};
 use crate::grpc::principal::Caller;
-use berth_domain::id::{ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimId, ClaimName, ClusterName, Namespace, PodName, SessionEpoch};
 use berth_proto::v1;
+use berthd_allocator::holder::Judge;
+use berthd_allocator::request::Pod;
 use berthd_diagnostics::mismatches;
 use berthd_diagnostics::outside::OutsideView;
-use berthd_facts::{Lookup, NamedPod};
+use berthd_facts::Lookup;
 use berthd_leader::scheduling;
 use berthd_leader::wall_clock::date;
 use berthd_replica::failure::Failure;
@@ -40,13 +43,28 @@ pub(super) async fn pod(
         .flatten();
     let asked = pod.clone();
     let look = service.look(request.stale, move |ledger| {
-        (
-            view::pod(ledger, &asked),
-            pod_networking::rules(ledger),
-            ledger.clone(),
-        )
+        (view::pod(ledger, &asked), ledger.clone())
     });
-    let (mut explained, rules, ledger) = look.await?;
+    let (mut explained, ledger) = look.await?;
+    let reported = match &facts {
+        Some(Lookup::Known(fact, _)) => Some(Pod::with_fact(
+            &pod.cluster,
+            &pod.namespace,
+            &named,
+            Arc::clone(fact),
+            backend.reads.facts(),
+        )),
+        _ => None,
+    };
+    let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
+    let claim = explained
+        .claim
+        .as_ref()
+        .and_then(|claim| ledger.claim(ClaimId(claim.id)));
+    let obstacle = claim.and_then(|claim| {
+        Judge::new(&ledger, backend.reads.facts(), &backend.sessions.sessions).obstacle(&claim.name)
+    });
+    explained.findings.extend(obstacle.map(|text| text + "."));
     let (asked, shared) = (pod.clone(), backend.clone());
     explained.outside =
         blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))
@@ -65,34 +83,12 @@ pub(super) async fn pod(
         None => "This server is not the leader, so what berth-operator reports about the pod is not shown. To see it, ask the leader, \
                  which `berthctl raft status` names.".into(),
     });
-    if let Some(Lookup::Known(fact, _)) = &facts
-        && let Some(rule) = pod_networking::applying(service, &rules, &pod, fact)
-    {
-        explained.findings.push(format!(
-            "PodNetworking {} applies to the pod; `berthctl policy match {}/{named}{}` shows why.",
-            rule.name,
-            pod.namespace,
-            mismatches::cluster_flag(&pod.cluster)
-        ));
-    }
+    explained.findings.extend(wanted.unwrap_or_default());
     explained.findings.extend(heard(service, &explained));
     explained.findings.extend(waits(service, &pod, &explained));
     explained.waits_for = waits_for(service, &pod, &explained);
-    if let Some(Lookup::Known(fact, _)) =
-        facts.filter(|_| explained.allocations.is_empty() && !request.stale)
-    {
-        let (labels, _) = backend
-            .reads
-            .facts()
-            .namespace(&pod.cluster, &pod.namespace);
-        let waiting = NamedPod {
-            cluster: pod.cluster.clone(),
-            namespace: pod.namespace.clone(),
-            name: named.clone(),
-            fact,
-            namespace_labels: Arc::new(labels),
-        };
-        for one in scheduling::unserved(backend, vec![waiting]).await? {
+    if let Some(waiting) = reported.filter(|_| explained.allocations.is_empty() && !request.stale) {
+        for one in scheduling::unserved(backend, vec![waiting.named]).await? {
             explained
                 .findings
                 .push(format!("At present {}.", one.message));
@@ -111,6 +107,26 @@ pub(super) async fn pod(
         .findings
         .extend(warnings.map(|text| format!("{text}.")));
     Ok(explained)
+}
+
+/// Sentences about the pod's rule and its request.
+fn wanted(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<String> {
+    let request = mismatches::first_request(&service.backend, ledger, pod);
+    let mut sentences = Vec::new();
+    if let Some(rule) = &request.rule {
+        sentences.push(format!(
+            "PodNetworking {} applies to the pod; `berthctl policy match {}/{}{}` shows why.",
+            rule.name,
+            pod.named.namespace,
+            pod.named.name,
+            mismatches::cluster_flag(&pod.named.cluster)
+        ));
+    }
+    let parts = request.described(ledger);
+    if !parts.is_empty() {
+        sentences.push(format!("The pod should have {}.", parts.join("; ")));
+    }
+    sentences
 }
 
 /// What its last sandbox had, a sentence for each address.

@@ -32,6 +32,11 @@ pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
     group.changes.iter().all(|change| match change {
         Change::Tombstone { .. } | Change::Request { .. } => true,
         Change::Allocation { .. } | Change::Claim { .. } | Change::Stray { .. } => false,
+        Change::Node {
+            before: Some(before),
+            after: Some(after),
+            ..
+        } if group.cause == "set-fence" => before.fences.binds == after.fences.binds,
         _ => is_routine,
     })
 }

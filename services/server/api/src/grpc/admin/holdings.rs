@@ -203,9 +203,13 @@ fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Deco
 
 /// Of two parts the first is a namespace, unless kubectl takes it for a controller. Plurals stay namespaces: "jobs" is a common one.
 pub(super) fn without_kind(workload: &str) -> String {
-    const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts";
+    const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts virtualmachineinstance vmi";
     let is_kind = |text: &str| {
+        let is_camel_case =
+            text.contains(char::is_lowercase) && text.matches(char::is_uppercase).count() > 1;
         text.contains('.')
+            || is_camel_case
+            || text == "Workflow"
             || KINDS
                 .split(' ')
                 .any(|kind| kind.eq_ignore_ascii_case(text.trim()))

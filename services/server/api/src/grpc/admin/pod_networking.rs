@@ -20,7 +20,7 @@ use berth_proto::v1;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-pub(super) use pods::{applying, check_claim, match_pod, rules};
+pub(super) use pods::{check_claim, match_pod};
 
 /// All, in the order in which they apply, each with what is shown of it.
 type PodNetworkings = Vec<(Arc<PodNetworking>, v1::PodNetworking)>;

@@ -67,6 +67,11 @@ pub(super) async fn import(
                 .recall_from_vswitch(vswitch, goes)
                 .await?;
         }
+        service
+            .backend
+            .admission
+            .await_clearance(trial.clearance)
+            .await?;
         tries += 1;
         match service
             .propose(caller, change.clone(), Command::Import(import))
@@ -91,12 +96,13 @@ async fn tried(
     let forbids_claims = ledger
         .pod_networkings()
         .any(|rule| rule.spec.allocation == AllocationType::ElasticOnly);
+    let own_cooling = claims::own_cooling(service, &ledger, &request).await?;
     let mut trial = blocking(move || {
         let _turn = turn;
         let mut trial = Trial::new(ledger, template)?;
         subnets::try_all(&mut trial, &request);
         reservations::try_all(&mut trial, &request);
-        claims::try_all(&mut trial, &request);
+        claims::try_all(&mut trial, &request, &own_cooling);
         Ok(trial)
     })
     .await?;

@@ -14,7 +14,7 @@ use berth_domain::address::{Family, NetworkKind, Subnet};
 use berth_domain::command::{Command, CreateVSwitch, DeleteVSwitch, SetVSwitch};
 use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
-use berth_domain::row::VSwitch;
+use berth_domain::row::{Fencing, VSwitch};
 use berth_domain::version::{AUDIT, LIFE_CYCLE};
 use berth_proto::v1;
 use berthd_replica::failure::Failure;
@@ -99,6 +99,7 @@ fn whole(request: &v1::SetVSwitchRequest, row: &VSwitch) -> Decoded<SetVSwitch> 
             "" => row.lease.is_on,
             _ => said.lease,
         },
+        overlay_fencing: said.overlay_fencing || request.fencing.is_empty() && row.overlay_fencing,
         ..said
     })
 }
@@ -225,7 +226,8 @@ fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
             0 => 0,
             said => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
         },
-        lease: decode::lease(&request.fencing)?,
+        lease: decode::fencing(&request.fencing)? == Fencing::Lease,
+        overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
         outside: request.outside.as_ref().map(outside::decoded).transpose()?,
     })
 }
@@ -291,7 +293,8 @@ pub(super) fn command(request: &v1::CreateVSwitchRequest) -> Decoded<CreateVSwit
         cooling_ms,
         kind,
         cloud: optional_name("cloud_id", &request.cloud_id, CloudVSwitchId::new)?,
-        lease: decode::lease(&request.fencing)?,
+        lease: decode::fencing(&request.fencing)? == Fencing::Lease,
+        overlay_fencing: decode::fencing(&request.fencing)? == Fencing::Overlay,
         outside: outside::decoded(&request.outside.clone().unwrap_or_default())?,
     })
 }

@@ -42,7 +42,7 @@ pub(in crate::grpc) fn fencing(allocation: &Allocation, vswitch: &VSwitch) -> &'
 /// The same of an address that has this claim.
 pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> &'static str {
     match (vswitch.fencing(), claim) {
-        (Fencing::Lease, None) => Fencing::Manual.name(),
+        (Fencing::Lease | Fencing::Overlay, None) => Fencing::Manual.name(),
         (fencing, _) => fencing.name(),
     }
 }

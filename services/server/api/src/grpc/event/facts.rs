@@ -5,7 +5,7 @@ use berth_domain::event::EventGroup;
 use berth_domain::id::{AttachmentKey, ClaimId, NodeId, PodIdentity, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimState};
 use berth_proto::v1;
-use berthd_replica::history::holdings::{Holder, workload};
+use berthd_replica::history::holdings::{Holder, workload_of};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -16,6 +16,9 @@ pub(crate) fn of_holder(holder: &Holder, names: &Names) -> v1::Holding {
         Some(row) => of_sandbox(&row.key, &row.pod),
         None => of_names(cluster, namespace, pod),
     };
+    if holder.owners().is_some() {
+        facts.workload = workload_of(pod, holder.owners()).into();
+    }
     facts.kind = String::from(match holder {
         Holder::Pod(..) => "pod",
         Holder::Claim(_) => "claim",
@@ -36,7 +39,7 @@ fn of_names(cluster: &str, namespace: &str, pod: &str) -> v1::Holding {
         cluster: cluster.into(),
         namespace: namespace.into(),
         pod: pod.into(),
-        workload: workload(pod).into(),
+        workload: workload_of(pod, None).into(),
         ..Default::default()
     }
 }

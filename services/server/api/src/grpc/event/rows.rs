@@ -105,10 +105,13 @@ pub(super) fn pod_networking(row: &PodNetworking) -> String {
 
 /// "3 static address slots for Deployment/web, overflow policy wait, release policy never"
 pub(super) fn claim_template(row: &ClaimTemplate) -> String {
+    let list: Vec<_> = row.ranges.iter().map(ToString::to_string).collect();
+    let within = if list.is_empty() { "" } else { ", within " };
+    let list = list.join(" ");
     format!(
-        "{} static address slots for {}, overflow policy {}, release policy {}",
+        "{} static address slots for {}, overflow policy {}, release policy {}{within}{list}",
         row.slots,
-        row.workload,
+        row.selection(),
         row.overflow.name(),
         release_policy::text(row.policy)
     )

@@ -87,6 +87,19 @@ pub(super) fn node(row: &Node, names: &Names) -> Settings {
     });
     let mut settings = Settings::default();
     settings.list("pool", pool);
+    let fences = &row.fences;
+    settings.list(
+        "addresses to block",
+        fences.binds.iter().flat_map(|bind| &bind.addresses),
+    );
+    settings.list(
+        "addresses that other nodes drop",
+        fences.by_overlay().flat_map(|bind| &bind.addresses),
+    );
+    settings.list(
+        "subnets in VXLAN only",
+        fences.tunnelled.iter().map(|one| one.subnet),
+    );
     settings.list("Node uid", row.uid.as_ref().map(ToString::to_string));
     settings.number("ENI slots", row.eni_slots);
     settings.list(

@@ -39,6 +39,7 @@ fn what_was_set_is_shown() {
         exclusions: Vec::new(),
         cooling_ms: row.cooling_ms,
         lease: row.lease.is_on,
+        overlay_fencing: row.overlay_fencing,
         outside: None,
     };
     let range = |first, last| AddressRange {

@@ -101,3 +101,58 @@ fn a_stranger_is_outvoted_at_once() {
         });
     }
 }
+
+fn position(backend: &Backend) -> LedgerPosition {
+    backend
+        .guard
+        .answer(&LedgerPosition::default(), Standing::Current)
+}
+
+/// Promise: empty machines of another installation begin no recovery. One with pods does if they found the ledger empty, however late.
+#[test]
+fn empty_strangers_have_no_vote() {
+    for had_pods in [true, false] {
+        run(async {
+            let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(600_000)).await;
+            let (_, backend) = cluster.leader().await;
+            furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2"]).await;
+            if had_pods {
+                allocate(&backend, add("c1", "n2")).await;
+            }
+            let stranger = |is_empty| LedgerPosition {
+                founded_wall_ms: 1,
+                is_empty,
+                ..position(&backend)
+            };
+            for node in ["n3", "n4"] {
+                assert!(!recovers(&backend, node, stranger(true)).await);
+            }
+            allocate(&backend, add("c2", "n2")).await;
+            open(&backend, "n2", boot().as_str()).await;
+            assert_eq!(recovers(&backend, "n1", stranger(false)).await, !had_pods);
+        });
+    }
+}
+
+/// Promise: a machine that served a restored copy is denied until it has a session. Another node's session changes nothing (the control).
+#[test]
+fn a_session_ends_a_denial() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::of_ttl(600_000)).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2"]).await;
+        let seen = LedgerPosition {
+            cluster_id: "copy".into(),
+            restored_wall_ms: u64::MAX,
+            is_empty: true,
+            ..position(&backend)
+        };
+        let admitted = backend.guard.admit(name("n1"), seen, async { false }).await;
+        assert!(admitted.expect("it leads").is_err());
+        for (node, denials) in [("n2", 1), ("n1", 0)] {
+            open(&backend, node, boot().as_str()).await;
+            let ledger = backend.reads.read(Clone::clone).await.expect("it leads");
+            assert_eq!(backend.guard.denials(&ledger).len(), denials);
+        }
+    });
+}

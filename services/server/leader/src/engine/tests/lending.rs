@@ -13,7 +13,11 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
 /// Until the agent of n1 has so many sets.
-async fn lent(backend: &Backend, epoch: SessionEpoch, count: usize) -> (Vec<LentSet>, Revision) {
+pub(super) async fn lent(
+    backend: &Backend,
+    epoch: SessionEpoch,
+    count: usize,
+) -> (Vec<LentSet>, Revision) {
     loop {
         let renewed = backend.sessions.renew(renewal("n1", epoch)).await;
         let renewed = renewed.expect("it lives");
@@ -129,9 +133,18 @@ fn who_names_a_lent_address_gets_it() {
         let refused = failure(backend.admission.allocate(named.clone()).await);
         assert!(matches!(refused, Failure::Unavailable { .. }), "{refused}");
         let (sets, revision) = lent(&backend, epoch, 4).await;
-        assert!(sets.iter().all(|set| set.is_wanted_back), "{sets:?}");
+        assert!(
+            sets.iter()
+                .all(|set| set.is_wanted_back == (set.addresses == wanted)),
+            "{sets:?}"
+        );
+        // No other pod gets it meanwhile.
+        let mut other = add("c2", "n1");
+        other.session = Some(epoch);
+        other.offered.clone_from(&wanted);
+        assert_ne!(allocate(&backend, other).await.allocation.addresses, wanted);
         let mut renewal = renewal("n1", epoch);
-        renewal.returned = sets.iter().flat_map(|set| set.addresses.clone()).collect();
+        renewal.returned.clone_from(&wanted);
         renewal.returned_at = revision;
         backend.sessions.renew(renewal).await.expect("it lives");
         let allocated = allocate(&backend, named).await;

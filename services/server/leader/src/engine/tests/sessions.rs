@@ -52,6 +52,7 @@ pub(super) fn renewal(node: &str, epoch: SessionEpoch) -> Renewal {
         returned_at: Revision(0),
         sent_at_ms: 1_000,
         endpoint: None,
+        fences: Default::default(),
     }
 }
 
@@ -65,6 +66,7 @@ async fn with_a_static_pod(backend: &Backend, lease: bool) -> Opened {
         exclusions: Vec::new(),
         cooling_ms: 0,
         lease,
+        overlay_fencing: false,
         outside: None,
     };
     done(backend, proposal(Command::SetVSwitch(set))).await;
@@ -234,13 +236,13 @@ fn a_word_hands_over() {
 }
 
 /// Promise (A10, proof d): that Kubernetes has a node no more hands its static address over, and only once the pod is not there either: a node that
-/// was deleted by mistake comes back with its pods.
+/// was deleted by mistake comes back with its pods. Its living agent blocks the pod first.
 #[test]
 fn a_deleted_node_hands_over() {
     run(async {
         let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
         let (_, backend) = cluster.leader().await;
-        with_a_static_pod(&backend, false).await;
+        let opened = with_a_static_pod(&backend, false).await;
         let begin = v1::FactsBegin {
             cluster: "one".into(),
             source: "operator".into(),
@@ -282,6 +284,25 @@ fn a_deleted_node_hands_over() {
             "the control: the pod is there, {refused}"
         );
         say(4, pod("n2", false));
+        let mut vetoed = successor();
+        vetoed.deadline_ms = 2_500;
+        let refused = failure(backend.admission.allocate(vetoed).await);
+        assert!(
+            refused
+                .to_string()
+                .contains("its agent still has a session"),
+            "{refused}"
+        );
+        let mut blocks = renewal("n1", opened.epoch);
+        let told = backend
+            .sessions
+            .renew(blocks.clone())
+            .await
+            .expect("it lives");
+        std::sync::Arc::make_mut(&mut blocks.fences)
+            .blocked
+            .insert(told.block[0].bind.generation);
+        backend.sessions.renew(blocks).await.expect("it lives");
         let mut moved = successor();
         moved.key = key("c3");
         let moved = allocate(&backend, moved).await;

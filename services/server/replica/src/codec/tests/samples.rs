@@ -11,7 +11,7 @@ mod pools;
 mod recovery;
 mod sessions;
 
-use claims::{claim_name, policy};
+use claims::{claim, claim_name, policy};
 use jobs::groups;
 use recovery::{live, recovery, recovery_kind, repair, stray};
 use sessions::release;
@@ -153,6 +153,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                         kind,
                         cloud,
                         lease: cooling_ms % 2 == 0,
+                        overlay_fencing: cooling_ms % 3 == 0,
                         outside: outside::settings(cooling_ms),
                     }),
                     false => Command::SetVSwitch(SetVSwitch {
@@ -162,6 +163,7 @@ pub fn command() -> impl Strategy<Value = Command> {
                         exclusions,
                         cooling_ms,
                         lease: cooling_ms % 2 == 0,
+                        overlay_fencing: cooling_ms % 3 == 0,
                         outside: (cooling_ms % 7 > 1).then(|| outside::settings(cooling_ms)),
                     }),
                 }
@@ -300,6 +302,7 @@ fn bind() -> impl Strategy<Value = Bind> {
         claim,
         parameters: row.parameters,
         session,
+        owners: row.owners,
     })
 }
 
@@ -329,6 +332,7 @@ fn node(id: u64) -> impl Strategy<Value = Node> {
                 warm_target,
                 pool,
                 joined,
+                fences: sessions::fences(joined),
                 usable: joined.then_some(berth_domain::row::Room {
                     eni_slots,
                     addresses_per_eni,
@@ -380,6 +384,9 @@ fn allocation() -> impl Strategy<Value = Allocation> {
             bound_at_ms: bound[0],
             bound_wall_ms: bound[1],
             is_standby: numbers[0] % 2 == 1,
+            owners: Owners::new("Job/report")
+                .ok()
+                .filter(|_| numbers[1] % 2 == 1),
         },
     )
 }
@@ -446,63 +453,6 @@ fn state() -> impl Strategy<Value = AddressState> {
     ]
 }
 
-fn last_use(number: u64) -> Option<Arc<LastUse>> {
-    let (network, is_legacy) = (
-        NetworkName::new("storage").expect("a name"),
-        number % 3 == 1,
-    );
-    (number % 3 < 2).then(|| Arc::new(LastUse { network, is_legacy }))
-}
-
-fn claim() -> impl Strategy<Value = Claim> {
-    let held = (any::<(u64, u64)>(), option::of(any::<u64>())).prop_map(
-        |((since_ms, settled_at_ms), release_at_ms)| ClaimState::Held {
-            since_ms,
-            settled_at_ms,
-            release_at_ms,
-        },
-    );
-    let bound =
-        (key(), any::<(u64, u64)>()).prop_map(|(key, (generation, node))| ClaimState::Bound {
-            key: Arc::new(key),
-            generation: Generation(generation),
-            node: NodeId(node),
-        });
-    let lost = (jobs::owner(), any::<u64>());
-    let lost = lost.prop_map(|(owner, since_ms)| Lost { owner, since_ms });
-    (
-        any::<[u64; 3]>(),
-        claim_name(),
-        addresses(),
-        policy(),
-        (
-            prop_oneof![held, bound],
-            option::of(lost),
-            groups(),
-            option::of(claims::migration()),
-        ),
-    )
-        .prop_map(
-            |(numbers, name, addresses, policy, (state, lost, security_groups, migration))| Claim {
-                id: ClaimId(numbers[0]),
-                name,
-                vswitch: VSwitchId(numbers[1]),
-                addresses,
-                policy,
-                state,
-                generation: Generation(numbers[2]),
-                description: notes::description(numbers[0]),
-                lost,
-                security_groups,
-                migration,
-                last_use: last_use(numbers[1]),
-                handover: numbers[1] as u32 % 3,
-                is_explicit: numbers[0] > numbers[1],
-                life_cycle: claims::life_cycle(numbers[2]),
-            },
-        )
-}
-
 fn vswitch() -> impl Strategy<Value = VSwitch> {
     let subnets = (option::of(subnet()), option::of(subnet()));
     let kinds = (kind(), sessions::lease());
@@ -528,6 +478,7 @@ fn vswitch() -> impl Strategy<Value = VSwitch> {
             kind,
             cloud,
             lease,
+            overlay_fencing: id % 2 == 0,
         },
     )
 }
@@ -774,6 +725,7 @@ pub fn ledger(binds: u32) -> Ledger {
             claim: BindClaim::None,
             parameters: request.parameters(),
             session: None,
+            owners: None,
         };
         let mut commands = vec![Command::Bind(bind)];
         if number % 3 == 0 {

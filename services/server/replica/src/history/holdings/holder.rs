@@ -155,6 +155,15 @@ impl Holder {
         }
     }
 
+    /// The pod's owners, or those of a claim's last pod.
+    pub fn owners(&self) -> Option<&Owners> {
+        match self {
+            Self::Pod(row, _) => row.owners.as_ref(),
+            Self::Claim(row) => row.owners(),
+            _ => None,
+        }
+    }
+
     pub(super) fn bound_wall_ms(&self) -> Option<u64> {
         self.allocation().map(|row| row.bound_wall_ms)
     }

@@ -1,4 +1,7 @@
-//! Patterns of names, and the workload that a pod's name implies.
+//! Patterns of names, and a pod's workload by its owners or by its name.
+
+use berth_domain::id::Owners;
+use berth_domain::workload::{cron_job_of, split};
 
 /// Kubernetes draws generated suffixes and template hashes from these, so that they spell no words.
 const GENERATED: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -29,14 +32,22 @@ impl Pattern {
         self.is_empty() || !name.is_empty() && glob(self.0.as_bytes(), name.as_bytes())
     }
 
+    /// Whether it names one of the pod's owners. Only without recorded ones does the pod's name decide.
+    pub(super) fn admits_owners(&self, pod: &str, owners: Option<&Owners>) -> bool {
+        match owners {
+            Some(owners) if !self.is_empty() => {
+                owner_names(pod, owners).any(|name| self.admits(name))
+            }
+            _ => self.admits_workload_of(pod),
+        }
+    }
+
     /// A pod is also of its direct owner: a Deployment's ReplicaSet, or a CronJob's Job.
     pub(super) fn admits_workload_of(&self, pod: &str) -> bool {
         if self.is_empty() {
             return true;
         }
-        let workload = workload(pod);
-        let owner = pod.rsplit_once('-').filter(|_| !workload.is_empty());
-        self.admits(workload) || owner.is_some_and(|(owner, _)| self.admits(owner))
+        guessed_names(pod).any(|name| self.admits(name))
     }
 }
 
@@ -66,8 +77,35 @@ fn glob(mut pattern: &[u8], mut name: &[u8]) -> bool {
     }
 }
 
+/// The workload and the direct owner that a pod's name implies.
+fn guessed_names(pod: &str) -> impl Iterator<Item = &str> {
+    let workload = workload(pod);
+    let owner = pod.rsplit_once('-').filter(|_| !workload.is_empty());
+    std::iter::once(workload).chain(owner.map(|(owner, _)| owner))
+}
+
+/// The names by which a pod is found: its owners', and those of a ReplicaSet or CronJob that the record leaves out.
+fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a str> {
+    let implied = match split(owners.workload()) {
+        ("Deployment", _) => pod.rsplit_once('-').map(|(set, _)| set),
+        _ => cron_job_of(owners.workload()),
+    };
+    owners.iter().map(|owner| split(owner).1).chain(implied)
+}
+
+/// Whether the pod's name alone would show another workload, or hide one of these owners.
+pub fn is_misleading(pod: &str, owners: &Owners) -> bool {
+    workload_of(pod, Some(owners)) != workload(pod)
+        || owner_names(pod, owners).any(|name| guessed_names(pod).all(|guess| guess != name))
+}
+
+/// The name of the topmost owner, or without one what the pod's name implies.
+pub fn workload_of<'a>(pod: &'a str, owners: Option<&'a Owners>) -> &'a str {
+    owners.map_or_else(|| workload(pod), |owners| split(owners.workload()).1)
+}
+
 /// A pod's name without the suffixes of Kubernetes' controllers; empty if it has none.
-pub fn workload(pod: &str) -> &str {
+fn workload(pod: &str) -> &str {
     let is_generated = |text: &str| text.bytes().all(|byte| GENERATED.contains(&byte));
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let Some((base, suffix)) = pod.rsplit_once('-') else {
@@ -108,6 +146,23 @@ mod tests {
         }
         assert!(!Pattern::new("web").admits_workload_of("web-api-0"));
         assert!(Pattern::new("backup-29123410").admits_workload_of("backup-29123410-x2x9z"));
+    }
+
+    /// Promise: recorded owners replace the guess, and ordinary pods need no index key for them.
+    #[test]
+    fn owners_come_before_names() {
+        for (pod, owners, own, other, misleads) in [
+            ("train-3-x2x9z", "Job/train", "train", "train-3", true),
+            ("now-x2x9z", "CronJob/export,Job/now", "export", "job", true),
+            ("web-7d4b9c8f6d-x2x9z", "Deployment/web", "web", "we", false),
+            ("db-0", "StatefulSet/db", "db", "db-0", false),
+        ] {
+            let owners = Owners::new(owners).expect("owners");
+            assert_eq!(workload_of(pod, Some(&owners)), own);
+            assert!(Pattern::new(own).admits_owners(pod, Some(&owners)));
+            assert!(!Pattern::new(other).admits_owners(pod, Some(&owners)));
+            assert_eq!(is_misleading(pod, &owners), misleads, "{pod}");
+        }
     }
 
     /// Promise: a pattern matches whole names, in any letter case.

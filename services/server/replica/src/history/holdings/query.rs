@@ -179,15 +179,14 @@ impl Query {
         };
         self.clusters.iter().all(|one| one.admits(cluster))
             && self.admits_pod(namespace, pod)
+            && self.workload.admits_owners(pod, holder.owners())
             && (self.claim.is_empty() || has_claim())
             && (self.node.is_empty() || holder.node().is_some())
             && (self.with_nodes || !matches!(holder, Holder::Node(_)))
     }
 
     fn admits_pod(&self, namespace: &str, pod: &str) -> bool {
-        self.namespaces.iter().all(|one| one.admits(namespace))
-            && self.pod.admits(pod)
-            && self.workload.admits_workload_of(pod)
+        self.namespaces.iter().all(|one| one.admits(namespace)) && self.pod.admits(pod)
     }
 
     /// Whether an event with this posting key is worth decoding.
@@ -200,7 +199,12 @@ impl Query {
         match Key::of(key) {
             Key::Claim | Key::Digest => true,
             _ if !self.claim.is_empty() => false,
-            Key::Pod { namespace, name } => is_by_pod && self.admits_pod(namespace, name),
+            Key::Pod { namespace, name } => {
+                is_by_pod
+                    && self.admits_pod(namespace, name)
+                    && self.workload.admits_workload_of(name)
+            }
+            Key::MisleadingName => !self.workload.is_empty(),
             Key::Address(at) => !is_by_pod && self.addresses.position(at).is_some(),
             Key::Other => false,
         }

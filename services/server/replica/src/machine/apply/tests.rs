@@ -133,6 +133,7 @@ fn clusters_with_facts_are_remembered() {
             addresses: vec![std::net::Ipv4Addr::new(10, 0, 0, last).into()],
             claim: BindClaim::None,
             session: None,
+            owners: None,
         };
         crate::request::proposal(&request.principal, None, facts, Command::Bind(bind))
     };

@@ -241,6 +241,7 @@ impl World {
             exclusions: Vec::new(),
             cooling_ms: row.cooling_ms,
             lease: false,
+            overlay_fencing: false,
             outside: Some(Outside {
                 announce,
                 ..Outside::default()
@@ -306,6 +307,7 @@ impl World {
             claim: claim.map_or(BindClaim::None, |row| BindClaim::Existing(row.id)),
             parameters: [1; 16],
             session: None,
+            owners: None,
         }
     }
 

@@ -3,9 +3,10 @@
 //! KubeVirt names the target in `migrationState` only when that pod runs, which is after its ADD. Until then the proof is that the
 //! instance lists the pod, and that a migration of it is open. That admits a standby. Only `migrationState` moves the address.
 
-use super::super::claim::{holder, is_silenced};
+use super::super::claim::{holder, verdict};
 use super::super::other_zone::check_zone;
 use super::{Case, Choice, Decision, Found, Step, refuse, refused};
+use crate::holder::Verdict;
 use berth_domain::command::BindClaim;
 use berth_domain::id::{PodIdentity, PodName, PodUid};
 use berth_domain::outcome::Refusal;
@@ -178,7 +179,7 @@ impl Case<'_> {
         let has_boots = !row.boot.as_str().is_empty() && !request.boot.as_str().is_empty();
         let is_replaced = row.node == self.node.id
             && (row.pod == request.pod || has_boots && row.boot != request.boot);
-        if is_replaced || is_silenced(claim, row.generation, row.node, self.world) {
+        if is_replaced || verdict(&row.key, self.world) == Verdict::Silenced {
             return Ok(());
         }
         Err(self.wait(Failure::HandOverAwaited {

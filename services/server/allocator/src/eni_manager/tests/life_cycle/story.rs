@@ -74,8 +74,11 @@ impl Story {
                     overflow: Overflow::Wait,
                     policy: case.policy,
                     security_groups: Vec::new(),
+                    selector: None,
+                    ranges: Vec::new(),
                 },
                 addresses: vec![ip(ADDRESS)],
+                adopted: Vec::new(),
             })),
             _ => {}
         }

@@ -8,6 +8,7 @@ use berth_domain::command::{Command, ExtendClaim, MoveClaim, TransferClaim};
 use berth_domain::id::{ClaimId, ClaimName, VSwitchName};
 use berth_domain::outcome::Refusal;
 use berth_proto::v1;
+use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
 
 pub(in crate::grpc::admin) async fn extend(
@@ -68,6 +69,9 @@ pub(in crate::grpc::admin) async fn relocate(
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
     let ranges = decode::ranges("addresses", &request.addresses)?;
     let id = id_of(service, &claim).await?;
+    let named = service
+        .named_by(Requester::Claim(claim.clone()), ranges)
+        .await?;
     let choose = move |ledger: &berth_domain::Ledger| {
         let row = ledger.vswitch_named(&vswitch);
         let row = row.ok_or_else(|| Refusal::NotFound {
@@ -77,7 +81,7 @@ pub(in crate::grpc::admin) async fn relocate(
         Ok(Command::MoveClaim(MoveClaim {
             claim: id,
             vswitch: row.id,
-            addresses: chosen::sets(ledger, row, ("addresses", &ranges), 1)?,
+            addresses: chosen::set(ledger, row, "addresses", &named)?,
         }))
     };
     service.propose_chosen(caller, change, choose).await?;

@@ -5,7 +5,7 @@ use crate::grpc::decode::{Decoded, invalid};
 use berth_domain::Ledger;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
-use berthd_replica::history::holdings::{Pattern, workload};
+use berthd_replica::history::holdings::{Pattern, workload_of};
 use std::collections::BTreeSet;
 
 const NAME_BYTES_MAX: usize = 512;
@@ -164,11 +164,10 @@ impl Name {
             Kind::Pod => {
                 Box::new(pods.map(|row| format!("{}/{}", row.pod.namespace, row.pod.name)))
             }
-            Kind::Workload => {
-                Box::new(pods.map(|row| {
-                    format!("{}/{}", row.pod.namespace, workload(row.pod.name.as_str()))
-                }))
-            }
+            Kind::Workload => Box::new(pods.map(|row| {
+                let workload = workload_of(row.pod.name.as_str(), row.owners.as_ref());
+                format!("{}/{workload}", row.pod.namespace)
+            })),
             Kind::Node => Box::new(ledger.nodes().map(|row| row.name.to_string())),
             Kind::Claim => Box::new(claims.map(ToString::to_string)),
             Kind::VSwitch => Box::new(ledger.vswitches().map(|row| row.name.to_string())),

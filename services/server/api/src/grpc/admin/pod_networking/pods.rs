@@ -10,8 +10,8 @@ use berth_domain::outcome::Refusal;
 use berth_domain::pod_networking::{Resolution, Subject, of_whole_namespace, resolve};
 use berth_domain::row::{AllocationType, PodNetworking};
 use berth_proto::v1;
-use berthd_allocator::eni_manager::no_statics;
-use berthd_facts::annotations::{CLAIM_ANNOTATION, STATIC_ANNOTATION, VSWITCH_ANNOTATION};
+use berthd_allocator::request::{Pod, no_statics};
+use berthd_diagnostics::mismatches;
 use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -81,20 +81,21 @@ pub(in crate::grpc::admin) async fn match_pod(
     let look = service
         .backend
         .reads
-        .read(|ledger| (pod_networkings(ledger), ledger.revision()));
-    let (all, revision) = look.await?;
+        .read(|ledger| (pod_networkings(ledger), ledger.clone()));
+    let (all, ledger) = look.await?;
     let fact = known(service, &pod)?;
-    let (namespace, _) = service
-        .backend
-        .reads
-        .facts()
-        .namespace(&pod.cluster, &pod.namespace);
-    let subject = Subject {
-        labels: &fact.labels,
-        namespace: &namespace,
-        owner: &fact.owner,
-    };
-    let found = resolve(all.iter().map(|(rule, _)| &**rule), subject);
+    let name = pod
+        .pod()
+        .ok_or_else(|| decode::invalid("pod", "is not the name of a pod"))?;
+    let pod = Pod::with_fact(
+        &pod.cluster,
+        &pod.namespace,
+        name,
+        fact,
+        service.backend.reads.facts(),
+    );
+    let wanted = mismatches::first_request(&service.backend, &ledger, &pod);
+    let found = resolve(all.iter().map(|(rule, _)| &**rule), pod.named.subject());
     let shown = |rule: &PodNetworking| {
         let row = all.iter().find(|(row, _)| row.id == rule.id);
         row.map(|(_, shown)| shown.clone())
@@ -109,11 +110,9 @@ pub(in crate::grpc::admin) async fn match_pod(
                 reason: why.to_string(),
             })
             .collect(),
-        annotations: [STATIC_ANNOTATION, CLAIM_ANNOTATION, VSWITCH_ANNOTATION]
-            .into_iter()
-            .filter_map(|key| Some(format!("{key}={}", fact.annotations.get(key)?)))
-            .collect(),
-        revision: revision.0,
+        annotations: wanted.asked.annotations(),
+        request: wanted.described(&ledger),
+        revision: ledger.revision().0,
     })
 }
 
@@ -177,7 +176,7 @@ pub(in crate::grpc::admin) fn rules(ledger: &Ledger) -> Vec<Arc<PodNetworking>> 
 }
 
 /// The one that applies to a pod of which this is known.
-pub(in crate::grpc::admin) fn applying(
+fn applying(
     service: &AdminService,
     rules: &[Arc<PodNetworking>],
     pod: &ClaimName,

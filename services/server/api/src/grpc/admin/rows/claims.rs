@@ -1,33 +1,62 @@
 //! Rows that are fixed addresses. An existing claim gets the row's description, and never another address.
 
-use super::super::{chosen, description, pool, vswitch};
+use super::super::{AdminService, chosen, description, pool, vswitch};
 use super::reservations::containing;
 use super::trial::{Action, Trial};
 use crate::grpc::decode::{self, Decoded, invalid, name};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
-use berth_domain::apply::taken_over;
-use berth_domain::command::{CreateClaim, DescribeClaim, ImportStep, Reclaim};
+use berth_domain::apply::{settled_at_ms, taken_over};
+use berth_domain::command::{CreateClaim, DescribeClaim, ImportStep};
 use berth_domain::id::{VSwitchId, VSwitchName};
-use berth_domain::row::{AddressState, Claim, Policy, VSwitch};
+use berth_domain::row::{Claim, Policy, VSwitch};
 use berth_proto::v1;
+use berthd_leader::Requester;
+use berthd_replica::failure::Failure;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest) {
+/// The cooling addresses that rows name for the claim that had them last. If another row names one too, the import fails as a whole.
+pub(super) async fn own_cooling(
+    service: &AdminService,
+    ledger: &Ledger,
+    request: &v1::ImportRowsRequest,
+) -> Result<BTreeSet<IpAddr>, Failure> {
+    let mut own = BTreeSet::new();
+    for row in &request.claims {
+        let mut cooling = decode::addresses("address", &row.addresses).unwrap_or_default();
+        cooling.retain(|at| settled_at_ms(ledger, *at).is_some());
+        if let Ok(name) = decode::claim_name("pod", &row.name) {
+            let named = service.named_by(Requester::Claim(name), singles(&cooling));
+            own.extend(named.await?.own_cooling);
+        }
+    }
+    Ok(own)
+}
+
+pub(super) fn try_all(
+    trial: &mut Trial,
+    request: &v1::ImportRowsRequest,
+    own_cooling: &BTreeSet<IpAddr>,
+) {
     let mut rows: Vec<_> = request.claims.iter().collect();
     // A chosen address must not be one that a later row names.
     rows.sort_by_key(|row| Reverse(row.addresses.len()));
     for row in rows {
-        match try_one(trial, row) {
+        match try_one(trial, row, own_cooling) {
             Ok(action) => trial.note(row.row, action),
             Err(why) => trial.refuse(row.row, why),
         }
     }
 }
 
-fn try_one(trial: &mut Trial, row: &v1::ImportClaimRequest) -> Decoded<Action> {
+fn try_one(
+    trial: &mut Trial,
+    row: &v1::ImportClaimRequest,
+    own_cooling: &BTreeSet<IpAddr>,
+) -> Decoded<Action> {
     let name = decode::claim_name("pod", &row.name)?;
     let wanted = CreateClaim {
         name: name.clone(),
@@ -44,7 +73,7 @@ fn try_one(trial: &mut Trial, row: &v1::ImportClaimRequest) -> Decoded<Action> {
     match &known {
         Some(known) => compare(&trial.ledger, known, row, &wanted)?,
         None => {
-            create(trial, wanted, &row.vswitch)?;
+            create(trial, wanted, &row.vswitch, own_cooling)?;
             trial.new_claims.push((row.row, name.clone()));
         }
     }
@@ -56,7 +85,12 @@ fn try_one(trial: &mut Trial, row: &v1::ImportClaimRequest) -> Decoded<Action> {
     Ok(known.map_or(Action::Create, |_| Action::of_change(is_changed)))
 }
 
-fn create(trial: &mut Trial, mut wanted: CreateClaim, named: &str) -> Decoded<()> {
+fn create(
+    trial: &mut Trial,
+    mut wanted: CreateClaim,
+    named: &str,
+    own_cooling: &BTreeSet<IpAddr>,
+) -> Decoded<()> {
     let vswitch = place(&trial.ledger, &wanted.addresses, named)?;
     let running = taken_over(&trial.ledger, &wanted.name).filter(|running| {
         running.vswitch == vswitch.id
@@ -68,15 +102,21 @@ fn create(trial: &mut Trial, mut wanted: CreateClaim, named: &str) -> Decoded<()
     wanted.addresses = match running {
         Some(running) => running.addresses.clone(),
         None => {
-            for address in &wanted.addresses {
-                free(trial, vswitch.id, *address)?;
-            }
-            let single = |at: &IpAddr| AddressRange {
-                first: *at,
-                last: *at,
+            let named = chosen::Named {
+                ranges: singles(&wanted.addresses),
+                own_cooling: own_cooling.clone(),
             };
-            let ranges: Vec<_> = wanted.addresses.iter().map(single).collect();
-            chosen::sets(&trial.ledger, &vswitch, ("address", &ranges), 1)?
+            let set = chosen::set(&trial.ledger, &vswitch, "address", &named);
+            for address in set.as_ref().unwrap_or(&wanted.addresses) {
+                trial.clear(*address, own_cooling);
+            }
+            let in_use = || {
+                wanted
+                    .addresses
+                    .iter()
+                    .find_map(|at| trial.ledger.in_use(*at))
+            };
+            set.map_err(|short| in_use().unwrap_or(short))?
         }
     };
     trial.step(ImportStep::CreateClaim(wanted)).map(drop)
@@ -103,21 +143,14 @@ fn place(ledger: &Ledger, addresses: &[IpAddr], named: &str) -> Decoded<Arc<VSwi
     }
 }
 
-/// Takes the address back if a node only keeps it warm; refuses it if anybody else has it.
-fn free(trial: &mut Trial, vswitch: VSwitchId, address: IpAddr) -> Decoded<()> {
-    trial.expect_back(vswitch, address);
-    let Some(in_use) = trial.ledger.in_use(address) else {
-        return Ok(());
-    };
-    let Some(AddressState::Idle { node, .. }) = trial.ledger.address_state(address) else {
-        return Err(in_use);
-    };
-    let reclaim = ImportStep::Reclaim(Reclaim {
-        vswitch,
-        node,
-        addresses: vec![address],
-    });
-    trial.step(reclaim).map(drop).map_err(|_| in_use)
+fn singles(addresses: &[IpAddr]) -> Vec<AddressRange> {
+    addresses
+        .iter()
+        .map(|at| AddressRange {
+            first: *at,
+            last: *at,
+        })
+        .collect()
 }
 
 /// Refuses a row that says anything else than the claim has.

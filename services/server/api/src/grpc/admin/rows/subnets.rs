@@ -156,7 +156,8 @@ fn compare(
         ("cloud_id", new.cloud.is_some() && new.cloud != known.cloud),
         (
             "fencing",
-            !said.fencing.is_empty() && new.lease != known.lease.is_on,
+            !said.fencing.is_empty()
+                && (new.lease != known.lease.is_on || new.overlay_fencing != known.overlay_fencing),
         ),
     ];
     let name = &known.name;

@@ -2,10 +2,10 @@
 
 use crate::grpc::decode::Decoded;
 use berth_domain::Ledger;
-use berth_domain::command::{Command, Header, ImportStep, Lend, Proposal};
+use berth_domain::command::{Command, Header, ImportStep, Proposal};
 use berth_domain::id::{ClaimName, VSwitchId};
-use berth_domain::row::AddressState;
 use berth_proto::v1;
+use berthd_leader::{Clearance, return_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -24,8 +24,10 @@ pub(in crate::grpc::admin) struct Trial {
     pub ledger: Ledger,
     /// Those that have changed the copy.
     pub steps: Vec<ImportStep>,
-    /// What agents have to return before the steps can be made.
+    /// What agents have to return before the reservations can be made.
     pub lent: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
+    /// What the claims wait for.
+    pub clearance: Clearance,
     /// With their rows.
     pub new_claims: Vec<(u32, ClaimName)>,
     actions: BTreeMap<u32, Action>,
@@ -48,6 +50,7 @@ impl Trial {
             ledger,
             steps: Vec::new(),
             lent: BTreeMap::new(),
+            clearance: Clearance::default(),
             new_claims: Vec::new(),
             actions: BTreeMap::new(),
             template,
@@ -82,19 +85,17 @@ impl Trial {
 
     /// If an agent has borrowed this address and can be asked for it, goes on as if it had returned it.
     pub(crate) fn expect_back(&mut self, vswitch: VSwitchId, address: IpAddr) {
-        if let Some(AddressState::Lent { node, since, .. }) = self.ledger.address_state(address)
-            && let Some(session) = self.ledger.open_session(node).map(|session| session.epoch)
-        {
-            let returned = Command::Lend(Lend {
-                node,
-                session,
-                addresses: vec![address],
-                returned: Some(since),
-            });
-            if self.apply(returned).is_ok() {
-                self.lent.entry(vswitch).or_default().insert(address);
-            }
+        if return_of(&self.ledger, address).is_some_and(|returned| self.apply(returned).is_ok()) {
+            self.lent.entry(vswitch).or_default().insert(address);
         }
+    }
+
+    /// Takes back an address that the next claim names, if it is warm or that claim's own cooling one.
+    pub(super) fn clear(&mut self, address: IpAddr, own_cooling: &BTreeSet<IpAddr>) {
+        let reclaim = self
+            .clearance
+            .clear(&mut self.ledger, address, own_cooling, &self.template);
+        self.steps.extend(reclaim.map(ImportStep::Reclaim));
     }
 
     pub(super) fn note(&mut self, row: u32, action: Action) {

@@ -9,8 +9,9 @@ use berth_domain::pod_networking::{Labels, NAMESPACE_NAME};
 use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
 use berthd_allocator::eni_model::{Need, NodeEnis, NodeSpec};
+use berthd_allocator::request::Pod;
 use berthd_facts::{NamedPod, PodFact, annotations};
-use berthd_leader::scheduling::{Needs, PodNetwork, never_served};
+use berthd_leader::scheduling::{Needs, never_served};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(super) fn needs(
         .filter(|one| one.name == namespace);
     let mut labels: Labels = own.flat_map(|one| one.labels.clone()).collect();
     labels.insert(NAMESPACE_NAME.to_owned(), namespace.to_owned());
-    let pod = NamedPod {
+    let named = NamedPod {
         cluster: ClusterName::new(&request.cluster).ok()?,
         namespace: Namespace::new(namespace).ok()?,
         name: PodName::new(name).ok()?,
@@ -45,12 +46,12 @@ pub(super) fn needs(
             ..PodFact::default()
         }),
     };
-    Some(Needs::of(
-        ledger,
-        &PodNetwork::unnamed(&pod.cluster),
-        &pod,
-        None,
-    ))
+    let pod = Pod {
+        named,
+        has_labels: true,
+        first_ordinal: None,
+    };
+    Some(Needs::of(ledger, None, &pod))
 }
 
 /// Adds a conflict for each pod that could not start, and a note for each that would get another vSwitch or other groups.

@@ -16,11 +16,17 @@ pub(in crate::grpc::admin) fn claim_template(
     v1::ClaimTemplate {
         name: row.name.to_string(),
         workload: row.workload.to_string(),
+        pod_labels: row
+            .selector
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
         vswitch: vswitch.map_or_else(String::new, |vswitch| vswitch.name.to_string()),
         overflow: row.overflow.name().into(),
         policy: release_policy::text(row.policy),
         slots: slots.map(|slot| claim(ledger, slot)).collect(),
         slot_count: row.slots,
+        addresses: row.ranges.iter().map(ToString::to_string).collect(),
         warnings: Vec::new(),
         revision: ledger.revision().0,
         security_groups: texts(&row.security_groups),

@@ -8,7 +8,7 @@ use berth_domain::address::{
     AddressRange, Family, NetworkKind, Subnet, merge, number as place, without,
 };
 use berth_domain::command::SetVSwitch;
-use berth_domain::row::VSwitch;
+use berth_domain::row::{Fencing, VSwitch};
 use berth_proto::v1::SetVSwitchRequest;
 use std::net::IpAddr;
 
@@ -37,6 +37,11 @@ pub(super) fn masked(
     };
     exclusions.extend(decode::ranges("add_exclusions", &request.add_exclusions)?);
     let removed = decode::ranges("remove_exclusions", &request.remove_exclusions)?;
+    let fencing = if mask.names("fencing") {
+        decode::fencing(&request.fencing)?
+    } else {
+        row.fencing()
+    };
     Ok(SetVSwitch {
         name: row.name.clone(),
         ipv4,
@@ -47,10 +52,8 @@ pub(super) fn masked(
             (true, 0) => limits::COOLING_MS,
             (true, said) => number("cooling_ms", said, 1..=limits::COOLING_MS_MAX)?,
         },
-        lease: match mask.names("fencing") {
-            true => decode::lease(&request.fencing)?,
-            false => row.lease.is_on,
-        },
+        lease: fencing == Fencing::Lease,
+        overlay_fencing: fencing == Fencing::Overlay,
         outside: outside::masked(request.outside.as_ref(), &mask, &row.outside)?,
     })
 }
@@ -140,6 +143,7 @@ mod tests {
             kind: NetworkKind::Routed,
             cloud: None,
             lease: Lease::default(),
+            overlay_fencing: false,
             outside: Default::default(),
         };
         let by_rule = row.subnets().flat_map(|one| one.excluded_by_rule(row.kind));

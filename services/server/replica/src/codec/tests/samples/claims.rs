@@ -1,6 +1,7 @@
-//! Claim templates, and commands about claims beside making and ending one.
+//! Claims and claim templates, and commands about claims beside making and ending one.
 
-use super::jobs::{groups, one_of};
+use super::jobs::{groups, one_of, owner};
+use super::notes::description;
 use super::{addresses, cluster_name, namespace, pod_name};
 use berth_domain::command::*;
 use berth_domain::id::*;
@@ -78,16 +79,27 @@ pub fn shared_identity() -> impl Strategy<Value = ClaimIdentity> {
 }
 
 pub fn row() -> impl Strategy<Value = ClaimTemplate> {
-    let names = (template_name(), workload(), groups());
+    let names = (
+        template_name(),
+        workload(),
+        groups(),
+        proptest::collection::vec(super::range(), 0..3),
+    );
     (names, any::<(u64, u32)>(), one_of(&Overflow::ALL), policy()).prop_map(
-        |((name, workload, security_groups), (vswitch, slots), overflow, policy)| ClaimTemplate {
-            name,
-            workload,
-            vswitch: VSwitchId(vswitch),
-            slots,
-            overflow,
-            policy,
-            security_groups,
+        |((name, workload, security_groups, ranges), (vswitch, slots), overflow, policy)| {
+            ClaimTemplate {
+                name,
+                workload,
+                vswitch: VSwitchId(vswitch),
+                slots,
+                overflow,
+                policy,
+                security_groups,
+                selector: LabelSelector::parse("app=web")
+                    .ok()
+                    .filter(|_| slots % 2 == 1),
+                ranges,
+            }
         },
     )
 }
@@ -135,6 +147,7 @@ pub fn life_cycle(seed: u64) -> Option<Arc<LifeCycle>> {
             renaming_workload: WorkloadName::new("Job/report").ok(),
             is_policy_assumed: seed.is_multiple_of(2),
             had_former_owner: seed.is_multiple_of(3),
+            owners: Owners::new("Job/report").ok().filter(|_| seed % 2 == 1),
         })),
     }
 }
@@ -145,6 +158,7 @@ fn claim_note() -> impl Strategy<Value = ClaimNote> {
         any::<bool>().prop_map(ClaimNote::HadHolder),
         Just(ClaimNote::RenamingWorkload(workload)),
         policy().prop_map(ClaimNote::Policy),
+        any::<u64>().prop_map(|number| ClaimNote::GivesWay(Generation(number))),
     ]
 }
 
@@ -152,16 +166,22 @@ fn claim_note() -> impl Strategy<Value = ClaimNote> {
 pub fn command() -> impl Strategy<Value = Command> {
     let claim = || any::<u64>().prop_map(ClaimId);
     prop_oneof![
-        (row(), addresses()).prop_map(|(template, addresses)| {
+        (row(), addresses(), any::<Option<u64>>()).prop_map(|(template, addresses, bind)| {
             Command::SetClaimTemplate(SetClaimTemplate {
                 template,
                 addresses,
+                adopted: Vec::from_iter(bind.map(Generation)),
             })
         }),
         (claim(), any::<u64>().prop_map(Generation))
             .prop_map(|(claim, to)| Command::SwitchSandbox(SwitchSandbox { claim, to })),
         (claim(), claim_name(), claim_note())
             .prop_map(|(claim, name, note)| Command::NoteClaim(NoteClaim { claim, name, note })),
+        super::allocation().prop_map(|row| Command::NoteOwners(NoteOwners {
+            key: row.key,
+            generation: row.generation,
+            owners: Owners::new("CronJob/report,Job/now").expect("allowed"),
+        })),
         template_name().prop_map(|name| Command::DeleteClaimTemplate(DeleteClaimTemplate { name })),
         (claim(), option::of(policy()), option::of(any::<u64>())).prop_map(
             |(claim, policy, for_ms)| {
@@ -187,4 +207,61 @@ pub fn command() -> impl Strategy<Value = Command> {
             })
         }),
     ]
+}
+
+fn last_use(number: u64) -> Option<Arc<LastUse>> {
+    let network = NetworkName::new("storage").expect("a name");
+    let is_legacy = number % 3 == 1;
+    (number % 3 < 2).then(|| Arc::new(LastUse { network, is_legacy }))
+}
+
+pub fn claim() -> impl Strategy<Value = Claim> {
+    let held = (any::<(u64, u64)>(), option::of(any::<u64>())).prop_map(
+        |((since_ms, settled_at_ms), release_at_ms)| ClaimState::Held {
+            since_ms,
+            settled_at_ms,
+            release_at_ms,
+        },
+    );
+    let bound = (super::key(), any::<(u64, u64)>()).prop_map(|(key, (generation, node))| {
+        ClaimState::Bound {
+            key: Arc::new(key),
+            generation: Generation(generation),
+            node: NodeId(node),
+        }
+    });
+    let lost = (owner(), any::<u64>());
+    let lost = lost.prop_map(|(owner, since_ms)| Lost { owner, since_ms });
+    (
+        any::<[u64; 3]>(),
+        claim_name(),
+        addresses(),
+        policy(),
+        (
+            prop_oneof![held, bound],
+            option::of(lost),
+            groups(),
+            option::of(migration()),
+        ),
+    )
+        .prop_map(
+            |(numbers, name, addresses, policy, (state, lost, security_groups, migration))| Claim {
+                id: ClaimId(numbers[0]),
+                name,
+                vswitch: VSwitchId(numbers[1]),
+                addresses,
+                policy,
+                state,
+                generation: Generation(numbers[2]),
+                description: description(numbers[0]),
+                lost,
+                security_groups,
+                migration,
+                last_use: last_use(numbers[1]),
+                handover: numbers[1] as u32 % 3,
+                is_explicit: numbers[0] > numbers[1],
+                first_add_wall_ms: numbers[2] % 3,
+                life_cycle: life_cycle(numbers[2]),
+            },
+        )
 }

@@ -3,7 +3,7 @@
 use super::{address, addresses, boot, key};
 use berth_domain::command::*;
 use berth_domain::id::*;
-use berth_domain::row::{Lease, NodeEndpoint, Session};
+use berth_domain::row::{FencedBind, Fences, Lease, NodeEndpoint, Session, TunnelledNetwork};
 use proptest::option;
 use proptest::prelude::*;
 
@@ -68,6 +68,26 @@ pub fn node_endpoint() -> impl Strategy<Value = NodeEndpoint> {
     })
 }
 
+/// A node's fences: none, or one of each part.
+pub fn fences(is_set: bool) -> Fences {
+    if !is_set {
+        return Fences::default();
+    }
+    let key = crate::samples::key("c1");
+    Fences {
+        tunnelled: vec![TunnelledNetwork {
+            network: key.network.clone(),
+            subnet: "10.0.0.0/24".parse().expect("a CIDR"),
+        }],
+        binds: vec![FencedBind {
+            key: key.into(),
+            generation: Generation(7),
+            addresses: vec![[10, 0, 0, 7].into()],
+            by_overlay: true,
+        }],
+    }
+}
+
 /// Any command of a session.
 pub fn session_command() -> impl Strategy<Value = Command> {
     let reported = (session_row(), option::of(node_endpoint()));
@@ -89,7 +109,23 @@ pub fn session_command() -> impl Strategy<Value = Command> {
             identity: NodeIdentity::new(&id).expect("an identity"),
         })
     });
-    let of_node = prop_oneof![uid, groups, identity];
+    let fence = (session_row(), 0..3, any::<bool>()).prop_map(|(row, kind, flag)| {
+        let generation = Generation(row.epoch.0);
+        let change = match kind {
+            0 => FenceChange::Add {
+                key: crate::samples::key("c1"),
+                generation,
+                by_overlay: flag,
+            },
+            1 => FenceChange::Remove(generation),
+            _ => FenceChange::Tunnelled(fences(flag).tunnelled),
+        };
+        Command::SetFence(SetFence {
+            node: row.node,
+            change,
+        })
+    });
+    let of_node = prop_oneof![uid, groups, identity, fence];
     let others = reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
         (None, _) => Command::OpenSession(OpenSession {
             node: row.node,

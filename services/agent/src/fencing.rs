@@ -1,0 +1,203 @@
+//! The agent's part in moving a static address whose pod may still run. It blocks its own node's sandboxes when the servers say so.
+//! For fencing `overlay`, it probes silent nodes, and confirms that it drops their old pods' packets.
+
+mod block;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path};
+use berth_proto::v1::{BlockOrder, FenceReport, TunnelledNetwork};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::cluster::{Cluster, routes};
+use crate::kernel::{Kernel, neighbour};
+use crate::mutex::Mutex;
+use crate::pods::Pods;
+use crate::session::Session;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub struct Fencing {
+    pods: &'static Pods,
+    kernel: &'static Kernel,
+    cluster: &'static Cluster,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The nodes that the leader does not hear.
+    silent_nodes: Vec<String>,
+    /// The generations of the orders that are carried out.
+    blocked: Vec<u64>,
+    /// The last round's findings about other nodes.
+    witnessed: FenceReport,
+    /// The networks that the last renewal has named.
+    tunnelled: Vec<TunnelledNetwork>,
+}
+
+impl Fencing {
+    pub fn new(pods: &'static Pods, kernel: &'static Kernel, cluster: &'static Cluster) -> Self {
+        Self {
+            pods,
+            kernel,
+            cluster,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Looks every second and after each change of a link, and renews the session when there is news.
+    pub async fn run(&'static self, session: &'static Session) {
+        let mut changed = self.kernel.links.changed();
+        while self.is_vxlan_only() {
+            if spawn_blocking(|| self.look()).await.unwrap_or(false) {
+                session.renew_soon();
+            }
+            drop(timeout(LOOK_EVERY, changed.changed()).await);
+        }
+    }
+
+    pub fn for_renewal(&self) -> FenceReport {
+        let tunnelled = self.tunnelled();
+        let mut state = self.state.lock();
+        state.tunnelled.clone_from(&tunnelled);
+        FenceReport {
+            blocked: state.blocked.clone(),
+            tunnelled,
+            ..state.witnessed.clone()
+        }
+    }
+
+    pub fn set_silent_nodes(&self, names: Vec<String>) {
+        self.state.lock().silent_nodes = names;
+    }
+
+    /// Carries out the servers' orders, and returns whether there is a new one to confirm. Blocks.
+    pub fn block(&self, orders: &[BlockOrder]) -> bool {
+        let before = self.state.lock().blocked.clone();
+        let is_done = |order: &&BlockOrder| {
+            before.contains(&order.generation)
+                || block::carry_out(order, self.pods, self.kernel)
+                    .inspect_err(|reason| warn_of(order, reason))
+                    .is_ok()
+        };
+        let blocked = Vec::from_iter(orders.iter().filter(is_done).map(|order| order.generation));
+        let has_news = blocked.iter().any(|one| !before.contains(one));
+        self.state.lock().blocked = blocked;
+        has_news
+    }
+
+    fn is_vxlan_only(&self) -> bool {
+        self.cluster
+            .settings
+            .overlay
+            .as_ref()
+            .is_some_and(|overlay| !overlay.direct_routes)
+    }
+
+    /// One round. Returns whether the servers should hear of it now.
+    fn look(&self) -> bool {
+        let can_drop = self.cluster.mirror().is_current;
+        // The probes come last, so that a confirmation never travels with a probe from before its fence.
+        let dropped = routes::dropped(self.cluster);
+        let witnessed = FenceReport {
+            can_drop,
+            dropped,
+            probes: self.probe(),
+            ..FenceReport::default()
+        };
+        let tunnelled = self.tunnelled();
+        let mut state = self.state.lock();
+        let has_news = witnessed != state.witnessed
+            || tunnelled.iter().any(|one| !state.tunnelled.contains(one));
+        state.witnessed = witnessed;
+        has_news
+    }
+
+    /// Whether each suspect answers ARP through the tunnel. The health check often suspects a node before the leader does.
+    fn probe(&self) -> HashMap<String, bool> {
+        let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
+        if let Some(report) = &*self.cluster.report.borrow() {
+            suspects.extend(report.problems.iter().filter_map(|one| one.peer.clone()));
+        }
+        if suspects.is_empty() {
+            return HashMap::new();
+        }
+        let paths = self
+            .cluster
+            .routes()
+            .overlay
+            .as_ref()
+            .map(Overlay::paths)
+            .unwrap_or_default();
+        let mut names = Vec::new();
+        let mut targets = Vec::new();
+        for (id, peer) in &self.cluster.mirror().state.nodes {
+            if let Some(Path::Tunnel(mac)) = paths.get(id)
+                && suspects.contains(&peer.name)
+            {
+                names.push(peer.name.clone());
+                targets.push((GATEWAY_IPV4, Some(mac.0)));
+            }
+        }
+        // A probe that cannot be sent says nothing.
+        let answers =
+            neighbour::ping(DEVICE, Ipv4Addr::UNSPECIFIED, &targets, 0).unwrap_or_default();
+        names
+            .into_iter()
+            .zip(answers.iter().map(Option::is_some))
+            .collect()
+    }
+
+    /// The networks and subnets whose pods all show their addresses only inside VXLAN, by the settings that this node has.
+    fn tunnelled(&self) -> Vec<TunnelledNetwork> {
+        if !self.is_vxlan_only() {
+            return Vec::new();
+        }
+        let mut hidden = self.kernel.links.summary().masqueraded;
+        for (subnet, outside) in &self.cluster.mirror().state.outside {
+            if outside.announce != Announce::None || !outside.exempt.is_empty() {
+                hidden.remove(subnet);
+            }
+        }
+        let attachments = self.pods.attachments();
+        let mut networks = BTreeMap::new();
+        for (key, record) in attachments.records() {
+            let Some(allocation) = &record.allocation else {
+                continue;
+            };
+            let is_overlay = match &record.link {
+                Some(link) => link.request.mode == Mode::Overlay,
+                // Another plugin has made the link, or its record is lost.
+                None if !allocation.claim.is_empty()
+                    && (allocation.was_set_up || allocation.sandbox.is_none()) =>
+                {
+                    false
+                }
+                None => continue,
+            };
+            for subnet in &hidden {
+                if allocation.addresses.iter().any(|one| subnet.contains(one)) {
+                    *networks.entry((&key.network, subnet)).or_insert(true) &= is_overlay;
+                }
+            }
+        }
+        networks.retain(|_, is_overlay| *is_overlay);
+        let networks = networks
+            .into_keys()
+            .map(|(network, subnet)| TunnelledNetwork {
+                network: network.clone(),
+                subnet: subnet.to_string(),
+            });
+        networks.collect()
+    }
+}
+
+fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
+    warn!(addresses = ?order.addresses, %reason, "cannot block a pod whose static address is to move to another node; stop its sandbox, \
+        or reboot this node");
+}

@@ -1,0 +1,119 @@
+//! `berthctl claim prune`
+
+use std::collections::HashSet;
+
+use berth_client::output::note;
+use berth_proto::v1;
+use clap::Args;
+
+use super::list::all_pages;
+use crate::commands::options::change::{Change, reason};
+use crate::commands::rebuild::ask;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::List;
+use crate::output::view::claim::Orphan;
+use crate::session::Session;
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl claim prune --dry-run
+  berthctl claim prune --namespace preview-12 --yes
+
+A workload that is restored later gets other addresses. Slots are deleted with their claim template. Claims stay if they wait for their
+first pod, or if an object in Kubernetes declares them.";
+
+/// Delete the claims whose workload or namespace is gone. Shows them first
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Prune {
+    /// Only this namespace
+    #[arg(short, long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
+    /// Only show the claims
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by" and your user name]
+    #[arg(long, value_name = "TEXT", value_parser = reason)]
+    reason: Option<String>,
+}
+
+impl Prune {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let namespace = self.namespace.unwrap_or_default();
+        let mut found = orphans(session, namespace.clone()).await?;
+        if self.dry_run || found.items.is_empty() {
+            return Ok(Box::new(found));
+        }
+        if !self.yes {
+            note(&found.text());
+            if !ask("Delete these claims?")? {
+                return Err(Error::with_remedy(
+                    "nothing was changed",
+                    "to delete these claims, run the command with --yes",
+                ));
+            }
+            // A workload may have come back while the question was open.
+            let shown: HashSet<_> = found.items.iter().map(|one| one.0.id).collect();
+            found = orphans(session, namespace).await?;
+            found.items.retain(|one| shown.contains(&one.0.id));
+        }
+        let change = Change {
+            reason: self.reason,
+            request_id: None,
+        };
+        let mut templates = HashSet::new();
+        for Orphan(claim) in &found.items {
+            let change = Some(change.to_wire());
+            // An interface's name may have a slot's character too.
+            let slot = claim
+                .name
+                .split_once('#')
+                .filter(|_| !claim.name.contains('@'));
+            let deleted = match slot {
+                Some((template, _)) if !templates.insert(template) => continue,
+                Some((template, _)) => {
+                    let request = v1::DeleteClaimTemplateRequest {
+                        change,
+                        name: template.into(),
+                    };
+                    session.client().delete_claim_template(request).await?
+                }
+                None => {
+                    let request = v1::DeleteClaimRequest {
+                        change,
+                        name: claim.name.clone(),
+                        ..Default::default()
+                    };
+                    session.client().delete_claim(request).await?
+                }
+            };
+            found.revision = deleted.revision;
+        }
+        note("deleted these claims; their addresses are free after the cooling period");
+        Ok(Box::new(found))
+    }
+}
+
+pub(super) async fn orphans(session: &Session, namespace: String) -> Result<List<Orphan>, Error> {
+    let request = v1::ListClaimsRequest {
+        namespace,
+        orphaned: true,
+        ..Default::default()
+    };
+    let all = all_pages(session, request).await?;
+    // Older servers ignore the filter, and list every claim.
+    if all.items.iter().any(|claim| claim.orphaned_by.is_empty()) {
+        return Err(Error::with_remedy(
+            "the servers cannot tell which claims are orphaned",
+            "upgrade them to 0.6.0 or later",
+        ));
+    }
+    Ok(List::of(
+        all.items.into_iter().map(Orphan).collect(),
+        all.revision,
+    ))
+}

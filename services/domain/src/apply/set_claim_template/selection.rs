@@ -1,0 +1,59 @@
+//! Checks which pods a claim template is for.
+
+use super::slots;
+use crate::apply::set_pod_networking::selector;
+use crate::apply::{Context, invalid};
+use crate::outcome::Refusal;
+use crate::row::{ClaimState, ClaimTemplate};
+use crate::version::{OVERLAY, OWNERS};
+use std::sync::Arc;
+
+pub(super) fn check(
+    context: &Context,
+    template: &ClaimTemplate,
+    known: Option<&Arc<ClaimTemplate>>,
+) -> Result<(), Refusal> {
+    selector::labels("pod_labels", template.selector.as_ref())?;
+    let version = context.ledger.version();
+    let name = &template.name;
+    // A mistaken workload can be corrected without losing the addresses.
+    let is_vacant = slots(context, known)
+        .iter()
+        .all(|(_, claim)| matches!(claim.state, ClaimState::Held { .. }));
+    let may_change = version >= OWNERS && is_vacant;
+    if let Some(before) = known
+        && (before.workload != template.workload && !may_change
+            || before.vswitch != template.vswitch)
+    {
+        let reason = format!(
+            "claim template {name} is for {}; its vSwitch cannot be changed, and its workload only while no pod has a slot, from \
+             cluster version {OWNERS} on; delete it first, or create another template",
+            before.selection()
+        );
+        return Err(invalid("workload", reason));
+    }
+    let is_twin = |other: &&Arc<ClaimTemplate>| {
+        // The vSwitch tells which of a pod's interfaces a template is for.
+        let is_apart = other.vswitch != template.vswitch && version >= OVERLAY;
+        other.name != *name
+            && other.name.cluster == name.cluster
+            && other.name.namespace == name.namespace
+            && other.workload == template.workload
+            && other.selector == template.selector
+            && !is_apart
+    };
+    let Some(twin) = context.ledger.claim_templates().find(is_twin) else {
+        return Ok(());
+    };
+    let verb = if template.selector.is_some() {
+        "have"
+    } else {
+        "has"
+    };
+    let reason = format!(
+        "{} already {verb} claim template {}; change or delete that one instead",
+        template.selection(),
+        twin.name
+    );
+    Err(invalid("workload", reason))
+}

@@ -1,0 +1,54 @@
+//! Changes a node's fences. The leader repeats its proposals, so one that comes too late changes nothing.
+
+use super::{Context, Decided, Decision};
+use crate::command::{FenceChange, SetFence};
+use crate::outcome::Outcome;
+use crate::row::{Change, FencedBind, Node};
+use std::sync::Arc;
+
+pub(super) fn decide(context: &Context, command: &SetFence) -> Decided {
+    let before = &context.node(command.node)?.row;
+    let mut after = Node::clone(before);
+    let binds = &mut after.fences.binds;
+    match &command.change {
+        FenceChange::Add {
+            key,
+            generation,
+            by_overlay,
+        } => {
+            if let Some(known) = binds
+                .iter_mut()
+                .find(|bind| bind.generation == *generation && *bind.key == *key)
+            {
+                known.by_overlay |= by_overlay;
+            } else if let Some(row) = context.ledger.allocation(key)
+                && row.generation == *generation
+                && row.node == command.node
+                && row.claim.is_some()
+            {
+                binds.push(FencedBind {
+                    key: Arc::clone(&row.key),
+                    generation: *generation,
+                    addresses: row.addresses.clone(),
+                    by_overlay: *by_overlay,
+                });
+            }
+        }
+        FenceChange::Remove(generation) => binds.retain(|bind| {
+            let row = context.ledger.allocation(&bind.key);
+            bind.generation != *generation || row.is_some_and(|row| row.generation == *generation)
+        }),
+        FenceChange::Tunnelled(networks) => after.fences.tunnelled.clone_from(networks),
+    }
+    if after == **before {
+        return Ok(Decision::nothing(Outcome::Done));
+    }
+    Ok(Decision {
+        changes: vec![Change::Node {
+            id: command.node,
+            before: Some(Arc::clone(before)),
+            after: Some(Arc::new(after)),
+        }],
+        outcome: Outcome::Done,
+    })
+}

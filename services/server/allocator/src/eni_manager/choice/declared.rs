@@ -1,0 +1,137 @@
+//! Holds an ADD back until the ledger has what Kubernetes objects declare for its pod. Pure.
+
+use super::Decision;
+use crate::eni_manager::state::World;
+use crate::eni_manager::work::Add;
+use crate::request::{AddressRequest, Pod};
+use berth_domain::command::{ClaimNote, Command, NoteClaim};
+use berth_domain::row::{Claim, ClaimState};
+use berth_proto::v1::DeclaredState;
+use berthd_facts::declared::{CLAIM, Declared, RULE, TEMPLATE, VSWITCH, is_young};
+use berthd_facts::{Lookup, NamedPod, PodFact};
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+
+/// A rule may select every pod, so one that is never applied holds them no longer. Nor does an unanswered edit, or a
+/// deletion, which may itself wait for the pod's rollout.
+const HOLD_MS: u64 = 30_000;
+const POLL_MIN_MS: u64 = 50;
+
+/// What must happen before the ADD is decided; none = nothing.
+pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
+    let object = awaited(add, world);
+    if let Some(claim) = &add.wishes.request.existing
+        && claim.first_add_wall_ms != 0
+        && matches!(claim.state, ClaimState::Held { .. })
+        && add.group.is_none()
+        && gives_way(claim, object.as_deref(), add, world)
+    {
+        return Some(Decision::Claim(Box::new(Command::NoteClaim(NoteClaim {
+            claim: claim.id,
+            name: claim.name.clone(),
+            note: ClaimNote::GivesWay(claim.generation),
+        }))));
+    }
+    let why = object?.trouble();
+    let waited_ms = world.now_ms.saturating_sub(add.came_at_ms);
+    Some(Decision::Park {
+        until_ms: Some(world.now_ms + POLL_MIN_MS.max(waited_ms / 4)),
+        claim: None,
+        failure: Failure::ObjectAwaited { why },
+    })
+}
+
+/// Whether the claim that the pod's last sandbox had ends now.
+fn gives_way(claim: &Claim, awaited: Option<&Declared>, add: &Add, world: &World<'_>) -> bool {
+    // Faster pods may have each other's declared addresses, so their objects stay refused until these claims end.
+    if let Some(object) = awaited {
+        let is_heir = object.kind == TEMPLATE && claim.name.pod().is_some()
+            || object.claim(&add.key.cluster).as_ref() == Some(&claim.name);
+        return is_heir
+            && object.fact.state() == DeclaredState::Refused
+            && is_young(claim, object.fact.created_wall_ms);
+    }
+    let is_replaced = |request: &AddressRequest| {
+        (add.request.vswitch.is_none() || request.asked.shared.get().is_some())
+            && request.claim_gives_way(world.view, world.facts)
+    };
+    match &add.wishes.lookup {
+        // The facts may still show the pod that was restarted.
+        Some(Lookup::Known(fact, _))
+            if !add.wishes.is_reported && add.key.is_of_cluster_network() =>
+        {
+            let pod = Pod::reported(named(add, Arc::clone(fact), world), world.facts);
+            is_replaced(&AddressRequest::of_pod(&pod, world.view))
+        }
+        _ => is_replaced(&add.wishes.request),
+    }
+}
+
+fn named(add: &Add, fact: Arc<PodFact>, world: &World<'_>) -> NamedPod {
+    let pod = &add.request.pod;
+    NamedPod {
+        cluster: add.key.cluster.clone(),
+        namespace: pod.namespace.clone(),
+        name: pod.name.clone(),
+        fact,
+        namespace_labels: Arc::new(world.facts.namespace(&add.key.cluster, &pod.namespace).0),
+    }
+}
+
+fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
+    let wishes = &add.wishes;
+    let own = wishes.own_claim.as_ref()?;
+    let objects = world.facts.unsettled_in(&own.cluster, &own.namespace);
+    if objects.is_empty() {
+        return None;
+    }
+    let pod = named(add, wishes.fact.clone().unwrap_or_default(), world);
+    objects.into_iter().find(|object| {
+        // An older claim comes before a template, and before an IPClaim that only names its address.
+        let has_older = wishes.request.existing.as_ref().is_some_and(|claim| {
+            !is_young(claim, object.fact.created_wall_ms)
+                && object.claim(&own.cluster).as_ref() != Some(&claim.name)
+        });
+        let names_address = add
+            .request
+            .requested
+            .iter()
+            .any(|address| object.fact.addresses.contains(&address.to_string()));
+        let concerns = if object.concerns(&pod, wishes.knows_owner) {
+            object.kind != TEMPLATE || !has_older
+        } else {
+            names_address && !has_older
+        };
+        concerns && holds(object, &pod, world)
+    })
+}
+
+/// Whether an unsettled object holds a pod that it concerns. After a refused edit the ledger has its row, which stays in force.
+fn holds(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
+    let view = world.view;
+    let for_ms = world.now_ms.saturating_sub(object.since_ms);
+    match (object.fact.state(), object.kind.as_str()) {
+        (DeclaredState::Terminating, kind) => [CLAIM, TEMPLATE].contains(&kind) && for_ms < HOLD_MS,
+        (_, RULE)
+            if view
+                .pod_networkings()
+                .all(|row| row.name.as_str() != object.name) =>
+        {
+            object.age_ms + for_ms < HOLD_MS
+        }
+        (DeclaredState::Pending, _) if for_ms < HOLD_MS => true,
+        (_, CLAIM) => {
+            let claim = object
+                .claim(&pod.cluster)
+                .and_then(|name| view.claim(&name));
+            claim.is_none_or(|claim| is_young(claim, object.fact.created_wall_ms))
+        }
+        (_, TEMPLATE) => !view
+            .claim_templates_of(&pod.cluster, &pod.namespace)
+            .any(|row| {
+                row.name.name.as_str() == object.name || pod.fact.is_selected_by(row.selection())
+            }),
+        (_, VSWITCH) => view.vswitches().all(|row| row.name.as_str() != object.name),
+        _ => false,
+    }
+}

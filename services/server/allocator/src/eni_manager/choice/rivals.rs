@@ -1,0 +1,125 @@
+//! Words the wait for a key or a slot that a running pod has. No proof will come then, so the workload has to change.
+
+use super::Decision;
+use crate::eni_manager::state::World;
+use crate::eni_manager::work::Add;
+use berth_domain::id::ClaimName;
+use berth_domain::row::{Allocation, ClaimState};
+use berthd_facts::{Kubelet, Lookup, PodFact};
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+
+const RECREATE: &str = r#"{"spec":{"strategy":{"type":"Recreate","rollingUpdate":null}}}"#;
+
+/// Changes only what the pod is told.
+pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> Decision {
+    match &mut decision {
+        Decision::Park {
+            claim: Some(claim),
+            failure: Failure::HandOverAwaited {
+                holder, awaited, ..
+            },
+            ..
+        } if !claim.has_owner() => {
+            if let Some((row, fact)) = running_holder(add, claim, world) {
+                *holder = format!(
+                    "the running pod {}/{} ({holder})",
+                    row.pod.namespace, row.pod.name
+                );
+                let advice = deadlock(add, &fact, 1, world);
+                let advice = advice
+                    .as_deref()
+                    .unwrap_or("Give one of them another address, or delete one");
+                *awaited =
+                    format!("that pod to end, because two pods cannot share an address. {advice}");
+            }
+            if let Some(address) = add.request.requested.first() {
+                *holder += &format!(", which requested {address} first");
+            }
+        }
+        Decision::AwaitSlot {
+            slots: names,
+            failure: Failure::SlotsTaken { slots, rollout, .. },
+            ..
+        } => {
+            // If any holder is on its way out, the rollout goes on by itself.
+            let holders: Option<Vec<_>> = names
+                .iter()
+                .map(|name| running_holder(add, name, world))
+                .collect();
+            let mut holders = holders.into_iter().flatten();
+            if let Some(advice) = holders.find_map(|(_, fact)| deadlock(add, &fact, *slots, world))
+            {
+                *rollout = format!(". {advice}");
+            }
+        }
+        _ => {}
+    }
+    decision
+}
+
+/// The claim's holder, if it is another pod that nobody has deleted, and nothing says that its node is down.
+fn running_holder<'a>(
+    add: &Add,
+    claim: &ClaimName,
+    world: &World<'a>,
+) -> Option<(&'a Allocation, Arc<PodFact>)> {
+    let ClaimState::Bound { key, node, .. } = &world.view.claim(claim)?.state else {
+        return None;
+    };
+    let row = world.view.static_sandbox(key)?;
+    let Lookup::Known(fact, _) = world
+        .facts
+        .pod(&key.cluster, &row.pod.namespace, &row.pod.name)
+    else {
+        return None;
+    };
+    let is_holder = fact.uid.is_empty() || ["", &fact.uid].contains(&row.pod.uid.as_str());
+    if !is_holder || row.pod.name == add.request.pod.name || fact.is_terminating || fact.no_address
+    {
+        return None;
+    }
+    let name = world.view.node_by_id(*node)?.name.small();
+    let is_up = match world.facts.kubelet(&key.cluster, name.as_str(), |_| false) {
+        Kubelet::Unsaid | Kubelet::There { is_ready: true, .. } => true,
+        Kubelet::There { .. } => world
+            .view
+            .session(*node)
+            .is_some_and(|session| world.sessions.is_renewing(session.epoch)),
+        Kubelet::Gone => false,
+    };
+    is_up.then_some((row, fact))
+}
+
+/// The way out, if the holder belongs to the waiting pod's own workload, which has this many addresses.
+fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> Option<String> {
+    let workload = add.wishes.fact.as_ref()?.workload();
+    let (kind, name) = workload
+        .split_once('/')
+        .filter(|_| workload == holder.workload())?;
+    let namespace = &add.request.pod.namespace;
+    if let Some((replicas, _)) = world.facts.replicas(&add.key.cluster, namespace, workload)
+        && replicas > addresses
+    {
+        return Some(format!(
+            "{workload} has {replicas} replicas, but static addresses for {addresses}: scale it down, or give each replica a slot of a claim template"
+        ));
+    }
+    let remedy = match kind {
+        "Deployment" => format!(
+            "set maxSurge: 0 with maxUnavailable: 1, or the strategy Recreate: `kubectl patch deployment {name} -n {namespace} -p '{RECREATE}'`"
+        ),
+        "CronJob" => {
+            return Some(format!(
+                "An earlier run of {workload} has not ended: set its concurrencyPolicy to Forbid or Replace"
+            ));
+        }
+        "Job" | "StatefulSet" => return None,
+        _ => {
+            "let it end old pods first, with maxSurge: 0 or a strategy such as Recreate".to_owned()
+        }
+    };
+    Some(format!(
+        "The rollout of {workload} waits for its own address, because the old pod stays until the new one is ready; {remedy}"
+    ))
+}

@@ -1,0 +1,87 @@
+//! Lets the judge read the ledger, or the actors' view of it.
+
+use crate::term::LedgerView;
+use berth_domain::Ledger;
+use berth_domain::id::{AttachmentKey, ClaimId, ClaimName, NodeId, NodeName, VSwitchId};
+use berth_domain::row::{Allocation, Claim, Node, Session, VSwitch};
+use std::sync::Arc;
+
+/// The rows that a verdict depends on.
+pub trait Rows {
+    fn node(&self, id: NodeId) -> Option<&Arc<Node>>;
+    fn has_node(&self, name: &NodeName) -> bool;
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
+    fn session(&self, node: NodeId) -> Option<&Arc<Session>>;
+    fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>>;
+    fn claim(&self, name: &ClaimName) -> Option<&Arc<Claim>>;
+    fn claim_by_id(&self, id: ClaimId) -> Option<&Arc<Claim>>;
+    fn static_allocation(&self, key: &AttachmentKey) -> Option<&Allocation>;
+}
+
+impl Rows for Ledger {
+    fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
+        self.node(id)
+    }
+
+    fn has_node(&self, name: &NodeName) -> bool {
+        self.node_named(name).is_some()
+    }
+
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+        Box::new(self.nodes())
+    }
+
+    fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
+        self.session(node)
+    }
+
+    fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>> {
+        self.vswitch(id)
+    }
+
+    fn claim(&self, name: &ClaimName) -> Option<&Arc<Claim>> {
+        self.claim_named(name)
+    }
+
+    fn claim_by_id(&self, id: ClaimId) -> Option<&Arc<Claim>> {
+        self.claim(id)
+    }
+
+    fn static_allocation(&self, key: &AttachmentKey) -> Option<&Allocation> {
+        self.allocation(key).map(|row| &**row)
+    }
+}
+
+impl Rows for LedgerView {
+    fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
+        self.node_by_id(id)
+    }
+
+    fn has_node(&self, name: &NodeName) -> bool {
+        self.node(name).is_some()
+    }
+
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+        Box::new(self.nodes())
+    }
+
+    fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
+        self.session(node)
+    }
+
+    fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>> {
+        self.vswitch_by_id(id)
+    }
+
+    fn claim(&self, name: &ClaimName) -> Option<&Arc<Claim>> {
+        self.claim(name)
+    }
+
+    fn claim_by_id(&self, id: ClaimId) -> Option<&Arc<Claim>> {
+        self.claim_by_id(id)
+    }
+
+    fn static_allocation(&self, key: &AttachmentKey) -> Option<&Allocation> {
+        self.static_sandbox(key)
+    }
+}

@@ -1,0 +1,313 @@
+//! Reads what a pod asks for on one interface, whether or not it has a claim of its own.
+
+use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, no_statics};
+use crate::release_policy;
+use berth_domain::id::{ClaimIdentity, ClaimKey, VSwitchId};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{
+    Allocation, AllocationType, ClaimTemplate, PodNetworking, Policy, VSwitch,
+};
+use berthd_facts::annotations::addresses::AddressList;
+use berthd_facts::annotations::{
+    self, ADDRESS_ANNOTATION, CLAIM_ANNOTATION, OTHER_ZONE_ANNOTATION, STATIC_ANNOTATION, Said,
+    VSWITCH_ANNOTATION,
+};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+#[derive(Clone, Debug, Default)]
+pub struct Asked {
+    /// The key that the pod names, else that of its annotated address, else its template.
+    pub shared: Part<Wanted>,
+    /// The addresses in its annotation.
+    pub addresses: Part<Addresses>,
+    /// The vSwitch in its annotation, else that of its annotated address.
+    pub vswitch: Part<VSwitchId>,
+    /// The policy in its annotation, else its rule's.
+    pub policy: Part<Policy>,
+    /// Whether its annotation says `scale-down`, which is valid only with that owner.
+    pub needs_stateful_set: bool,
+    /// Whether its own claim may get a new address in another zone.
+    pub may_change_zone: Part<bool>,
+}
+
+struct Reader<'a, R> {
+    pod: &'a Pod,
+    interface: &'a Interface<'a>,
+    rows: &'a R,
+}
+
+impl Asked {
+    pub(super) fn read(
+        pod: &Pod,
+        interface: &Interface<'_>,
+        rule: Option<&PodNetworking>,
+        rows: &impl Rows,
+    ) -> Self {
+        let reader = Reader {
+            pod,
+            interface,
+            rows,
+        };
+        let policy = reader.policy(rule);
+        let mut asked = Self {
+            shared: reader.key(),
+            addresses: reader.addresses(),
+            vswitch: reader.vswitch(),
+            needs_stateful_set: matches!(
+                policy,
+                Part::Set(Policy::OnScaleDown, Source::Annotation(_))
+            ),
+            policy,
+            may_change_zone: reader.may_change_zone(),
+        };
+        if asked.needs_stateful_set && !pod.named.fact.owner.starts_with("StatefulSet/") {
+            let reason =
+                "scale-down works only for pods of a StatefulSet; use keep, delete or ttl=10m";
+            asked.policy = Part::invalid(STATIC_ANNOTATION, reason.into());
+        }
+        if let Part::Set(addresses, source) = &asked.addresses {
+            if let Addresses::Exactly(addresses) = addresses {
+                if let Some(key) = reader.key_of(addresses) {
+                    asked.shared.fill(Wanted::Key(key), source);
+                }
+                if let Some(row) = addresses.first().and_then(|at| rows.vswitch_with(*at)) {
+                    asked.vswitch.fill(row.id, source);
+                }
+            }
+        } else if let Some(template) = reader.template() {
+            asked.shared.fill(
+                Wanted::Slot(Arc::clone(&template)),
+                &Source::Template(template),
+            );
+        }
+        if let Some(rule) = rule.filter(|rule| rule.spec.allocation == AllocationType::ElasticOnly)
+        {
+            if asked.key().is_some() {
+                asked.shared = Part::invalid(CLAIM_ANNOTATION, no_statics(rule));
+            }
+            if asked.policy.get().is_some() {
+                asked.policy = Part::invalid(STATIC_ANNOTATION, no_statics(rule));
+            }
+        }
+        asked
+    }
+
+    pub fn key(&self) -> Option<&ClaimKey> {
+        match self.shared.get()? {
+            Wanted::Key(key) => Some(key),
+            _ => None,
+        }
+    }
+
+    /// The annotations that count, each as "name=value".
+    pub fn annotations(&self) -> Vec<String> {
+        let parts = [
+            self.policy.annotation(),
+            self.shared.annotation(),
+            self.addresses.annotation(),
+            self.vswitch.annotation(),
+        ];
+        let all = parts.into_iter().flatten();
+        let mut all: Vec<String> = all
+            .map(|said| format!("{}={}", said.name, said.value))
+            .collect();
+        all.dedup();
+        all
+    }
+
+    /// Whether the key is made of the annotated address, so that the claim follows that address from pod to pod.
+    pub(super) fn is_keyed_by_address(&self) -> bool {
+        self.addresses.get().is_some() && self.key().is_some_and(|key| key.address().is_some())
+    }
+
+    /// The policy of the claim that an ADD makes; none = it makes none.
+    pub fn policy_of_new_claim(&self) -> Result<Option<Policy>, Refusal> {
+        let default = self
+            .is_keyed_by_address()
+            .then_some(release_policy::OF_NAMED_ADDRESS);
+        Ok(self.policy.checked()?.copied().or(default))
+    }
+}
+
+impl<R: Rows> Reader<'_, R> {
+    fn said(&self, known: &str) -> Option<Said> {
+        self.interface.said(&self.pod.named.fact, known)
+    }
+
+    /// The vSwitch's name, in the letter case of the vSwitch that is meant.
+    fn vswitch_name<'a>(&'a self, said: &'a Said) -> &'a str {
+        annotations::meant(
+            &said.value,
+            self.rows.vswitch_rows().map(|row| row.name.as_str()),
+        )
+    }
+
+    fn fit(&self, vswitch: Option<VSwitchId>, has_it: &dyn Fn(&Allocation) -> bool) -> Fit {
+        let exact = self.said(VSWITCH_ANNOTATION).filter(|said| said.is_exact);
+        let annotated = exact.as_ref().map(|said| self.vswitch_name(said));
+        let row = self.rows.vswitch_rows().find(|row| Some(row.id) == vswitch);
+        self.interface
+            .placement
+            .fit(row.map(Arc::<VSwitch>::as_ref), annotated, has_it)
+    }
+
+    fn vswitch(&self) -> Part<VSwitchId> {
+        let Some(said) = self.said(VSWITCH_ANNOTATION) else {
+            return Part::Open;
+        };
+        let name = self.vswitch_name(&said).to_owned();
+        let found = self
+            .rows
+            .vswitch_rows()
+            .find(|row| row.name.as_str() == name);
+        match found {
+            Some(row) => Part::Set(row.id, Source::Annotation(said)),
+            None => Part::Invalid(Box::new(Refusal::NotFound {
+                what: "vSwitch",
+                name,
+            })),
+        }
+    }
+
+    fn key(&self) -> Part<Wanted> {
+        let Some(said) = self.said(CLAIM_ANNOTATION) else {
+            return Part::Open;
+        };
+        let name = |key: &ClaimKey| self.pod.claim_name(ClaimIdentity::Key(key.clone()));
+        let key = ClaimKey::new(&said.value).and_then(|typed| {
+            let name = name(&typed);
+            if self.rows.claim_row(&name).is_some() {
+                return Ok(typed);
+            }
+            ClaimKey::new(annotations::meant(
+                typed.as_str(),
+                self.rows.keys_near(&name),
+            ))
+        });
+        let claim = key
+            .as_ref()
+            .ok()
+            .and_then(|key| self.rows.claim_row(&name(key)));
+        let has_it = |other: &Allocation| claim.is_some_and(|claim| other.claim == Some(claim.id));
+        if !said.is_exact && self.fit(claim.map(|claim| claim.vswitch), &has_it) == Fit::No {
+            return Part::Open;
+        }
+        match key {
+            Ok(key) => Part::Set(Wanted::Key(key), Source::Annotation(said)),
+            Err(error) => Part::invalid(CLAIM_ANNOTATION, error.to_string()),
+        }
+    }
+
+    /// The key under which the pod's namespace has reserved one of these addresses, else a key made of the first.
+    fn key_of(&self, addresses: &[IpAddr]) -> Option<ClaimKey> {
+        let mut claims = addresses
+            .iter()
+            .filter_map(|at| self.rows.shared_claim_with(*at));
+        let reserved = claims.find_map(|claim| match &claim.name.identity {
+            identity @ ClaimIdentity::Key(key)
+                if claim.name == self.pod.claim_name(identity.clone()) =>
+            {
+                Some(key.clone())
+            }
+            _ => None,
+        });
+        reserved.or_else(|| ClaimKey::of_address(*addresses.first()?).ok())
+    }
+
+    fn addresses(&self) -> Part<Addresses> {
+        let Some(said) = self.said(ADDRESS_ANNOTATION) else {
+            return Part::Open;
+        };
+        let addresses = match AddressList::parse(&said.value).and_then(|list| self.pick(&list)) {
+            Ok(addresses) => addresses,
+            Err(reason) if said.name == ADDRESS_ANNOTATION => {
+                return Part::invalid(ADDRESS_ANNOTATION, reason);
+            }
+            Err(reason) => {
+                return Part::invalid(ADDRESS_ANNOTATION, format!("{reason} (in {})", said.name));
+            }
+        };
+        let vswitch = addresses.first().and_then(|at| self.rows.vswitch_with(at));
+        let has_it = |other: &Allocation| addresses.are_met_by(&other.addresses);
+        if !said.is_exact && self.fit(vswitch.map(|row| row.id), &has_it) == Fit::No {
+            return Part::Open;
+        }
+        Part::Set(addresses, Source::Annotation(said))
+    }
+
+    /// A StatefulSet's pods take a list's addresses by ordinal.
+    fn pick(&self, list: &AddressList) -> Result<Addresses, String> {
+        let count = list.pods();
+        let place = match (self.pod.stateful_set(), self.pod.first_ordinal) {
+            _ if count == 1 => Some(0),
+            (Some((_, number)), Some(first)) => number.checked_sub(first),
+            (Some(_), None) => return Ok(Addresses::Within(list.ranges())),
+            (None, _) => {
+                return Err("a list of addresses works only for pods of a StatefulSet; give one address, or create a claim template \
+                    with these addresses".into());
+            }
+        };
+        let pod = &self.pod.named.name;
+        let own = place.and_then(|place| list.nth(place));
+        own.map(Addresses::Exactly).ok_or_else(|| {
+            format!("lists addresses for {count} pods, so there is none for pod {pod}; add more")
+        })
+    }
+
+    fn template(&self) -> Option<Arc<ClaimTemplate>> {
+        let pod = &self.pod.named;
+        // Unknown labels would pass a selector that only excludes.
+        if !self.pod.has_labels && pod.fact.owner.is_empty() && pod.fact.labels.is_empty() {
+            return None;
+        }
+        let near = self
+            .rows
+            .templates()
+            .filter(|row| row.name.namespace == pod.namespace && row.name.cluster == pod.cluster);
+        let fits = pod.fact.templates(near).into_iter().map(|row| {
+            let has_slot = |other: &Allocation| {
+                let claim = other
+                    .addresses
+                    .first()
+                    .and_then(|at| self.rows.shared_claim_with(*at));
+                claim.is_some_and(|claim| claim.name.template().as_ref() == Some(&row.name))
+            };
+            (self.fit(Some(row.vswitch), &has_slot), row)
+        });
+        let (fit, best) = fits.min_by_key(|(fit, _)| *fit)?;
+        (fit != Fit::No).then(|| Arc::clone(best))
+    }
+
+    fn policy(&self, rule: Option<&PodNetworking>) -> Part<Policy> {
+        let Some(said) = self.said(STATIC_ANNOTATION) else {
+            return match rule.map(|rule| (rule.spec.allocation, &rule.name)) {
+                Some((AllocationType::Fixed(policy), name)) => {
+                    Part::Set(policy, Source::Rule(name.clone()))
+                }
+                _ => Part::Open,
+            };
+        };
+        match release_policy::parse(&said.value) {
+            Ok(policy) => Part::Set(policy, Source::Annotation(said)),
+            Err(reason) => Part::invalid(STATIC_ANNOTATION, reason),
+        }
+    }
+
+    fn may_change_zone(&self) -> Part<bool> {
+        let Some(said) = self
+            .said(OTHER_ZONE_ANNOTATION)
+            .filter(|said| !said.is_exact)
+        else {
+            return Part::Open;
+        };
+        match said.value.as_str() {
+            "wait" => Part::Set(false, Source::Annotation(said)),
+            "new-address" => Part::Set(true, Source::Annotation(said)),
+            other => Part::invalid(
+                OTHER_ZONE_ANNOTATION,
+                format!("must be wait or new-address, not {other:?}"),
+            ),
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Recognises the claim of a pod that was faster than its template or rule.
+
+use super::{AddressRequest, Rows, Wanted};
+use berth_domain::id::ClaimIdentity;
+use berthd_facts::Facts;
+use berthd_facts::declared::{RULE, TEMPLATE, is_young};
+
+impl AddressRequest {
+    /// Whether the pod's own claim ends at its next start: its only sandbox so far made it just before a template, or a rule with other
+    /// vSwitches, was declared.
+    pub fn claim_gives_way(&self, rows: &impl Rows, facts: &Facts) -> bool {
+        let Some(claim) = self
+            .existing
+            .as_ref()
+            .filter(|claim| matches!(claim.name.identity, ClaimIdentity::Pod(_)))
+        else {
+            return false;
+        };
+        let made = claim.id.revision();
+        let is_of_its_release = |namespace: &str, kind: &str, name: &str| {
+            let object = facts.applied(&claim.name.cluster, namespace, kind, name);
+            object.is_some_and(|object| {
+                !object.fact.is_edited && is_young(claim, object.fact.created_wall_ms)
+            })
+        };
+        match (self.asked.shared.get(), &self.rule) {
+            _ if claim.generation.0 != made.0 => false,
+            (Some(Wanted::Slot(template)), _) => {
+                let name = &template.name;
+                rows.claim_row(&name.slot(0))
+                    .is_some_and(|slot| slot.id.revision() > made)
+                    && is_of_its_release(name.namespace.as_str(), TEMPLATE, name.name.as_str())
+            }
+            (None, Some(rule)) if self.asked.vswitch.get().is_none() => {
+                let vswitches = &rule.spec.vswitches;
+                !vswitches.is_empty()
+                    && !vswitches.contains(&claim.vswitch)
+                    && rule.id.0 > made.0
+                    && is_of_its_release("", RULE, rule.name.as_str())
+            }
+            _ => false,
+        }
+    }
+}

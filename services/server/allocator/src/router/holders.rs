@@ -1,0 +1,171 @@
+//! Acts on [the judge's](crate::holder) verdicts: it fences holders, and releases those that are gone. No proposal needs its answer,
+//! because the next second finds again what did not work.
+
+use super::actors::TermActors;
+use super::orphans::Suspect;
+use super::sessions::dead;
+use super::vms::unheeded;
+use crate::cloud::CheckMachine;
+use crate::holder::{Judge, Proof, Verdict};
+use crate::term::Holder;
+use berth_domain::command::{Command, FenceChange, Release, SetFence};
+use berth_domain::id::ClaimName;
+use berth_domain::row::{Allocation, ClaimState, FencedBind, Fencing, Node};
+use berth_domain::version::OWNERS;
+
+impl TermActors {
+    /// Releases the holders whose proofs have lasted long enough.
+    pub(super) fn release_departed(&self, gone: Vec<Suspect>) {
+        for gone in gone {
+            self.release_holder(&gone.allocation, &gone.proof);
+        }
+    }
+
+    /// Judges the holders of all claims that somebody waits for, because facts can change in many ways.
+    pub(super) fn hand_over_all(&self) {
+        let mut awaited = Vec::from_iter(self.term.watchers.borrow().keys().cloned());
+        awaited.sort();
+        self.hand_over(&awaited);
+    }
+
+    pub(super) fn hand_over(&self, awaited: &[ClaimName]) {
+        let view = self.term.view.borrow();
+        let judge = Judge::new(&*view, &self.term.facts, &self.term.sessions);
+        for claim in awaited.iter().filter_map(|name| view.claim(name)) {
+            // The wait for the old holder's fence goes by the claim's generation, which a standby would replace. It ends by its DEL.
+            if let ClaimState::Bound { key, .. } = &claim.state
+                && claim.standby().is_none()
+                && let Some(row) = view.static_sandbox(key)
+            {
+                self.follow_verdict(&judge, row);
+            }
+        }
+    }
+
+    /// Names the nodes to probe, and takes each fence to its end, whether or not its successor still waits.
+    pub(super) fn follow_fences(&self) {
+        let view = self.term.view.borrow();
+        let sessions = &self.term.sessions;
+        if view.recovering().is_some() {
+            return sessions.note_recovery();
+        }
+        let judge = Judge::new(&*view, &self.term.facts, sessions);
+        let needs_probes = view
+            .vswitches()
+            .any(|row| row.fencing() == Fencing::Overlay);
+        sessions.set_silent_nodes(if needs_probes {
+            judge.silent_nodes()
+        } else {
+            Vec::new()
+        });
+        let mut fenced = Vec::from_iter(view.nodes().filter(|node| !node.fences.binds.is_empty()));
+        fenced.sort_by_key(|node| node.id);
+        for node in fenced {
+            for bind in &node.fences.binds {
+                let row = view.static_sandbox(&bind.key);
+                match row.filter(|row| row.generation == bind.generation) {
+                    Some(row) if self.is_awaited(row) => {}
+                    Some(row) => self.follow_verdict(&judge, row),
+                    None => self.remove_if_blocked(node, bind),
+                }
+            }
+        }
+    }
+
+    fn is_awaited(&self, row: &Allocation) -> bool {
+        let view = self.term.view.borrow();
+        let claim = row.claim.and_then(|id| view.claim_by_id(id));
+        claim.is_some_and(|claim| self.term.watchers.borrow().contains_key(&claim.name))
+    }
+
+    fn follow_verdict(&self, judge: &Judge<'_>, row: &Allocation) {
+        let view = self.term.view.borrow();
+        if view.recovering().is_some() {
+            return;
+        }
+        let bind = Holder {
+            node: row.node,
+            generation: row.generation,
+        };
+        let is_pooled = view
+            .node_by_id(row.node)
+            .is_some_and(|node| node.pool.is_some());
+        let is_machine_off = is_pooled && self.term.troubles.borrow().is_off(bind);
+        match judge.awaited(row, is_machine_off) {
+            Verdict::Gone(proof) => return self.release_holder(row, &proof),
+            Verdict::Vetoed(proof) => self.fence(row, &proof, false),
+            Verdict::Drop(proof) => self.fence(row, &proof, true),
+            Verdict::Stays | Verdict::Unmet(_) | Verdict::Detach | Verdict::Silenced => {}
+        }
+        if let Some(cloud) = &self.cloud
+            && is_pooled
+            && self.term.makes_enis.get()
+        {
+            cloud.deliver(CheckMachine(bind));
+        }
+    }
+
+    /// The fence comes first, so that an agent that returns blocks the pod.
+    fn release_holder(&self, row: &Allocation, proof: &Proof) {
+        let container = &row.key.container;
+        tracing::info!(%container, reason = proof.reason, "releasing the addresses of a pod that is gone, although no CNI DEL arrived");
+        self.fence(row, proof, false);
+        let release = Release {
+            pod_gone: proof.pod_gone,
+            ..dead(&row.key, row.node, row.generation)
+        };
+        self.say(
+            Command::Release(release),
+            proof.facts,
+            &proof.reason,
+            unheeded(),
+        );
+    }
+
+    /// Only an agent ends a fence, so a node that never had one gets none.
+    fn fence(&self, row: &Allocation, proof: &Proof, by_overlay: bool) {
+        let view = self.term.view.borrow();
+        let known = view
+            .node_by_id(row.node)
+            .and_then(|node| node.fences.of(row.generation));
+        let is_needed = by_overlay
+            || known.is_none() && row.claim.is_some() && view.session(row.node).is_some();
+        if is_needed && view.version() >= OWNERS {
+            let change = FenceChange::Add {
+                key: (*row.key).clone(),
+                generation: row.generation,
+                by_overlay,
+            };
+            let command = Command::SetFence(SetFence {
+                node: row.node,
+                change,
+            });
+            self.say(command, proof.facts, &proof.reason, unheeded());
+        }
+    }
+
+    /// An older agent never confirms. Its fence is of no use, unless other nodes drop packets by it.
+    fn remove_if_blocked(&self, node: &Node, bind: &FencedBind) {
+        let epoch = self
+            .term
+            .view
+            .borrow()
+            .session(node.id)
+            .map(|row| row.epoch);
+        let reason = match epoch.and_then(|epoch| self.term.sessions.fence_report(epoch)) {
+            Some(report) if report.blocked.contains(&bind.generation) => {
+                "the node's agent has blocked the old pod"
+            }
+            Some(report) if report.is_too_old && !bind.by_overlay => {
+                "the node's agent is too old to block the old pod"
+            }
+            _ => return,
+        };
+        let change = FenceChange::Remove(bind.generation);
+        let command = Command::SetFence(SetFence {
+            node: node.id,
+            change,
+        });
+        self.say(command, None, reason, unheeded());
+    }
+}

@@ -1,0 +1,58 @@
+//! What agents confirm about fences. They repeat it in each renewal, so a new leader has it again within one interval.
+
+use super::Sessions;
+use berth_domain::id::{Generation, NodeName, SessionEpoch};
+use berth_domain::row::TunnelledNetwork;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// A renewal has room for so many probes. With more silent nodes, the overlay moves nothing.
+const PROBED_MAX: usize = 250;
+
+/// The message of this name, decoded.
+#[derive(Clone, Debug, Default)]
+pub struct FenceReport {
+    /// The agent has sent none.
+    pub is_too_old: bool,
+    pub blocked: BTreeSet<Generation>,
+    pub tunnelled: Vec<TunnelledNetwork>,
+    pub can_drop: bool,
+    pub dropped: BTreeSet<Generation>,
+    /// Whether each probed node has answered, by name.
+    pub probes: BTreeMap<String, bool>,
+}
+
+impl Sessions {
+    /// Replaces what this session's agent reported before, and returns the nodes that it is to probe.
+    pub fn report_fences(&self, session: SessionEpoch, report: Arc<FenceReport>) -> Vec<NodeName> {
+        let mut state = self.state();
+        state.fences.insert(session, report);
+        state.silent_nodes.clone()
+    }
+
+    pub(crate) fn fence_report(&self, session: SessionEpoch) -> Option<Arc<FenceReport>> {
+        self.state().fences.get(&session).cloned()
+    }
+
+    pub(crate) fn set_silent_nodes(&self, mut nodes: Vec<NodeName>) {
+        nodes.sort();
+        nodes.truncate(PROBED_MAX);
+        self.state().silent_nodes = nodes;
+    }
+
+    /// Whether a renewal is overdue. Only the time in which this leader served counts.
+    pub(crate) fn is_overdue(&self, session: SessionEpoch) -> bool {
+        self.left(session).is_some() && !self.speaks(session)
+    }
+
+    /// Records that a recovery is open now.
+    pub(crate) fn note_recovery(&self) {
+        let now_ms = self.clock.now_ms();
+        self.state().reopened_by_ms = now_ms + self.times.ttl_ms / 3;
+    }
+
+    /// Whether a living agent may still lack a session, because a recovery has ended all of them.
+    pub(crate) fn is_just_recovered(&self) -> bool {
+        self.clock.now_ms() < self.state().reopened_by_ms
+    }
+}

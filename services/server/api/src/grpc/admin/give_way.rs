@@ -1,0 +1,233 @@
+//! Ends the claims that are in a Kubernetes object's way. Their pods keep their addresses until their sandboxes end.
+
+use super::{AdminService, pool};
+use crate::grpc::decode::{self, Change};
+use crate::grpc::principal::Caller;
+use berth_domain::Ledger;
+use berth_domain::address::AddressRange;
+use berth_domain::apply::in_use;
+use berth_domain::command::{ClaimNote, Command, NoteClaim};
+use berth_domain::id::{ClaimIdentity, ClaimName, ClaimTemplateName, PodIdentity, VSwitchName};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{Allocation, Claim, ClaimState};
+use berth_domain::version::OWNERS;
+use berth_proto::v1::{DeclaredState, DeleteResponse};
+use berthd_allocator::out_of_range;
+use berthd_facts::declared::{TEMPLATE, is_young};
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+
+/// The answer to the last claim's end; none = no claim was in the way.
+type Ended = Result<Option<DeleteResponse>, Failure>;
+
+/// What an IPClaim asks for.
+pub(super) struct Declaration {
+    pub name: ClaimName,
+    pub vswitches: Vec<VSwitchName>,
+    pub ranges: Vec<AddressRange>,
+    pub created_wall_ms: u64,
+}
+
+/// Ends the claim that a faster pod has made, so that the IPClaim can reserve its address now.
+pub(super) async fn to_declared(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    declared: Declaration,
+) -> Ended {
+    let found = service
+        .backend
+        .reads
+        .read(move |ledger| declared.replaces(ledger));
+    let claims = Vec::from_iter(found.await??);
+    end(service, caller, change, claims).await
+}
+
+/// Ends the claim of a deleted IPClaim whose pod is terminating.
+pub(super) async fn to_deleted_claim(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    name: &ClaimName,
+) -> Ended {
+    let objects = service
+        .backend
+        .reads
+        .facts()
+        .unsettled_in(&name.cluster, &name.namespace);
+    if !objects.iter().any(|one| {
+        one.fact.state() == DeclaredState::Terminating
+            && one.claim(&name.cluster).as_ref() == Some(name)
+    }) {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let claims = terminating(service, move |_| vec![name]).await?;
+    end(service, caller, change, claims).await
+}
+
+/// Ends the used slots of a deleted IPClaimTemplate, if all their pods are terminating.
+pub(super) async fn to_deleted_template(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    name: &ClaimTemplateName,
+) -> Ended {
+    let objects = service
+        .backend
+        .reads
+        .facts()
+        .unsettled_in(&name.cluster, &name.namespace);
+    if !objects.iter().any(|one| {
+        one.fact.state() == DeclaredState::Terminating
+            && one.kind == TEMPLATE
+            && one.name == name.name.as_str()
+    }) {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let slots = move |ledger: &Ledger| {
+        let count = ledger.claim_template(&name).map_or(0, |row| row.slots);
+        (0..count).map(|number| name.slot(number)).collect()
+    };
+    end(service, caller, change, terminating(service, slots).await?).await
+}
+
+/// The named claims that have a holder, which must be terminating. An object that waited for such a pod would be lost to the next `helm install`.
+async fn terminating(
+    service: &AdminService,
+    names: impl FnOnce(&Ledger) -> Vec<ClaimName> + Send + 'static,
+) -> Result<Vec<Arc<Claim>>, Failure> {
+    let reads = &service.backend.reads;
+    let ledger = reads.read(|ledger| ledger.clone()).await?;
+    let may_end = ledger.version() >= OWNERS && !ledger.is_recovering();
+    let mut claims = Vec::new();
+    for claim in names(&ledger)
+        .iter()
+        .filter_map(|name| ledger.claim_named(name))
+    {
+        let Some(row) = holder(&ledger, claim) else {
+            continue;
+        };
+        let fact = reads.facts().last_of(&row.key.cluster, &row.pod);
+        // Fencing gets only a claim's address back from a dead node.
+        let ends_soon = fact
+            .is_some_and(|fact| fact.is_terminating && !reads.facts().is_unreachable(&fact.node));
+        if !(may_end && ends_soon) {
+            let by = format!(
+                "pod {}/{} has its address; delete the pod first",
+                row.pod.namespace, row.pod.name
+            );
+            return Err(Failure::Refused(Refusal::InUse {
+                what: "claim",
+                name: claim.name.to_string(),
+                by,
+            }));
+        }
+        claims.push(Arc::clone(claim));
+    }
+    Ok(claims)
+}
+
+async fn end(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    claims: Vec<Arc<Claim>>,
+) -> Ended {
+    // The request's id belongs to the command that follows.
+    let change = Change {
+        reason: change.reason.clone(),
+        ..decode::change(None)?
+    };
+    let mut last = None;
+    for claim in claims {
+        let command = Command::NoteClaim(NoteClaim {
+            claim: claim.id,
+            name: claim.name.clone(),
+            note: ClaimNote::GivesWay(claim.generation),
+        });
+        last = Some(service.propose_end(caller, change.clone(), command).await?);
+    }
+    Ok(last)
+}
+
+fn needs_restart(claim: &Claim, pod: &PodIdentity) -> Failure {
+    Failure::Refused(Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: format!(
+            "pod {0}/{1} was faster than this object; restart it with `kubectl delete pod {1} -n {0}`",
+            pod.namespace, pod.name
+        ),
+    })
+}
+
+fn holder<'a>(ledger: &'a Ledger, claim: &Claim) -> Option<&'a Arc<Allocation>> {
+    match &claim.state {
+        ClaimState::Bound { key, .. } => ledger.allocation(key),
+        ClaimState::Held { .. } => None,
+    }
+}
+
+impl Declaration {
+    /// The young claim of its name, or the one that its pod has made by naming the same address in an annotation.
+    fn replaces(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
+        let Some(claim) = ledger.claim_named(&self.name) else {
+            return self.annotated(ledger);
+        };
+        if !is_young(claim, self.created_wall_ms) {
+            return Err(Failure::Refused(Refusal::AlreadyExists {
+                what: "claim",
+                name: self.name.to_string(),
+            }));
+        }
+        self.checked(ledger, claim).map(Some)
+    }
+
+    /// A pod's IPClaim takes the annotated address over while the pod runs, and a key's once the sandbox has ended.
+    fn annotated(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
+        let singles = self.ranges.iter().filter(|range| range.first == range.last);
+        let found = singles
+            .filter_map(|range| ledger.claim_with(range.first))
+            .find(|claim| {
+                matches!(&claim.name.identity, ClaimIdentity::Key(key) if key.address().is_some())
+                    && claim.name.cluster == self.name.cluster
+                    && claim.name.namespace == self.name.namespace
+                    && is_young(claim, self.created_wall_ms)
+            });
+        let Some(claim) = found else {
+            return Ok(None);
+        };
+        match (holder(ledger, claim).map(|row| &row.pod), self.name.pod()) {
+            (Some(pod), None) => Err(needs_restart(claim, pod)),
+            (Some(pod), Some(own)) if pod.name != *own => Ok(None),
+            _ => self.checked(ledger, claim).map(Some),
+        }
+    }
+
+    /// Refuses the usual mistakes first, so that they do not cost a pod its claim.
+    fn checked(&self, ledger: &Ledger, claim: &Arc<Claim>) -> Result<Arc<Claim>, Failure> {
+        let ids = pool::ids(ledger, &self.vswitches)?;
+        let vswitches = ids.iter().filter_map(|id| ledger.vswitch(*id));
+        for range in self.ranges.iter().filter(|range| range.first == range.last) {
+            let address = range.first;
+            out_of_range::check("addresses", &[address], vswitches.clone())?;
+            let is_taken = ledger.holder(address).is_some() || ledger.claim_with(address).is_some();
+            if is_taken
+                && !claim.addresses.contains(&address)
+                && let Some(refusal) = in_use(ledger, address)
+            {
+                return Err(refusal.into());
+            }
+        }
+        // An agent renews only the leases of static addresses, so it would cut this pod off.
+        let has_lease = ledger
+            .vswitch(claim.vswitch)
+            .is_some_and(|row| row.lease.is_on);
+        match holder(ledger, claim) {
+            Some(row) if has_lease => Err(needs_restart(claim, &row.pod)),
+            _ => Ok(Arc::clone(claim)),
+        }
+    }
+}

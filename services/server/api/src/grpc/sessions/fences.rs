@@ -1,0 +1,42 @@
+//! Decodes an agent's report about fences, and encodes its orders.
+
+use crate::grpc::encode;
+use berth_domain::address::parse;
+use berth_domain::id::{Generation, NetworkName};
+use berth_domain::row::TunnelledNetwork;
+use berth_proto::v1;
+use berthd_allocator::sessions::FenceReport;
+use berthd_leader::sessions::BlockOrder;
+
+/// The networks go into the node's row. Further ones are handed over as with fencing `manual`.
+const TUNNELLED_MAX: usize = 64;
+
+/// What is malformed confirms nothing, and must not fail the renewal.
+pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
+    let is_too_old = report.is_none();
+    let report = report.unwrap_or_default();
+    let tunnelled = report.tunnelled.iter().filter_map(|one| {
+        Some(TunnelledNetwork {
+            network: NetworkName::new(&one.network).ok()?,
+            subnet: parse::network(&one.subnet).ok()?.trunc(),
+        })
+    });
+    FenceReport {
+        is_too_old,
+        tunnelled: tunnelled.take(TUNNELLED_MAX).collect(),
+        blocked: report.blocked.into_iter().map(Generation).collect(),
+        can_drop: report.can_drop,
+        dropped: report.dropped.into_iter().map(Generation).collect(),
+        probes: report.probes.into_iter().collect(),
+    }
+}
+
+pub(super) fn order(order: &BlockOrder) -> v1::BlockOrder {
+    let bind = &order.bind;
+    v1::BlockOrder {
+        attachment: Some(encode::attachment(&bind.key)),
+        generation: bind.generation.0,
+        addresses: encode::addresses(&bind.addresses),
+        is_released: order.is_released,
+    }
+}

@@ -1,0 +1,81 @@
+//! Findings about Berth's own Kubernetes objects.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::id::ClusterName;
+use berth_proto::v1::DeclaredState;
+use berthd_facts::declared::{CLAIM, Declared, TEMPLATE};
+use berthd_facts::{Facts, NamedPod};
+use std::cell::LazyCell;
+
+/// What a refused object misses often comes with the same `kubectl apply`.
+const REFUSED_FOR_MS: u64 = 10_000;
+/// A deleted object's pods have 30 s to end, by default.
+const UNSETTLED_FOR_MS: u64 = 60_000;
+const PODS_NAMED_MAX: usize = 3;
+
+/// Objects that stay unapplied, and pods that have lost theirs to an earlier deletion.
+pub(crate) fn findings(facts: &Facts) -> Vec<Finding> {
+    let pods = LazyCell::new(|| facts.pods().unwrap_or_default());
+    let mut found = Vec::new();
+    for cluster in facts.clusters_with_source() {
+        for object in facts.unsettled(&cluster) {
+            let grace_ms = match object.fact.state() {
+                DeclaredState::Refused => REFUSED_FOR_MS,
+                _ => UNSETTLED_FOR_MS,
+            };
+            // Only facts from after the grace period show that it has lasted.
+            if !object.is_gone && !facts.is_heard_since(&cluster, object.since_ms + grace_ms) {
+                continue;
+            }
+            let concerned = pods.iter().filter(|pod| {
+                pod.cluster == cluster && !pod.fact.is_terminating && object.concerns(pod, true)
+            });
+            if object.is_gone {
+                let newcomers = concerned.filter(|pod| object.is_newcomer(pod));
+                found.extend(newcomers.map(|pod| deleted(&object, pod)));
+            } else {
+                found.push(refused(&cluster, &object, concerned));
+            }
+        }
+    }
+    found
+}
+
+fn refused<'a>(
+    cluster: &ClusterName,
+    object: &Declared,
+    pods: impl Iterator<Item = &'a NamedPod>,
+) -> Finding {
+    let mut names = Vec::from_iter(pods.map(|pod| format!("{}/{}", pod.namespace, pod.name)));
+    names.sort();
+    if names.len() > PODS_NAMED_MAX {
+        let more = names.split_off(PODS_NAMED_MAX).len();
+        names.push(format!("and {more} more"));
+    }
+    let mut message = object.trouble();
+    if !names.is_empty() {
+        message += &format!(". It concerns these pods: {}", names.join(", "));
+        if object.fact.state() == DeclaredState::Refused
+            && !object.fact.is_edited
+            && [CLAIM, TEMPLATE].contains(&object.kind.as_str())
+        {
+            message += ". If a pod of the same install was faster and has the address, restart it";
+        }
+    }
+    let subject = Subject {
+        kind: object.kind.clone(),
+        ..Subject::pod(cluster, &object.namespace, &object.name)
+    };
+    Finding::new(Reason::ObjectRefused, subject, message)
+}
+
+fn deleted(object: &Declared, pod: &NamedPod) -> Finding {
+    let message = format!(
+        "{}/{} was installed while {object} was being deleted, and that object is gone now; apply it again, for instance with \
+         `helm upgrade`. To avoid this, use `helm uninstall --wait`",
+        pod.namespace, pod.name
+    );
+    let subject = Subject::pod(&pod.cluster, &pod.namespace, &pod.name);
+    Finding::new(Reason::ObjectDeleted, subject, message)
+}

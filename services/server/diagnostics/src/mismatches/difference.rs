@@ -1,0 +1,379 @@
+//! Compares one interface of a running pod with its request, and says which command mends a difference.
+
+use super::cluster_flag;
+use super::running::{FreeSlots, Running};
+use crate::reason::Reason;
+use berth_client::annotations::OWN;
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimIdentity, ClaimName};
+use berth_domain::row::{Claim, ClaimState, Overflow, Policy};
+use berthd_allocator::request::{
+    AddressRequest, Part, Pod, Source, Wanted, joined, policy_word, vswitch_names,
+};
+use berthd_facts::Facts;
+use berthd_facts::annotations::{ADDRESS_ANNOTATION, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
+
+/// A reason, and the rest of a sentence about the pod.
+type Difference = (Reason, String);
+
+pub(super) struct Comparison<'a> {
+    pub ledger: &'a Ledger,
+    pub facts: &'a Facts,
+    pub slots: &'a FreeSlots<'a>,
+    pub pod: &'a Pod,
+    pub running: Running<'a>,
+    pub request: &'a AddressRequest,
+}
+
+/// The annotation of another address manager, if that is the source.
+fn of_peer(source: &Source) -> Option<&Said> {
+    match source {
+        Source::Annotation(said) if !said.name.starts_with(OWN) => Some(said),
+        _ => None,
+    }
+}
+
+fn difference(source: &Source, wanted: &str, actual: &str, remedy: &str) -> Difference {
+    let reason = match source {
+        Source::Annotation(_) => Reason::AnnotationIgnored,
+        _ => Reason::AddressDiffers,
+    };
+    (
+        reason,
+        format!("should have {wanted} ({source}), but {actual}: {remedy}"),
+    )
+}
+
+impl Comparison<'_> {
+    /// A wrong claim explains a wrong address, and that a wrong vSwitch, so only the first of those is named.
+    pub fn differences(&self) -> Vec<Difference> {
+        let place = self
+            .claim()
+            .or_else(|| self.addresses())
+            .or_else(|| self.vswitch())
+            .or_else(|| self.groups());
+        let all = [self.invalid(), place, self.overridden(), self.policy()];
+        all.into_iter().flatten().collect()
+    }
+
+    fn invalid(&self) -> Option<Difference> {
+        let asked = &self.request.asked;
+        let is_reported = self.pod.has_labels;
+        let refusals = [
+            asked.shared.checked().err(),
+            // What only the runtime has said lacks the owner, and long values are cut.
+            asked
+                .policy
+                .checked()
+                .err()
+                .filter(|_| is_reported || !asked.needs_stateful_set),
+            asked.addresses.checked().err().filter(|_| is_reported),
+            asked.vswitch.checked().err(),
+            asked.may_change_zone.checked().err(),
+        ];
+        let refusal = refusals.into_iter().flatten().next()?;
+        let text = format!(
+            "has an annotation without effect, for which its replacement may be refused; correct or remove it: {refusal}"
+        );
+        Some((Reason::AnnotationIgnored, text))
+    }
+
+    /// Finds an interface without the claim that it should have.
+    pub fn claim(&self) -> Option<Difference> {
+        let Part::Set(wanted, source) = &self.request.claim else {
+            return None;
+        };
+        let row = self.running.row;
+        let existing = self.request.existing.as_ref();
+        if of_peer(source).is_some() || existing.is_some_and(|claim| row.claim == Some(claim.id)) {
+            return None;
+        }
+        let annotated = self.request.asked.addresses.get();
+        let is_dynamic = row.claim.is_none();
+        // An owner's later declaration is no fault of Berth's, and neither is an overflow.
+        let mut is_error = is_dynamic && annotated.is_none();
+        let remedy = match (wanted, existing) {
+            (Wanted::Slot(template), _) => {
+                is_error &= template.overflow == Overflow::Wait;
+                if self.held().and_then(|claim| claim.name.template()).as_ref()
+                    == Some(&template.name)
+                {
+                    return None;
+                } else if self.slots.has_one_for(template, &self.pod.named) {
+                    format!("a slot is free, so {}", self.restart())
+                } else if is_error {
+                    format!(
+                        "no slot is free, so raise the template's slots, then {}",
+                        self.restart()
+                    )
+                } else {
+                    return None;
+                }
+            }
+            (_, Some(claim)) => {
+                is_error &=
+                    claim.id.revision().0 < row.generation.0 && matches!(wanted, Wanted::Key(_));
+                let first = match claim.state {
+                    ClaimState::Bound { .. } => format!(
+                        "end the pod that has it (see `berthctl claim show {}`), then ",
+                        claim.name
+                    ),
+                    ClaimState::Held { .. } => String::new(),
+                };
+                format!(
+                    "to get {}, {first}{}",
+                    joined(&claim.addresses, " and "),
+                    self.restart()
+                )
+            }
+            _ if annotated.is_some_and(|all| !all.are_met_by(&row.addresses)) => return None,
+            (Wanted::Key(key), None) if annotated.is_none() => match self.request.asked.policy {
+                Part::Open => format!(
+                    "run {}, then {}",
+                    self.create(&format!("key={key}")),
+                    self.restart()
+                ),
+                _ => self.restart(),
+            },
+            (Wanted::Owned(_), None) => return None,
+            _ if !is_dynamic => return None,
+            (Wanted::Key(_), None) => self.restart(),
+            (Wanted::Own, None) => {
+                let own = ClaimName::of_sandbox(&row.key, &row.pod, self.ledger.version());
+                format!(
+                    "run {} to make its current address static",
+                    self.create(&own.identity.to_string())
+                )
+            }
+        };
+        let actual = match self.held() {
+            Some(claim) => format!("has that of claim {}", claim.name),
+            None => "has a dynamic one".to_owned(),
+        };
+        let (_, text) = difference(source, "a static address", &actual, &remedy);
+        let reason = if is_error {
+            Reason::NoStaticAddress
+        } else {
+            Reason::AddressDiffers
+        };
+        Some((reason, text))
+    }
+
+    /// Finds a key or a slot that the pod's own claim keeps it from.
+    fn overridden(&self) -> Option<Difference> {
+        let own = self.held().filter(|claim| claim.name.pod().is_some())?;
+        let asked = &self.request.asked;
+        let source = match &asked.shared {
+            Part::Set(Wanted::Key(_), source) if asked.addresses.get().is_none() => source,
+            Part::Set(Wanted::Slot(template), source)
+                if own.first_add_wall_ms > 0
+                    && self.slots.has_one_for(template, &self.pod.named) =>
+            {
+                source
+            }
+            _ => return None,
+        };
+        let actual = format!("its own claim {} comes first", own.name);
+        Some(difference(
+            source,
+            "another static address",
+            &actual,
+            &self.change_claim(&format!("delete {}", own.name)),
+        ))
+    }
+
+    fn addresses(&self) -> Option<Difference> {
+        let Part::Set(wanted, source) = &self.request.addresses else {
+            return None;
+        };
+        if wanted.are_met_by(&self.running.row.addresses) || self.has_overflowed(source) {
+            return None;
+        }
+        let remedy = match self.kept() {
+            Some(claim) => self.change_claim(&format!("delete {}", claim.name)),
+            None => self.restart(),
+        };
+        Some(self.misplaced(source, ADDRESS_ANNOTATION, &wanted.to_string(), &remedy))
+    }
+
+    fn vswitch(&self) -> Option<Difference> {
+        let Part::Set(wanted, source) = &self.request.vswitches else {
+            return None;
+        };
+        let Running { row, rows } = self.running;
+        // What names no interface leaves out those whose network names a vSwitch.
+        let is_exact = matches!(source, Source::Annotation(said) if said.is_exact);
+        let is_anothers =
+            !self.running.is_first() || rows.iter().any(|other| wanted.contains(&other.vswitch));
+        if wanted.contains(&row.vswitch) || !is_exact && is_anothers || self.has_overflowed(source)
+        {
+            return None;
+        }
+        let node = self.ledger.node(row.node)?;
+        let choice = wanted.iter().filter_map(|id| self.ledger.vswitch(*id));
+        let nearest = choice.min_by_key(|vswitch| !node.is_in_zone_of(vswitch))?;
+        let remedy = match self.kept() {
+            Some(claim) => {
+                self.change_claim(&format!("move {} --vswitch {}", claim.name, nearest.name))
+            }
+            None if self.request.template().is_some() => {
+                "its claim template comes first, so remove the annotation".to_owned()
+            }
+            None => format!(
+                "unless network {} names a vSwitch or subnet, which comes first, {}",
+                row.key.network,
+                self.restart()
+            ),
+        };
+        Some(self.misplaced(
+            source,
+            VSWITCH_ANNOTATION,
+            &vswitch_names(wanted, self.ledger),
+            &remedy,
+        ))
+    }
+
+    fn groups(&self) -> Option<Difference> {
+        let Part::Set(wanted, source) = &self.request.groups else {
+            return None;
+        };
+        let row = self.running.row;
+        let eni = self.ledger.eni_named(row.node, row.eni.as_ref()?)?;
+        (eni.security_groups != *wanted && !self.has_overflowed(source)).then(|| {
+            let actual = format!("its ENI has {}", joined(&eni.security_groups, ", "));
+            difference(
+                source,
+                &format!("security groups {}", joined(wanted, ", ")),
+                &actual,
+                &self.restart(),
+            )
+        })
+    }
+
+    fn policy(&self) -> Option<Difference> {
+        // A template overrides the annotation, which its author should hear.
+        let asked = &self.request.asked.policy;
+        let policy = asked.annotation().map_or(&self.request.policy, |_| asked);
+        let Part::Set(wanted, source) = policy else {
+            return None;
+        };
+        let word = policy_word(*wanted);
+        if of_peer(source).is_some() {
+            return self
+                .held()
+                .is_none()
+                .then(|| self.misplaced(source, STATIC_ANNOTATION, &word, ""));
+        }
+        let slot = self
+            .held()
+            .filter(|claim| claim.name.template().is_some() && asked.annotation().is_some());
+        let claim = self
+            .kept()
+            .or(slot)
+            .filter(|claim| claim.policy != *wanted && !claim.is_policy_assumed())?;
+        let remedy = match (&claim.name.identity, wanted) {
+            (ClaimIdentity::Slot { template, .. }, _) => {
+                format!("change the policy of claim template {template}, or remove the annotation")
+            }
+            (ClaimIdentity::IpamClaim(_), _) => return None,
+            (ClaimIdentity::Key(_), Policy::Delete | Policy::OnScaleDown) => {
+                "successive pods share this claim, so ask for keep or a ttl".to_owned()
+            }
+            _ => format!(
+                "run `berthctl claim extend {} --policy {word}`, or edit its IPClaim if it has one",
+                claim.name
+            ),
+        };
+        let actual = format!("its claim has {}", policy_word(claim.policy));
+        Some(difference(
+            source,
+            &format!("release policy {word}"),
+            &actual,
+            &remedy,
+        ))
+    }
+
+    /// `known` is Berth's annotation for what is wanted.
+    fn misplaced(&self, source: &Source, known: &str, wanted: &str, remedy: &str) -> Difference {
+        let row = self.running.row;
+        let interface = &row.key.interface;
+        if let Some(said) = of_peer(source) {
+            let text = format!(
+                "has the annotation {}, which had no effect on {interface}: use the annotation {known}: {} instead, or set \
+                 \"peer_annotations\": true in the ipam section of network {}",
+                said.name, said.value, row.key.network
+            );
+            return (Reason::AnnotationIgnored, text);
+        }
+        let actual = format!(
+            "{interface} has {} of {}",
+            joined(&row.addresses, " and "),
+            vswitch_names(&[row.vswitch], self.ledger)
+        );
+        difference(source, wanted, &actual, remedy)
+    }
+
+    /// A template binds only the pods that have its slots.
+    fn has_overflowed(&self, source: &Source) -> bool {
+        let own = self.held().and_then(|claim| claim.name.template());
+        matches!(source, Source::Template(template) if own.as_ref() != Some(&template.name))
+    }
+
+    fn held(&self) -> Option<&Claim> {
+        self.ledger
+            .claim(self.running.row.claim?)
+            .map(|claim| &**claim)
+    }
+
+    /// The claim that the interface has, if the pod's replacement would get it too.
+    fn kept(&self) -> Option<&Claim> {
+        self.request
+            .existing
+            .as_deref()
+            .filter(|claim| self.running.row.claim == Some(claim.id))
+    }
+
+    fn restart(&self) -> String {
+        let pod = &self.pod.named;
+        let again = if pod.fact.owner.is_empty() {
+            ", and create the pod again"
+        } else {
+            ""
+        };
+        format!(
+            "run `kubectl delete pod {} -n {}`{again}",
+            pod.name, pod.namespace
+        )
+    }
+
+    /// A claim changes only without a holder, and a controller would replace a deleted pod at once.
+    fn change_claim(&self, arguments: &str) -> String {
+        if self.request.claim_gives_way(self.ledger, self.facts) {
+            return self.restart();
+        }
+        format!(
+            "stop the pod (scale its workload down), run `berthctl claim {arguments}`, which gives its present address up, and start it again"
+        )
+    }
+
+    /// The command that creates a claim with the policy that the pod asks for.
+    fn create(&self, identity: &str) -> String {
+        let pod = &self.pod.named;
+        let vswitch = self.ledger.vswitch(self.running.row.vswitch);
+        let policy = self
+            .request
+            .policy
+            .get()
+            .filter(|policy| **policy != Policy::Never);
+        format!(
+            "`berthctl claim create {}/{identity} --vswitch {}{}{}`",
+            pod.namespace,
+            vswitch.map_or("", |row| row.name.as_str()),
+            policy.map_or_else(String::new, |policy| format!(
+                " --policy {}",
+                policy_word(*policy)
+            )),
+            cluster_flag(&pod.cluster)
+        )
+    }
+}

@@ -1,0 +1,160 @@
+//! Describes a running pod to [`AddressRequest`], and tells it from one that is still starting.
+
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimIdentity, ClaimName, ClaimTemplateName};
+use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, VSwitch};
+use berthd_allocator::claims::ordinal_slot;
+use berthd_allocator::request::{AddressRequest, Fit, Interface, Placement, Pod};
+use berthd_facts::annotations::{Link, secondary_networks};
+use berthd_facts::{FENCED, Facts, Lookup, NamedPod};
+use berthd_leader::wall_clock::now_wall_ms;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One interface that has its addresses.
+#[derive(Clone, Copy)]
+pub(super) struct Running<'a> {
+    pub row: &'a Allocation,
+    /// All interfaces of the pod, as [`rows`] orders them.
+    pub rows: &'a [Arc<Allocation>],
+}
+
+/// The slots that no pod has, and that no starting pod is about to take.
+pub(super) struct FreeSlots<'a> {
+    ledger: &'a Ledger,
+    facts: &'a Facts,
+    counts: BTreeMap<ClaimTemplateName, usize>,
+}
+
+/// The interfaces of this very pod: `eth0`, then the others in the order of their ADDs.
+pub(super) fn rows(ledger: &Ledger, pod: &NamedPod) -> Vec<Arc<Allocation>> {
+    let mut rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
+    let uid = pod.fact.uid.as_str();
+    rows.retain(|row| uid.is_empty() || ["", uid].contains(&row.pod.uid.as_str()));
+    rows.sort_by_key(|row| (!row.key.is_of_cluster_network(), row.generation));
+    rows
+}
+
+/// None while more interfaces may come, or if the operator fell silent before the pod's last ADD.
+pub(super) fn started(facts: &Facts, named: &NamedPod, rows: &[Arc<Allocation>]) -> Option<Pod> {
+    let bound_wall_ms = rows.iter().map(|row| row.bound_wall_ms).max()?;
+    let pod = Pod::reported(named.clone(), facts);
+    let Lookup::Known(fact, version) = facts.pod(&named.cluster, &named.namespace, &named.name)
+    else {
+        // Only the pod's runtime has named it.
+        return Some(Pod {
+            has_labels: false,
+            ..pod
+        });
+    };
+    let secondary = rows.iter().filter(|row| !row.key.is_of_cluster_network());
+    // Only the operator reports a pod's status.
+    let is_starting = version.epoch >= FENCED
+        && !fact.has_address
+        && secondary.count() < secondary_networks(&fact.annotations);
+    let is_outdated = facts.live_age_ms(&named.cluster).is_none()
+        && facts.predate(&named.cluster, bound_wall_ms, now_wall_ms());
+    (!is_starting && !is_outdated).then_some(pod)
+}
+
+impl Running<'_> {
+    pub fn request(&self, ledger: &Ledger, pod: &Pod, peer_annotations: bool) -> AddressRequest {
+        let interface = Interface {
+            link: Link::of(&self.row.key),
+            peer_annotations,
+            own_claim: self.own_claim(ledger, pod),
+            placement: self,
+        };
+        AddressRequest::of(pod, &interface, ledger)
+    }
+
+    pub fn is_first(&self) -> bool {
+        self.rows
+            .first()
+            .is_some_and(|first| first.key == self.row.key)
+    }
+
+    /// The pod's claim that the interface has, else the one that its next ADD would take.
+    fn own_claim<'a>(&self, ledger: &'a Ledger, pod: &Pod) -> Option<&'a Arc<Claim>> {
+        let row = self.row;
+        let held = row.claim.and_then(|id| ledger.claim(id));
+        held.filter(|claim| claim.name.pod().is_some()).or_else(|| {
+            let named =
+                ledger.claim_named(&ClaimName::of_sandbox(&row.key, &row.pod, ledger.version()));
+            if row.key.is_of_cluster_network() {
+                return named;
+            }
+            let plain =
+                ledger.claim_named(&pod.claim_name(ClaimIdentity::Pod(row.pod.name.clone())));
+            named.or(plain.filter(|_| self.is_first())).filter(|claim| {
+                claim.vswitch == row.vswitch
+                    && claim
+                        .network()
+                        .is_none_or(|network| *network == row.key.network)
+                    && !claim.is_bound_beside(&row.key)
+            })
+        })
+    }
+}
+
+impl Placement for Running<'_> {
+    /// The interface that has the address comes first, then one in its vSwitch, then the pod's first.
+    fn fit(
+        &self,
+        vswitch: Option<&VSwitch>,
+        _: Option<&str>,
+        has_it: &dyn Fn(&Allocation) -> bool,
+    ) -> Fit {
+        let holder = self.rows.iter().find(|row| has_it(row));
+        let near =
+            vswitch.and_then(|vswitch| self.rows.iter().find(|row| row.vswitch == vswitch.id));
+        match holder.or(near) {
+            Some(row) if row.key == self.row.key => Fit::Yes,
+            None if self.is_first() => Fit::LastResort,
+            _ => Fit::No,
+        }
+    }
+}
+
+impl<'a> FreeSlots<'a> {
+    pub fn of(ledger: &'a Ledger, facts: &'a Facts, pods: &[NamedPod]) -> Self {
+        let mut counts = BTreeMap::new();
+        for template in ledger.claim_templates() {
+            let free = (0..template.slots).filter(|number| is_free(ledger, template, *number));
+            counts.insert(template.name.clone(), free.count());
+        }
+        for named in pods
+            .iter()
+            .filter(|pod| !pod.fact.has_address && !pod.fact.node.is_empty())
+        {
+            if rows(ledger, named).is_empty()
+                && let Some(template) =
+                    AddressRequest::of_pod(&Pod::reported(named.clone(), facts), ledger).template()
+                && let Some(count) = counts.get_mut(&template.name)
+            {
+                *count = count.saturating_sub(1);
+            }
+        }
+        Self {
+            ledger,
+            facts,
+            counts,
+        }
+    }
+
+    /// Whether this pod's replacement would get a slot.
+    pub fn has_one_for(&self, template: &ClaimTemplate, pod: &NamedPod) -> bool {
+        match ordinal_slot(self.facts, &template.name, &pod.name, &pod.fact.owner) {
+            Some(number) => number < template.slots && is_free(self.ledger, template, number),
+            None => self
+                .counts
+                .get(&template.name)
+                .is_some_and(|count| *count > 0),
+        }
+    }
+}
+
+fn is_free(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> bool {
+    let claim = ledger.claim_named(&template.name.slot(number));
+    claim.is_none_or(|claim| matches!(claim.state, ClaimState::Held { .. }))
+}

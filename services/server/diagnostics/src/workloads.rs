@@ -1,0 +1,126 @@
+//! Compares claims and claim templates with the workloads that Kubernetes has.
+
+mod orphans;
+mod templates;
+#[cfg(test)]
+mod tests;
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::id::{ClusterName, Namespace};
+use berth_domain::row::{Claim, ClaimState, ClaimTemplate};
+use berth_domain::workload::split;
+use berth_proto::v1::WorkloadFact;
+use berthd_facts::{Facts, NamedPod, annotations};
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, HashMap};
+
+/// The objects of one manifest come and go within this time, in any order.
+const SETTLED_AFTER_MS: u64 = 5_000;
+
+/// One comparison.
+pub struct Workloads<'a> {
+    ledger: &'a Ledger,
+    facts: &'a Facts,
+    ledger_ms: u64,
+    /// All pods that need an address, read only if something is in doubt.
+    pods: OnceCell<HashMap<(ClusterName, Namespace), Vec<NamedPod>>>,
+}
+
+impl<'a> Workloads<'a> {
+    pub fn new(ledger: &'a Ledger, facts: &'a Facts, now_wall_ms: u64) -> Self {
+        // The ledger's time stands still between commands.
+        let idle_ms = now_wall_ms.saturating_sub(ledger.wall_time_ms());
+        Self {
+            ledger,
+            facts,
+            ledger_ms: ledger.ledger_time_ms() + idle_ms,
+            pods: OnceCell::new(),
+        }
+    }
+
+    /// Templates that select no pods, and annotations that reach none.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let templates = self.ledger.claim_templates();
+        let mut found: Vec<_> = templates.filter_map(|row| self.unmatched(row)).collect();
+        for cluster in self.facts.clusters_with_source() {
+            let annotated = self
+                .facts
+                .workloads(&cluster, |one| !one.misplaced_annotations.is_empty());
+            found.extend(annotated.iter().filter_map(|one| misplaced(&cluster, one)));
+        }
+        found
+    }
+
+    fn pods(&self, cluster: &ClusterName, namespace: &Namespace) -> &[NamedPod] {
+        let all = self.pods.get_or_init(|| {
+            let mut all = HashMap::<_, Vec<_>>::new();
+            for pod in self.facts.pods().unwrap_or_default() {
+                let namespace = (pod.cluster.clone(), pod.namespace.clone());
+                all.entry(namespace).or_default().push(pod);
+            }
+            all
+        });
+        all.get(&(cluster.clone(), namespace.clone()))
+            .map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether the claim has no holder, and the facts are newer than that. During a recovery any claim may have one.
+    fn is_vacant(&self, claim: &Claim) -> bool {
+        let ClaimState::Held { since_ms, .. } = claim.state else {
+            return false;
+        };
+        let age_ms = self.facts.current_age_ms(&claim.name.cluster);
+        !self.ledger.is_recovering()
+            && age_ms.is_some_and(|age_ms| since_ms + SETTLED_AFTER_MS + age_ms <= self.ledger_ms)
+    }
+
+    fn slots(&self, row: &ClaimTemplate) -> impl Iterator<Item = &Claim> {
+        (0..row.slots)
+            .filter_map(|number| Some(&**self.ledger.claim_named(&row.name.slot(number))?))
+    }
+
+    /// Whether no pod has a slot of the template, or would take one.
+    fn is_idle(&self, row: &ClaimTemplate) -> bool {
+        let name = &row.name;
+        let is_selected = |pod: &NamedPod| pod.fact.is_selected_by(row.selection());
+        self.facts.current_age_ms(&name.cluster).is_some()
+            && self.slots(row).all(|slot| self.is_vacant(slot))
+            && !self
+                .pods(&name.cluster, &name.namespace)
+                .iter()
+                .any(is_selected)
+    }
+}
+
+fn misplaced(cluster: &ClusterName, workload: &WorkloadFact) -> Option<Finding> {
+    let all = workload.misplaced_annotations.iter();
+    let of_pods: BTreeMap<_, _> = all
+        .filter(|(name, _)| annotations::is_known(name))
+        .collect();
+    let first = of_pods.keys().next()?;
+    let (kind, name) = split(&workload.name);
+    let namespace = &workload.namespace;
+    // The workload's author wrote the values, so none may end the shell's quotes.
+    let values = format!("{of_pods:?}").replace('\'', "\\u0027");
+    let mut patch =
+        format!(r#"{{"spec":{{"template":{{"metadata":{{"annotations":{values}}}}}}}}}"#);
+    if kind == "CronJob" {
+        patch = format!(r#"{{"spec":{{"jobTemplate":{patch}}}}}"#);
+    }
+    let remedy = if kind == "Job" {
+        "and create the Job again".to_owned()
+    } else {
+        format!("or run `kubectl -n {namespace} patch {kind}/{name} --type merge -p '{patch}'`")
+    };
+    let message = format!(
+        "the annotation {first} on {kind} {namespace}/{name} has no effect, because Berth reads it only on pods; move it into the \
+         manifest's pod template, {remedy}"
+    );
+    let subject = Subject {
+        kind: kind.into(),
+        ..Subject::pod(cluster, namespace, name)
+    };
+    Some(Finding::new(Reason::AnnotationMisplaced, subject, message))
+}

@@ -1,0 +1,118 @@
+//! Finds claim templates that miss their pods. A workload that merely has no pods at the moment is in order.
+
+use super::Workloads;
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::capacity::near::changes;
+use berth_domain::pod_networking::Labels;
+use berth_domain::row::{Claim, ClaimTemplate};
+use berth_domain::workload::{canonical, is_same, split};
+use berth_proto::v1::WorkloadFact;
+
+/// Names that differ by more letters are no typing mistake.
+const TYPOS_MAX: usize = 2;
+
+impl Workloads<'_> {
+    pub(super) fn unmatched(&self, row: &ClaimTemplate) -> Option<Finding> {
+        let name = &row.name;
+        let workload = canonical(row.workload.as_str());
+        let missing = self
+            .facts
+            .missing_owner(&name.cluster, &name.namespace, &workload);
+        let exists = missing.is_none() && self.facts.has_all(&name.cluster, split(&workload).0);
+        if exists && row.selector.is_none() || !self.is_idle(row) {
+            return None;
+        }
+        let known = self.facts.workloads(&name.cluster, |one| {
+            one.namespace == name.namespace.as_str()
+        });
+        let would_match = |one: &WorkloadFact| {
+            row.selection()
+                .selects(&[&one.name], &Labels::from_iter(one.pod_labels.clone()))
+        };
+        if known.iter().any(would_match) {
+            return None;
+        }
+        let meant = self.meant_workload(row, &known);
+        let is_new = !self.slots(row).any(Claim::had_a_holder);
+        let is_known = |name: &str| {
+            known
+                .iter()
+                .any(|one| one.name == name && !one.pod_labels.is_empty())
+        };
+        let mut last_owners = self.slots(row).filter_map(Claim::owners);
+        // Pods of other kinds may come and go unseen, so labels that have worked are doubted only if their workload has changed.
+        let has_wrong_labels = is_known(&workload)
+            || last_owners.any(|owners| workload.is_empty() && is_known(owners.workload()))
+            || workload.is_empty() && is_new && self.facts.has_all(&name.cluster, "CronJob");
+        let mut option = format!("--workload {}", meant.unwrap_or("KIND/NAME"));
+        let cause = match missing {
+            Some(missing) => format!("{missing} does not exist"),
+            None if has_wrong_labels => {
+                option = "--pod-labels LABELS".into();
+                "no pod or pod template has these labels".into()
+            }
+            // The facts lack this kind, so only a similar name shows a mistake.
+            None if is_new && !workload.starts_with("CronJob/") => {
+                format!("the workload is probably {}", meant?)
+            }
+            None => return None,
+        };
+        let subject = Subject {
+            kind: "IPClaimTemplate".into(),
+            ..Subject::pod(&name.cluster, &name.namespace, &name.name)
+        };
+        let message = format!(
+            "claim template {name} for {} selects no pod, because {cause}; {}",
+            row.selection(),
+            self.remedy(row, &option)
+        );
+        Some(Finding {
+            workload: meant.map(str::to_owned),
+            ..Finding::new(Reason::TemplateUnmatched, subject, message)
+        })
+    }
+
+    fn remedy(&self, row: &ClaimTemplate, option: &str) -> String {
+        let cluster = &row.name.cluster;
+        let namespace = &row.name.namespace;
+        let name = &row.name.name;
+        if self.facts.is_declared(&row.name.slot(0)) {
+            return format!(
+                "correct it with `kubectl -n {namespace} edit ipclaimtemplate {name}` and re-create the pods, or delete that object"
+            );
+        }
+        format!(
+            "correct it with `berthctl claim template set {namespace}/{name} --cluster {cluster} {option}` and re-create the pods, \
+             or free its addresses with `berthctl claim template delete {}`",
+            row.name
+        )
+    }
+
+    /// The namespace's workload with the most similar name, among those that no template names.
+    fn meant_workload<'a>(
+        &'a self,
+        row: &ClaimTemplate,
+        known: &'a [WorkloadFact],
+    ) -> Option<&'a str> {
+        let (kind, typed) = split(row.workload.as_str());
+        let has_template = |workload: &str| {
+            self.ledger.claim_templates().any(|other| {
+                other.name.namespace == row.name.namespace
+                    && is_same(other.workload.as_str(), workload)
+            })
+        };
+        let pods = self.pods(&row.name.cluster, &row.name.namespace).iter();
+        let all = pods
+            .map(|pod| pod.fact.workload())
+            .chain(known.iter().map(|one| one.name.as_str()));
+        // A Deployment's pods count as its own, and not as its ReplicaSet's.
+        let parent = typed.rsplit_once('-').filter(|_| kind == "ReplicaSet");
+        let typed = parent.map_or(typed, |(parent, _)| parent);
+        let measured = all.map(|workload| (changes(typed, split(workload).1), workload));
+        let near = measured.filter(|(typos, workload)| {
+            *typos <= TYPOS_MAX && *typos < typed.len() && !has_template(workload)
+        });
+        near.min().map(|(_, workload)| workload)
+    }
+}

@@ -1,0 +1,297 @@
+//! Berth's own Kubernetes objects: how far each is applied, and which pods it concerns.
+
+use super::list::FACTS_MAX;
+use super::{Facts, NamedPod, PodFact};
+use crate::annotations::{CLAIM_ANNOTATION, VSWITCH_ANNOTATION};
+use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
+use berth_domain::row::{Claim, LabelSelector};
+use berth_domain::workload::{Selection, split};
+use berth_proto::v1::{DeclaredFact, DeclaredState, WorkloadFact};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+pub const CLAIM: &str = "IPClaim";
+pub const TEMPLATE: &str = "IPClaimTemplate";
+pub const RULE: &str = "PodNetworking";
+pub const VSWITCH: &str = "VSwitch";
+/// Helm creates a release's custom objects last, so its pods may be this much faster.
+const HEAD_START_MS: u64 = 60_000;
+
+/// One object.
+#[derive(Clone, Debug)]
+pub struct Declared {
+    pub kind: String,
+    /// Empty for kinds without one.
+    pub namespace: String,
+    pub name: String,
+    pub fact: DeclaredFact,
+    /// The monotonic time at which it was first reported in its present state.
+    pub since_ms: u64,
+    /// How old the object was then.
+    pub age_ms: u64,
+    /// The workloads and bare pods that were created while it was terminating, as namespace and "KIND/NAME".
+    newcomers: BTreeSet<Key>,
+    pub is_gone: bool,
+    claim: Option<ClaimIdentity>,
+    pods: Option<LabelSelector>,
+    namespaces: Option<LabelSelector>,
+}
+
+/// Namespace and "KIND/NAME".
+type Key = (String, String);
+
+/// One cluster's objects. An ADD looks only at the unsettled ones, which are few.
+#[derive(Default)]
+pub(super) struct Objects {
+    applied: BTreeMap<Key, Arc<Declared>>,
+    /// An object that is gone stays here for as long as it has newcomers.
+    unsettled: BTreeMap<Key, Arc<Declared>>,
+}
+
+/// Whether an ADD made the claim at most a minute before an object was created, or later.
+pub fn is_young(claim: &Claim, created_wall_ms: u64) -> bool {
+    claim.first_add_wall_ms != 0
+        && claim.first_add_wall_ms.saturating_add(HEAD_START_MS) >= created_wall_ms
+}
+
+/// Whether the annotation has this value, for any interface.
+fn names(pod: &PodFact, annotation: &str, value: &str) -> bool {
+    let mut all = pod.annotations.iter();
+    all.any(|(name, said)| name.starts_with(annotation) && said.trim().eq_ignore_ascii_case(value))
+}
+
+impl Declared {
+    fn new(object: WorkloadFact, now_ms: u64) -> Self {
+        let fact = object.declared.unwrap_or_default();
+        let (kind, name) = split(&object.name);
+        let selector = |text: &Option<String>| LabelSelector::parse(text.as_ref()?).ok();
+        let now_wall_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        Self {
+            kind: kind.to_owned(),
+            namespace: object.namespace,
+            name: name.to_owned(),
+            since_ms: now_ms,
+            age_ms: now_wall_ms.saturating_sub(fact.created_wall_ms),
+            newcomers: BTreeSet::new(),
+            is_gone: false,
+            claim: ClaimIdentity::parse(&fact.claim).ok(),
+            pods: selector(&fact.pod_selector),
+            namespaces: selector(&fact.namespace_selector),
+            fact,
+        }
+    }
+
+    /// Keeps what an earlier report of the same object in the same state has gathered.
+    fn follow(&mut self, before: &Self) {
+        if self.fact.state == before.fact.state
+            && self.fact.created_wall_ms == before.fact.created_wall_ms
+        {
+            self.since_ms = before.since_ms;
+            self.age_ms = before.age_ms;
+            self.newcomers.clone_from(&before.newcomers);
+        }
+    }
+
+    /// The claim that an IPClaim declares.
+    pub fn claim(&self, cluster: &ClusterName) -> Option<ClaimName> {
+        Some(ClaimName {
+            cluster: cluster.clone(),
+            namespace: Namespace::new(&self.namespace).ok()?,
+            identity: self.claim.clone().filter(|_| self.kind == CLAIM)?,
+        })
+    }
+
+    /// Whether it has a say in the pod's addresses. Unless the pod `is_reported`, it may have any labels and owners.
+    pub fn concerns(&self, pod: &NamedPod, is_reported: bool) -> bool {
+        if !self.namespace.is_empty() && self.namespace != pod.namespace.as_str() {
+            return false;
+        }
+        let selection = Selection {
+            workload: &self.fact.workload,
+            selector: self.pods.as_ref(),
+        };
+        match (self.kind.as_str(), &self.claim) {
+            (CLAIM, Some(ClaimIdentity::Pod(name))) => *name == pod.name,
+            (CLAIM, Some(ClaimIdentity::Interface(of))) => of.pod == pod.name,
+            (CLAIM, Some(ClaimIdentity::Key(key))) => {
+                names(&pod.fact, CLAIM_ANNOTATION, key.as_str())
+            }
+            (TEMPLATE, _) if is_reported => pod.fact.is_selected_by(selection),
+            (TEMPLATE, _) => selection.may_select(&pod.name),
+            (RULE, _) if self.pods.is_some() || self.namespaces.is_some() => {
+                let fits = |selector: &Option<LabelSelector>, labels| {
+                    selector.iter().all(|one| one.mismatch(labels).is_none())
+                };
+                !is_reported
+                    || fits(&self.pods, &pod.fact.labels)
+                        && fits(&self.namespaces, &pod.namespace_labels)
+            }
+            (VSWITCH, _) => names(&pod.fact, VSWITCH_ANNOTATION, &self.name),
+            _ => false,
+        }
+    }
+
+    /// Whether the pod, or its workload, was created while this object was terminating.
+    pub fn is_newcomer(&self, pod: &NamedPod) -> bool {
+        let workload = match pod.fact.workload() {
+            "" => format!("Pod/{}", pod.name),
+            workload => workload.to_owned(),
+        };
+        self.newcomers
+            .contains(&(pod.namespace.to_string(), workload))
+    }
+
+    /// Why the ledger lacks what it declares, and what to do.
+    pub fn trouble(&self) -> String {
+        let mut object = format!("{}.berth.io {}", self.kind.to_lowercase(), self.name);
+        if !self.namespace.is_empty() {
+            object += &format!(" --namespace {}", self.namespace);
+        }
+        match self.fact.state() {
+            DeclaredState::Refused => format!(
+                "{self} is refused: {}. Remove that cause, or run `kubectl edit {object}`",
+                self.fact.problem
+            ),
+            DeclaredState::Terminating => format!(
+                "{self} is being deleted, and goes once nothing uses it (see `kubectl describe {object}`). An install cannot stop that: \
+                 if you still need it, apply it again when it is gone, for instance with `helm upgrade`"
+            ),
+            _ => format!(
+                "{self} is not applied yet; if this lasts, see `kubectl describe {object}`, and check that berth-operator runs"
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Declared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let slash = if self.namespace.is_empty() { "" } else { "/" };
+        write!(f, "{} {}{slash}{}", self.kind, self.namespace, self.name)
+    }
+}
+
+impl Objects {
+    pub(super) fn take(&mut self, object: WorkloadFact, now_ms: u64) {
+        let key = (object.namespace.clone(), object.name.clone());
+        self.applied.remove(&key);
+        let before = self.unsettled.remove(&key);
+        if !object.gone && self.applied.len() + self.unsettled.len() < FACTS_MAX {
+            let object = Arc::new(Declared::new(object, now_ms));
+            match object.fact.state() {
+                DeclaredState::Unspecified => None,
+                DeclaredState::Applied => self.applied.insert(key.clone(), object),
+                _ => self.unsettled.insert(key.clone(), object),
+            };
+        }
+        if let Some(before) = before {
+            self.inherit(key, before);
+        }
+    }
+
+    /// Takes the place of an older list's objects.
+    pub(super) fn follow(&mut self, before: Self) {
+        for (key, object) in before.unsettled {
+            self.inherit(key, object);
+        }
+    }
+
+    fn inherit(&mut self, key: Key, mut before: Arc<Declared>) {
+        if let Some(object) = self.unsettled.get_mut(&key) {
+            Arc::make_mut(object).follow(&before);
+        } else if !before.newcomers.is_empty() && !self.applied.contains_key(&key) {
+            Arc::make_mut(&mut before).is_gone = true;
+            self.unsettled.insert(key, before);
+        }
+    }
+
+    /// A workload or a bare pod was created or deleted. Helm takes a terminating object for its own, and does not create it again.
+    pub(super) fn note_workload(&mut self, workload: &Key, is_deleted: bool) {
+        self.unsettled.retain(|(namespace, _), object| {
+            let is_near = namespace.is_empty() || *namespace == workload.0;
+            if is_near && object.fact.state() == DeclaredState::Terminating {
+                let object = Arc::make_mut(object);
+                if is_deleted {
+                    object.newcomers.remove(workload);
+                } else if !object.is_gone {
+                    object.newcomers.insert(workload.clone());
+                }
+            }
+            !object.is_gone || !object.newcomers.is_empty()
+        });
+    }
+
+    fn unsettled_in(&self, namespace: &str) -> impl Iterator<Item = &Arc<Declared>> {
+        let from = self
+            .unsettled
+            .range((namespace.to_owned(), String::new())..);
+        from.map(|(_, object)| object)
+            .take_while(move |object| object.namespace == namespace)
+    }
+}
+
+impl Facts {
+    /// Reads a cluster's objects. Stale facts count too, so that an operator's crash lets no pod pass its object.
+    fn objects<T>(&self, cluster: &ClusterName, read: impl FnOnce(&Objects) -> T) -> Option<T> {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let known = state.clusters.get(cluster)?;
+        let list = known.usable(now_ms).unwrap_or(known.current.as_ref())?;
+        Some(read(&list.declared))
+    }
+
+    /// The pending, refused and terminating objects of a namespace, and those without one.
+    pub fn unsettled_in(&self, cluster: &ClusterName, namespace: &Namespace) -> Vec<Arc<Declared>> {
+        let found = self.objects(cluster, |objects| {
+            let all = objects
+                .unsettled_in(namespace.as_str())
+                .chain(objects.unsettled_in(""));
+            all.filter(|object| !object.is_gone).cloned().collect()
+        });
+        found.unwrap_or_default()
+    }
+
+    /// The unsettled objects of all namespaces, and those that went although a new workload needs them.
+    pub fn unsettled(&self, cluster: &ClusterName) -> Vec<Arc<Declared>> {
+        let found = self.objects(cluster, |objects| {
+            objects.unsettled.values().cloned().collect()
+        });
+        found.unwrap_or_default()
+    }
+
+    /// Whether an IPClaim declares the claim, or an IPClaimTemplate its slot.
+    pub fn is_declared(&self, claim: &ClaimName) -> bool {
+        let namespace = claim.namespace.as_str();
+        let declares = |object: &Declared| match &claim.identity {
+            ClaimIdentity::Slot { template, .. } => {
+                object.kind == TEMPLATE && object.name == template.as_str()
+            }
+            identity => object.claim.as_ref() == Some(identity),
+        };
+        let found = self.objects(&claim.cluster, |objects| {
+            let from = objects
+                .applied
+                .range((namespace.to_owned(), String::new())..);
+            let applied = from
+                .map(|(_, object)| object)
+                .take_while(|object| object.namespace == namespace);
+            applied
+                .chain(objects.unsettled_in(namespace))
+                .any(|object| !object.is_gone && declares(object))
+        });
+        found == Some(true)
+    }
+
+    /// An object that the ledger has as it is declared.
+    pub fn applied(
+        &self,
+        cluster: &ClusterName,
+        namespace: &str,
+        kind: &str,
+        name: &str,
+    ) -> Option<Arc<Declared>> {
+        let key = (namespace.to_owned(), format!("{kind}/{name}"));
+        self.objects(cluster, |objects| objects.applied.get(&key).cloned())?
+    }
+}

@@ -1,0 +1,166 @@
+//! Fencing by the overlay: machines that are cut off while their pods run on, and what the other machines' kernels drop.
+
+use super::{Fleet, Stage};
+use crate::make;
+use crate::world::Violation;
+use berth_domain::id::Generation;
+use berth_domain::row::{NodeEndpoint, TunnelledNetwork};
+use berth_proto::v1::NodeFact;
+use berth_testkit_core::random::Random;
+use berthd_allocator::sessions::FenceReport;
+use berthd_leader::sessions::BlockOrder;
+use std::collections::BTreeSet;
+
+/// A machine's part in the overlay. It survives a reboot, as the agent's saved state does.
+#[derive(Clone, Debug, Default)]
+pub struct Member {
+    /// Until this moment it reaches no server, no other machine and no API server.
+    cut_until: u64,
+    /// The machine's Node is deleted, while its agent and its pods run on.
+    pub is_deleted: bool,
+    /// The stream of routes does not reach it, although its renewals work.
+    pub is_deaf: bool,
+    /// The machine has had the stream since it was last cut off. Only such machines are promised never to hear an old pod.
+    has_rejoined: bool,
+    /// The generations of the binds whose packets it drops.
+    drops: BTreeSet<u64>,
+    blocked: BTreeSet<Generation>,
+}
+
+impl Fleet {
+    pub fn cut_off(&mut self, machine: usize, until: u64) {
+        let member = &mut self.machines[machine].overlay;
+        member.cut_until = until;
+        member.has_rejoined = false;
+    }
+
+    pub fn is_cut_off(&self, machine: usize) -> bool {
+        !self.is_calm && self.now < self.machines[machine].overlay.cut_until
+    }
+
+    /// Perhaps cuts a machine off, and moves its static pods by force. The old sandboxes outlive the partition.
+    pub fn draw_partition(&mut self, random: &mut Random) {
+        if !random.chance(2) {
+            return;
+        }
+        let count = self.machines.len();
+        let machine = random.below(count as u64) as usize;
+        let until = self.now + random.between(50, 900);
+        self.cut_off(machine, until);
+        for pod in 0..self.pods.len() {
+            if let Some(sandbox) = self.live(pod).and_then(|id| self.sandboxes.get_mut(&id))
+                && sandbox.node == machine
+                && sandbox.is_claimed
+            {
+                sandbox.kill_at = Some(until + random.below(200));
+                let other = machine + 1 + random.below(count as u64 - 1) as usize;
+                self.schedule(pod, other % count);
+            }
+        }
+    }
+
+    /// The Node objects. Runs without an overlay have none.
+    pub fn node_facts(&self) -> Vec<NodeFact> {
+        let machines = self
+            .machines
+            .iter()
+            .enumerate()
+            .filter(|_| self.has_overlay);
+        let facts = machines.map(|(number, machine)| NodeFact {
+            name: make::node_name(number).to_string(),
+            ready: !self.is_cut_off(number),
+            gone: machine.overlay.is_deleted,
+            ..NodeFact::default()
+        });
+        facts.collect()
+    }
+
+    /// N5: a machine stops dropping an old pod's packets only when that pod can send no more.
+    pub fn set_drops(&mut self, machine: usize, drops: BTreeSet<u64>) -> Result<(), Violation> {
+        let member = &mut self.machines[machine].overlay;
+        for lifted in member.drops.difference(&drops) {
+            if let Some(old) = self
+                .sandboxes
+                .values()
+                .find(|s| s.generation == *lifted && s.uses_or_would(self.now))
+            {
+                return Err(Violation::new(
+                    "N5",
+                    format!("node-{machine} hears {} again", old.key),
+                ));
+            }
+        }
+        member.drops = drops;
+        member.has_rejoined = true;
+        Ok(())
+    }
+
+    /// A sandbox is silent once all other machines outside the partition drop its packets.
+    pub(super) fn silence_dropped(&mut self) {
+        let dropped = BTreeSet::from_iter(self.machines.iter().flat_map(|one| &one.overlay.drops));
+        if dropped.is_empty() {
+            return;
+        }
+        for sandbox in self
+            .sandboxes
+            .values_mut()
+            .filter(|s| dropped.contains(&s.generation))
+        {
+            sandbox.is_silent |= self.machines.iter().enumerate().all(|(number, one)| {
+                number == sandbox.node
+                    || !one.is_registered
+                    || !one.overlay.has_rejoined
+                    || one.overlay.drops.contains(&sandbox.generation)
+            });
+        }
+    }
+
+    /// An agent carries out its orders. No DEL follows.
+    pub(super) fn block(&mut self, machine: usize, orders: &[BlockOrder]) {
+        for order in orders {
+            let Some(sandbox) = self
+                .sandboxes
+                .values_mut()
+                .find(|s| s.generation == order.bind.generation.0 && s.uses_or_would(self.now))
+            else {
+                continue;
+            };
+            sandbox.link_until = Some(self.now);
+            if sandbox.stage == Stage::Live {
+                let id = sandbox.id;
+                self.give_up(id);
+            }
+        }
+        self.machines[machine].overlay.blocked =
+            orders.iter().map(|order| order.bind.generation).collect();
+    }
+
+    pub(super) fn endpoint(&self, machine: usize) -> Option<NodeEndpoint> {
+        self.has_overlay.then(|| NodeEndpoint {
+            addresses: vec![[192, 0, 2, machine as u8 + 1].into()],
+            vxlan_port: 4789,
+            networks: Vec::new(),
+            macs: Vec::new(),
+        })
+    }
+
+    pub(super) fn fence_report(&self, machine: usize) -> FenceReport {
+        let member = &self.machines[machine].overlay;
+        let everything = ["0.0.0.0/0", "::/0"].map(|subnet| TunnelledNetwork {
+            network: make::network(),
+            subnet: subnet.parse().expect("a CIDR"),
+        });
+        let probe = |other| (make::node_name(other).to_string(), !self.is_cut_off(other));
+        FenceReport {
+            is_too_old: false,
+            blocked: member.blocked.clone(),
+            tunnelled: everything
+                .into_iter()
+                .filter(|_| self.has_overlay)
+                .collect(),
+            can_drop: self.has_overlay,
+            dropped: member.drops.iter().copied().map(Generation).collect(),
+            probes: (0..self.machines.len()).map(probe).collect(),
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Static addresses whose old pods still run: the agent's veto, and fencing by the overlay.
+
+use crate::judge::{finds, holds};
+use crate::plans::{quiet, with_sessions};
+use berth_domain::Ledger;
+use berth_sim::plan::Plan;
+use berth_sim::planted::Bug;
+use berthd_replica::planted::Planted;
+
+const FIXED: usize = 0;
+
+fn plan(members: u64) -> Plan {
+    let mut plan = with_sessions(quiet(members));
+    plan.has_overlay = true;
+    plan.fleet.nodes = 3;
+    plan.fleet.static_pods = 1;
+    plan
+}
+
+fn has_fence(ledger: &Ledger) -> bool {
+    ledger.nodes().any(|node| !node.fences.binds.is_empty())
+}
+
+fn has_overlay(ledger: &Ledger) -> bool {
+    ledger
+        .nodes()
+        .all(|node| node.endpoint.is_some() && !node.fences.tunnelled.is_empty())
+}
+
+/// Promise: when a Node is deleted under its living agent, its pod's address moves only after that agent has blocked it.
+#[test]
+fn a_living_agent_has_a_veto() {
+    finds(
+        plan(1),
+        Bug::Server(Planted::AgentOverruled),
+        "A2",
+        |script| {
+            let (_, address) = script.start(FIXED, 0)?;
+            script.delete_node(0);
+            assert_eq!(script.start(FIXED, 1)?.1, address);
+            Ok(())
+        },
+    );
+}
+
+/// Promise: a cut-off machine's address moves only when every other machine drops its packets. The fence ends after the machine's return.
+#[test]
+fn every_machine_confirms_the_fence() {
+    finds(
+        plan(1),
+        Bug::Server(Planted::FenceUnconfirmed),
+        "A2",
+        |script| {
+            let (_, address) = script.start(FIXED, 0)?;
+            script.until_ledger("the overlay", has_overlay)?;
+            script.wait(20)?;
+            script.stall_streams(2, true);
+            script.cut_off(0, 10_000);
+            script.schedule(FIXED, 1);
+            script.until_ledger("the fence", has_fence)?;
+            script.wait(100)?;
+            script.stall_streams(2, false);
+            assert_eq!(script.live(FIXED)?.1, address);
+            script.cut_off(0, 0);
+            script.until_ledger("the fence's end", |ledger| !has_fence(ledger))
+        },
+    );
+}
+
+/// Promise: an address also moves if the leader dies together with its machine.
+#[test]
+fn a_new_leader_fences_a_machine_that_it_never_heard() {
+    holds(&plan(3), |script| {
+        let (_, address) = script.start(FIXED, 0)?;
+        script.until_ledger("the overlay", has_overlay)?;
+        let leader = script.leader()?;
+        script.cut_off(0, 10_000);
+        script.isolate(leader);
+        assert_eq!(script.start(FIXED, 1)?.1, address);
+        Ok(())
+    });
+}
