@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # What the tests with a cluster of their own share. Sourcing it makes the script remove its cluster at the end, unless BERTH_KEEP_RUNS=1.
 . "$(dirname "${BASH_SOURCE[0]}")/env.sh"
-[ ! -e "$STATE" ] || { echo "there is a cluster $NAME already; remove it with down.sh --wipe, or choose another NAME" >&2; exit 2; }
+# A test that can go on with a kept cluster sets MAY_REUSE.
+[ ! -e "$STATE" ] || [ -n "${MAY_REUSE:-}" ] || { echo "there is a cluster $NAME already; remove it with down.sh --wipe, or choose another NAME" >&2; exit 2; }
 
 # Go collects garbage most while a heap is small, as kubectl's always is.
 export GOGC=${GOGC:-400}

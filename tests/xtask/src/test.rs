@@ -66,6 +66,8 @@ pub enum Name {
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
+    /// With --long: the guide to static addresses, and applications' owners by five seeds
+    Owners,
     /// With --long: the servers' data are destroyed and restored under load
     Restore,
     /// With --long: the only server's folder is rolled back under pinged pods
@@ -221,6 +223,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
         Name::TryIt => script("try-it.sh"),
         Name::Allowlist => script("allowlist.sh"),
+        Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),
         Name::Rollback => script("rollback"),
         Name::Shim => script("shim"),

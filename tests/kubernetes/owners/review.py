@@ -1,0 +1,121 @@
+"""The review after each step: it shows the cluster to the judge, and carries out the remedies that findings print."""
+
+from dataclasses import dataclass, field
+
+from apps import App
+from cluster import Failure, Namespace, await_none, check, is_ready
+from judge import Json, Judge, Pod, doubled_in_packets, doubled_in_status, names, senders
+from owner import Owner
+
+# How long a difference may be silent, and a finding may outlast its cause.
+FINDING_SECONDS = 75
+
+
+@dataclass
+class Review:
+    space: Namespace
+    owner: Owner
+    judge: Judge
+    witness: Pod
+    apps: list[App] = field(default_factory=list)
+    dead_nodes: set[str] = field(default_factory=set)
+    pods: list[Pod] = field(default_factory=list)
+    callers: list[Pod] = field(default_factory=list)
+
+    def manifests(self) -> list[Json]:
+        return [manifest for app in self.apps for manifest in app.manifests()]
+
+    def look(self) -> None:
+        pods = [pod for pod in self.space.pods() if pod.node not in self.dead_nodes]
+        self.pods = [pod for pod in pods if pod.labels["app"] != "witness"]
+        self.callers = [pod for pod in pods if pod.labels["app"] == "witness"]
+        if doubled := doubled_in_status(pods):
+            raise Failure("; ".join(doubled))
+
+    def unsettled(self, apps: list[App]) -> list[str]:
+        """Lists the applications that do not run as their manifests say."""
+        self.look()
+        left = [f"{pod.name} is not ready" for pod in self.callers if not pod.is_ready]
+        return left + [text for app in apps for text in app.unsettled(self.pods)]
+
+    def differences(self, pods: list[Pod]) -> list[str]:
+        return [text for pod in pods if (text := self.judge.difference(pod, self.manifests()))]
+
+    def findings(self, report: Json) -> list[Json]:
+        return [one for one in report["errors"] + report["warnings"] if any(names(one, pod) for pod in self.pods)]
+
+    def await_findings(self, seconds: float = FINDING_SECONDS) -> list[Json]:
+        """Waits until a finding names each pod that differs, and returns the findings that have a cause."""
+        found: list[Json] = []
+
+        def silent() -> list[str]:
+            found[:] = self.findings(check())
+            unnamed = [pod for pod in self.pods if not any(names(one, pod) for one in found)]
+            return [f"{text}, and no finding names it" for text in self.differences(unnamed)]
+
+        await_none(silent, seconds)
+        # Only a pod's successor shows whether an address is kept, so there the judge believes a finding.
+        kept = [pod for pod in self.pods if self.judge.declaration(pod, self.manifests()).is_kept]
+        suspects = [pod for pod in self.pods if pod in kept or self.differences([pod])]
+        return [one for one in found if any(names(one, pod) for pod in suspects)]
+
+    def judge_pods(self) -> None:
+        """Each pod has what was declared. A remedy may lead to another finding, but not to the same again."""
+        tried: set[tuple[str, str]] = set()
+        await_none(lambda: self.unsettled(self.apps))
+        while findings := self.await_findings():
+            for app in self.apps:
+                own = [one for one in findings if any(names(one, pod) for pod in app.own(self.pods))]
+                attempts = {(app.name, one["reason"]) for one in own}
+                if attempts & tried:
+                    raise Failure(f"the remedy did not work: {self.differences(self.pods)}")
+                tried |= attempts
+                if own:
+                    self.owner.mend(app, own)
+            await_none(lambda: self.unsettled(self.apps))
+        self.judge.remember(self.pods)
+
+    def unreached(self) -> list[str]:
+        log = self.space.kubectl("logs", self.witness.name)
+        if doubled := doubled_in_packets(log):
+            raise Failure("; ".join(doubled))
+        heard = {address: users[-1].split("/")[0] for address, users in senders(log).items()}
+        left = [
+            f"{pod.name} is not heard from {pod.address}" for pod in self.pods if heard.get(pod.address) != pod.name
+        ]
+        for caller in self.callers:
+            answers = self.space.answers(caller, [pod.address for pod in self.pods])
+            for pod, answer in zip(self.pods, answers, strict=True):
+                if not answer:
+                    left.append(f"{pod.name} does not answer {caller.node} at {pod.address}")
+                elif answer != pod.uid:
+                    raise Failure(f"{caller.node} reaches the pod {answer} at {pod.address}, which {pod.name} has")
+        return left
+
+    def judge_packets(self) -> None:
+        await_none(self.unreached, 30)
+
+    def judge_check(self, grace_seconds: float) -> None:
+        """Nothing is wrong, so `check` passes, and its warnings about the pods end."""
+
+        def false_alarms() -> list[str]:
+            report = check()
+            return [] if report["holds"] else [f"nothing is wrong, but check fails: {report['findings']}"]
+
+        await_none(false_alarms, grace_seconds)
+        await_none(lambda: [f"no cause for: {one['message']}" for one in self.findings(check())], FINDING_SECONDS)
+
+    def judge_all(self, grace_seconds: float = 0) -> None:
+        await_none(unready_parts)
+        self.judge_pods()
+        self.judge_packets()
+        self.judge_check(grace_seconds)
+
+
+def unready_parts() -> list[str]:
+    """Lists the nodes, and Berth's pods on them, that are not ready."""
+    items = Namespace("berth").get("nodes,pods")
+    # The pods of a deleted node linger for a minute.
+    nodes = [None, *(item["metadata"]["name"] for item in items if item["kind"] == "Node")]
+    parts = [item for item in items if item["spec"].get("nodeName") in nodes]
+    return [f"{item['metadata']['name']} is not ready" for item in parts if not is_ready(item)]
