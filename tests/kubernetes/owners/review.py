@@ -57,7 +57,9 @@ class Review:
         # Only a pod's successor shows whether an address is kept, so there the judge believes a finding.
         kept = [pod for pod in self.pods if self.judge.declaration(pod, self.manifests()).is_kept]
         suspects = [pod for pod in self.pods if pod in kept or self.differences([pod])]
-        return [one for one in found if any(names(one, pod) for pod in suspects)]
+        # A pod may have its address and still be in an object's way.
+        refused = [one for one in found if f"{one['kind']} {one['name']} is not ready" in self.owner.unapplied()]
+        return [one for one in found if one in refused or any(names(one, pod) for pod in suspects)]
 
     def judge_pods(self) -> None:
         """Each pod has what was declared. A remedy may lead to another finding, but not to the same again."""

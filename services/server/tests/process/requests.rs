@@ -194,3 +194,28 @@ async fn an_edit_is_reported() {
         .expect("set");
     assert_warns(&mut site, "should have vSwitch storage (PodNetworking all)").await;
 }
+
+/// Promise: a pod that was faster than its rule is offered its present address only if the rule permits that vSwitch.
+#[tokio::test]
+async fn a_remedy_keeps_no_address_that_the_rule_forbids() {
+    let (mut site, mut source) = site().await;
+    pod(&mut source, ("a", "a"), "", &[]).await;
+    site.given(add("a")).await;
+    for (vswitch, may_keep) in [("storage", false), ("pods", true)] {
+        let rule = v1::SetPodNetworkingRequest {
+            name: "all".into(),
+            match_all: true,
+            vswitches: vec![vswitch.into()],
+            allocation_type: "fixed".into(),
+            release: "never".into(),
+            ..Default::default()
+        };
+        PoliciesClient::new(site.berthd.channel().await)
+            .set_pod_networking(rule)
+            .await
+            .expect("set");
+        let warnings = site.warnings().await;
+        assert!(warnings.contains("kubectl delete pod a"), "{warnings}");
+        assert_eq!(warnings.contains("claim create"), may_keep, "{warnings}");
+    }
+}

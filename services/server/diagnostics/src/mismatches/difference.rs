@@ -138,12 +138,18 @@ impl Comparison<'_> {
             (Wanted::Owned(_), None) => return None,
             _ if !is_dynamic => return None,
             (Wanted::Key(_), None) => self.restart(),
+            (Wanted::Own, None) if self.vswitch().is_some() => self.restart(),
             (Wanted::Own, None) => {
                 let own = ClaimName::of_sandbox(&row.key, &row.pod, self.ledger.version());
-                format!(
+                let keep = format!(
                     "run {} to make its current address static",
                     self.create(&own.identity.to_string())
-                )
+                );
+                match source {
+                    // A claim that a person has made no longer follows the rule's edits.
+                    Source::Rule(_) => format!("{}, or {keep}", self.restart()),
+                    _ => keep,
+                }
             }
         };
         let actual = match self.held() {
