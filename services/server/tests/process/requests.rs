@@ -219,3 +219,27 @@ async fn a_remedy_keeps_no_address_that_the_rule_forbids() {
         assert_eq!(warnings.contains("claim create"), may_keep, "{warnings}");
     }
 }
+
+/// Promise: a key's IPClaim gets the address that a pod has long had by its annotation, by the printed remedy and without cooling.
+#[tokio::test]
+async fn a_late_object_takes_an_annotated_address_over() {
+    let (mut site, mut source) = site().await;
+    pod(&mut source, ("a", "a"), API, &[(ADDRESS, "10.0.3.77")]).await;
+    site.given(add("a")).await;
+    let claim = v1::CreateClaimRequest {
+        cluster: "main".into(),
+        namespace: "web".into(),
+        key: "vip".into(),
+        vswitch: "pods".into(),
+        addresses: vec!["10.0.3.77".into()],
+        policy: "never".into(),
+        declared_wall_ms: u64::MAX,
+        ..Default::default()
+    };
+    let refused = site.admin.create_claim(claim.clone()).await;
+    let said = refused.expect_err("a pod has it").to_string();
+    assert!(said.contains("scale the workload down"), "{said}");
+    site.end(&add("a")).await;
+    let created = site.admin.create_claim(claim).await.expect("created");
+    assert_eq!(created.into_inner().addresses, ["10.0.3.77"]);
+}

@@ -52,7 +52,14 @@ impl Requester {
                         && row.pod.namespace == name.namespace
                         && name.pod() == Some(&row.pod.name)
                 });
-                claim == Some(name) || is_its_pod
+                // The pod that named the address in an annotation will use this key.
+                let is_its_heir = claim.is_some_and(|last| {
+                    matches!(&last.identity, ClaimIdentity::Key(key) if key.address().is_some())
+                        && matches!(name.identity, ClaimIdentity::Key(_))
+                        && last.cluster == name.cluster
+                        && last.namespace == name.namespace
+                });
+                claim == Some(name) || is_its_pod || is_its_heir
             }
             Self::Template(row) => claim.and_then(ClaimName::template).as_ref() == Some(&row.name),
         }

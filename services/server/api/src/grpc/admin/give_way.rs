@@ -163,6 +163,18 @@ fn needs_restart(claim: &Claim, pod: &PodIdentity) -> Failure {
     })
 }
 
+/// A restart is not enough, because an older claim's next pod waits for no object.
+fn needs_stop(claim: &Claim, pod: &PodIdentity) -> Failure {
+    Failure::Refused(Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: format!(
+            "pod {}/{} has the address through its annotation; scale the workload down until the change is applied",
+            pod.namespace, pod.name
+        ),
+    })
+}
+
 fn holder<'a>(ledger: &'a Ledger, claim: &Claim) -> Option<&'a Arc<Allocation>> {
     match &claim.state {
         ClaimState::Bound { key, .. } => ledger.allocation(key),
@@ -194,13 +206,16 @@ impl Declaration {
                 matches!(&claim.name.identity, ClaimIdentity::Key(key) if key.address().is_some())
                     && claim.name.cluster == self.name.cluster
                     && claim.name.namespace == self.name.namespace
-                    && is_young(claim, self.created_wall_ms)
+                    && (self.name.pod().is_none() || is_young(claim, self.created_wall_ms))
             });
         let Some(claim) = found else {
             return Ok(None);
         };
         match (holder(ledger, claim).map(|row| &row.pod), self.name.pod()) {
-            (Some(pod), None) => Err(needs_restart(claim, pod)),
+            (Some(pod), None) if is_young(claim, self.created_wall_ms) => {
+                Err(needs_restart(claim, pod))
+            }
+            (Some(pod), None) => Err(needs_stop(claim, pod)),
             (Some(pod), Some(own)) if pod.name != *own => Ok(None),
             _ => self.checked(ledger, claim).map(Some),
         }
