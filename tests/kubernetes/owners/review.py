@@ -51,7 +51,9 @@ class Review:
         def silent() -> list[str]:
             found[:] = self.findings(check())
             unnamed = [pod for pod in self.pods if not any(names(one, pod) for one in found)]
-            return [f"{text}, and no finding names it" for text in self.differences(unnamed)]
+            refused = [f"{one['kind']} {one['name']} is not ready" for one in found]
+            left = self.differences(unnamed) + [text for text in self.owner.unapplied() if text not in refused]
+            return [f"{text}, and no finding names it" for text in left]
 
         await_none(silent, seconds)
         # Only a pod's successor shows whether an address is kept, so there the judge believes a finding.
