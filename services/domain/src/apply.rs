@@ -135,6 +135,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::RegisterNode(command) => register_node::decide(context, command),
         Command::RemoveNode(command) => remove_node::decide(context, command),
         Command::CreateClaim(command) => create_claim::decide(context, command),
+        Command::CreateClaimForAdd(command) => create_claim::for_add(context, command),
         Command::DeleteClaim(command) => delete_claim::decide(context, command),
         Command::Stock(command) => stock::decide(context, command),
         Command::Reclaim(command) => reclaim::decide(context, command),

@@ -156,6 +156,8 @@ stored! {
         MoveClaim(command: MoveClaim) = 64 hashed 48,
         /// Records what the leader has found out about a claim.
         NoteClaim(command: NoteClaim) = 65 hashed 49,
+        /// Creates the claim that a waiting ADD would make itself, if the cloud did not have to bring its named address first.
+        CreateClaimForAdd(command: CreateClaim) = 780 hashed 178,
         /// Records the owners of a pod that was bound before facts named them.
         NoteOwners(command: NoteOwners) = 660 hashed 66,
         /// A migrating guest runs in its other sandbox, and its claim's addresses follow it.
@@ -564,7 +566,7 @@ impl Command {
             Self::DeleteVSwitch(_) => "delete-vswitch",
             Self::RegisterNode(_) => "register-node",
             Self::RemoveNode(_) => "remove-node",
-            Self::CreateClaim(_) => "create-claim",
+            Self::CreateClaim(_) | Self::CreateClaimForAdd(_) => "create-claim",
             Self::DeleteClaim(_) => "delete-claim",
             Self::Stock(_) => "stock",
             Self::Reclaim(_) => "reclaim",

@@ -6,7 +6,7 @@ pub(super) use in_use::adopt;
 pub use in_use::{is_adoptable, taken_over};
 
 use super::{
-    Context, Decided, Decision, given, invalid, is_primary, recovering, security_groups,
+    Context, Decided, Decision, ending, given, invalid, is_primary, recovering, security_groups,
     set_claim_template,
 };
 use crate::command::CreateClaim;
@@ -42,6 +42,32 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
         ..claim
     }));
     let addresses = command.addresses.clone();
+    Ok(Decision {
+        changes,
+        outcome: Outcome::Claim { id, addresses },
+    })
+}
+
+/// The claim's policy applies at once, so that it also ends if the pod never starts.
+pub(super) fn for_add(context: &Context, command: &CreateClaim) -> Decided {
+    check_name(context, &command.name)?;
+    check_policy(&command.name, command.policy)?;
+    let vswitch = &context.vswitch(command.vswitch)?.row;
+    let id = ClaimId::of(context.revision, 0);
+    let addresses = command.addresses.clone();
+    let mut changes = Vec::new();
+    keep(context, &mut changes, vswitch, (id, &addresses))?;
+    let mut claim = Claim {
+        vswitch: vswitch.id,
+        addresses: addresses.clone(),
+        first_add_wall_ms: context.wall_ms,
+        ..fresh(context, id, &command.name, command.policy)
+    };
+    claim.state = ending::held(context, &claim, 0);
+    let life_cycle = claim.life_cycle_mut();
+    life_cycle.had_holder = true;
+    life_cycle.bound_at_ms = context.now_ms;
+    changes.push(made(claim));
     Ok(Decision {
         changes,
         outcome: Outcome::Claim { id, addresses },

@@ -44,7 +44,7 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
-            Self::NoteOwners(_) => OWNERS,
+            Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => OWNERS,
             Self::Bind(bind) if bind.owners.is_some() => OWNERS,
             Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,
             Self::BindAll(all) if all.binds.iter().any(|bind| bind.owners.is_some()) => OWNERS,

@@ -7,7 +7,7 @@ mod waiting;
 mod warnings;
 
 pub use notes::note_from_history;
-pub use slots::{ENDED_SLOT, ordinal_slot};
+pub use slots::ordinal_slot;
 pub use warnings::{Kind, Warning, warnings};
 
 use crate::term::LedgerView;

@@ -6,9 +6,9 @@
 mod clearance;
 mod defined_vswitch;
 mod definitions;
-mod ended_slot;
 mod in_use;
 mod limits;
+mod missing_claim;
 mod moves;
 mod own_address;
 mod ranges;
@@ -82,8 +82,8 @@ impl AdmissionGate {
                 Box::pin(self.allocate_requested(&request)).await
             }
             None => match self.allocate_once(Arc::clone(&request)).await {
-                // The pod's annotation, or an IPAMClaim's status, has asked for this address; or its slot needs one.
-                Err(failure) if failure.taken().is_some() || ended_slot::of(&failure).is_some() => {
+                // The pod's annotation, or an IPAMClaim's status, has asked for this address; or its claim must be created first.
+                Err(failure) if failure.taken().is_some() || failure.needed_claim().is_some() => {
                     Box::pin(self.allocate_requested(&request)).await
                 }
                 allocated => allocated,

@@ -1,5 +1,6 @@
 //! The closed set of reasons why a request fails. Only `grpc` knows their form on the wire.
 
+use berth_domain::command::CreateClaim;
 use berth_domain::id::{
     AttachmentKey, ClaimName, ClusterName, NodeName, NodePoolName, VSwitchName,
 };
@@ -105,6 +106,9 @@ pub enum Failure {
         /// When one comes free by itself, ms from now; none = nobody knows.
         retry_after_ms: Option<u64>,
     },
+    /// The ADD's claim must be created first. Admission does that, and repeats the ADD.
+    #[error("claim {} is still getting its address; try again", .0.name)]
+    ClaimNeeded(Box<CreateClaim>),
     /// An address that was asked for by name is not one that may be given out.
     #[error("{field}: {address} {reason}")]
     OutOfRange {
@@ -267,6 +271,7 @@ impl Failure {
             | Self::DeadlineTooShort { .. }
             | Self::Unknown { .. }
             | Self::Membership { .. }
+            | Self::ClaimNeeded(_)
             | Self::Unavailable { .. } => "",
         }
     }
@@ -276,6 +281,15 @@ impl Failure {
         match self {
             Self::Refused(Refusal::Taken { address }) => Some(*address),
             Self::Interface { why, .. } => why.taken(),
+            _ => None,
+        }
+    }
+
+    /// The claim that an ADD needs, with the addresses that its pod names.
+    pub fn needed_claim(&self) -> Option<&CreateClaim> {
+        match self {
+            Self::ClaimNeeded(claim) => Some(claim),
+            Self::Interface { why, .. } => why.needed_claim(),
             _ => None,
         }
     }

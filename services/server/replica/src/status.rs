@@ -141,7 +141,7 @@ fn refusal(failure: &Failure) -> v1::Refusal {
         Failure::Denied { .. } => RefusalCode::Denied,
         Failure::DiskLow { .. } => RefusalCode::DiskLow,
         Failure::Membership { .. } => RefusalCode::Membership,
-        Failure::Unavailable { .. } => RefusalCode::Unavailable,
+        Failure::Unavailable { .. } | Failure::ClaimNeeded(_) => RefusalCode::Unavailable,
     };
     refusal.code = code.into();
     refusal

@@ -3,9 +3,6 @@
 use berth_domain::id::{ClaimTemplateName, PodName};
 use berthd_facts::Facts;
 
-/// What an ADD does not find if its slot has ended and the template has a list. Admission then gives the slot an address.
-pub const ENDED_SLOT: &str = "slot";
-
 /// The slot of a StatefulSet's pod: its place among the set's ordinals. The template may have fewer slots. None = any other pod.
 pub fn ordinal_slot(
     facts: &Facts,

@@ -7,6 +7,7 @@ mod definition;
 pub(super) mod interfaces;
 mod key;
 mod missing_facts;
+pub(super) mod named_on_eni;
 mod other_zone;
 mod own_claim;
 mod placement;
@@ -364,9 +365,6 @@ fn places(
     let rule = known.rule.as_deref();
     let requested = requested(add)?;
     let named = named_vswitch(add, world)?;
-    if node.pool.is_some() && !requested.is_empty() {
-        return Err(Failure::Refused(not_on_enis(node)));
-    }
     let pod = Requirements {
         rule,
         vswitch: named.as_ref().map(|row| row.id),
@@ -440,18 +438,6 @@ fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, F
         return Ok(world.view.vswitch_of(*address).cloned());
     }
     Ok(None)
-}
-
-fn not_on_enis(node: &Node) -> Refusal {
-    let reason = format!(
-        "node {} gets its addresses from ENIs, where a specific address needs a claim; run `berthctl claim create NAMESPACE/POD --vswitch \
-         NAME --address ADDRESS`",
-        node.name
-    );
-    Refusal::Invalid {
-        field: REQUESTED,
-        reason,
-    }
 }
 
 /// All of the node's zone, the oldest first; at least one.

@@ -135,7 +135,7 @@ impl AdmissionGate {
 /// The addresses that a command asks for.
 pub(super) fn named(command: &Command) -> &[IpAddr] {
     match command {
-        Command::CreateClaim(create) => &create.addresses,
+        Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => &create.addresses,
         Command::MoveClaim(moved) => &moved.addresses,
         Command::SetClaimTemplate(set) => &set.addresses,
         Command::Adopt(adopt) => &adopt.addresses,
@@ -145,10 +145,12 @@ pub(super) fn named(command: &Command) -> &[IpAddr] {
 
 fn requester(ledger: &Ledger, command: &Command) -> Option<Requester> {
     Some(match command {
-        Command::CreateClaim(create) => match create.name.template() {
-            Some(name) => Requester::Template(ledger.claim_template(&name)?.clone()),
-            None => Requester::Claim(create.name.clone()),
-        },
+        Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => {
+            match create.name.template() {
+                Some(name) => Requester::Template(ledger.claim_template(&name)?.clone()),
+                None => Requester::Claim(create.name.clone()),
+            }
+        }
         Command::MoveClaim(moved) => Requester::Claim(ledger.claim(moved.claim)?.name.clone()),
         Command::SetClaimTemplate(set) => Requester::Template(set.template.clone().into()),
         _ => return None,

@@ -2,7 +2,7 @@
 //!
 //! Without an agent on the node the servers' word is enough: only they bind there.
 
-use super::{AdmissionGate, clearance, ended_slot, in_use};
+use super::{AdmissionGate, clearance, in_use};
 use crate::dispatch::TakenBack;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, Proposal};
@@ -32,20 +32,18 @@ impl AdmissionGate {
         let end = Instant::now() + Duration::from_millis(deadline_ms);
         let mut kept = Vec::new();
         loop {
-            let answer = ask(deadline_ms).await;
-            let ended = answer
-                .as_ref()
-                .err()
-                .and_then(ended_slot::of)
-                .map(str::to_owned);
-            if let Some((slot, request)) = ended.zip(requests.first()) {
-                let refilled =
-                    timeout_at(end, Box::pin(self.refill(&slot, request, deadline_ms))).await;
-                refilled.map_err(|_| Failure::Unavailable {
-                    reason: format!("slot {slot} is still getting its address; try again"),
-                })??;
-                deadline_ms = left_ms(end);
-                continue;
+            let mut answer = ask(deadline_ms).await;
+            let needed = answer.as_ref().err().and_then(Failure::needed_claim);
+            if let Some((claim, request)) = needed.cloned().zip(requests.first()) {
+                let created = Box::pin(self.create_missing(&claim, request, deadline_ms));
+                match timeout_at(end, created).await {
+                    Err(_) => return answer,
+                    Ok(Err(failure)) => answer = Err(failure),
+                    Ok(Ok(())) => {
+                        deadline_ms = left_ms(end);
+                        continue;
+                    }
+                }
             }
             // The node's actor chooses again by itself, unless the request or the pod's annotation has named the address.
             let address = answer.as_ref().err().and_then(Failure::taken);

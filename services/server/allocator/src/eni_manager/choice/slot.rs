@@ -3,14 +3,14 @@
 use super::claim::{self, doubted, holder, judge, supersedes, verdict};
 use super::other_zone::check_zone;
 use super::{Allocations, Decision, Known, Move, Plan, await_fact, has_waited, room, shared};
-use crate::claims::{ENDED_SLOT, ordinal_slot};
+use crate::claims::ordinal_slot;
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{ClaimRequirements, Requirements};
 use crate::holder::Verdict;
 use crate::term::Promised;
-use berth_domain::command::BindClaim;
+use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::id::ClaimName;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate, Node, Overflow};
@@ -292,14 +292,13 @@ impl Asked<'_> {
             Err(refusal) => return Decision::Refuse(Failure::Refused(refusal)),
         };
         if !template.ranges.is_empty() {
-            let name = name.identity.to_string();
-            return Decision::Refuse(
-                Refusal::NotFound {
-                    what: ENDED_SLOT,
-                    name,
-                }
-                .into(),
-            );
+            return Decision::Refuse(Failure::ClaimNeeded(Box::new(CreateClaim {
+                name,
+                vswitch: template.vswitch,
+                addresses: Vec::new(),
+                policy: template.policy,
+                security_groups: template.security_groups.clone(),
+            })));
         }
         let plan = Plan {
             candidates: { world.view.vswitch_by_id(template.vswitch).into_iter() }

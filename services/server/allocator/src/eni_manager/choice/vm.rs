@@ -6,8 +6,7 @@ mod instance;
 mod takeover;
 
 use super::{
-    Allocations, Choice, Decision, Found, Known, Plan, claim, has_waited, is_of, not_on_enis, plan,
-    shared,
+    Allocations, Choice, Decision, Found, Known, Plan, claim, has_waited, is_of, plan, shared,
 };
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
@@ -180,9 +179,6 @@ impl Case<'_> {
         let Some(first) = addresses.first() else {
             return Ok(());
         };
-        if self.node.pool.is_some() {
-            return Err(refused(not_on_enis(self.node).into()));
-        }
         if let Some(other) = plan.requested.iter().find(|one| !addresses.contains(one)) {
             return Err(refuse(
                 STATUS,

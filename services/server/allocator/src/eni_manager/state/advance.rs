@@ -97,6 +97,11 @@ impl EniManagerState {
         choice::promise(&add, &decision, &world);
         match decision {
             Decision::Bind(choice) => Some(self.propose_bind(add, choice, out)),
+            Decision::Find(plan) if self.node.pool.is_some() && !plan.requested.is_empty() => {
+                let failure = choice::named_on_eni::answer(&add, &self.node, &plan, &world);
+                add.answer(Err(failure));
+                None
+            }
             Decision::Find(plan) if let Some(choice) = self.offered(&add, &plan, world) => {
                 Some(self.propose_bind(add, choice, out))
             }

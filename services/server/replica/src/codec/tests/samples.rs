@@ -195,7 +195,8 @@ pub fn command() -> impl Strategy<Value = Command> {
         }),
         (claim_name(), any::<u64>(), addresses(), policy(), groups()).prop_map(
             |(name, vswitch, addresses, policy, security_groups)| {
-                Command::CreateClaim(CreateClaim {
+                let form = [Command::CreateClaim, Command::CreateClaimForAdd][vswitch as usize % 2];
+                form(CreateClaim {
                     name,
                     vswitch: VSwitchId(vswitch),
                     addresses,

@@ -1,0 +1,150 @@
+//! Creates the claim that an ADD needs first: for a slot that its policy has ended, or for a named address on a node with ENIs.
+//!
+//! The node's actor cannot choose its addresses, because it knows no other node's.
+
+use super::{AdmissionGate, Requester};
+use berth_domain::Ledger;
+use berth_domain::address::{AddressRange, Family};
+use berth_domain::choose::{complete_sets, listed};
+use berth_domain::command::{Command, CreateClaim};
+use berth_domain::id::{ClaimIdentity, ClaimName};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::ClaimTemplate;
+use berthd_replica::failure::Failure;
+use berthd_replica::request::{self, Allocate};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+impl AdmissionGate {
+    /// Succeeds if the ADD is worth another try, also when somebody else was faster.
+    pub(super) async fn create_missing(
+        &self,
+        claim: &CreateClaim,
+        add: &Allocate,
+        timeout_ms: u64,
+    ) -> Result<(), Failure> {
+        let created = self.propose_missing(claim, add, timeout_ms).await;
+        let name = claim.name.clone();
+        let exists = move |ledger: &Ledger| ledger.claim_named(&name).is_some();
+        if created.is_err() && self.reads.read(exists).await? {
+            return Ok(());
+        }
+        created
+    }
+
+    async fn propose_missing(
+        &self,
+        claim: &CreateClaim,
+        add: &Allocate,
+        timeout_ms: u64,
+    ) -> Result<(), Failure> {
+        let command = match claim.name.identity {
+            ClaimIdentity::Slot { number, .. } => self.for_slot(&claim.name, number).await?,
+            _ => {
+                let named = claim.clone();
+                let look = move |ledger: &Ledger| with_other_family(ledger, named);
+                Some(Command::CreateClaimForAdd(self.reads.read(look).await??))
+            }
+        };
+        let Some(command) = command else {
+            return Ok(());
+        };
+        let proposal = request::proposal(&add.principal, add.trace_id, None, command);
+        match self.propose_cleared(proposal, timeout_ms).await?.result {
+            Ok(_) => Ok(()),
+            // The caller tries to take it back, or names its holder as far as this tenant may know.
+            Err(Refusal::AddressInUse { address, .. }) if claim.addresses.contains(&address) => {
+                Err(Refusal::Taken { address }.into())
+            }
+            Err(Refusal::AddressInUse { .. }) => Err(Failure::Unavailable {
+                reason: format!(
+                    "another request took the address for claim {} first; try again",
+                    claim.name
+                ),
+            }),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    /// None = the template is gone.
+    async fn for_slot(&self, slot: &ClaimName, number: u32) -> Result<Option<Command>, Failure> {
+        let name = slot.template();
+        let look = move |ledger: &Ledger| ledger.claim_template(&name?).cloned();
+        let Some(template) = self.reads.read(look).await? else {
+            return Ok(None);
+        };
+        let own_cooling = self
+            .own_cooling(&Requester::Template(template.clone()), &template.ranges)
+            .await?;
+        let look = move |ledger: &Ledger| choose(ledger, &template, number, &own_cooling);
+        match self.reads.read(look).await? {
+            None => Err(exhausted(&slot.identity)),
+            command => Ok(command),
+        }
+    }
+}
+
+/// Adds an address of the family that the pod leaves open.
+fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim, Refusal> {
+    let Some(vswitch) = ledger.vswitch(claim.vswitch) else {
+        return Ok(claim);
+    };
+    let single = |at: &IpAddr| AddressRange {
+        first: *at,
+        last: *at,
+    };
+    let ranges: Vec<_> = claim.addresses.iter().map(single).collect();
+    let sets = vec![claim.addresses.clone()];
+    let addresses = complete_sets(ledger, vswitch, &ranges, &BTreeSet::new(), sets);
+    let addresses = addresses.map_err(|_| Refusal::Invalid {
+        field: "claim",
+        reason: format!(
+            "vSwitch {} has no free address of the other IP family; free one, or name both addresses",
+            vswitch.name
+        ),
+    })?;
+    Ok(CreateClaim { addresses, ..claim })
+}
+
+/// Prefers the address at the slot's place in the list, which it most likely had before.
+fn choose(
+    ledger: &Ledger,
+    template: &ClaimTemplate,
+    number: u32,
+    own_cooling: &BTreeSet<IpAddr>,
+) -> Option<Command> {
+    let vswitch = ledger.vswitch(template.vswitch)?;
+    let at_its_place: Vec<_> = Family::ALL
+        .into_iter()
+        .filter_map(|family| {
+            listed(&template.ranges, family)
+                .take(number as usize + 1)
+                .last()
+        })
+        .map(|at| AddressRange {
+            first: at,
+            last: at,
+        })
+        .collect();
+    let out_of = |ranges: &[AddressRange]| {
+        complete_sets(ledger, vswitch, ranges, own_cooling, vec![Vec::new()]).ok()
+    };
+    Some(Command::CreateClaim(CreateClaim {
+        name: template.name.slot(number),
+        vswitch: vswitch.id,
+        addresses: out_of(&at_its_place).or_else(|| out_of(&template.ranges))?,
+        policy: template.policy,
+        security_groups: template.security_groups.clone(),
+    }))
+}
+
+/// The pod's event shows this, so it names no other tenant.
+fn exhausted(slot: &ClaimIdentity) -> Failure {
+    Failure::Refused(Refusal::Invalid {
+        field: "claim",
+        reason: format!(
+            "slot {slot} has released its address, and no address in its claim template's list is available now; add one to the list, or \
+             find their holders with `berthctl whohas`"
+        ),
+    })
+}
