@@ -4924,6 +4924,9 @@ pub struct Claim {
     /// What is gone, in a list of orphaned claims: "StatefulSet/db" or "namespace shop". Empty in every other answer.
     #[prost(string, tag = "660")]
     pub orphaned_by: ::prost::alloc::string::String,
+    /// Whether the cloud holds its address for Berth, so that nobody else in the VPC can get it; absent = its vSwitch is in no cloud.
+    #[prost(bool, optional, tag = "780")]
+    pub is_in_cloud: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListAllocationsRequest {

@@ -74,7 +74,7 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::Change;
 use crate::version::MACHINES;
 
-pub use begin_job::JOB_ADDRESSES_MAX;
+pub use begin_job::{DETACHED_ADDRESSES_MAX, JOB_ADDRESSES_MAX};
 pub(crate) use bind::addresses::is_primary;
 pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;

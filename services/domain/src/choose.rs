@@ -7,8 +7,7 @@ mod free;
 pub mod node;
 pub mod vswitch;
 
-pub(crate) use free::free;
-pub use free::{Short, complete_sets, free_sets, listed};
+pub use free::{Short, complete_sets, free, free_sets, listed};
 pub use node::{Barred, NodeStock};
 pub use vswitch::VSwitchPool;
 

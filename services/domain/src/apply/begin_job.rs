@@ -3,11 +3,14 @@
 mod assign;
 mod create_eni;
 mod delete_eni;
+mod detached;
 mod move_eni;
 mod take_over;
 mod unassign;
 
 pub(super) use create_eni::{check_slot, check_trunk, check_zone};
+
+pub use detached::DETACHED_ADDRESSES_MAX;
 
 pub(in crate::apply) use delete_eni::leaving;
 pub(in crate::apply) use move_eni::origin;
@@ -43,10 +46,18 @@ pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
                 security_groups,
                 addresses,
             };
-            create_eni::decide(context, node()?, &asked)
+            match command.node {
+                NO_NODE => detached::create(context, &asked),
+                _ => create_eni::decide(context, node()?, &asked),
+            }
         }
-        Plan::Assign { eni, addresses } => assign::decide(context, node()?, *eni, addresses),
-        Plan::Unassign { eni, addresses } => unassign::decide(context, node()?, *eni, addresses),
+        Plan::Assign { eni, addresses } => match command.node {
+            NO_NODE => detached::assign(context, *eni, addresses),
+            _ => assign::decide(context, node()?, *eni, addresses),
+        },
+        Plan::Unassign { eni, addresses } => {
+            unassign::decide(context, command.node, *eni, addresses)
+        }
         Plan::TakeOver { claim, generation } => {
             take_over::decide(context, node()?, *claim, *generation)
         }
@@ -275,15 +286,12 @@ fn check_total(
 }
 
 /// The addresses, which are free or a claim's, are the job's from now on.
-fn reserve(
-    context: &Context,
-    vswitch: &VSwitch,
-    node: &nodes::Entry,
-    job: &Job,
-) -> Result<Vec<Change>, Refusal> {
-    check_total(context, node, &job.addresses)?;
+fn reserve(context: &Context, vswitch: &VSwitch, job: &Job) -> Result<Vec<Change>, Refusal> {
+    if job.node != NO_NODE {
+        check_total(context, context.node(job.node)?, &job.addresses)?;
+    }
     let after = AddressState::Reserved {
-        node: node.row.id,
+        node: job.node,
         job: job.id,
     };
     let reserved = |address: &IpAddr| {

@@ -198,12 +198,7 @@ fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<Strin
 }
 
 /// Free addresses of one family, from the vSwitch's end.
-pub(crate) fn free(
-    ledger: &Ledger,
-    vswitch: &VSwitch,
-    family: Family,
-    count: usize,
-) -> Vec<IpAddr> {
+pub fn free(ledger: &Ledger, vswitch: &VSwitch, family: Family, count: usize) -> Vec<IpAddr> {
     let is_free = |at: &IpAddr| {
         let phase = ledger.phase(*at);
         in_range(vswitch, *at).is_ok() && matches!(phase, Phase::NeverUsed | Phase::Free)

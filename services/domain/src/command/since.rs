@@ -125,6 +125,11 @@ impl Command {
             }
             Self::Repair(_) | Self::Recover(_) | Self::ConfirmNode(_) => CARE,
             Self::BeginJob(begin) => match &begin.plan {
+                Plan::CreateEni { .. } | Plan::Assign { .. } | Plan::Unassign { .. }
+                    if begin.node == crate::row::NO_NODE =>
+                {
+                    OWNERS
+                }
                 Plan::CreateEni {
                     has_own_groups: true,
                     ..

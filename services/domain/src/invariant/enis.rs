@@ -163,6 +163,7 @@ fn enis_are_settled(ledger: &Ledger, worked_on: &BTreeSet<EniNumber>) -> Result<
         let eni = match &state {
             AddressState::Held { on: Some(on), .. } => Some(&on.eni),
             AddressState::Idle { eni, .. } | AddressState::Cooling { eni, .. } => eni.as_ref(),
+            AddressState::Reserved { .. } => continue,
             _ => None,
         };
         if eni.is_none_or(|id| ledger.eni_named(NO_NODE, id).is_none()) {

@@ -348,6 +348,13 @@ impl Ledger {
         addresses
     }
 
+    /// Whether the cloud holds the claim's addresses on an ENI, or a job is moving them. None = its vSwitch is in no cloud.
+    pub fn is_in_cloud(&self, claim: &Claim) -> Option<bool> {
+        self.vswitch(claim.vswitch)?.cloud.as_ref()?;
+        let state = self.address_state(*claim.addresses.first()?);
+        Some(!matches!(state, Some(AddressState::Held { on: None, .. })))
+    }
+
     pub fn claim(&self, id: ClaimId) -> Option<&Arc<Claim>> {
         self.claims.get(id)
     }

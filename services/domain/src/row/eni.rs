@@ -15,7 +15,7 @@ stored! {
         pub id: Option<EniId> = 2,
         /// Its hardware address; none until it is made.
         pub mac: Option<MacAddress> = 3,
-        /// For which node. The node may have been removed since: then the ENI is leaving. [`NO_NODE`] = it waits for its claim's pod.
+        /// For which node. The node may have been removed since: then the ENI is leaving. [`NO_NODE`] = it holds idle static addresses.
         pub node: NodeId = 4,
         pub vswitch: VSwitchId = 5,
         pub kind: EniKind = 6,

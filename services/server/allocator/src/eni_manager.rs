@@ -15,4 +15,4 @@ mod work;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use actor::{Changed, End, EniManager, ParkClaim, Wake};
+pub(crate) use actor::{Changed, End, EniManager, Wake};

@@ -7,7 +7,6 @@
 
 mod ledger;
 mod need;
-mod parking;
 mod serve;
 mod shortage;
 
@@ -57,6 +56,8 @@ pub struct NodeEnis {
     pub free: BTreeMap<VSwitchId, u64>,
     /// False while the cloud refuses this node new ENIs.
     pub can_create: bool,
+    /// Whether an idle static address that leaves this node can wait on a detached ENI.
+    pub can_park: bool,
     /// The classes of rules and claims that the cloud refuses for now, with their groups spelt out.
     pub refused_classes: Vec<(VSwitchId, Vec<SecurityGroup>)>,
     /// Their security groups that no ENI can have.
@@ -206,6 +207,7 @@ impl NodeEnis {
             enis: Vec::new(),
             free: BTreeMap::new(),
             can_create: true,
+            can_park: true,
             refused_classes: Vec::new(),
             bad_groups: Vec::new(),
         }

@@ -12,6 +12,7 @@ mod housekeeping;
 mod message;
 mod orphans;
 mod owners;
+mod parking;
 mod recovery;
 mod sessions;
 mod start;

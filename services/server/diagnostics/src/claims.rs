@@ -4,10 +4,16 @@ use crate::finding::{Finding, Subject};
 use crate::reason::Reason;
 use crate::workloads::Workloads;
 use berth_domain::Ledger;
+use berth_domain::row::{Claim, ClaimState};
+use berth_domain::version::OWNERS;
 use berthd_allocator::claims::{Kind, Warning, warnings};
 use berthd_facts::Facts;
 use berthd_leader::wall_clock::now_wall_ms;
 use std::collections::HashSet;
+use std::sync::Arc;
+
+/// How long an idle address may take to reach an ENI.
+const PARKING_MS: u64 = 30_000;
 
 /// Those whose pod exists, and gets an event.
 pub(crate) fn with_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> {
@@ -30,6 +36,42 @@ pub(crate) fn without_pod(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item 
         .filter(|one| !one.pod_exists)
         .map(finding)
         .chain(orphans)
+        .chain(exposed(ledger))
+}
+
+/// Claims whose addresses the cloud should hold by now. A lost one has its own finding.
+fn exposed(ledger: &Ledger) -> Vec<Finding> {
+    // Ledger time stands still between two entries.
+    let now_ms = ledger.ledger_time_ms() + now_wall_ms().saturating_sub(ledger.wall_time_ms());
+    let is_overdue = |claim: &Claim| match claim.state {
+        ClaimState::Held { since_ms, .. } => since_ms + PARKING_MS <= now_ms,
+        ClaimState::Bound { .. } => false,
+    };
+    let cause = if ledger.version() < OWNERS {
+        "finish the upgrade of the servers"
+    } else if ledger.node_pools().next().is_none() {
+        "create a node pool, whose security groups Berth needs for an ENI"
+    } else {
+        "`berthctl cloud status` shows what the cloud has refused"
+    };
+    let claims = ledger.claims().filter(|claim| {
+        !ledger.cluster_row().is_released
+            && claim.lost.is_none()
+            && is_overdue(claim)
+            && ledger.is_in_cloud(claim) == Some(false)
+    });
+    let finding = |claim: &Arc<Claim>| {
+        let message = format!(
+            "the address of claim {} is on no ENI, so the cloud may give it to something else; {cause}",
+            claim.name
+        );
+        Finding::new(
+            Reason::ClaimExposed,
+            Subject::named("Claim", &claim.name),
+            message,
+        )
+    };
+    claims.map(finding).collect()
 }
 
 fn finding(warning: Warning) -> Finding {

@@ -106,6 +106,15 @@ pub enum Failure {
         /// When one comes free by itself, ms from now; none = nobody knows.
         retry_after_ms: Option<u64>,
     },
+    /// A static address needs a shared ENI on its pod's node, and that needs a primary address.
+    #[error(
+        "vSwitch {vswitch} has no address left, and node {node} needs one for a new ENI that can take the pod's static address; end a pod \
+         or delete a claim in that vSwitch, or schedule the pod on a node that has an ENI there (see `berthctl eni list`)"
+    )]
+    NoPrimaryAddress {
+        vswitch: VSwitchName,
+        node: NodeName,
+    },
     /// The ADD's claim must be created first. Admission does that, and repeats the ADD.
     #[error("claim {} is still getting its address; try again", .0.name)]
     ClaimNeeded(Box<CreateClaim>),
@@ -254,7 +263,9 @@ impl Failure {
         match self {
             Self::Interface { why, .. } => why.event_reason(),
             Self::Refused(refusal) => of_ledger(refusal),
-            Self::Exhausted { .. } | Self::RangeFull { .. } => "SubnetFull",
+            Self::Exhausted { .. } | Self::RangeFull { .. } | Self::NoPrimaryAddress { .. } => {
+                "SubnetFull"
+            }
             Self::Cooling { .. } => "AddressesCooling",
             Self::HandOverPending { .. } | Self::HandOverAwaited { .. } => "WaitingForProof",
             Self::SlotsTaken { .. } => "SlotsTaken",

@@ -76,7 +76,9 @@ fn refusal(failure: &Failure) -> v1::Refusal {
             };
         }
         Failure::Refused(reason) => ledger(reason, &mut refusal),
-        Failure::Exhausted { .. } | Failure::RangeFull { .. } => RefusalCode::Exhausted,
+        Failure::Exhausted { .. }
+        | Failure::RangeFull { .. }
+        | Failure::NoPrimaryAddress { .. } => RefusalCode::Exhausted,
         Failure::Cooling { retry_after_ms, .. } => {
             refusal.retry_after_ms = *retry_after_ms;
             RefusalCode::Cooling

@@ -146,7 +146,7 @@ async fn a_static_address_waits_for_room() {
     world.agree().await;
 }
 
-/// Promise: a static address that loses the only ENI of its vSwitch is parked on a new one, of its rule's class.
+/// Promise: a static address that loses the only ENI of its vSwitch is parked on a detached one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_static_address_is_parked_on_a_new_eni() {
     let (world, _facts) = world("ecs.g7.large", "shared").await;
@@ -159,16 +159,13 @@ async fn a_static_address_is_parked_on_a_new_eni() {
         ..World::pool(&["pods"], "shared")
     };
     world.client.set_node_pool(pool).await.expect("set");
-    let is_new = |eni: &v1::Eni| {
-        eni.id != old.eni
-            && eni.addresses.contains(&old.address)
-            && eni.security_groups == ["sg-machines"]
-    };
+    let is_new = |eni: &v1::Eni| eni.state == "kept" && eni.addresses.contains(&old.address);
     world
         .until("it is parked", async || {
             world.enis().await.iter().any(is_new) && is_taken(&world, &first)
         })
         .await;
+    assert_eq!(shown(&db.next(2).begin(&world.client).await), shown(&first));
 }
 
 /// Promise: warm addresses that fill all of a node's ENIs do not keep a trunk member out.

@@ -15,6 +15,7 @@ mod modes;
 mod moves;
 mod outages;
 mod own_groups;
+mod parking;
 mod periods;
 mod pods;
 mod policies;

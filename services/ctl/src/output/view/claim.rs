@@ -61,11 +61,20 @@ impl Item for v1::Claim {
             ("ends in", ends_in(self)),
             ("next pod waits for", self.awaits.clone()),
             ("wait ends in", awaits_in(self)),
+            ("reserved in the cloud", in_cloud(self).to_owned()),
             ("address lost to", self.lost_to.clone()),
             ("security groups", self.security_groups.join(", ")),
             ("generation", self.generation.to_string()),
             ("revision", self.revision.to_string()),
         ])
+    }
+}
+
+fn in_cloud(claim: &v1::Claim) -> &'static str {
+    match claim.is_in_cloud {
+        Some(true) => "yes",
+        Some(false) => "not yet",
+        None => "",
     }
 }
 

@@ -321,6 +321,7 @@ fn wire_claim() -> v1::Claim {
         holder_pod: word("db-0"),
         security_groups: vec![word("sg-db")],
         awaits_ms: Some(51_300),
+        is_in_cloud: Some(true),
         orphaned_by: String::new(),
     }
 }

@@ -6,7 +6,7 @@ use crate::command::Report;
 use crate::id::{EniId, MacAddress};
 use crate::outcome::Refusal;
 use crate::planted::{self, Planted};
-use crate::row::{EniState, Step};
+use crate::row::{EniState, NO_NODE, Step};
 use std::net::IpAddr;
 
 pub(super) fn create<'a>(
@@ -68,12 +68,16 @@ fn created<'a>(
         .filter(|at| !there.contains(at));
     let missing: Vec<IpAddr> = missing.copied().collect();
     working.free(&missing, &[]);
-    match working.is_leaving() {
-        true => working.go(Step::Delete),
-        false => {
-            working.eni.state = EniState::Available;
-            working.go(Step::Attach);
-        }
+    if working.is_leaving() {
+        working.go(Step::Delete);
+    } else if working.eni.node == NO_NODE {
+        working.eni.state = EniState::Kept;
+        let addresses = working.job.addresses.clone();
+        working.idle(&addresses);
+        working.end();
+    } else {
+        working.eni.state = EniState::Available;
+        working.go(Step::Attach);
     }
     Ok(working)
 }

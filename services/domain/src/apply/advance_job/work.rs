@@ -4,8 +4,8 @@ use crate::apply::{Context, Decision, ending};
 use crate::id::{NodeId, Owner};
 use crate::outcome::Outcome;
 use crate::row::{
-    AddressState, CALL_LIFE_MS, Cause, Change, Claim, Eni, EniState, Job, LateDetach, Lost, Node,
-    OnEni, Step,
+    AddressState, CALL_LIFE_MS, Cause, Change, Claim, Eni, EniState, Job, LateDetach, Lost,
+    NO_NODE, Node, OnEni, Step, Work,
 };
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -157,7 +157,9 @@ impl<'a> Working<'a> {
 
     /// The job is done with these addresses: the cloud has them nowhere of ours. What was in use on a node that is gone rests first.
     pub(super) fn free(&mut self, addresses: &[IpAddr], foreign: &[IpAddr]) {
-        let node_gone = self.context.ledger.node(self.eni.node).is_none();
+        let is_parking =
+            self.eni.node == NO_NODE && !matches!(self.job.work, Work::DeleteEni | Work::MoveEni);
+        let node_gone = !is_parking && self.context.ledger.node(self.eni.node).is_none();
         let after = match node_gone {
             true => ending::cooling(self.context, self.eni.vswitch, self.eni.node, None),
             false => AddressState::Free {

@@ -32,13 +32,25 @@ pub(super) fn decide(
     }
     paired(vswitch, addresses)?;
     whole_claim(context, addresses)?;
+    check_room(context, eni, addresses, node.row.addresses_per_eni)?;
+    let job = job(context, eni, Work::Assign, addresses.to_vec());
+    let changes = reserve(context, vswitch, &job)?;
+    Ok(begun(job, changes))
+}
+
+/// The ENI takes `capacity` addresses of each family.
+pub(super) fn check_room(
+    context: &Context,
+    eni: &Eni,
+    addresses: &[IpAddr],
+    capacity: u32,
+) -> Result<(), Refusal> {
     never_taken_back(context, eni, addresses)?;
     let on_it = context.ledger.addresses_on(eni);
     for family in Family::ALL {
         let of = |at: &&IpAddr| Family::of(**at) == family;
         let come = addresses.iter().filter(of).count() as u32;
         let used = on_it.iter().filter(of).count() as u32;
-        let capacity = node.row.addresses_per_eni;
         if come > 0 && used.saturating_add(come) > capacity {
             let eni = eni.number;
             return Err(Refusal::EniFull {
@@ -48,9 +60,7 @@ pub(super) fn decide(
             });
         }
     }
-    let job = job(context, eni, Work::Assign, addresses.to_vec());
-    let changes = reserve(context, vswitch, node, &job)?;
-    Ok(begun(job, changes))
+    Ok(())
 }
 
 /// What has left this ENI by a call whose end is not known may still be taken off it.

@@ -3,7 +3,7 @@
 use super::{begun, job, of_a_cloud, one_call, paired, reserve, whole_claim};
 use crate::address::Family;
 use crate::apply::{Context, Decided, invalid, security_groups};
-use crate::id::{EniNumber, SecurityGroup, VSwitchId};
+use crate::id::{EniNumber, NodeId, SecurityGroup, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, Node, VSwitch, Work};
@@ -23,7 +23,7 @@ pub(super) struct Asked<'a> {
 pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> Decided {
     let vswitch = of_a_cloud(context, asked.vswitch)?;
     check_zone(node, vswitch)?;
-    let security_groups = security_groups::sorted(asked.security_groups)?;
+    security_groups::sorted(asked.security_groups)?;
     one_call(asked.addresses)?;
     paired(vswitch, asked.addresses)?;
     static_alone(context, node, asked)?;
@@ -32,14 +32,24 @@ pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> D
         EniKind::Secondary | EniKind::Trunk => check_slot(context, &node.row)?,
     }
     check_room(context, &node.row, asked)?;
+    planned(context, node.row.id, vswitch, asked)
+}
+
+/// The new row and its job.
+pub(super) fn planned(
+    context: &Context,
+    node: NodeId,
+    vswitch: &VSwitch,
+    asked: &Asked,
+) -> Decided {
     let eni = Eni {
         number: EniNumber(context.revision.0),
         id: None,
         mac: None,
-        node: node.row.id,
+        node,
         vswitch: vswitch.id,
         kind: asked.kind,
-        security_groups,
+        security_groups: security_groups::sorted(asked.security_groups)?,
         primary: primary(asked.addresses)?,
         state: EniState::Planned,
         late_detach: None,
@@ -48,7 +58,7 @@ pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> D
         has_own_groups: asked.has_own_groups,
     };
     let job = job(context, &eni, Work::CreateEni, asked.addresses.to_vec());
-    let mut changes = reserve(context, vswitch, node, &job)?;
+    let mut changes = reserve(context, vswitch, &job)?;
     changes.push(Change::Eni {
         number: eni.number,
         before: None,

@@ -82,11 +82,19 @@ pub(crate) fn is_primary(
     (node, eni): (NodeId, Option<&EniId>),
     address: IpAddr,
 ) -> bool {
-    let is_shared = ledger
-        .node(node)
-        .is_some_and(|row| row.addresses_per_eni != 1);
     let eni = eni.and_then(|id| ledger.eni_named(node, id));
-    is_shared && eni.is_some_and(|eni| eni.primary == address && eni.kind != EniKind::Member)
+    let Some(eni) = eni.filter(|eni| eni.primary == address && eni.kind != EniKind::Member) else {
+        return false;
+    };
+    match ledger.node(node) {
+        Some(row) => row.addresses_per_eni != 1,
+        None => {
+            let on_it = ledger.addresses_on(eni);
+            node == crate::row::NO_NODE
+                && ledger.version() >= crate::version::OWNERS
+                && on_it.iter().filter(|at| at.is_ipv4()).count() > 1
+        }
+    }
 }
 
 /// Whether an allocation has an address that cannot leave its ENI, and so can be no claim's.

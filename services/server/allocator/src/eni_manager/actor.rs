@@ -7,7 +7,7 @@ use crate::term::Term;
 use crate::term::message::{Ask, GiveBack, Grant, Purpose, Reload, Scheduled, SpareEnis, Yield};
 use berth_actors::{Actor, Context, Handler, OneTimer, Reply, Unanswered};
 use berth_domain::choose::Families;
-use berth_domain::id::{ClaimId, NodeId, Revision, VSwitchId};
+use berth_domain::id::{NodeId, Revision, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
@@ -51,10 +51,6 @@ pub struct Changed(pub Vec<Dated>);
 /// A claim that was waited for changed, or facts arrived.
 #[derive(Clone, Copy, Debug)]
 pub struct Wake;
-
-/// Puts a claim's unassigned address on an ENI of this node, if one has room, so that the cloud cannot give it away.
-#[derive(Clone, Copy, Debug)]
-pub struct ParkClaim(pub ClaimId);
 
 /// The term or the node is over.
 #[derive(Clone, Debug)]
@@ -420,14 +416,6 @@ impl Handler<SpareEnis> for EniManager {
             let from = NodeId(self.node.0 + 1);
             self.perform(Effect::SpareEnis { count, from }, context);
         }
-    }
-}
-
-impl Handler<ParkClaim> for EniManager {
-    fn handle(&mut self, ParkClaim(claim): ParkClaim, context: &mut Context<Self>) {
-        self.work(context, |state, world, out| {
-            state.park_claim(claim, world, out)
-        });
     }
 }
 

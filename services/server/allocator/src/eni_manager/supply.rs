@@ -87,8 +87,6 @@ pub(super) struct Supply {
     pub waiting: BTreeMap<Arc<AttachmentKey>, Need>,
     /// ADDs that wait for their static address.
     pub incoming: BTreeMap<Arc<AttachmentKey>, Incoming>,
-    /// Claims without a pod, which are parked here once their ENI is ready.
-    pub parking: BTreeSet<ClaimId>,
     /// See [`Planner::vacating`].
     pub vacating: BTreeSet<EniNumber>,
     /// By the number of their request for addresses, or of their proposal.

@@ -228,9 +228,7 @@ impl NodeEnis {
                 Step::Assign(eni),
             ]);
         }
-        // Outside the pool's vSwitches there may be no other ENI to park the address on.
-        let may_evict =
-            |eni: &EniUsage| eni.parked > 0 && self.spec.pool.takes_from(eni.class.vswitch);
+        let may_evict = |eni: &EniUsage| eni.parked > 0 && self.can_park;
         let eni = self.fullest(need, |eni| may_evict(eni) && self.can_assign(need, eni))?;
         Some(vec![Step::Evict(eni), Step::Assign(eni)])
     }
@@ -350,10 +348,11 @@ impl NodeEnis {
             .filter(|(_, eni)| takes_one(eni))
             .collect();
         let missing = (enis.len() + 1).saturating_sub(slots as usize);
-        // A claim's own ENI is only detached, and keeps its address. A shared one would leave its parked addresses to anybody in the VPC.
+        // A claim's own ENI is only detached, and keeps its address. A shared one needs another place for its parked addresses.
         let is_dedicated = on_trunk || self.spec.addresses_per_eni == 1;
         enis.retain(|(_, eni)| {
-            let guards_addresses = eni.parked > 0 && !is_dedicated && eni.status == Status::Open;
+            let guards_addresses =
+                eni.parked > 0 && !is_dedicated && eni.status == Status::Open && !self.can_park;
             eni.pods == 0
                 && eni.kind != EniKind::Trunk
                 && eni.status != Status::Stuck

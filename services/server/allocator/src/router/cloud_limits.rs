@@ -49,6 +49,7 @@ impl Handler<GetCloudLimits> for Router {
             classes: errors.resting_classes(since_ms),
             nodes: by_node(Scope::Node),
             enis: by_node(Scope::Enis),
+            is_parking_refused: errors.is_parking_refused(),
         });
     }
 }

@@ -3,38 +3,26 @@
 use super::Router;
 use super::actors::TermActors;
 use super::orphans::{Evidence, Orphans, Scan};
+use super::parking::Parking;
 use crate::claims::{Inputs, Sweep};
-use crate::eni_manager::ParkClaim;
 use crate::ip_allocator::state::EXPIRE_ROWS;
-use crate::term::LedgerView;
 use berth_actors::{Context, Handler, Reply, Unanswered};
-use berth_domain::command::{BeginJob, Command, Expire, Plan, Proof, Release};
-use berth_domain::id::{ClaimId, EniId, EniNumber, NodeId, Principal};
+use berth_domain::command::{Command, Expire, Proof, Release};
+use berth_domain::id::{NodeId, Principal};
 use berth_domain::outcome::{Answer, Outcome};
-use berth_domain::row::{Claim, ClaimState, Eni, EniState, NO_NODE};
 use berthd_replica::journal::{Committed, Propose};
 use berthd_replica::request::{Caller, Released, Request, proposal, released};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use tracing::Span;
 
 /// How often it looks.
 const EVERY_MS: u64 = 1_000;
-/// A pod that changes nodes is there by then.
-const PARK_AFTER_MS: u64 = 5_000;
-/// Claims looked at each time: all of a hundred thousand within minutes, at no cost that shows.
-const CLAIMS_PER_LOOK: usize = 256;
 
 #[derive(Debug)]
 pub(super) struct Housekeeping {
     /// The ledger time at which something is due next.
     pub due_ms: Option<u64>,
     expiring: bool,
-    /// Claims that had pods and stand nowhere, and since when; monotonic.
-    /// Also how many nodes were asked to park each.
-    nowhere: BTreeMap<ClaimId, (u64, usize)>,
-    /// ENIs that were kept for claims which are gone, and when each is next asked to go; monotonic.
-    abandoned: BTreeMap<EniNumber, u64>,
+    pub parking: Parking,
     claims: Sweep,
     orphans: Orphans,
     is_seeking: bool,
@@ -58,8 +46,7 @@ impl Housekeeping {
         Self {
             due_ms,
             expiring: false,
-            nowhere: BTreeMap::new(),
-            abandoned: BTreeMap::new(),
+            parking: Parking::default(),
             claims: Sweep::default(),
             orphans: Orphans::default(),
             is_seeking: false,
@@ -77,11 +64,10 @@ impl Router {
         if let Some(leading) = self.leading() {
             leading.follow_guests();
             leading.claim_imported();
-            leading.park_claims(now_ms);
-            leading.end_abandoned_enis(now_ms);
             leading.time_recovery_out(now_ms);
             leading.watch_claims(now_ms);
         }
+        self.park_claims(context);
         self.watch_nodes();
         self.seek_departed(context);
         context.run_later(EVERY_MS, Self::keep_house);
@@ -229,68 +215,7 @@ impl TermActors {
         }
     }
 
-    /// What a pod has had stays with the cluster: on an ENI nobody else in the cloud can take it. A node with room takes it in, unless its
-    /// pod comes meanwhile.
-    fn park_claims(&mut self, now_ms: u64) {
-        if !self.term.makes_enis.get() {
-            return;
-        }
-        let view = self.term.view.borrow();
-        let mut nowhere = view.standing_nowhere(ClaimId(0), CLAIMS_PER_LOOK);
-        nowhere.retain(|claim| {
-            claim.was_ever_used() && matches!(claim.state, ClaimState::Held { .. })
-        });
-        let before = std::mem::take(&mut self.housekeeping.nowhere);
-        for claim in nowhere {
-            let (since_ms, mut attempt) = before.get(&claim.id).copied().unwrap_or((now_ms, 0));
-            let is_due = now_ms >= since_ms + PARK_AFTER_MS;
-            if is_due && self.term.watchers.borrow().contains_key(&claim.name) {
-                // Its pod would take it off that ENI at once. If the pod still waits, it watches again.
-                self.wake_watchers(&claim.name);
-            } else if is_due && let Some(node) = parking_node(&view, &claim, attempt) {
-                attempt += 1;
-                let actor = self.nodes.get(&node).into_iter();
-                actor.for_each(|actor| actor.deliver(ParkClaim(claim.id)));
-            }
-            let since_ms = if is_due { now_ms } else { since_ms };
-            self.housekeeping
-                .nowhere
-                .insert(claim.id, (since_ms, attempt));
-        }
-    }
-
-    /// An ENI that is on nothing was its claim's alone: it goes when that is gone, and its addresses have rested.
-    fn end_abandoned_enis(&mut self, now_ms: u64) {
-        let before = std::mem::take(&mut self.housekeeping.abandoned);
-        let mut due = Vec::new();
-        {
-            let view = self.term.view.borrow();
-            let claimed = view.standing_on(NO_NODE);
-            let claimed: BTreeSet<EniId> = claimed.map(|(_, eni)| eni.clone()).collect();
-            let is_abandoned = |eni: &&Arc<Eni>| {
-                let id = eni.id.as_ref();
-                eni.state == EniState::Kept && id.is_some_and(|id| !claimed.contains(id))
-            };
-            for eni in view.enis().filter(is_abandoned) {
-                let vswitch = view.vswitch_by_id(eni.vswitch);
-                let rest_ms = EVERY_MS + vswitch.map_or(0, |row| row.cooling_ms);
-                let known_ms = before.get(&eni.number).copied();
-                let is_due = known_ms.is_some_and(|due_ms| now_ms >= due_ms);
-                due.extend(is_due.then_some(eni.number));
-                let next_ms = known_ms.filter(|_| !is_due).unwrap_or(now_ms + rest_ms);
-                self.housekeeping.abandoned.insert(eni.number, next_ms);
-            }
-        }
-        for eni in due {
-            // A trunk that is on no node serves no pod.
-            let trunk_too = true;
-            let (node, plan) = (NO_NODE, Plan::DeleteEni { eni, trunk_too });
-            let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
-            self.propose(Command::BeginJob(BeginJob { node, plan }), reply);
-        }
-    }
-
-    fn propose(&self, command: Command, reply: Reply<Committed>) {
+    pub(super) fn propose(&self, command: Command, reply: Reply<Committed>) {
         let principal = Principal::new("berthd/housekeeping").expect("plain"); // fixed text within the limit
         let span = Span::none();
         let proposal = proposal(&principal, None, None, command);
@@ -301,26 +226,4 @@ impl TermActors {
             reply,
         });
     }
-}
-
-/// The node to ask at this attempt: those with an ENI in the claim's vSwitch, and then the others of its zone, which may create one.
-fn parking_node(view: &LedgerView, claim: &Claim, attempt: usize) -> Option<NodeId> {
-    let vswitch = view
-        .vswitch_by_id(claim.vswitch)
-        .filter(|row| row.cloud.is_some())?;
-    let enis = view
-        .enis()
-        .filter(|eni| eni.vswitch == claim.vswitch && eni.state == EniState::InUse);
-    let with_eni: BTreeSet<NodeId> = enis.map(|eni| eni.node).collect();
-    let near = view
-        .nodes()
-        .filter(|node| node.pool.is_some() && node.zone == vswitch.zone);
-    let (mut nodes, others): (Vec<_>, Vec<_>) = near
-        .map(|node| node.id)
-        .partition(|id| with_eni.contains(id));
-    // Each claim begins with another node.
-    let first = claim.id.0.checked_rem(nodes.len() as u64).unwrap_or(0);
-    nodes.rotate_left(first as usize);
-    nodes.extend(others);
-    nodes.get(attempt.checked_rem(nodes.len())?).copied()
 }

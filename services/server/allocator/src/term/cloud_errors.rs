@@ -5,7 +5,7 @@ mod classes;
 use super::Drift;
 use berth_cloud::budget::Level;
 use berth_domain::id::{EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
-use berth_domain::row::{Cause, Job, Work};
+use berth_domain::row::{Cause, Job, NO_NODE, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -259,6 +259,11 @@ impl CloudErrors {
     /// Whether something was refused here, and nothing has come since; also when it rests no more.
     pub(crate) fn was_refused(&self, what: Scope) -> bool {
         self.rests.contains_key(&what)
+    }
+
+    /// Whether the last try to park a static address has failed for a cause that concerns them all.
+    pub(crate) fn is_parking_refused(&self) -> bool {
+        self.was_refused(Scope::Enis(NO_NODE)) || self.was_refused(Scope::Node(NO_NODE))
     }
 
     /// When the first rest ends of those that keep something from this node; none = nothing rests.

@@ -15,6 +15,8 @@ pub struct CloudLimits {
     pub nodes: BTreeMap<NodeId, String>,
     /// Why a node gets no further ENI.
     pub enis: BTreeMap<NodeId, String>,
+    /// Whether the cloud refuses ENIs for idle static addresses.
+    pub is_parking_refused: bool,
     /// ENIs that get no new pods, and are replaced after their last one.
     pub closed: BTreeSet<EniNumber>,
     /// ENIs that get no new pods, and keep their slot even when they are empty.

@@ -333,10 +333,13 @@ impl LedgerView {
         claims.filter_map(|(id, on)| Some((self.claims.get(&id)?, &on.eni)))
     }
 
-    /// Up to `limit` claims after `after` whose addresses stand nowhere.
-    pub(crate) fn standing_nowhere(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
-        let ids = self.places.nowhere(after, limit).into_iter();
-        ids.filter_map(|id| self.claims.get(&id).cloned()).collect()
+    /// The claims of the cloud's vSwitches whose addresses are on no ENI.
+    pub(crate) fn exposed(&self) -> impl Iterator<Item = &Arc<Claim>> {
+        let claims = self.places.nowhere().filter_map(|id| self.claims.get(id));
+        claims.filter(|claim| {
+            let vswitch = self.vswitch_by_id(claim.vswitch);
+            vswitch.is_some_and(|row| row.cloud.is_some())
+        })
     }
 
     /// Why nothing is given out, while a recovery is open.

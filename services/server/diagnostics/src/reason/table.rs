@@ -182,6 +182,9 @@ reasons! {
         ClaimInDoubt(Claim: Warning) alert "",
             "Berth cannot tell whether the claim should have ended",
             "run `berthctl claim delete`, or `berthctl claim extend --policy keep`";
+        ClaimExposed(Claim: Warning) alert "",
+            "the claim's address is on no ENI, so the cloud may give it to something else",
+            "see `berthctl cloud status`";
         ClaimLost(Claim: Warning) alert "BerthStaticPodWithoutAddress",
             "something else in the cloud has the claim's address",
             "see `berthctl claim show`";

@@ -150,7 +150,8 @@ impl<'a> NodeLoad<'a> {
             })
         });
         enis.map(|eni| {
-            let stays = eni.pods + eni.parked > 0 || eni.kind == EniKind::Trunk;
+            let stays =
+                eni.pods > 0 || eni.parked > 0 && !node.can_park || eni.kind == EniKind::Trunk;
             let count = if self.can_fetch(eni.class.vswitch) {
                 u32::from(stays && eni.primary != Primary::Taken)
             } else {

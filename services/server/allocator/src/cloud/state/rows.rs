@@ -7,7 +7,7 @@ use berth_cloud::eni::Tags;
 use berth_cloud::id::{CloudVSwitchId, EniId, InstanceId};
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::*;
-use berth_domain::row::{Cause, Change, Eni, EniKind, Job, Node, NodePool, Step, VSwitch};
+use berth_domain::row::{Cause, Change, Eni, EniKind, Job, NO_NODE, Node, NodePool, Step, VSwitch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -97,10 +97,21 @@ impl CloudState {
                 .enis
                 .get(&job.eni)
                 .is_some_and(|eni| self.has_own_class(eni)),
-            tags: self.all_tags(job.node),
+            tags: self.tags_of(job),
             trunk: self.trunk(job),
             outlives: self.outlives(job),
         }
+    }
+
+    /// An ENI without a node gets the tags of a pool, since a RAM policy may demand them.
+    fn tags_of(&self, job: &Job) -> Tags {
+        let mut tags = self.all_tags(job.node);
+        let pools = self.pools.values().filter(|_| job.node == NO_NODE);
+        if let Some(pool) = pools.min_by_key(|pool| !pool.vswitches.contains(&job.vswitch)) {
+            let own = pool.eni_tags.iter();
+            tags.extend(own.map(|tag| (tag.key.to_string(), tag.value.to_string())));
+        }
+        tags
     }
 
     /// Whether a rule or a claim, and not the pool, has chosen its vSwitch or its security groups.
@@ -116,7 +127,8 @@ impl CloudState {
     fn outlives(&self, job: &Job) -> bool {
         let eni = self.enis.get(&job.eni);
         let pool = self.pool(job.node);
-        eni.is_some_and(|eni| eni.kind == EniKind::Member)
+        job.node == NO_NODE
+            || eni.is_some_and(|eni| eni.kind == EniKind::Member)
             || pool.is_some_and(|pool| pool.mode == NodeMode::Exclusive)
     }
 

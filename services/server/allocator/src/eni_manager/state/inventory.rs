@@ -7,6 +7,7 @@ use crate::term::{Flaw, Scope};
 use berth_cloud::budget::Level;
 use berth_domain::row::{Eni, EniKind, EniState, Job, Step, Work};
 use berth_domain::version::LIFE_CYCLE;
+use berth_domain::version::OWNERS;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ impl EniManagerState {
             model: NodeEnis {
                 enis,
                 can_create: !rests(Scope::Enis(self.node.id)),
+                can_park: world.view.version() >= OWNERS && !cloud.troubles.is_parking_refused(),
                 refused_classes: cloud
                     .troubles
                     .resting_classes(world.now_ms)

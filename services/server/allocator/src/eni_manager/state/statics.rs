@@ -7,11 +7,11 @@ use super::{Effect, EniManagerState, World};
 use crate::eni_manager::choice::{Move, Source};
 use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed};
 use crate::eni_manager::work::{Add, Phase};
-use crate::eni_model::{Class, Need, NodeSpec, Requirements, Shortage, Step};
-use crate::term::{Flaw, Standing};
+use crate::eni_model::{Class, Need, NodeSpec, Shortage, Step};
+use crate::term::Flaw;
 use berth_domain::command::Plan;
 use berth_domain::id::{ClaimId, NodeId};
-use berth_domain::row::{Claim, ClaimState, Eni, EniKind, EniState};
+use berth_domain::row::{Claim, Eni, EniKind, EniState};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -215,53 +215,6 @@ impl EniManagerState {
             _ => return,
         };
         self.begin_move(claim.id, node, plan, world, out);
-    }
-
-    /// Parks a claim's address that is on no ENI, if that displaces no pod and no other claim.
-    pub(crate) fn park_claim(&mut self, id: ClaimId, world: World<'_>, out: &mut Vec<Effect>) {
-        let is_exposed = |claim: &&Arc<Claim>| {
-            matches!(
-                (&claim.state, world.view.standing(claim)),
-                (ClaimState::Held { .. }, Standing::Nowhere)
-            )
-        };
-        let (Some(claim), Some(spec)) = (
-            world.view.claim_by_id(id).filter(is_exposed),
-            world.spec_of(&self.node),
-        ) else {
-            return;
-        };
-        // Its pod is not known, but probably has the rule that names the vSwitch.
-        let is_pools = spec.pool.takes_from(claim.vswitch);
-        let rule = world
-            .view
-            .pod_networkings()
-            .find(|rule| !is_pools && rule.spec.vswitches.contains(&claim.vswitch));
-        let Ok(need) = spec.need(
-            &Requirements::of_claim(claim, rule.map(Arc::as_ref)),
-            world.view,
-        ) else {
-            return;
-        };
-        let is_quiet = self.supply.incoming.values().all(|one| one.claim.id == id)
-            && !self.supply.rests(world.now_ms);
-        let Some(inventory) = self.inventory_for(claim, world).filter(|_| is_quiet) else {
-            return;
-        };
-        let Some(need) = inventory.model.parking_need(need, claim.lost.is_none()) else {
-            return;
-        };
-        let mut planner = Planner::new(&inventory);
-        let steps = planner
-            .incoming(&need, &claim.addresses)
-            .unwrap_or_default();
-        if let Some(plan) = arrival(claim, &steps, &inventory) {
-            return self.begin_move(id, self.node.id, plan, world, out);
-        }
-        self.supply.parking.insert(id);
-        for action in planner.into_actions() {
-            self.act(action, world, out);
-        }
     }
 
     /// Does nothing while a step of this claim is proposed, or just after the ledger has refused a job: an instant retry might never end.

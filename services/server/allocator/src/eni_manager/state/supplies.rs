@@ -43,9 +43,6 @@ impl EniManagerState {
         }
         let Some(cloud) = world.cloud else { return };
         self.supply.note_ages(world.now_ms, world.ledger_ms());
-        for claim in std::mem::take(&mut self.supply.parking) {
-            self.park_claim(claim, world, out);
-        }
         if !self.supply.rests(world.now_ms)
             && let Some(inventory) = self.inventory(world)
         {

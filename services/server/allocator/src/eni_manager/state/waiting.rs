@@ -188,6 +188,14 @@ impl EniManagerState {
                 self.node.identity
             ),
             _ if let Some(dry) = self.supply.why_dry(&need.vswitches, world.now_ms) => {
+                if let Failure::Exhausted { vswitch, .. } = dry
+                    && need.address == AddressKind::Static
+                {
+                    return Failure::NoPrimaryAddress {
+                        vswitch: vswitch.clone(),
+                        node: name.clone(),
+                    };
+                }
                 let mut dry = dry.clone();
                 if let Failure::Exhausted { pool, .. } = &mut dry
                     && need.vswitches.iter().all(|id| spec.pool.takes_from(*id))

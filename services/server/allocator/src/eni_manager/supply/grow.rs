@@ -116,11 +116,6 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The jobs for those that were admitted, and no others.
-    pub fn into_actions(self) -> impl Iterator<Item = Action> {
-        self.actions.into_values()
-    }
-
     fn is_last_slot(&self) -> bool {
         let enis = self.model.enis.iter();
         let used = enis.filter(|eni| eni.kind != EniKind::Member && eni.status != Status::Removed);

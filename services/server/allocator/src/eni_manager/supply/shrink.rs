@@ -78,12 +78,13 @@ pub(in crate::eni_manager) fn yielded(
     let mut actions = Vec::new();
     let mut whole = Vec::new();
     for (usage, eni) in enis {
+        let movable = usage.parked * u32::from(inventory.model.can_park);
         if let Some(Action::Unassign(eni, addresses)) = unassign(eni, sets) {
             let taken = addresses.iter().filter(|at| at.is_ipv4()).count() as u32;
             sets -= taken;
             pods = pods.saturating_sub(taken);
             actions.push(Action::Unassign(eni, addresses));
-        } else if is_unused(usage) && usage.load() == 1 && usage.kind != EniKind::Trunk {
+        } else if usage.warm == 1 && usage.load() == 1 + movable && usage.kind != EniKind::Trunk {
             whole.push(Action::Delete(eni.row.number));
         }
     }

@@ -1,12 +1,14 @@
 //! However a claim was made, the same rules keep and end it.
 
+mod cloud;
 mod story;
 
 use crate::claims::{Kind, note_from_history};
+use berth_domain::capacity::NodeMode;
 use berth_domain::command::{Command, DeleteClaim, ExtendClaim, SetClusterVersion, TransferClaim};
 use berth_domain::repair;
 use berth_domain::row::Policy;
-use berth_domain::version::{AUDIT, LIFE_CYCLE};
+use berth_domain::version::{AUDIT, LIFE_CYCLE, OWNERS as CURRENT};
 use story::{Story, claim_name};
 use {Event::*, Owner::*};
 
@@ -43,6 +45,7 @@ const ORDINARY: Case = Case {
     policy: Policy::Delete,
     owner: StatefulSet,
     has_agent: true,
+    mode: None,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -90,6 +93,8 @@ struct Case {
     policy: Policy,
     owner: Owner,
     has_agent: bool,
+    /// Of the node's pool; none = a routed network.
+    mode: Option<NodeMode>,
 }
 
 fn cases() -> Vec<Case> {
@@ -105,6 +110,7 @@ fn cases() -> Vec<Case> {
                         policy,
                         owner,
                         has_agent,
+                        mode: None,
                     }));
                 }
             }
@@ -210,6 +216,31 @@ fn one_life_cycle() {
     }
 }
 
+/// Promise: in each ENI mode, every way gives the pod its address, and the same rules end the claim. The cases share the orders out.
+#[test]
+fn one_life_cycle_on_enis() {
+    let orders = orders();
+    let mut orders = orders.iter().cycle();
+    for mode in [NodeMode::Shared, NodeMode::Exclusive, NodeMode::SharedTrunk] {
+        for case in cases() {
+            // An import brings its ENIs along, and the first pod of a shared ENI has the primary address, which no claim can have.
+            if case.way == Way::Import || case.way == Way::CommandForRunningPod && mode.shares() {
+                continue;
+            }
+            let mode = Some(mode);
+            let mut story = Story::new(Case { mode, ..case }, CURRENT);
+            story.start();
+            story.pass(1);
+            assert_eq!(story.claim().policy, case.policy, "{:?}", story.case);
+            let order = orders.next().expect("it cycles");
+            story.play.troubles = None;
+            story.elect();
+            let follows = follows_the_rules(&mut story, order);
+            assert!(follows, "{:?} after {:?}", story.case, story.past);
+        }
+    }
+}
+
 /// Promise: a claim that a node's report makes again gets its policy back, and follows the rules. If its pod goes first, it is listed.
 #[test]
 fn a_restored_claim_is_like_any_other() {
@@ -260,7 +291,6 @@ fn unused_claims_wait() {
             to: claim_name("db-7"),
             override_holder: false,
         }));
-        assert!(story.claim().was_ever_used(), "it stays taken in the VPC");
         assert!(story.pass(LONG_MS), "{policy:?}");
         set_policy(&mut story, TTL);
         assert!(story.pass(LONG_MS), "{policy:?}");

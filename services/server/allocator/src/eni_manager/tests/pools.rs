@@ -28,6 +28,10 @@ fn pooled() -> Play {
 }
 
 fn pooled_with_slots(eni_slots: u32) -> Play {
+    pooled_in(NodeMode::Shared, eni_slots)
+}
+
+pub(super) fn pooled_in(mode: NodeMode, eni_slots: u32) -> Play {
     let mut play = Play::new();
     let raise = SetClusterVersion { to: STATIC };
     apply(&mut play, Command::SetClusterVersion(raise));
@@ -42,7 +46,7 @@ fn pooled_with_slots(eni_slots: u32) -> Play {
     let name = NodePoolName::new("web").expect("a name");
     let set = SetNodePool {
         name: name.clone(),
-        mode: NodeMode::Shared,
+        mode,
         vswitches: vec![vswitch],
         draining: Vec::new(),
         choice: VSwitchChoice::Ordered,
@@ -59,7 +63,8 @@ fn pooled_with_slots(eni_slots: u32) -> Play {
     for node in ["n1", "n2"] {
         let mut register = register_node(node, 0).command;
         if let Command::RegisterNode(register) = &mut register {
-            (register.eni_slots, register.addresses_per_eni) = (eni_slots, 10);
+            register.eni_slots = eni_slots;
+            register.addresses_per_eni = if mode.shares() { 10 } else { 1 };
             register.pool = Some(pool);
         }
         apply(&mut play, register);

@@ -8,6 +8,7 @@ use crate::term::message::{Grant, Purpose, sets};
 use berth_domain::choose::Families;
 use berth_domain::command::{Command, Expire};
 use berth_domain::id::{NodeId, Principal};
+use berth_domain::row::NO_NODE;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::proposal;
 use std::collections::{BTreeMap, HashSet};
@@ -211,7 +212,8 @@ impl IpAllocatorState {
         out: &mut Vec<Effect>,
     ) -> bool {
         self.keeping.retain(|_, until_ms| now_ms < *until_ms);
-        let keeps = |node: NodeId| self.keeping.contains_key(&node);
+        // A detached ENI needs its primary address, and returns its others by itself.
+        let keeps = |node: NodeId| node == NO_NODE || self.keeping.contains_key(&node);
         let Pool::Ready(pool, _) = &mut self.pool else {
             return false;
         };

@@ -36,10 +36,9 @@ impl Places {
         claims.filter_map(|(_, claim)| Some((*claim, self.on(*claim)?)))
     }
 
-    /// Up to `limit` that stand nowhere, after this one.
-    pub(crate) fn nowhere(&self, after: ClaimId, limit: usize) -> Vec<ClaimId> {
-        let after = (std::ops::Bound::Excluded(after), std::ops::Bound::Unbounded);
-        self.nowhere.range(after).take(limit).copied().collect()
+    /// Those that are on no ENI.
+    pub(crate) fn nowhere(&self) -> impl Iterator<Item = &ClaimId> {
+        self.nowhere.iter()
     }
 
     pub fn observe(&mut self, change: &Change) {
@@ -99,7 +98,10 @@ mod tests {
                 before: before.cloned(),
                 after: after.cloned(),
             });
-            (places.on(claim).cloned(), places.nowhere(ClaimId(0), 9))
+            (
+                places.on(claim).cloned(),
+                Vec::from_iter(places.nowhere().copied()),
+            )
         };
         assert_eq!(pass(None, Some(&nowhere)), (None, vec![claim]));
         assert_eq!(pass(Some(&nowhere), Some(&there)), (Some(on), vec![]));

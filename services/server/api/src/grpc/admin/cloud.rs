@@ -36,6 +36,7 @@ pub(super) async fn status(
 /// None if its node or vSwitch is gone.
 fn named(ledger: &Ledger, trouble: Trouble) -> Option<v1::CloudTrouble> {
     let node = match trouble.node {
+        Some(berth_domain::row::NO_NODE) => "(detached ENIs)".to_owned(),
         Some(id) => ledger.node(id)?.name.to_string(),
         None => String::new(),
     };

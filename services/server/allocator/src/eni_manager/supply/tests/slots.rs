@@ -77,7 +77,7 @@ fn a_freed_slot_stays_free() {
     }
 }
 
-/// Promise: on a full ENI a warm address makes room for a static one, and then a parked one of the pool's vSwitches; a pod never does.
+/// Promise: on a full ENI a warm address makes room for a static one, and then a parked one that can wait elsewhere; a pod never does.
 #[test]
 fn a_static_address_on_shared_enis() {
     assert_eq!(
@@ -93,7 +93,7 @@ fn a_static_address_on_shared_enis() {
     let mut node = node(1, 10, &[(9, 0)]);
     park(&mut node, 0);
     assert_eq!(plan_for(&node, &fixed(), 1), "0 -1");
-    Arc::make_mut(&mut node.model.spec.pool).vswitches = vec![I];
+    node.model.can_park = false;
     assert_eq!(plan_for(&node, &fixed(), 1), "");
 }
 
@@ -148,15 +148,12 @@ fn members_of_a_trunk() {
     assert_eq!(trim(&node, 0), "");
 }
 
-/// Promise: a static address is parked on any ENI of its vSwitch. It gets a new one of a rule's class only if a slot is left for pods.
+/// Promise: parked addresses give their slot to a pod, unless the cloud has no other place for them.
 #[test]
-fn parking_leaves_a_slot() {
-    let own = Need {
-        address: AddressKind::Static,
-        ..ruled()
-    };
-    let parking = |node: Inventory| node.model.parking_need(own.clone(), true);
-    assert_eq!(parking(node(3, 10, &[(1, 0)])), Some(fixed()));
-    assert_eq!(parking(node(3, 10, &[(10, 0)])), Some(own.clone()));
-    assert_eq!(parking(node(2, 10, &[(10, 0)])), None);
+fn parked_addresses_block_no_slot() {
+    let mut node = node(1, 10, &[(0, 1)]);
+    park(&mut node, 0);
+    assert_eq!(plan_for(&node, &ruled(), 1), "delete 0");
+    node.model.can_park = false;
+    assert_eq!(plan_for(&node, &ruled(), 1), "");
 }

@@ -1,7 +1,8 @@
 //! One pod and its claim, with a kubelet, an API server and an operator that the test plays.
 
-use super::{Case, Event, Owner, Way};
+use super::{Case, Event, Owner, Way, cloud};
 use crate::claims::{Inputs, Kind, Sweep, warnings};
+use crate::eni_manager::tests::pools::pooled_in;
 use crate::eni_manager::tests::world::{Play, told};
 use crate::release_policy;
 use berth_domain::Ledger;
@@ -15,16 +16,17 @@ use berth_proto::v1::facts_report::Report;
 use berthd_facts::Session;
 use berthd_replica::request::Allocate;
 use berthd_replica::samples::*;
+use std::net::IpAddr;
 use std::sync::Arc;
-
-const ADDRESS: &str = "10.0.0.9";
-const VSWITCH: VSwitchId = VSwitchId(1);
 
 pub struct Story {
     pub play: Play,
     pub case: Case,
     pub pod: &'static str,
     pub past: Vec<Event>,
+    /// The address that is named, and from the pod's start on its claim's.
+    address: IpAddr,
+    vswitch: VSwitchId,
     /// None = the operator is down.
     operator: Option<Session>,
     sweep: Sweep,
@@ -33,8 +35,14 @@ pub struct Story {
 impl Story {
     /// Everything up to the pod's ADD.
     pub fn new(case: Case, version: ClusterVersion) -> Self {
+        let (play, address) = match case.mode {
+            Some(mode) => (pooled_in(mode, 3), ip("10.2.0.9")),
+            None => (Play::new(), ip("10.0.0.9")),
+        };
         let mut story = Self {
-            play: Play::new(),
+            vswitch: play.view.vswitch_of(address).expect("there").id,
+            address,
+            play,
             case,
             pod: "db-0",
             past: Vec::new(),
@@ -69,7 +77,7 @@ impl Story {
                         name: TemplateName::new("db").expect("a name"),
                     },
                     workload: WorkloadName::new(&story.owner()).expect("a name"),
-                    vswitch: VSWITCH,
+                    vswitch: story.vswitch,
                     slots: 1,
                     overflow: Overflow::Wait,
                     policy: case.policy,
@@ -77,7 +85,7 @@ impl Story {
                     selector: None,
                     ranges: Vec::new(),
                 },
-                addresses: vec![ip(ADDRESS)],
+                addresses: vec![story.address],
                 adopted: Vec::new(),
             })),
             _ => {}
@@ -94,7 +102,7 @@ impl Story {
                 key: add.key.into(),
                 node: add.node,
                 pod: add.pod,
-                addresses: vec![ip(ADDRESS)],
+                addresses: vec![self.address],
                 boot: None,
             };
             let steps = vec![
@@ -104,13 +112,24 @@ impl Story {
             return self.apply(Command::Import(Import { steps }));
         }
         add.annotations = Some(self.annotations().into_iter().collect());
-        let mut answer = self.play.add(add);
-        for (number, ..) in self.play.asks() {
-            self.play.grant(number, &[ADDRESS]);
+        let answer = if self.case.mode.is_some() {
+            Some(cloud::serve(&mut self.play, &add))
+        } else {
+            let mut answer = self.play.add(add);
+            for (number, ..) in self.play.asks() {
+                self.play.grant(number, &[&self.address.to_string()]);
+            }
+            self.play.settle();
+            told(&mut answer)
+        };
+        let Some(Ok(given)) = answer else {
+            panic!("{:?}: {answer:?}", self.case);
+        };
+        let address = given.allocation.addresses[0];
+        if let Way::NamedAddress | Way::Template | Way::IpClaim | Way::Command = self.case.way {
+            assert_eq!(address, self.address, "{:?}", self.case);
         }
-        self.play.settle();
-        let answer = told(&mut answer);
-        assert!(matches!(answer, Some(Ok(_))), "{:?}: {answer:?}", self.case);
+        self.address = address;
         if self.case.way == Way::CommandForRunningPod {
             self.apply(Command::CreateClaim(self.create()));
         }
@@ -118,7 +137,7 @@ impl Story {
 
     /// The ledger goes back to the backup, and the nodes report before the operator does.
     pub fn restore(&mut self, backup: Ledger) {
-        let row = self.play.ledger.holder(ip(ADDRESS)).expect("bound");
+        let row = self.play.ledger.holder(self.address).expect("bound");
         let name = self.claim().name.clone();
         let mut live = Live::from(&**row);
         live.bind = Some(ReportedBind {
@@ -214,11 +233,11 @@ impl Story {
                 self.apply(due.command);
             }
         }
-        self.play.ledger.claim_with(ip(ADDRESS)).is_some()
+        self.play.ledger.claim_with(self.address).is_some()
     }
 
     pub fn claim(&self) -> Arc<Claim> {
-        let claim = self.play.ledger.claim_with(ip(ADDRESS));
+        let claim = self.play.ledger.claim_with(self.address);
         claim
             .unwrap_or_else(|| panic!("{:?} has no claim", self.case))
             .clone()
@@ -256,8 +275,8 @@ impl Story {
     fn create(&self) -> CreateClaim {
         CreateClaim {
             name: claim_name(self.pod),
-            vswitch: VSWITCH,
-            addresses: vec![ip(ADDRESS)],
+            vswitch: self.vswitch,
+            addresses: vec![self.address],
             policy: self.case.policy,
             security_groups: Vec::new(),
         }
@@ -275,7 +294,10 @@ impl Story {
         let policy = ("berth.io/static-address".into(), policy);
         match self.case.way {
             Way::Annotation => vec![policy],
-            Way::NamedAddress => vec![policy, ("berth.io/address".into(), ADDRESS.into())],
+            Way::NamedAddress => vec![
+                policy,
+                ("berth.io/address".into(), self.address.to_string()),
+            ],
             Way::Key => vec![policy, ("berth.io/claim".into(), "vip".into())],
             _ => Vec::new(),
         }

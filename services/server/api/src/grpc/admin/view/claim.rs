@@ -84,6 +84,7 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
         revision: ledger.revision().0,
         ends_in_ms: ends_in_ms(ledger, row),
         security_groups: texts(&row.security_groups),
+        is_in_cloud: ledger.is_in_cloud(row),
         ..Default::default()
     };
     if let Some(lost) = &row.lost {

@@ -1,0 +1,61 @@
+//! Jobs on ENIs that are on no node. They hold idle static addresses, so that the cloud gives those to nobody else.
+
+use super::{assign, begun, create_eni, job, of_a_cloud, one_call, paired, reserve, whole_claim};
+use crate::apply::{Context, Decided, invalid};
+use crate::id::EniNumber;
+use crate::outcome::Refusal;
+use crate::row::{Eni, EniKind, EniState, NO_NODE, Work};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The cloud's limit for an ENI that is not attached: addresses of one family, with the primary one.
+pub const DETACHED_ADDRESSES_MAX: u32 = 10;
+
+/// It begins with a spare primary address and then takes claims' addresses, or it is one claim's own.
+pub(super) fn create(context: &Context, asked: &create_eni::Asked) -> Decided {
+    let vswitch = of_a_cloud(context, asked.vswitch)?;
+    one_call(asked.addresses)?;
+    whole_claim(context, asked.addresses)?;
+    let is_a_claims = is_claimed(context, asked.addresses);
+    if asked.kind != EniKind::Secondary || !is_a_claims && asked.addresses.len() != 1 {
+        let reason = "a new ENI without a node must be an ordinary one, with one address or with those of one claim";
+        return Err(invalid("addresses", reason));
+    }
+    create_eni::planned(context, NO_NODE, vswitch, asked)
+}
+
+pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr]) -> Decided {
+    let eni = kept(context, number)?;
+    let vswitch = of_a_cloud(context, eni.vswitch)?;
+    paired(vswitch, addresses)?;
+    whole_claim(context, addresses)?;
+    // Others would keep a claim's primary address from its pod.
+    let is_shareable = eni.kind == EniKind::Secondary && !is_claimed(context, &[eni.primary]);
+    if !is_claimed(context, addresses) || !is_shareable {
+        let reason = "an ENI without a node takes only a claim's addresses, and only if it is not one pod's own";
+        return Err(invalid("addresses", reason));
+    }
+    assign::check_room(context, eni, addresses, DETACHED_ADDRESSES_MAX)?;
+    let job = job(context, eni, Work::Assign, addresses.to_vec());
+    let changes = reserve(context, vswitch, &job)?;
+    Ok(begun(job, changes))
+}
+
+/// An ENI that is on no node, and on its way to none.
+pub(super) fn kept<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
+    let eni = context.ledger.eni(number);
+    eni.filter(|eni| eni.state == EniState::Kept)
+        .ok_or_else(|| Refusal::NotFound {
+            what: "detached ENI",
+            name: number.to_string(),
+        })
+}
+
+fn is_claimed(context: &Context, addresses: &[IpAddr]) -> bool {
+    addresses
+        .iter()
+        .any(|at| context.ledger.claim_with(*at).is_some())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,100 @@
+//! The cloud holds a static address before its first pod, and without a node.
+
+use crate::statics::{Life, TYPE, claim, shown};
+use crate::world::{World, region, until_added};
+use berth_proto::v1;
+use std::collections::BTreeSet;
+
+const MODES: [&str; 3] = ["shared", "exclusive", "shared+trunk"];
+
+async fn claims(world: &World) -> Vec<v1::Claim> {
+    let listed = world.client.list_claims(Default::default()).await;
+    listed.expect("listed").claims
+}
+
+async fn until_parked(world: &World) {
+    let are_parked = async || {
+        let taken = world.in_cloud().into_values().flatten();
+        let taken: BTreeSet<_> = taken.map(|at| at.to_string()).collect();
+        let is_parked = |claim: &v1::Claim| {
+            claim.is_in_cloud == Some(true) && claim.addresses.iter().all(|at| taken.contains(at))
+        };
+        claims(world).await.iter().all(is_parked) && world.jobs().await.is_empty()
+    };
+    world.until("the cloud holds them", are_parked).await;
+}
+
+async fn delete(world: &World, pod: &str) {
+    let request = v1::DeleteClaimRequest {
+        name: format!("default/shop/{pod}"),
+        ..Default::default()
+    };
+    world.client.delete_claim(request).await.expect("deleted");
+}
+
+/// Promise: without any node, claims of both families share detached ENIs, which go with the last of them. A pod gets its address
+/// from there. The control: a new claim is not in the cloud yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn claims_need_no_node() {
+    let world = World::start(region(1, TYPE)).await;
+    let ipv6 = "2408:4005:300:1::/64";
+    world.vswitch("pods", "10.1.0.0/20", ipv6, "vsw-i").await;
+    let pool = World::pool(&["pods"], "shared");
+    world.client.set_node_pool(pool).await.expect("set");
+    let pods: Vec<_> = (0..10).map(|number| format!("db-{number}")).collect();
+    for pod in &pods {
+        let made = world.client.create_claim(claim(pod, "")).await;
+        assert_eq!(made.expect("made").is_in_cloud, Some(false));
+    }
+    until_parked(&world).await;
+    assert_eq!(world.enis().await.len(), 2);
+    world.agree().await;
+
+    world.node(1, TYPE).await;
+    let life = Life::first("db-0", 1);
+    let given = life.begin(&world.client).await;
+    assert_eq!(shown(&given), claims(&world).await[0].addresses);
+    for pod in &pods[1..] {
+        delete(&world, pod).await;
+    }
+    let are_gone = async || world.enis().await.iter().all(|eni| eni.state != "kept");
+    world.until("the detached ENIs are gone", are_gone).await;
+    world.agree().await;
+}
+
+/// Promise: in every mode a pod gets the address that it names, also on another node; another namespace's pod does not. The cloud
+/// keeps holding the address when the last node is removed.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_named_address_in_every_mode() {
+    const NAMED: &str = "10.1.4.44";
+    let add = |node, pod| {
+        let own = [("berth.io/address".to_owned(), NAMED.to_owned())].into();
+        v1::AllocateRequest {
+            annotations: Some(v1::PodAnnotations { own }),
+            ..World::add(node, pod)
+        }
+    };
+    let story = async |mode| {
+        let world = World::usual(2, "ecs.g7.xlarge", mode).await;
+        for (node, pod) in [(1, "first"), (2, "second")] {
+            let given = until_added(world.client.clone(), add(node, pod)).await;
+            assert_eq!(shown(&given), [NAMED], "{mode}");
+            let released = world.client.release(World::del(node, pod)).await;
+            assert!(released.expect("released").released);
+        }
+        let mut stranger = add(1, "stranger");
+        stranger.pod.as_mut().expect("a pod").namespace = "other".into();
+        let refused = world.client.allocate(stranger).await;
+        let said = refused.expect_err("it is taken").to_string();
+        assert!(said.contains("outside this namespace"), "{said}");
+        let remove = v1::RemoveNodeRequest {
+            name: "worker-2".into(),
+            confirmed_dead: true,
+            ..Default::default()
+        };
+        world.client.remove_node(remove).await.expect("removed");
+        until_parked(&world).await;
+        world.agree().await;
+    };
+    tokio::join!(story(MODES[0]), story(MODES[1]), story(MODES[2]));
+}
