@@ -164,7 +164,7 @@ pub struct Instance {
 pub struct Limits {
     /// ENIs of the account in the region, primary ones not counted.
     pub enis: usize,
-    /// IPv4 addresses, and IPv6 ones, of an ENI that is on nothing. The documentation has said 10, later 50.
+    /// IPv4 addresses, and IPv6 ones, of an ENI that is on nothing. Every version of the API reference allows 10; newer ones allow more IPv4 addresses.
     pub addresses_while_available: usize,
     /// IPv4 addresses of one vSwitch, as an account's quota of private addresses has it.
     pub addresses_per_vswitch: usize,

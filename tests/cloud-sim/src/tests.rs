@@ -1,5 +1,6 @@
 //! The rules, one by one, and then all together under random calls.
 
+mod documented;
 mod faults;
 mod random_calls;
 mod rules;

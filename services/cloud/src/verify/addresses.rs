@@ -5,6 +5,7 @@ use super::family::{Family, assign, has_only, unassign};
 use super::trial::{Checked, Problem, Trial, ensure, require};
 use crate::call::{ADDRESSES_PER_CALL, Call, DescribeVSwitches, IPV4_PER_ASSIGN};
 use crate::conductor::SETTLE_MS;
+use crate::eni::Eni;
 use crate::error::Cause;
 use crate::reply::Body;
 use std::net::IpAddr;
@@ -158,6 +159,24 @@ pub async fn limit(trial: &Trial<'_>, family: Family) -> Checked {
     trial
         .refused(assign(&eni, &one_more), Cause::EniAddressLimit)
         .await
+}
+
+pub async fn detached(trial: &Trial<'_>, family: Family) -> Checked {
+    // The primary address is one of the ten.
+    let count = ADDRESSES_PER_CALL - usize::from(family == Family::V4);
+    let addresses = trial.free(family, count)?;
+    let eni = trial.create(trial.spec(&[])?).await?.id;
+    check_answer(trial.call(assign(&eni, &addresses)).await?, &addresses)?;
+    let is_full = |eni: &Eni| has_only(eni, &addresses);
+    trial
+        .shows(&eni, "the assigned addresses", &is_full)
+        .await?;
+    trial.call(unassign(&eni, &addresses[1..])).await?;
+    let has_one = |eni: &Eni| has_only(eni, &addresses[..1]);
+    trial
+        .shows(&eni, "just the address that stays", &has_one)
+        .await?;
+    Ok(())
 }
 
 pub async fn free_count(trial: &Trial<'_>) -> Checked {

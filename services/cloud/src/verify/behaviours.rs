@@ -214,6 +214,18 @@ pub static BEHAVIOURS: &[Behaviour] = &[
         check: |trial| Box::pin(addresses::limit(trial, V6)),
     },
     Behaviour {
+        name: "detached-ipv4",
+        assumption: "an ENI that was never attached takes ten addresses, and gives them up again",
+        consequence: "the VPC may give a static address without a pod to others; watch `berthctl check`",
+        check: |trial| Box::pin(addresses::detached(trial, V4)),
+    },
+    Behaviour {
+        name: "detached-ipv6",
+        assumption: "an ENI that was never attached takes ten addresses, and gives them up again",
+        consequence: "the VPC may give a static address without a pod to others; watch `berthctl check`",
+        check: |trial| Box::pin(addresses::detached(trial, V6)),
+    },
+    Behaviour {
         name: "fill-ipv4",
         assumption: "one call fills an ENI that has just been attached, with up to 50 addresses",
         consequence: "a node that gets more than ten pods at once is refused their addresses; start fewer at a time",

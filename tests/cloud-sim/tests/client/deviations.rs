@@ -76,6 +76,11 @@ pub const DEVIATIONS: &[(&str, &str, Handler)] = &[
     ("address-limit", "DescribeInstanceTypes", |cloud, call| {
         limits(cloud.handle(call), 16)
     }),
+    ("detached", "Assign", |cloud, call| {
+        cloud.simulator.setup().limits.addresses_while_available = 9;
+        cloud.handle(call)
+    }),
+    ("detached", "Unassign", ignored),
     ("fill", "Assign", |cloud, call| {
         cloud.handle(without(call, "Address.11"))
     }),
