@@ -152,7 +152,7 @@ fn of_pod(
         if running.is_first() {
             let strange = unknown(annotations).chain(socket_services(annotations).err());
             found.extend(strange.map(|text| (Reason::UnknownAnnotation, text)));
-            ignored.extend(ignored::of_pod(&named.fact, &rows));
+            ignored.extend(ignored::of_pod(ledger, &named.fact, &rows));
         }
         found.extend(
             ignored

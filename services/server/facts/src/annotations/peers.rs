@@ -7,7 +7,7 @@ use berth_client::annotations::{
     CALICO, KUBE_OVN, SPIDERPOOL, TERWAY_NETWORKS, TERWAY_RESERVATION,
 };
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 type Annotations = BTreeMap<String, String>;
 
@@ -105,11 +105,86 @@ fn terway(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     Some((TERWAY_NETWORKS, policy))
 }
 
+/// Where an interface's ENI is, by the cloud's ids.
+#[derive(Debug, Default)]
+pub struct CloudIds<'a> {
+    pub vswitch: Option<&'a str>,
+    pub groups: BTreeSet<&'a str>,
+}
+
+/// What Terway's `pod-networks` asks for in vain. Terway also writes it on the pods of its PodNetworkings, so defaults do not count,
+/// nor does what an interface has anyway.
+pub fn ignored_terway_fields<'a>(
+    text: &str,
+    interface: impl Fn(&str) -> Option<CloudIds<'a>>,
+) -> Vec<String> {
+    let said: Value = serde_json::from_str(text).unwrap_or_default();
+    let mut ignored = Vec::new();
+    for entry in said["podNetworks"].as_array().into_iter().flatten() {
+        let name = entry["interface"].as_str().unwrap_or_default().trim();
+        let Some(has) = interface(name) else {
+            ignored.push(format!("the entry for the interface {name:?}"));
+            continue;
+        };
+        for (field, value) in entry.as_object().into_iter().flatten() {
+            let ids = value.as_array().into_iter().flatten();
+            let ids: BTreeSet<&str> = ids.filter_map(Value::as_str).collect();
+            let is_met = match field.as_str() {
+                "interface" | "allocationType" => true,
+                "defaultRoute" => name == "eth0",
+                "vSwitchOptions" => has.vswitch.is_some_and(|id| ids.contains(id)),
+                "securityGroupIDs" => !ids.is_empty() && ids == has.groups,
+                _ => false,
+            };
+            if !is_met && !is_default(value) {
+                ignored.push(format!("{field} of {name}"));
+            }
+        }
+    }
+    ignored
+}
+
+fn is_default(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.values().all(is_default),
+        Value::Null | Value::Bool(false) => true,
+        _ => ["", "Default", "ordered"]
+            .iter()
+            .any(|word| is(value, word)),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use berth_domain::id::InterfaceName;
     use berthd_replica::samples::key;
+
+    /// Promise: each field of `pod-networks` that the pod did not get is named. Control: what it has, and defaults, are not.
+    #[test]
+    fn ignored_fields_are_named() {
+        let ignored = |entry: &str| {
+            ignored_terway_fields(&format!(r#"{{"podNetworks": [{{{entry}}}]}}"#), |name| {
+                (name == "eth0").then(|| CloudIds {
+                    vswitch: Some("vsw-a"),
+                    groups: ["sg-a"].into(),
+                })
+            })
+        };
+        let met = r#""interface": "eth0", "vSwitchOptions": ["vsw-a", "vsw-b"], "securityGroupIDs": ["sg-a"], "extraRoutes": null,
+            "defaultRoute": true, "eniOptions": {"eniType": "Default"}, "allocationType": {"type": "Fixed"}"#;
+        assert_eq!(ignored(met), [""; 0]);
+        for (from, to, named) in [
+            ("vsw-a", "vsw-c", "vSwitchOptions of eth0"),
+            ("sg-a", "sg-b", "securityGroupIDs of eth0"),
+            ("null", r#"[{"dst": "10.0.0.0/8"}]"#, "extraRoutes of eth0"),
+            ("Default", "Trunk", "eniOptions of eth0"),
+            ("eth0", "eth1", r#"the entry for the interface "eth1""#),
+        ] {
+            assert_eq!(ignored(&met.replace(from, to)), [named]);
+        }
+    }
 
     /// Promise: each peer's annotation is translated for the interface that it is for, and for no other.
     #[test]
