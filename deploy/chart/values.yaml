@@ -97,6 +97,8 @@ cloud:
   pools: {}
   # Let nodes join whose instance type has room for fewer than 12 shared or 7 exclusive pods, as is usual for a control plane.
   allowFewPods: false
+  # Calls a minute to the cloud's API, by action; `percent` scales the defaults of the others. For example {percent: 50, AssignPrivateIpAddresses: 800}.
+  rates: {}
   # The API's endpoints: vpc needs no Internet access; public does. Default: vpc with cloud.vSwitches, otherwise public.
   endpoints: ""
   # A Secret in this namespace with the keys ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET.

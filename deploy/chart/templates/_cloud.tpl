@@ -23,6 +23,13 @@ roll a failed upgrade back; in values.yaml, --reuse-values would miss them. */}}
 {{- if (.Values.cloud).allowFewPods }}
   {{- $_ := set $config "allow_few_pods" true }}
 {{- end }}
+{{- with (.Values.cloud).rates }}
+  {{- $rates := list }}
+  {{- range $name, $number := . }}
+    {{- $rates = append $rates (printf "%s=%d" $name (int $number)) }}
+  {{- end }}
+  {{- $_ := set $config "cloud_rates" (join "," $rates) }}
+{{- end }}
 {{- toJson $config }}
 {{- end }}
 

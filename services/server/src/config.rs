@@ -20,6 +20,7 @@ pub use options::{CloudName, LogFormat, Options};
 pub use start::{ClusterState, Member, Start};
 pub use tls::TlsFiles;
 
+use berth_cloud::budget::Limits;
 use berth_cloud::id::RegionId;
 use berth_domain::id::{NodeName, NodePoolName};
 use berth_domain::version::ClusterVersion;
@@ -72,6 +73,7 @@ pub struct Config {
     pub backups: Option<BackupSchedule>,
     /// In which region of which cloud ENIs are made; none = in none. Without a region it is this machine's.
     pub cloud: Option<(CloudName, Option<RegionId>)>,
+    pub cloud_rates: Limits,
     /// The pool of Kubernetes nodes that have no label for one.
     pub default_pool: Option<NodePoolName>,
     /// Kubernetes nodes join their pools even if they have room for few pods.
@@ -173,6 +175,7 @@ impl Config {
             retention: retention(&options),
             backups: backup::schedule(&options)?,
             cloud: cloud(&options)?,
+            cloud_rates: cloud_rates(&options)?,
             default_pool: default_pool(&options)?,
             allow_few_pods: allow_few_pods(&options)?,
             orphan_after_ms: orphan_after_ms(&options)?,
@@ -260,6 +263,12 @@ fn cloud(options: &Options) -> Result<Option<(CloudName, Option<RegionId>)>, Err
             Ok(Some((cloud, Some(region))))
         }
     }
+}
+
+fn cloud_rates(options: &Options) -> Result<Limits, Error> {
+    let text = options.cloud_rates.as_deref().unwrap_or_default();
+    text.parse()
+        .map_err(|why: String| refuse("cloud_rates", why))
 }
 
 fn default_pool(options: &Options) -> Result<Option<NodePoolName>, Error> {

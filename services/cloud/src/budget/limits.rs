@@ -2,6 +2,10 @@
 
 use crate::call::Action;
 use std::collections::BTreeMap;
+use std::str::FromStr;
+
+/// Far above any quota. The buckets' arithmetic needs a bound.
+const RATE_MAX: u32 = 100_000;
 
 /// Calls a minute, by action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,5 +44,68 @@ impl Default for Limits {
             (Action::DescribeVSwitches, 300),
         ];
         Self::new(named.into(), 500)
+    }
+}
+
+/// "percent=50,AssignIpv6Addresses=800": calls a minute of some actions, and a share of the defaults for all others.
+impl FromStr for Limits {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut percent = 100;
+        let mut named = BTreeMap::new();
+        for entry in text.split(',').filter(|entry| !entry.trim().is_empty()) {
+            let (name, number) = entry.split_once('=').unwrap_or((entry, ""));
+            let number = number
+                .trim()
+                .parse()
+                .ok()
+                .filter(|number| (1..=RATE_MAX).contains(number));
+            let number = number.ok_or_else(|| {
+                format!("{entry:?} needs a number from 1 to {RATE_MAX}, as in percent=50")
+            })?;
+            match (name.trim(), Action::named(name.trim())) {
+                ("percent", _) => percent = number,
+                (_, Some(action)) => drop(named.insert(action, number)),
+                (name, None) => {
+                    let known = Action::ALL.map(Action::name).join(", ");
+                    return Err(format!(
+                        "{name:?} is no call of Berth's; use percent, or one of {known}"
+                    ));
+                }
+            }
+        }
+        let defaults = Self::default();
+        for action in Action::ALL {
+            named
+                .entry(action)
+                .or_insert((defaults.of(action) * percent / 100).min(RATE_MAX));
+        }
+        Ok(Self::new(named, defaults.others))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Action, Limits};
+
+    /// Promise: a named rate counts as it is, the percentage scales the other defaults, and a typo is refused.
+    #[test]
+    fn rates_are_read() {
+        let rates = |text: &str| {
+            let limits: Limits = text.parse().unwrap();
+            [Action::AssignIpv6Addresses, Action::TagResources].map(|action| limits.of(action))
+        };
+        assert_eq!(rates(""), [400, 500]);
+        assert_eq!(rates("AssignIpv6Addresses = 900, percent=50,"), [900, 250]);
+        for typo in [
+            "Assign=5",
+            "percent",
+            "percent=0",
+            "TagResources=-1",
+            "percent=100001",
+        ] {
+            assert!(typo.parse::<Limits>().is_err(), "{typo}");
+        }
     }
 }

@@ -137,6 +137,10 @@ pub struct Options {
     /// `berthctl cloud preflight` [default: this machine's, from the instance metadata]
     #[arg(long, env = "BERTH_REGION")]
     pub region: Option<String>,
+    /// Calls a minute to the cloud's API, by action, and a percentage of the defaults for the other actions, such as
+    /// "percent=50,AssignPrivateIpAddresses=800" [default: percent=100]
+    #[arg(long, env = "BERTH_CLOUD_RATES")]
+    pub cloud_rates: Option<String>,
     /// The pool that Kubernetes nodes without the label berth.io/pool join; they wait until it exists [default: none]
     #[arg(long, env = "BERTH_DEFAULT_POOL")]
     pub default_pool: Option<String>,

@@ -3,7 +3,6 @@
 use super::Error;
 use crate::config::{CloudName, Config};
 use berth_cloud::alibaba::client::{self, Client, Settings};
-use berth_cloud::budget::Limits;
 use berth_cloud::id::RegionId;
 use berth_cloud::{Cloud, Routed};
 use berth_store::directory::Note;
@@ -26,7 +25,7 @@ pub(super) async fn provision(config: &Config, note: &Note) -> Result<Provision,
     };
     Ok(Provision {
         orphan_after_ms: config.orphan_after_ms,
-        ..Provision::of(cloud, Limits::default())
+        ..Provision::of(cloud, config.cloud_rates.clone())
     })
 }
 

@@ -390,6 +390,15 @@ fn vswitches_are_enough() {
     }
 }
 
+/// Promise: the servers get the API's rates, and a misspelt action is refused before it can stop them.
+#[test]
+fn the_rates_reach_the_servers() {
+    let rates = "cloud.rates.percent=50,cloud.rates.TagResources=900";
+    let typed = rendered(&[VSWITCHES, rates]).expect("it renders");
+    assert!(typed.contains("BERTH_CLOUD_RATES: \"TagResources=900,percent=50\""));
+    assert!(rendered(&[VSWITCHES, "cloud.rates.Tag=900"]).is_err());
+}
+
 /// Promise: the servers get the resource group's id however it is typed, and a group's name is refused.
 #[test]
 fn the_resource_group_reaches_the_servers() {
