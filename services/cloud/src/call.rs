@@ -96,6 +96,13 @@ pub enum Call {
     DescribeAccountAttributes,
     /// vSwitches, one page: their CIDRs, zone, and how many addresses are left.
     DescribeVSwitches(DescribeVSwitches),
+    /// The blocks that a vSwitch reserves for prefixes, one page of one family.
+    ListVSwitchCidrReservations {
+        vswitch: CloudVSwitchId,
+        is_ipv6: bool,
+        /// As the page before said; none = the first.
+        page: Option<String>,
+    },
 }
 
 /// See [`Call::CreateNetworkInterface`].
@@ -202,6 +209,8 @@ pub enum Action {
     DescribeAccountAttributes,
     /// See [`Call::DescribeVSwitches`].
     DescribeVSwitches,
+    /// See [`Call::ListVSwitchCidrReservations`].
+    ListVSwitchCidrReservations,
 }
 
 // === impl Call ===
@@ -230,6 +239,7 @@ impl Call {
             Self::DescribeSecurityGroups { .. } => Action::DescribeSecurityGroups,
             Self::DescribeAccountAttributes => Action::DescribeAccountAttributes,
             Self::DescribeVSwitches(_) => Action::DescribeVSwitches,
+            Self::ListVSwitchCidrReservations { .. } => Action::ListVSwitchCidrReservations,
         }
     }
 }
@@ -238,7 +248,7 @@ impl Call {
 
 impl Action {
     /// Every one, as the calls stand.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::CreateNetworkInterface,
         Self::AttachNetworkInterface,
         Self::DetachNetworkInterface,
@@ -257,6 +267,7 @@ impl Action {
         Self::DescribeSecurityGroups,
         Self::DescribeAccountAttributes,
         Self::DescribeVSwitches,
+        Self::ListVSwitchCidrReservations,
     ];
 
     /// As the wire has it.
@@ -280,6 +291,7 @@ impl Action {
             Self::DescribeSecurityGroups => "DescribeSecurityGroups",
             Self::DescribeAccountAttributes => "DescribeAccountAttributes",
             Self::DescribeVSwitches => "DescribeVSwitches",
+            Self::ListVSwitchCidrReservations => "ListVSwitchCidrReservations",
         }
     }
 
@@ -290,6 +302,6 @@ impl Action {
 
     /// Whether it changes nothing.
     pub fn only_looks(self) -> bool {
-        self.name().starts_with("Describe")
+        self.name().starts_with("Describe") || self == Self::ListVSwitchCidrReservations
     }
 }

@@ -12,6 +12,7 @@
 //! * A refusal after a call whose end is not known is reported only after a look.
 
 mod answer;
+mod detach;
 mod look;
 mod naming;
 mod order;
@@ -19,6 +20,7 @@ mod refusal;
 mod seen;
 mod setting;
 
+pub use detach::STUCK_MS;
 pub use look::Look;
 pub use naming::{TAG_CLUSTER, TAG_ENI, TAG_JOB, tags_of_cluster};
 pub use setting::{Setting, UNKNOWN_INSTANCE};
@@ -69,6 +71,8 @@ pub struct Conductor {
     on: Option<InstanceId>,
     /// The trunk that it is on, as the last look showed.
     on_trunk: Option<EniId>,
+    /// Since when all looks have shown it as detaching.
+    detaching_since_ms: Option<u64>,
     /// Of the step's addresses, those that the last look showed on the ENI; none = it was not looked at in this step.
     left: Option<Vec<IpAddr>>,
     /// Where an ENI was that changes its node; none = it is not known.
@@ -152,6 +156,7 @@ impl Conductor {
             called_at_ms: moment.now_ms,
             on: None,
             on_trunk: None,
+            detaching_since_ms: None,
             left: None,
             came_from: None,
             taken_off: Vec::new(),

@@ -1,6 +1,7 @@
 //! An elastic network interface as the cloud shows it.
 
 use crate::id::*;
+use ipnet::IpNet;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -26,6 +27,10 @@ pub struct Eni {
     pub secondary: Vec<Ipv4Addr>,
     /// Its IPv6 addresses.
     pub ipv6: Vec<Ipv6Addr>,
+    /// Whole blocks that it has besides. Berth assigns none.
+    pub prefixes: Vec<IpNet>,
+    /// The public addresses that are bound to it, by private address.
+    pub eips: BTreeMap<IpAddr, String>,
     pub security_groups: Vec<SecurityGroupId>,
     pub tags: Tags,
     /// May be empty.

@@ -1,5 +1,5 @@
 //! What Berth will find in an account before it changes anything there: which looks are allowed, which zones and vSwitches there
-//! are, and what is missing. Makes Describe calls alone; whether changes are allowed only a change can show.
+//! are, and what is missing. Only reads; whether changes are allowed only a change can show.
 
 mod findings;
 mod looks;
@@ -11,6 +11,7 @@ use crate::id::{CloudVSwitchId, InstanceId, ResourceGroupId, SecurityGroupId};
 use crate::instance_type::InstanceTypeFacts;
 use crate::provider::Cloud;
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
+use ipnet::IpNet;
 
 /// What Berth shall use there. Instances and groups are at most 100 each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +33,10 @@ pub struct Seen {
     pub types: Vec<InstanceTypeFacts>,
     /// Of those asked for, those that are there.
     pub vswitches: Vec<CloudVSwitch>,
-    /// Of those asked for, those that are there.
+    /// Of those asked for and the instances' own, those that are there.
     pub security_groups: Vec<SecurityGroup>,
+    /// The blocks that those vSwitches reserve for prefixes.
+    pub reservations: Vec<(CloudVSwitchId, IpNet)>,
     /// ENIs in the VPCs that were seen, whoever's, primary ones not counted.
     pub enis: usize,
     /// How many of those the account may have in the region; none = it could not be seen.
@@ -75,6 +78,17 @@ impl Seen {
     /// What stands in the way of what was asked; what is missing first.
     pub fn findings(&self, question: &Question) -> Vec<Finding> {
         findings::findings(self, question)
+    }
+
+    /// Whether these groups are of both types, so that no ENI can have them all.
+    pub(crate) fn mixes_types(&self, groups: &[SecurityGroupId]) -> bool {
+        let named = self
+            .security_groups
+            .iter()
+            .filter(|group| groups.contains(&group.id));
+        [true, false]
+            .iter()
+            .all(|kind| named.clone().any(|group| group.is_advanced == Some(*kind)))
     }
 
     /// Actions whose right cannot be seen without using it.

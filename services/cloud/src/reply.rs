@@ -4,6 +4,7 @@ use crate::eni::Eni;
 use crate::id::CallId;
 use crate::instance_type::InstanceTypeFacts;
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
+use ipnet::IpNet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// An answer with the cloud's id of the call.
@@ -35,6 +36,7 @@ pub enum Body {
     EniQuota(u64),
     /// A page of vSwitches; `next` is the next page's number.
     VSwitches(Page<CloudVSwitch>),
+    Reservations(Page<IpNet>),
 }
 
 /// Part of a list.

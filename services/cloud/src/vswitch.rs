@@ -32,5 +32,7 @@ pub struct Instance {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecurityGroup {
     pub id: SecurityGroupId,
+    /// An advanced group isolates its members, and is in no rule together with another group. None = the cloud did not say.
+    pub is_advanced: Option<bool>,
     pub vpc: Option<VpcId>,
 }

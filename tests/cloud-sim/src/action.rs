@@ -42,6 +42,7 @@ pub(super) fn carry_out(
         Action::DescribeSecurityGroups => describe_other::security_groups(world, request),
         Action::DescribeAccountAttributes => describe_other::account_attributes(world, request),
         Action::DescribeVSwitches => describe_other::vswitches(world, request),
+        Action::ListVSwitchCidrReservations => describe_other::reservations(world, request),
     }
 }
 
@@ -67,7 +68,7 @@ fn named<T: std::str::FromStr + PartialEq>(
     Ok(addresses)
 }
 
-/// Prefixes are not simulated: refused as a vSwitch without reserved blocks refuses them.
+/// No call assigns prefixes: they are refused as a vSwitch without reserved blocks refuses them.
 fn refuse_prefixes(request: &Request) -> Result<(), Refusal> {
     for name in ["Ipv4Prefix", "Ipv6Prefix"] {
         let count = request.count(&format!("{name}Count"))?.unwrap_or(0);

@@ -5,6 +5,7 @@ use crate::ledger::What;
 use crate::refusal::Refusal;
 use crate::setup::VSwitch;
 use crate::world::{Holder, World};
+use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// IPv4 addresses of a vSwitch that the cloud keeps: the first and the last three (VPC, "Plan networks").
@@ -50,6 +51,23 @@ impl World {
         !self.holders.contains_key(&(vswitch.to_owned(), address))
     }
 
+    /// The vSwitch's reservations and prefixes. An address inside one is refused as taken; the API reference names no code for that.
+    fn blocks(&self, vswitch: &str) -> Vec<IpNet> {
+        let reserved = self
+            .setup
+            .reservations
+            .iter()
+            .filter(|one| one.vswitch == vswitch);
+        let enis = self
+            .enis
+            .values()
+            .filter(|eni| !eni.prefixes.is_empty() && eni.vswitch == vswitch);
+        reserved
+            .map(|one| one.cidr)
+            .chain(enis.flat_map(|eni| eni.prefixes.clone()))
+            .collect()
+    }
+
     /// IPv4 addresses of a vSwitch that somebody holds.
     pub(super) fn used4(&self, vswitch: &str) -> usize {
         let first = (vswitch.to_owned(), IpAddr::V4(Ipv4Addr::UNSPECIFIED));
@@ -82,8 +100,14 @@ impl World {
         let size = u64::from(last - first) + 1;
         let start = self.first_offset(size);
         let at = |step: u64| Ipv4Addr::from(first + ((start + step) % size) as u32);
+        let blocks = self.blocks(&vswitch.id);
         let free = (0..size)
             .map(at)
+            .filter(|address| {
+                !blocks
+                    .iter()
+                    .any(|block| block.contains(&IpAddr::V4(*address)))
+            })
             .filter(|address| self.is_free(&vswitch.id, IpAddr::V4(*address)));
         free.take(count).collect()
     }
@@ -119,7 +143,11 @@ impl World {
             );
             return Err(Refusal::new(400, "InvalidIp.Address", message));
         }
-        if !self.is_free(&vswitch.id, address) {
+        let is_in_block = self
+            .blocks(&vswitch.id)
+            .iter()
+            .any(|block| block.contains(&address));
+        if is_in_block || !self.is_free(&vswitch.id, address) {
             let message = format!("The specified IP address {address} has been assigned.");
             return Err(Refusal::new(400, "InvalidIp.IpAssigned", message));
         }

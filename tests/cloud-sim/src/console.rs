@@ -3,7 +3,8 @@
 use crate::refusal::Refusal;
 use crate::world::Holder;
 use crate::{ECS, Request, Simulator, VPC};
-use ipnet::Ipv6Net;
+use ipnet::{IpNet, Ipv6Net};
+use std::net::Ipv4Addr;
 
 type Change = fn(&mut Simulator, &Request) -> Result<(), Refusal>;
 
@@ -13,6 +14,15 @@ pub(super) fn action(request: &Request) -> Option<Change> {
         (ECS, "DeleteSecurityGroup") => {
             |cloud, request| cloud.delete_security_group(request.required("SecurityGroupId")?)
         }
+        (ECS, "RebootInstance") => |cloud, request| {
+            let id = cloud
+                .world
+                .instance(request.required("InstanceId")?)?
+                .id
+                .clone();
+            cloud.world.reboot(&id);
+            Ok(())
+        },
         (VPC, "DeleteVSwitch") => {
             |cloud, request| cloud.delete_vswitch(request.required("VSwitchId")?)
         }
@@ -59,6 +69,17 @@ impl Simulator {
     pub fn set_security_groups(&mut self, eni: &str, groups: &[&str]) {
         let groups = groups.iter().map(|group| (*group).to_owned()).collect();
         self.world.change(eni, |eni| eni.security_groups = groups);
+    }
+
+    /// Replaces an ENI's prefixes.
+    pub fn set_prefixes(&mut self, eni: &str, prefixes: Vec<IpNet>) {
+        self.world.change(eni, |eni| eni.prefixes = prefixes);
+    }
+
+    /// Replaces an ENI's EIPs. Each pair is a private and a public address.
+    pub fn set_eips(&mut self, eni: &str, eips: &[(Ipv4Addr, Ipv4Addr)]) {
+        self.world
+            .change(eni, |eni| eni.eips = eips.iter().copied().collect());
     }
 
     /// Deletes a vSwitch. Refused while an ENI is in it.

@@ -2,6 +2,7 @@
 
 use crate::date;
 use berth_cloud::eni::{EniKind, EniStatus};
+use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -32,6 +33,9 @@ pub struct Eni {
     pub secondary: Vec<Ipv4Addr>,
     /// Its IPv6 addresses.
     pub ipv6: Vec<Ipv6Addr>,
+    pub prefixes: Vec<IpNet>,
+    /// Public addresses, by private address.
+    pub eips: BTreeMap<Ipv4Addr, Ipv4Addr>,
     pub security_groups: Vec<String>,
     pub tags: BTreeMap<String, String>,
     /// Its name; may be empty.
@@ -75,8 +79,20 @@ impl Eni {
             "Ipv6Sets".into(),
             json!({ "Ipv6Set": ipv6.collect::<Vec<_>>() }),
         );
-        shown.insert("Ipv4PrefixSets".into(), json!({ "Ipv4PrefixSet": [] }));
-        shown.insert("Ipv6PrefixSets".into(), json!({ "Ipv6PrefixSet": [] }));
+        for (name, is_ipv6) in [("Ipv4Prefix", false), ("Ipv6Prefix", true)] {
+            let prefixes = self
+                .prefixes
+                .iter()
+                .filter(|one| one.addr().is_ipv6() == is_ipv6);
+            let prefixes: Vec<Value> = prefixes
+                .map(|one| json!({ name: one.to_string() }))
+                .collect();
+            shown.insert(
+                format!("{name}Sets"),
+                json!({ format!("{name}Set"): prefixes }),
+            );
+        }
+        shown.insert("AssociatedPublicIp".into(), self.eip(&self.primary));
         shown.insert(
             "SecurityGroupIds".into(),
             json!({ "SecurityGroupId": self.security_groups }),
@@ -122,8 +138,14 @@ impl Eni {
     fn private_sets(&self) -> Value {
         let mut sets = vec![json!({ "PrivateIpAddress": self.primary, "Primary": true })];
         let others = self.secondary.iter();
-        sets.extend(others.map(|address| json!({ "PrivateIpAddress": address, "Primary": false })));
+        sets.extend(others.map(|address| json!({ "PrivateIpAddress": address, "Primary": false, "AssociatedPublicIp": self.eip(address) })));
         json!({ "PrivateIpSet": sets })
+    }
+
+    fn eip(&self, address: &Ipv4Addr) -> Value {
+        self.eips
+            .get(address)
+            .map_or(json!({}), |eip| json!({ "PublicIpAddress": eip }))
     }
 
     fn attachment(&self) -> Value {

@@ -226,7 +226,10 @@ impl Simulator {
 fn known(request: &Request) -> Result<Action, Refusal> {
     let action = Action::named(&request.action);
     let product = action.map(|action| {
-        if action == Action::DescribeVSwitches {
+        if matches!(
+            action,
+            Action::DescribeVSwitches | Action::ListVSwitchCidrReservations
+        ) {
             VPC
         } else {
             ECS

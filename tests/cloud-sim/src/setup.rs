@@ -33,7 +33,12 @@ pub struct Setup {
     /// vSwitches, each with its VPC and zone.
     pub vswitches: Vec<VSwitch>,
     pub security_groups: Vec<SecurityGroup>,
-    /// What security groups admit besides their own members.
+    /// The ids of the security groups that are advanced ones.
+    #[serde(default)]
+    pub advanced_groups: BTreeSet<String>,
+    #[serde(default)]
+    pub reservations: Vec<Reservation>,
+    /// What security groups admit besides the members of a basic one.
     #[serde(default)]
     pub inbound_rules: Vec<InboundRule>,
     /// By id. What none of them lists is in the account's default group.
@@ -121,7 +126,15 @@ pub struct SecurityGroup {
     pub vpc: String,
 }
 
-/// A rule of a basic security group (ECS, "Security group rules").
+/// A block of a vSwitch from which ENIs get only prefixes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Reservation {
+    pub vswitch: String,
+    #[serde(with = "text")]
+    pub cidr: IpNet,
+}
+
+/// A rule of a security group (ECS, "Security group rules").
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InboundRule {
@@ -198,6 +211,15 @@ pub const CALLS_PER_MINUTE: u32 = 500;
 // === impl Setup ===
 
 impl Setup {
+    /// Whether the cloud would take the rule: one between groups needs two basic ones.
+    pub fn allows(&self, rule: &InboundRule) -> bool {
+        let is_basic = |group: &String| !self.advanced_groups.contains(group);
+        match &rule.source {
+            Source::Group(source) => is_basic(source) && is_basic(&rule.group),
+            Source::Cidr(_) => true,
+        }
+    }
+
     /// A region with two zones, a small vSwitch, and machines of types whose numbers were seen in the cloud's own answers.
     pub fn built_in() -> Self {
         let vswitch = |id: &str, zone: &str, cidr: [u8; 4], bits: u8, v6: u16| VSwitch {
@@ -233,6 +255,8 @@ impl Setup {
             metadata_needs_token: false,
             members_need_type: false,
             addresses_in_order: false,
+            advanced_groups: BTreeSet::new(),
+            reservations: Vec::new(),
             inbound_rules: Vec::new(),
             resource_groups: BTreeMap::new(),
             vswitches: vec![

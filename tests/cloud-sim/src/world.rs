@@ -96,6 +96,8 @@ impl World {
             primary,
             secondary: Vec::new(),
             ipv6: Vec::new(),
+            prefixes: Vec::new(),
+            eips: BTreeMap::new(),
             security_groups,
             tags: BTreeMap::new(),
             name: String::new(),
@@ -230,6 +232,15 @@ impl World {
             } else {
                 self.change(&id, |eni| eni.status = EniStatus::Detaching);
                 self.finish(&id);
+            }
+        }
+    }
+
+    /// A restart ends the detaches that the instance's operating system did not answer.
+    pub(super) fn reboot(&mut self, instance: &str) {
+        for eni in self.enis.values_mut() {
+            if eni.status == EniStatus::Detaching && eni.instance.as_deref() == Some(instance) {
+                eni.due_ms = self.now_ms;
             }
         }
     }

@@ -114,6 +114,7 @@ fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unread
         Action::DescribeSecurityGroups => inventory::security_groups(document(body)?)?,
         Action::DescribeAccountAttributes => inventory::eni_quota(document(body)?)?,
         Action::DescribeVSwitches => inventory::vswitches(document(body)?)?,
+        Action::ListVSwitchCidrReservations => inventory::reservations(document(body)?)?,
     };
     let call = call.and_then(CallId::new);
     Ok(Ok(Reply { call, body }))

@@ -86,6 +86,11 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
         }
         Call::DescribeAccountAttributes => look::account_attributes(),
         Call::DescribeVSwitches(describe) => look::vswitches(describe),
+        Call::ListVSwitchCidrReservations {
+            vswitch,
+            is_ipv6,
+            page,
+        } => look::reservations(vswitch, *is_ipv6, page.as_deref()),
     };
     parameters.set("RegionId", region);
     Ok(parameters)

@@ -21,7 +21,7 @@ pub enum Product {
 impl Product {
     pub fn of(action: Action) -> Self {
         match action {
-            Action::DescribeVSwitches => Self::Vpc,
+            Action::DescribeVSwitches | Action::ListVSwitchCidrReservations => Self::Vpc,
             Action::CreateNetworkInterface
             | Action::AttachNetworkInterface
             | Action::DetachNetworkInterface

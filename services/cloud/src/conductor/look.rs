@@ -171,6 +171,11 @@ pub(super) fn has(eni: &Eni, address: IpAddr) -> bool {
     }
 }
 
+/// Whether the ENI keeps others from the address, also by a prefix.
+pub(super) fn occupies(eni: &Eni, address: IpAddr) -> bool {
+    has(eni, address) || eni.prefixes.iter().any(|prefix| prefix.contains(&address))
+}
+
 pub(super) fn on(eni: &Eni) -> Option<&InstanceId> {
     eni.attachment
         .as_ref()

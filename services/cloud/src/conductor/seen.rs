@@ -1,12 +1,12 @@
 //! A look came back.
 
-use super::look::{Shown, on};
+use super::look::{Shown, occupies, on};
 use super::naming::TAG_CLUSTER;
 use super::{
     AWAITED_LOOK_EVERY_MS, Conductor, LOOK_EVERY_MS, Moment, PATIENCE_MS, REST_MAX_MS, SETTLE_MS,
     Stage, USUAL_MS, Why, refusal,
 };
-use crate::eni::Eni;
+use crate::eni::{Eni, EniStatus};
 use crate::error::Error;
 use berth_domain::command::Report;
 use berth_domain::id::Owner;
@@ -35,6 +35,8 @@ impl Conductor {
         self.on = own.and_then(on).cloned();
         self.on_trunk = own.and_then(|own| own.attachment.as_ref()?.trunk.clone());
         self.left = own.map(|own| self.on_it(own));
+        let is_detaching = own.is_some_and(|own| own.status == EniStatus::Detaching);
+        self.detaching_since_ms = is_detaching.then(|| self.detaching_since_ms.unwrap_or(began_ms));
         let shown = self.shown(own);
         let settled = began_ms >= self.step_since_ms + SETTLE_MS;
         self.stage = match shown {
@@ -43,6 +45,8 @@ impl Conductor {
             Shown::Gone if settled || self.has_left() => Stage::ToReport(Report::Unassigned),
             Shown::Absent if settled => Stage::ToReport(Report::Deleted),
             Shown::Part(_) | Shown::Gone | Shown::Absent => self.once_settled(moment),
+            // The cloud's remedy for a detach that does not end is the same call again.
+            Shown::UnderWay if self.repeats_detach() && why == Why::BeforeACall => Stage::ToCall,
             Shown::UnderWay => match accepts(self.job.step) && why != Why::Waiting {
                 true => Stage::ToReport(Report::Accepted),
                 false => self.waiting(why, moment),
@@ -93,7 +97,7 @@ impl Conductor {
         let own = self.own(enis).map(|own| &own.id);
         let others = || enis.iter().filter(|eni| Some(&eni.id) != own);
         let asked = self.of_step().into_iter();
-        let taken = asked.filter(|at| others().any(|eni| super::look::has(eni, *at)));
+        let taken = asked.filter(|at| others().any(|eni| occupies(eni, *at)));
         taken.collect()
     }
 
@@ -101,7 +105,7 @@ impl Conductor {
     fn owner(&self, enis: &[Eni]) -> Option<Owner> {
         self.job.claim?;
         let (own, asked) = (self.own(enis).map(|own| &own.id), self.of_step());
-        let has_one = |eni: &&Eni| asked.iter().any(|at| super::look::has(eni, *at));
+        let has_one = |eni: &&Eni| asked.iter().any(|at| occupies(eni, *at));
         let mut others = enis.iter().filter(|eni| Some(&eni.id) != own);
         let words = match others.find(has_one) {
             Some(eni) if eni.tags.get(TAG_CLUSTER) == self.tags().get(TAG_CLUSTER) => return None,

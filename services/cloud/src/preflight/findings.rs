@@ -15,6 +15,7 @@ pub(super) fn findings(seen: &Seen, question: &Question) -> Vec<Finding> {
     absent(seen, question, &mut findings);
     places(seen, &mut findings);
     machines(seen, &mut findings);
+    group_types(seen, question, &mut findings);
     quota(seen, &mut findings);
     findings.sort_by_key(|finding| !finding.is_missing);
     findings
@@ -27,6 +28,10 @@ fn rights(seen: &Seen, findings: &mut Vec<Finding>) {
             let is_denied = error.cause == Cause::Forbidden && error.action == action.name();
             let permission = permission(*action);
             findings.push(match without_account_right(*action) {
+                // Older policies lack it, and Berth works without it.
+                _ if *action == Action::ListVSwitchCidrReservations => advice(format!(
+                    "Berth cannot avoid the vSwitches' reserved blocks without {permission}: {error}"
+                )),
                 _ if !is_denied => missing(error.to_string()),
                 Some(loss) if seen.resource_group.is_some() => advice(format!(
                     "the credentials lack {permission}, so {loss}; allow it for the whole account"
@@ -120,11 +125,40 @@ fn places(seen: &Seen, findings: &mut Vec<Finding>) {
             zones.len()
         )));
     }
+    for (vswitch, block) in &seen.reservations {
+        findings.push(advice(format!(
+            "vSwitch {vswitch} reserves {block}, which Berth avoids; delete the reservation if pods need these addresses"
+        )));
+    }
     for vswitch in seen.vswitches.iter().filter(|one| one.available == 0) {
         findings.push(advice(format!(
             "vSwitch {} has no address left; free some of its addresses, or add another vSwitch in its zone",
             vswitch.id
         )));
+    }
+}
+
+fn group_types(seen: &Seen, question: &Question, findings: &mut Vec<Finding>) {
+    let cidrs = seen
+        .vswitches
+        .iter()
+        .flat_map(|one| std::iter::once(&one.cidr).chain(&one.ipv6_cidr));
+    let cidrs = cidrs.cloned().collect::<Vec<_>>().join(", ");
+    for group in seen
+        .security_groups
+        .iter()
+        .filter(|group| group.is_advanced == Some(true))
+    {
+        findings.push(advice(format!(
+            "security group {} is an advanced one: it isolates its members, admits no group as a source, and cannot be a source; let \
+             rules admit the CIDRs of the nodes' and the pods' vSwitches ({cidrs})",
+            group.id
+        )));
+    }
+    if seen.mixes_types(&question.security_groups) {
+        let message = "the named security groups are basic and advanced ones, and no ENI can have both; give each pool, PodNetworking \
+            and claim groups of one type";
+        findings.push(advice(message.into()));
     }
 }
 

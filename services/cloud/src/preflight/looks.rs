@@ -30,6 +30,7 @@ pub(super) async fn look(cloud: &dyn Cloud, question: &Question) -> Seen {
     looks.instances(question).await;
     looks.types().await;
     looks.vswitches(question).await;
+    looks.reservations().await;
     looks.security_groups(question).await;
     looks.enis().await;
     looks.quota().await;
@@ -98,17 +99,37 @@ impl Looks<'_> {
         }
     }
 
-    async fn security_groups(&mut self, question: &Question) {
-        let mut groups = question.security_groups.clone();
-        if groups.is_empty() {
-            // Pools use these by default.
-            let own = self
-                .seen
-                .instances
-                .iter()
-                .flat_map(|one| one.security_groups.clone());
-            groups.extend(BTreeSet::from_iter(own));
+    async fn reservations(&mut self) {
+        for vswitch in self.seen.vswitches.clone() {
+            for is_ipv6 in std::iter::once(false).chain(vswitch.ipv6_cidr.map(|_| true)) {
+                let call = |page| Call::ListVSwitchCidrReservations {
+                    vswitch: vswitch.id.clone(),
+                    is_ipv6,
+                    page,
+                };
+                let found = self.pages(call, |body| match body {
+                    Body::Reservations(page) => Some(page),
+                    _ => None,
+                });
+                let found = found
+                    .await
+                    .into_iter()
+                    .map(|block| (vswitch.id.clone(), block));
+                self.seen.reservations.extend(found);
+            }
         }
+    }
+
+    async fn security_groups(&mut self, question: &Question) {
+        // Pools use the instances' groups by default, and pods with other groups must pass them.
+        let own = self
+            .seen
+            .instances
+            .iter()
+            .flat_map(|one| &one.security_groups);
+        let groups = Vec::from_iter(BTreeSet::from_iter(
+            own.chain(&question.security_groups).cloned(),
+        ));
         for groups in groups.chunks(IDS_PER_CALL) {
             let call = |page| Call::DescribeSecurityGroups {
                 groups: groups.to_vec(),

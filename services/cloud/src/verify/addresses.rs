@@ -129,7 +129,7 @@ pub async fn reserved(trial: &Trial<'_>, family: Family) -> Checked {
     let eni = trial.create(trial.spec(&[])?).await?.id;
     for number in [first, first + 1].into_iter().chain(last_usable..=last) {
         let address = family.address(number);
-        if trial.plan.used.contains(&address) {
+        if trial.plan.is_used(address) {
             continue;
         }
         let is_usable = (first + 1..=last_usable).contains(&number);
@@ -176,6 +176,26 @@ pub async fn detached(trial: &Trial<'_>, family: Family) -> Checked {
     trial
         .shows(&eni, "just the address that stays", &has_one)
         .await?;
+    Ok(())
+}
+
+pub async fn reservations(trial: &Trial<'_>) -> Checked {
+    let vswitch = &trial.plan.vswitch;
+    for is_ipv6 in std::iter::once(false).chain(vswitch.ipv6_cidr.as_ref().map(|_| true)) {
+        let list = Call::ListVSwitchCidrReservations {
+            vswitch: vswitch.id.clone(),
+            is_ipv6,
+            page: None,
+        };
+        let answer = trial.send(list).await?;
+        require(
+            !answer
+                .as_ref()
+                .is_err_and(|error| error.cause == Cause::Forbidden),
+            "it needs vpc:ListVSwitchCidrReservations, which deploy/ram-policy.json allows",
+        )?;
+        answer?;
+    }
     Ok(())
 }
 

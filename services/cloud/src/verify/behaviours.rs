@@ -24,6 +24,8 @@ pub const NOT_TRIED: &[&str] = &[
     "very late calls",
     "moves between instances",
     "the release of an instance",
+    "prefixes and EIPs in lists",
+    "the rules of advanced security groups",
 ];
 
 pub static BEHAVIOURS: &[Behaviour] = &[
@@ -89,7 +91,7 @@ pub static BEHAVIOURS: &[Behaviour] = &[
     },
     Behaviour {
         name: "wrong-state",
-        assumption: "a repeated attach or detach, and the delete of an attached ENI, are refused",
+        assumption: "an attach or delete of an attached ENI, and the detach of a detached one, are refused",
         consequence: "a late or repeated call may fail a job, or remove an ENI that is in use",
         check: |trial| Box::pin(enis::wrong_state(trial)),
     },
@@ -254,6 +256,24 @@ pub static BEHAVIOURS: &[Behaviour] = &[
         assumption: "a list of security groups shows their VPC, and leaves unknown ids out",
         consequence: "a PodNetworking's wrong group is found only when the cloud refuses its ENI",
         check: |trial| Box::pin(classes::group_list(trial)),
+    },
+    Behaviour {
+        name: "group-types",
+        assumption: "a list of security groups shows their type",
+        consequence: "preflight cannot tell you that a group is an advanced one; look in the cloud console",
+        check: |trial| Box::pin(classes::group_types(trial)),
+    },
+    Behaviour {
+        name: "repeated-detach",
+        assumption: "a detach can be repeated while the ENI is detaching",
+        consequence: "only a restart of its instance frees an ENI that is stuck",
+        check: |trial| Box::pin(enis::repeated_detach(trial)),
+    },
+    Behaviour {
+        name: "reservations",
+        assumption: "a vSwitch's reserved blocks can be listed",
+        consequence: "Berth may ask for reserved addresses; exclude them with `berthctl vswitch set --add-exclude`",
+        check: |trial| Box::pin(addresses::reservations(trial)),
     },
     Behaviour {
         name: "resource-group",

@@ -64,3 +64,16 @@ pub async fn group_list(trial: &Trial<'_>) -> Checked {
         "a group does not name its VPC",
     )
 }
+
+pub async fn group_types(trial: &Trial<'_>) -> Checked {
+    let list = Call::DescribeSecurityGroups {
+        groups: trial.plan.security_groups.clone(),
+        vpc: None,
+        page: None,
+    };
+    let answer = trial.call(list).await?;
+    ensure(
+        matches!(answer, Body::SecurityGroups(page) if page.items.iter().all(|group| group.is_advanced.is_some())),
+        "a group does not name its type",
+    )
+}

@@ -319,6 +319,24 @@ pub async fn wrong_state(trial: &Trial<'_>) -> Checked {
         .await
 }
 
+pub async fn repeated_detach(trial: &Trial<'_>) -> Checked {
+    let eni = trial.attached(&[]).await?.id;
+    let detach = Call::DetachNetworkInterface(trial.attachment(&eni, None));
+    trial.call(detach.clone()).await?;
+    // Without retries, which would wait until the first detach has ended.
+    if let Err(error) = trial.api.cloud.call(Order::always(detach)).await {
+        let now = trial.api.find(&eni).await?;
+        require(
+            now.is_some_and(|eni| eni.status == EniStatus::Detaching)
+                && error.cause != Cause::Throttled,
+            "the second call did not meet a detach in progress; run this again",
+        )?;
+        ensure(error.cause != Cause::Conflict, error.to_string())?;
+        return Err(error.into());
+    }
+    trial.reaches(&eni, EniStatus::Available).await.map(drop)
+}
+
 pub async fn limit(trial: &Trial<'_>) -> Checked {
     let slots = trial.plan.limits.enis;
     // Skips the check in a vSwitch that is too small.

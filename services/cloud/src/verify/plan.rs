@@ -10,6 +10,7 @@ use crate::id::{CloudVSwitchId, EniId, InstanceId, SecurityGroupId};
 use crate::instance_type::InstanceTypeFacts;
 use crate::preflight::{self, Question};
 use crate::vswitch::{CloudVSwitch, Instance};
+use ipnet::IpNet;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -39,7 +40,9 @@ pub struct Plan {
     pub behaviours: Vec<&'static Behaviour>,
     pub(super) primary: Eni,
     /// Addresses of the VPC's ENIs.
-    pub(super) used: BTreeSet<IpAddr>,
+    used: BTreeSet<IpAddr>,
+    /// Their prefixes, and the vSwitch's reservations.
+    blocks: Vec<IpNet>,
 }
 
 /// Why there is no plan, with the remedy.
@@ -66,6 +69,12 @@ impl Plan {
             .find(|finding| finding.is_missing)
         {
             return Err(Refusal(finding.message));
+        }
+        if seen.mixes_types(&question.security_groups) {
+            return Err(Refusal(
+                "no ENI can have both basic and advanced security groups; name groups of one type"
+                    .into(),
+            ));
         }
         let unseen = |what| {
             Refusal(format!(
@@ -118,6 +127,13 @@ impl Plan {
             .filter(|eni| !leftovers.contains(&eni.id))
             .flat_map(Eni::addresses)
             .collect();
+        let reserved = seen.reservations.iter().map(|(_, block)| block);
+        let blocks = enis
+            .iter()
+            .flat_map(|eni| &eni.prefixes)
+            .chain(reserved)
+            .copied()
+            .collect();
         Ok(Self {
             instance,
             limits,
@@ -127,7 +143,12 @@ impl Plan {
             behaviours: BEHAVIOURS.iter().collect(),
             primary,
             used,
+            blocks,
         })
+    }
+
+    pub(super) fn is_used(&self, address: IpAddr) -> bool {
+        self.used.contains(&address) || self.blocks.iter().any(|block| block.contains(&address))
     }
 }
 

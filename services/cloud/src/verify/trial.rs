@@ -17,6 +17,8 @@ use std::net::IpAddr;
 pub(super) const UNKNOWN: &str = "00000000000000000000";
 /// A run takes turns among so many free addresses.
 const CANDIDATES: usize = 512;
+/// The search for them ends after so many, because an IPv6 prefix is too long to walk.
+const SEARCHED: usize = 1 << 16;
 
 /// Why a behaviour was not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -162,9 +164,10 @@ impl<'a> Trial<'a> {
         let (first, last) = self.bounds(family)?;
         let inner = (first + 2..last - family.reserved())
             .rev()
+            .take(SEARCHED)
             .map(|number| family.address(number));
         let free: Vec<_> = inner
-            .filter(|address| !self.plan.used.contains(address))
+            .filter(|address| !self.plan.is_used(*address))
             .take(CANDIDATES)
             .collect();
         // The check's ENIs need primary addresses too.

@@ -7,6 +7,7 @@
 
 pub mod audit;
 mod claims;
+mod cloud;
 mod declared;
 pub mod finding;
 pub mod gateways;

@@ -69,10 +69,14 @@ pub async fn list(
     })
 }
 
-/// Pods whose address, ENI or vSwitch differs in the cloud.
+/// Pods whose address, ENI or vSwitch differs in the cloud, and the leader's other notices about it.
 async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let observed = backend.cloud.status().await.ok().flatten();
-    let harms = observed.into_iter().flat_map(|observed| observed.harms);
+    let Some(observed) = observed else {
+        return Vec::new();
+    };
+    let notices = crate::cloud::findings(ledger, &observed);
+    let harms = observed.harms.into_iter();
     let current =
         harms.filter(|harm| ledger.allocation(&harm.allocation.key) == Some(&harm.allocation));
     // A machine takes its ENIs along.
@@ -92,6 +96,7 @@ async fn changed_in_cloud(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
                 harm.message,
             )
         })
+        .chain(notices)
         .collect()
 }
 

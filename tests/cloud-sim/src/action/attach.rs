@@ -130,7 +130,7 @@ pub(super) fn detach(world: &mut World, request: &Request) -> Result<Value, Refu
     if let Some(named) = request.text("InstanceId") {
         world.instance(named)?;
     }
-    if eni.status != EniStatus::InUse {
+    if !matches!(eni.status, EniStatus::InUse | EniStatus::Detaching) {
         return Err(Refusal::eni_state(&id, eni.status.name()));
     }
     let elsewhere = |named: Option<&str>, is: &Option<String>| {
@@ -151,8 +151,11 @@ pub(super) fn detach(world: &mut World, request: &Request) -> Result<Value, Refu
     }
     let due_ms = world.now_ms + world.setup.times.detach_ms;
     world.change(&id, |eni| {
+        // A repeated call never delays the first.
+        if eni.status == EniStatus::InUse || due_ms < eni.due_ms {
+            eni.due_ms = due_ms;
+        }
         eni.status = EniStatus::Detaching;
-        eni.due_ms = due_ms;
     });
     Ok(json!({}))
 }

@@ -95,6 +95,14 @@ pub(super) fn check_groups(world: &World, names: &[String], vpc: &str) -> Result
             "An ENI is in too many security groups.",
         ));
     }
+    let advanced = names
+        .iter()
+        .filter(|name| world.setup.advanced_groups.contains(*name));
+    if (1..names.len()).contains(&advanced.count()) {
+        // The API reference has the rule, but no code for it.
+        let message = "An ENI cannot be in both basic and advanced security groups.";
+        return Err(Refusal::new(400, "InvalidParameter", message));
+    }
     for name in names {
         let found = world
             .setup

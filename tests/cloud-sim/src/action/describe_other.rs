@@ -157,7 +157,11 @@ pub(super) fn security_groups(world: &World, request: &Request) -> Result<Value,
             && vpc.is_none_or(|vpc| vpc == group.vpc)
             && world.is_in_listed_group(&group.id, request)
     };
-    let shown = |group: &SecurityGroup| json!({ "SecurityGroupId": group.id, "VpcId": group.vpc, "SecurityGroupType": "normal" });
+    let shown = |group: &SecurityGroup| {
+        let is_advanced = world.setup.advanced_groups.contains(&group.id);
+        let kind = if is_advanced { "enterprise" } else { "normal" };
+        json!({ "SecurityGroupId": group.id, "VpcId": group.vpc, "SecurityGroupType": kind })
+    };
     let found = world
         .setup
         .security_groups
@@ -200,4 +204,26 @@ pub(super) fn vswitches(world: &World, request: &Request) -> Result<Value, Refus
         .map(shown)
         .collect();
     Ok(Page::numbered(request, LONGEST_VSWITCHES)?.answer("VSwitches", "VSwitch", found))
+}
+
+pub(super) fn reservations(world: &World, request: &Request) -> Result<Value, Refusal> {
+    let version = request.text("IpVersion").unwrap_or("IPv4");
+    let wanted = world.setup.reservations.iter().filter(|one| {
+        request.text("VSwitchId").is_none_or(|id| id == one.vswitch)
+            && one.cidr.addr().is_ipv6() == (version == "IPv6")
+    });
+    let found = wanted.map(|one| {
+        json!({
+            "VSwitchId": one.vswitch,
+            "VSwitchCidrReservationCidr": one.cidr.to_string(),
+            "IpVersion": version,
+            "Type": "prefix",
+            "Status": "Assigned",
+        })
+    });
+    let mut body =
+        Page::of(request, LONGEST)?.answer("VSwitchCidrReservations", "All", found.collect());
+    // This list is not nested.
+    body["VSwitchCidrReservations"] = body["VSwitchCidrReservations"]["All"].take();
+    Ok(body)
 }

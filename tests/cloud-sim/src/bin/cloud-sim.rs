@@ -62,6 +62,12 @@ async fn run(options: Options) -> Result<(), String> {
     if let Some(attach_ms) = options.attach_ms {
         setup.times.attach_ms = attach_ms;
     }
+    if let Some(rule) = setup.inbound_rules.iter().find(|rule| !setup.allows(rule)) {
+        return Err(format!(
+            "a rule of {} has a group as its source, which needs two basic groups; name a CIDR",
+            rule.group
+        ));
+    }
     if options.print_setup {
         let text = serde_json::to_string_pretty(&setup).map_err(|error| error.to_string())?;
         print(&text);

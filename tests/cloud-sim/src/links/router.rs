@@ -73,9 +73,14 @@ impl Router {
     pub fn follow(&mut self) -> io::Result<()> {
         let present = fs::read_to_string(LINKS)?;
         let mut wanted = self.cloud.with(|simulator| wanted(simulator, &self.ports));
-        let inbound = self
-            .cloud
-            .with(|simulator| simulator.setup().inbound_rules.clone());
+        let (inbound, advanced) = self.cloud.with(|simulator| {
+            let setup = simulator.setup();
+            let rules = setup.inbound_rules.iter().filter(|rule| setup.allows(rule));
+            (
+                rules.cloned().collect::<Vec<_>>(),
+                setup.advanced_groups.clone(),
+            )
+        });
         if let Hosts::Existing { own } = &self.hosts {
             wanted = wanted
                 .into_iter()
@@ -90,7 +95,11 @@ impl Router {
         }
         let script = self.changes(&wanted, &present);
         if wanted != self.ports || inbound != self.rules {
-            run("nft", &["-f", "-"], &rules::filter(&wanted, &inbound))?;
+            run(
+                "nft",
+                &["-f", "-"],
+                &rules::filter(&wanted, &inbound, &advanced),
+            )?;
             self.ports = wanted;
             self.rules = inbound;
         }

@@ -31,7 +31,7 @@ pub struct Trunk {
 }
 
 /// A packet passes if its source belongs to the ENI that sent it, and if a security group of the receiving ENI admits it.
-pub fn filter(ports: &[Port], rules: &[InboundRule]) -> String {
+pub fn filter(ports: &[Port], rules: &[InboundRule], advanced: &BTreeSet<String>) -> String {
     let mut script = "flush ruleset\nadd table inet vpc\nadd chain inet vpc groups\nadd chain inet vpc sources { type filter hook forward priority 0; policy drop; }\n".to_owned();
     // One lookup for all ports, so that measurements favour none of them.
     for (ip, is_ipv6) in [("ip", false), ("ip6", true)] {
@@ -53,14 +53,15 @@ pub fn filter(ports: &[Port], rules: &[InboundRule]) -> String {
             own.join(", ")
         );
     }
-    script + &uplinks(ports) + &security_groups(ports, rules)
+    script + &uplinks(ports) + &security_groups(ports, rules, advanced)
 }
 
-/// A basic group lets everything out. It lets in its own members, what its rules admit, and the rest of an admitted connection.
-fn security_groups(ports: &[Port], rules: &[InboundRule]) -> String {
+/// A group lets everything out. It lets in what its rules admit, the rest of an admitted connection, and, if it is basic, its own members.
+fn security_groups(ports: &[Port], rules: &[InboundRule], advanced: &BTreeSet<String>) -> String {
     let groups: BTreeSet<&String> = ports
         .iter()
         .flat_map(|port| &port.security_groups)
+        .filter(|group| !advanced.contains(*group))
         .collect();
     let implicit = groups.into_iter().map(|group| InboundRule {
         group: group.clone(),
@@ -215,7 +216,7 @@ mod tests {
                 .routes(&[])
                 .contains(&format!("lladdr {TRUNK_MAC} dev eni2"))
         );
-        let sources = filter(&[member], &[]);
+        let sources = filter(&[member], &[], &[].into());
         for mac in [TRUNK_MAC, MEMBER_MAC] {
             assert!(
                 sources.contains(&format!("eni2 . {mac} . 10.1.0.7")),
@@ -223,6 +224,6 @@ mod tests {
             );
         }
         assert!(plain.routes(&[]).contains(MEMBER_MAC));
-        assert!(!filter(&[plain], &[]).contains(TRUNK_MAC));
+        assert!(!filter(&[plain], &[], &[].into()).contains(TRUNK_MAC));
     }
 }

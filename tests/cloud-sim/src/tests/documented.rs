@@ -32,3 +32,54 @@ fn a_detached_eni_has_limits() {
         "MaxEniCountExceeded"
     );
 }
+
+/// Promise: a detach may be repeated while it is stuck, and a restart of the instance ends it.
+#[test]
+fn a_restart_ends_a_stuck_detach() {
+    let mut cloud = built_in();
+    cloud.setup().times.detach_ms = 3_600_000;
+    let eni = create(&mut cloud, &[]);
+    done(&mut cloud, 0, "AttachNetworkInterface", &on(&eni, "i-g7"));
+    for now_ms in [3_000, 200_000] {
+        done(
+            &mut cloud,
+            now_ms,
+            "DetachNetworkInterface",
+            &on(&eni, "i-g7"),
+        );
+    }
+    for (instance, status) in [("i-u1", "Detaching"), ("i-g7", "Available")] {
+        done(
+            &mut cloud,
+            200_000,
+            "RebootInstance",
+            &[("InstanceId", instance)],
+        );
+        let shown = done(
+            &mut cloud,
+            200_000,
+            "DescribeNetworkInterfaceAttribute",
+            &[("NetworkInterfaceId", &eni)],
+        );
+        assert_eq!(shown["Status"], status);
+    }
+}
+
+/// Promise: an ENI's groups are of one type.
+#[test]
+fn types_of_groups_do_not_mix() {
+    let mut cloud = built_in();
+    cloud.setup().security_groups[1].vpc = "vpc-built-in".into();
+    cloud.setup().advanced_groups.insert("sg-elsewhere".into());
+    let both = [
+        ("VSwitchId", "vsw-i"),
+        ("SecurityGroupIds.1", "sg-built-in"),
+        ("SecurityGroupIds.2", "sg-elsewhere"),
+    ];
+    assert_eq!(
+        code(&mut cloud, 0, "CreateNetworkInterface", &both),
+        "InvalidParameter"
+    );
+    cloud.setup().advanced_groups.insert("sg-built-in".into());
+    done(&mut cloud, 0, "CreateNetworkInterface", &both);
+}

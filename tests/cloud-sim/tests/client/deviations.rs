@@ -93,6 +93,22 @@ pub const DEVIATIONS: &[(&str, &str, Handler)] = &[
     ("group-list", "DescribeSecurityGroups", |cloud, call| {
         hide(cloud.handle(call), "VpcId")
     }),
+    ("group-types", "DescribeSecurityGroups", |cloud, call| {
+        hide(cloud.handle(call), "SecurityGroupType")
+    }),
+    ("repeated-detach", "Detach", |cloud, call| {
+        if cloud
+            .simulator
+            .enis()
+            .any(|eni| eni.status == EniStatus::Detaching)
+        {
+            return refused("InvalidOperation.InvalidEniState");
+        }
+        cloud.handle(call)
+    }),
+    ("reservations", "List", |_, _| {
+        refused("InvalidAction.NotFound")
+    }),
     ("resource-group", "Create", |cloud, call| {
         cloud.handle(without(call, "ResourceGroupId"))
     }),

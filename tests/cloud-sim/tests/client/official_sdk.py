@@ -51,6 +51,10 @@ def main(endpoint):
     switch = [item for item in switches.v_switches.v_switch if item.v_switch_id == "vsw-i"][0]
     holds("DescribeVSwitches", switch.cidr_block == "10.1.0.0/20" and switch.available_ip_address_count > 4000)
 
+    request = vpc.ListVSwitchCidrReservationsRequest(region_id=REGION, v_switch_id="vsw-j", ip_version="IPv4", max_results=100)
+    reserved = Vpc(config(endpoint)).list_vswitch_cidr_reservations(request).body.v_switch_cidr_reservations
+    holds("ListVSwitchCidrReservations", [one.v_switch_cidr_reservation_cidr for one in reserved] == ["10.2.8.0/24"])
+
     request = ecs.DescribeAccountAttributesRequest(region_id=REGION, attribute_name=["max-elastic-network-interfaces"])
     items = cloud.describe_account_attributes(request).body.account_attribute_items.account_attribute_item
     holds("DescribeAccountAttributes", int(items[0].attribute_values.value_item[0].value) > 100)

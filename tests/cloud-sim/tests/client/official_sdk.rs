@@ -1,6 +1,7 @@
 //! The simulator judged by a client that is not ours: Alibaba Cloud's own SDK for Python, of the versions named here, drives every action of it.
 
 use berth_cloud_sim::http::Server;
+use berth_cloud_sim::setup::Reservation;
 use berth_cloud_sim::{Setup, Simulator};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -12,7 +13,7 @@ const PACKAGES: [&str; 2] = [
     "alibabacloud-vpc20160428==7.2.2",
 ];
 /// As many lines as the script has checks.
-const CHECKS: usize = 32;
+const CHECKS: usize = 33;
 
 static PYTHON: LazyLock<PathBuf> = LazyLock::new(python);
 
@@ -68,6 +69,10 @@ fn the_official_sdk_drives_every_action() {
     let mut setup = Setup::built_in();
     setup.times.attach_ms = 500;
     setup.vswitches[2].ipv6_cidr = None;
+    setup.reservations.push(Reservation {
+        vswitch: "vsw-j".into(),
+        cidr: "10.2.8.0/24".parse().unwrap(),
+    });
     let output = drive(setup);
     let said = String::from_utf8_lossy(&output.stdout);
     let wrong = String::from_utf8_lossy(&output.stderr);

@@ -48,7 +48,9 @@ fn all_is_there() {
     assert!(seen.types[0].enis > 1);
     let calls = &cloud.account().calls;
     assert!(
-        calls.iter().all(|name| name.starts_with("Describe")),
+        calls
+            .iter()
+            .all(|name| Action::named(name).is_some_and(Action::only_looks)),
         "{calls:?}"
     );
     let untried = Seen::untried().count();
@@ -126,5 +128,34 @@ fn long_lists_take_several_calls() {
     assert!(
         missing.iter().all(|one| one.contains("-absent")),
         "{missing:?}"
+    );
+}
+
+/// Promise: an instance's advanced group is named with the CIDRs to admit, and so is a mix of types. Control: basic groups are not.
+#[test]
+fn advanced_groups_are_named() {
+    let advice = |advanced: &[&str], named: &[&str]| {
+        let mut setup = Setup::built_in();
+        setup.security_groups[1].vpc = "vpc-built-in".into();
+        setup.advanced_groups = advanced.iter().map(ToString::to_string).collect();
+        let mut question = question("i-g7", &["vsw-i"], "sg-elsewhere");
+        question
+            .security_groups
+            .extend(named.iter().filter_map(|id| SecurityGroupId::new(*id)));
+        let (seen, missing) = asked(&Direct::new(setup), &question);
+        assert_eq!(missing, [""; 0]);
+        let said = format!("{:?}", seen.findings(&question));
+        [
+            "sg-built-in is an advanced one",
+            "10.1.0.0/20",
+            "of one type",
+        ]
+        .map(|words| said.contains(words))
+    };
+    assert_eq!(advice(&[], &["sg-built-in"]), [false, false, false]);
+    assert_eq!(advice(&["sg-built-in"], &[]), [true, true, false]);
+    assert_eq!(
+        advice(&["sg-built-in"], &["sg-built-in"]),
+        [true, true, true]
     );
 }

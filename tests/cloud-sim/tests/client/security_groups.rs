@@ -78,3 +78,23 @@ fn a_group_admits_only_what_its_rules_name() {
         }
     }
 }
+
+/// Promise: an advanced group admits neither its members nor another group, but a CIDR.
+#[test]
+#[ignore = "needs root"]
+fn an_advanced_group_admits_only_cidrs() {
+    let mut setup = account();
+    setup.advanced_groups.insert("sg-db".into());
+    setup.instances[2].security_group = "sg-db".into();
+    let cloud = Server::new(Simulator::new(setup, 1));
+    let links = Links::plug(&cloud, &format!("berth-{}-advanced", std::process::id())).unwrap();
+    let server = socket(&links, "i-db", OPEN_PORT);
+    for (host, byte) in [("i-stranger", b"m"), ("i-client", b"g"), ("i-office", b"+")] {
+        socket(&links, host, 0)
+            .send_to(byte, (DATABASE[0], OPEN_PORT))
+            .unwrap();
+    }
+    let mut byte = [0];
+    server.recv(&mut byte).unwrap();
+    assert_eq!(&byte, b"+");
+}

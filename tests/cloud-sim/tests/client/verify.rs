@@ -7,7 +7,7 @@ use berth_cloud::eni::EniKind;
 use berth_cloud::id::{CloudVSwitchId, InstanceId, ResourceGroupId, SecurityGroupId};
 use berth_cloud::preflight::permission;
 use berth_cloud::verify::{self, Api, BEHAVIOURS, Plan, Problem, Refusal, Report, Target};
-use berth_cloud_sim::setup::SecurityGroup;
+use berth_cloud_sim::setup::{Reservation, SecurityGroup};
 use berth_cloud_sim::{Fault, Request, Scripted, Setup};
 use futures::FutureExt;
 use std::collections::BTreeSet;
@@ -193,7 +193,10 @@ fn what_cannot_be_tried_is_skipped() {
 /// Promise: each missing permission is named with the remedy, before any ENI exists.
 #[test]
 fn a_missing_permission_creates_nothing() {
-    for action in Action::ALL {
+    let needed = Action::ALL
+        .into_iter()
+        .filter(|action| *action != Action::ListVSwitchCidrReservations);
+    for action in needed {
         let cloud = cloud(|setup| setup.faults.denied = [action.name().to_owned()].into());
         let message = match plan_in(&cloud, "i-g7", "") {
             Ok(plan) => run(&cloud, &plan).failure.unwrap(),
@@ -205,6 +208,22 @@ fn a_missing_permission_creates_nothing() {
         );
         let has_tried = cloud.account().calls.contains(&"CreateNetworkInterface");
         assert_eq!(has_tried, action == Action::CreateNetworkInterface);
+    }
+}
+
+/// Promise: a run avoids reserved blocks, and holds under a policy that may not list them.
+#[test]
+fn reservations_fail_no_run() {
+    let reserving = cloud(|setup| {
+        setup.reservations.push(Reservation {
+            vswitch: "vsw-i".into(),
+            cidr: "10.1.15.0/24".parse().unwrap(),
+        })
+    });
+    let older = cloud(|setup| setup.faults.denied = ["ListVSwitchCidrReservations".into()].into());
+    for (cloud, behaviour) in [(reserving, "create"), (older, "reservations")] {
+        let report = run(&cloud, &plan_of(&cloud, behaviour));
+        assert!(report.holds() && report.results.len() == 1, "{report:?}");
     }
 }
 
@@ -235,7 +254,7 @@ fn bad_input_is_refused() {
             .account()
             .calls
             .iter()
-            .all(|name| name.starts_with("Describe"))
+            .all(|name| Action::named(name).is_some_and(Action::only_looks))
     );
 }
 

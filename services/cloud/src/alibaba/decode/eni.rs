@@ -6,7 +6,8 @@ use crate::alibaba::documents::*;
 use crate::eni::{Eni, EniAttachment, EniKind, EniStatus};
 use crate::id::*;
 use crate::reply::{Body, Page};
-use std::net::Ipv4Addr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::UNIX_EPOCH;
 
 /// The ids of VLANs that frames can carry (IEEE 802.1Q; 0 and 4095 are reserved).
@@ -57,12 +58,19 @@ pub fn assigned6(document: Assigned6Document) -> Result<Said, Unreadable> {
 }
 
 fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
+    let eips = eips(&document);
     let id = must(
         "NetworkInterfaceId",
         document.network_interface_id,
         EniId::new,
     )?;
     let of = |why: Unreadable| format!("{id}: {why}");
+    let prefixes = document
+        .ipv4_prefix_sets
+        .0
+        .into_iter()
+        .chain(document.ipv6_prefix_sets.0);
+    let prefixes = prefixes.map(|one| address(one.prefix));
     let groups = document.security_group_ids.0.into_iter();
     let groups = groups.map(|group| must("SecurityGroupId", Some(group), SecurityGroupId::new));
     let ipv6 = document.ipv6_sets.0.into_iter();
@@ -80,6 +88,8 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
         primary,
         secondary,
         ipv6: ipv6.collect::<Result<_, _>>().map_err(of)?,
+        prefixes: prefixes.collect::<Result<_, _>>().map_err(of)?,
+        eips,
         security_groups: groups.collect::<Result<_, _>>().map_err(of)?,
         tags: document.tags.0.into_iter().filter_map(tag).collect(),
         description: document.description.unwrap_or_default(),
@@ -87,6 +97,21 @@ fn eni(document: EniDocument) -> Result<Eni, Unreadable> {
         created_at_s: document.creation_time.as_deref().and_then(seconds),
         id,
     })
+}
+
+fn eips(document: &EniDocument) -> BTreeMap<IpAddr, String> {
+    let pair = |private: &Option<String>, eip: &Option<EipDocument>| {
+        let public = filled(eip.as_ref()?.public_ip_address.clone())?;
+        Some((private.as_ref()?.parse().ok()?, public))
+    };
+    let listed = document.private_ip_sets.0.iter();
+    listed
+        .filter_map(|one| pair(&one.private_ip_address, &one.associated_public_ip))
+        .chain(pair(
+            &document.private_ip_address,
+            &document.associated_public_ip,
+        ))
+        .collect()
 }
 
 /// A new ENI is `Pending` in some answers of CreateNetworkInterface.

@@ -1,7 +1,7 @@
 //! Instance types, instances, security groups, vSwitches.
 
 use super::Unreadable;
-use super::read::{filled, list, may, must, number};
+use super::read::{address, filled, list, may, must, number};
 use crate::alibaba::documents::*;
 use crate::alibaba::product::ENI_QUOTA;
 use crate::id::*;
@@ -74,6 +74,7 @@ fn security_group(document: SecurityGroupDocument) -> Result<SecurityGroup, Unre
     let id = document.security_group_id;
     Ok(SecurityGroup {
         id: must("SecurityGroupId", id, SecurityGroupId::new)?,
+        is_advanced: filled(document.security_group_type).map(|kind| kind == "enterprise"),
         vpc: may("VpcId", document.vpc_id, VpcId::new)?,
     })
 }
@@ -126,4 +127,16 @@ fn vswitch(document: VSwitchDocument) -> Result<CloudVSwitch, Unreadable> {
             document.available_ip_address_count,
         )?,
     })
+}
+
+pub fn reservations(document: ReservationsDocument) -> Result<Said, Unreadable> {
+    let all = document.reservations.into_iter().flatten();
+    let current = all.filter(|one| one.status.as_deref() != Some("Released"));
+    let page = Page {
+        items: current
+            .map(|one| address(one.cidr))
+            .collect::<Result<_, _>>()?,
+        next: filled(document.next_token),
+    };
+    Ok((document.request_id, Body::Reservations(page)))
 }

@@ -23,6 +23,10 @@ pub struct EniDocument {
     pub private_ip_address: Option<String>,
     pub private_ip_sets: Nested<PrivateIpDocument>,
     pub ipv6_sets: Nested<Ipv6Document>,
+    pub ipv4_prefix_sets: Nested<PrefixDocument>,
+    pub ipv6_prefix_sets: Nested<PrefixDocument>,
+    /// The primary address's.
+    pub associated_public_ip: Option<EipDocument>,
     pub security_group_ids: Nested<String>,
     pub tags: Nested<TagDocument>,
     pub description: Option<String>,
@@ -46,6 +50,20 @@ pub struct AttachmentDocument {
 pub struct PrivateIpDocument {
     pub private_ip_address: Option<String>,
     pub primary: Option<bool>,
+    pub associated_public_ip: Option<EipDocument>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct EipDocument {
+    pub public_ip_address: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PrefixDocument {
+    #[serde(rename = "Ipv4Prefix", alias = "Ipv6Prefix")]
+    pub prefix: Option<String>,
 }
 
 /// An IPv6 address.

@@ -63,6 +63,7 @@ pub struct SecurityGroupsDocument {
 #[serde(rename_all = "PascalCase", default)]
 pub struct SecurityGroupDocument {
     pub security_group_id: Option<String>,
+    pub security_group_type: Option<String>,
     pub vpc_id: Option<String>,
 }
 
@@ -113,4 +114,22 @@ pub struct VSwitchDocument {
     pub cidr_block: Option<String>,
     pub ipv6_cidr_block: Option<String>,
     pub available_ip_address_count: Option<u64>,
+}
+
+/// `ListVSwitchCidrReservations`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ReservationsDocument {
+    pub request_id: Option<String>,
+    #[serde(rename = "VSwitchCidrReservations")]
+    pub reservations: Option<Vec<ReservationDocument>>,
+    pub next_token: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ReservationDocument {
+    #[serde(rename = "VSwitchCidrReservationCidr")]
+    pub cidr: Option<String>,
+    pub status: Option<String>,
 }

@@ -5,7 +5,7 @@ use crate::alibaba::parameters::Parameters;
 use crate::alibaba::product::ENI_QUOTA;
 use crate::call::{DescribeNetworkInterfaces, DescribeVSwitches, ENIS_PER_CALL};
 use crate::eni::{EniKind, EniStatus};
-use crate::id::{InstanceId, InstanceTypeName, SecurityGroupId, VpcId};
+use crate::id::{CloudVSwitchId, InstanceId, InstanceTypeName, SecurityGroupId, VpcId};
 
 /// ENIs on a page: the most that DescribeNetworkInterfaces gives.
 const ENIS_ON_PAGE: usize = 500;
@@ -19,6 +19,8 @@ const INSTANCES_PER_CALL: usize = 100;
 const GROUPS_PER_CALL: usize = 100;
 /// vSwitches on a page: the most that DescribeVSwitches gives.
 const VSWITCHES_ON_PAGE: u32 = 50;
+/// The most that ListVSwitchCidrReservations gives.
+const RESERVATIONS_ON_PAGE: usize = 100;
 
 pub(super) fn enis(describe: &DescribeNetworkInterfaces) -> Result<Parameters, Refusal> {
     at_most("ENI", describe.enis.len(), ENIS_PER_CALL)?;
@@ -81,6 +83,18 @@ pub(super) fn vswitches(describe: &DescribeVSwitches) -> Parameters {
     // This API alone counts its pages.
     parameters.set("PageNumber", describe.page.max(1));
     parameters.set("PageSize", VSWITCHES_ON_PAGE);
+    parameters
+}
+
+pub(super) fn reservations(
+    vswitch: &CloudVSwitchId,
+    is_ipv6: bool,
+    next: Option<&str>,
+) -> Parameters {
+    let mut parameters = Parameters::default();
+    parameters.set("VSwitchId", vswitch);
+    parameters.set("IpVersion", if is_ipv6 { "IPv6" } else { "IPv4" });
+    page(&mut parameters, RESERVATIONS_ON_PAGE, next);
     parameters
 }
 

@@ -15,7 +15,7 @@ Examples:
   berthctl cloud preflight --region cn-hangzhou --instance i-bp1node --vswitch vsw-bp1a --vswitch vsw-bp1b --security-group sg-bp1
   ECS_ENDPOINT=127.0.0.1:8080 VPC_ENDPOINT=127.0.0.1:8080 berthctl cloud preflight --region cn-hangzhou --instance i-g7
 
-This makes only Describe calls, directly from this machine; no Berth server is needed. Credentials are found as in Alibaba Cloud's SDKs:
+This makes only read-only calls, directly from this machine; no Berth server is needed. Credentials are found as in Alibaba Cloud's SDKs:
 ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, the role of the pod's service account (RRSA), or the machine's role.
 If ALIBABA_CLOUD_ROLE_ARN is set, that role is assumed with the key or the machine's role. Write permissions cannot be tested without
 making changes, so `berthctl cloud verify` tests them. The exit status is 1 if something is missing, and 0 if there are only recommendations.";

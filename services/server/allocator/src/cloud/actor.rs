@@ -301,6 +301,8 @@ impl Handler<Observe> for CloudActor {
         let troubles = self.term.troubles.borrow().all(context.now_ms());
         let observed = self.state.as_mut().map(|state| Observation {
             troubles,
+            slow_jobs: state.slow_jobs(context.now_ms()),
+            eips: self.term.troubles.borrow().eips.clone(),
             ..state.look()
         });
         reply.answer(Ok(observed));

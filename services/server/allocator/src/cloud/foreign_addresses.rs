@@ -14,7 +14,7 @@ const NOTED_MAX: usize = 512;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignAddresses {
     pub vswitch: VSwitchId,
-    /// Addresses on ENIs that are not this cluster's.
+    /// Addresses on ENIs that are not this cluster's, and those of IPv4 prefixes and reservations.
     pub theirs: BTreeSet<IpAddr>,
     /// The same of the look before.
     pub before: BTreeSet<IpAddr>,

@@ -8,6 +8,7 @@ mod groups;
 mod inventory;
 mod jobs;
 mod machines;
+mod notices;
 mod owner;
 mod reconcile;
 mod repairs;
@@ -15,6 +16,8 @@ mod request;
 mod rows;
 mod survey;
 mod types;
+
+pub use notices::SlowJob;
 
 use super::compare::{Audit, Harm};
 use super::describe_batch::{DescribeBatch, DescribeInFlight};
@@ -37,6 +40,7 @@ use machines::Machines;
 use repairs::Repairs;
 use request::CloudRequest;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use survey::Surveys;
 use types::Types;
@@ -99,6 +103,9 @@ pub struct Observation {
     pub troubles: Vec<Trouble>,
     /// The running pods that the last audit found affected.
     pub harms: Vec<Harm>,
+    pub slow_jobs: Vec<SlowJob>,
+    /// The EIPs on Berth's ENIs, by private address.
+    pub eips: BTreeMap<IpAddr, String>,
 }
 
 /// What a term's state is made with.
@@ -382,9 +389,7 @@ impl CloudState {
             waiting: self.budget.waiting(),
             out: self.sent.len(),
             jobs: self.conducting.len(),
-            calls: Calls::new(),
-            troubles: Vec::new(),
-            harms: Vec::new(),
+            ..Observation::default()
         }
     }
 

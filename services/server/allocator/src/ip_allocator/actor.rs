@@ -90,6 +90,9 @@ impl IpAllocator {
         if let Some(count) = self.term.troubles.borrow().hidden_conflicts.get(&self.id) {
             self.state.set_hidden_conflicts(*count);
         }
+        if let Some(blocks) = self.term.troubles.borrow().ipv6_blocks.get(&self.id) {
+            self.state.set_blocks(blocks);
+        }
         work(&mut self.state, context.now_ms(), &mut out);
         if let Some(free) = self.state.free_sets() {
             self.term.free.borrow_mut().insert(self.id, free);

@@ -6,8 +6,11 @@ use super::Drift;
 use berth_cloud::budget::Level;
 use berth_domain::id::{EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
 use berth_domain::row::{Cause, Job, NO_NODE, Work};
+use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// After the first refusal; doubled with each in a row.
 const REST_FIRST_MS: u64 = 2_000;
@@ -38,6 +41,10 @@ pub struct CloudErrors {
     classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Rest>,
     /// How often a vSwitch's addresses were taken by a holder that no list shows.
     pub(crate) hidden_conflicts: BTreeMap<VSwitchId, u32>,
+    /// Others' IPv6 prefixes and reservations, which are too large for the ledger to note.
+    pub(crate) ipv6_blocks: BTreeMap<VSwitchId, Arc<[IpNet]>>,
+    /// The addresses on Berth's ENIs that have an EIP, each with its EIP. No new pod gets one, except by its claim.
+    pub(crate) eips: BTreeMap<IpAddr, String>,
     /// What a node's jobs wait for, in the cloud's words.
     slow: BTreeMap<(NodeId, JobId), String>,
     /// Nodes whose last ENI the account's quota has refused, and when.
@@ -190,6 +197,11 @@ impl CloudErrors {
             Some(why) => self.slow.insert(key, why),
             None => self.slow.remove(&key),
         };
+    }
+
+    pub(crate) fn why_slow(&self, job: JobId) -> Option<&str> {
+        let mut slow = self.slow.iter();
+        slow.find_map(|((_, id), why)| (*id == job).then_some(why.as_str()))
     }
 
     /// Why nothing can be asked of the cloud at all; none = it takes calls.

@@ -82,6 +82,15 @@ reasons! {
         ChangedInCloud(Pod: Error) alert "BerthCheckFails",
             "a pod's address, ENI or vSwitch differs in the cloud",
             "see `berthctl check --cloud`";
+        AddressHasEip(Pod: Note, Claim: Note, Cluster: Warning) alert "",
+            "an EIP is bound to an address, which therefore goes to no other pod",
+            "unbind the EIP, unless it is meant for the address's pod";
+        DetachStuck(Node: Error, Cluster: Error) alert "BerthCheckFails",
+            "an ENI does not leave its instance, although Berth repeats the call",
+            "drain the node, and restart its instance";
+        CloudJobSlow(Node: Warning, Cluster: Warning) alert "",
+            "a change of an ENI has taken minutes",
+            "see `berthctl job list` and `berthctl cloud status`";
         AddressesWithheld(VSwitch: Warning) alert "",
             "addresses are in use outside the ledger, so no pod gets them",
             "import their pods, or exclude the addresses";

@@ -74,6 +74,11 @@ fn looks() -> Vec<(&'static str, &'static str, Call)> {
             zone: ZoneId::new("cn-hangzhou-i"),
             page: 3,
         }),
+        "reservations" => Call::ListVSwitchCidrReservations {
+            vswitch: CloudVSwitchId::new("vsw-1").unwrap(),
+            is_ipv6: true,
+            page: Some("t2".to_owned()),
+        },
         "vswitches-first" => Call::DescribeVSwitches(DescribeVSwitches::default()),
     }
 }

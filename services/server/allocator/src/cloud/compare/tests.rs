@@ -151,6 +151,8 @@ fn there(id: &str) -> CloudEni {
         primary: ADDRESSES[0].parse().expect("an IPv4"),
         secondary: secondary.collect(),
         ipv6: Vec::new(),
+        prefixes: Vec::new(),
+        eips: Default::default(),
         security_groups: Vec::new(),
         tags: Tags::new(),
         description: String::new(),

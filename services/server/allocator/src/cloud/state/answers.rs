@@ -60,16 +60,11 @@ impl CloudState {
                         Some(_) => self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY),
                         None => self.audited(auditing, now_ms, troubles, out),
                     }
+                    self.note_eips(troubles, out);
                 }
                 _ => self.audits.failed(),
             },
-            CloudRequest::Survey(surveying) => match answer {
-                Ok(Reply {
-                    body: Body::Enis(page),
-                    ..
-                }) => self.surveyed(surveying, (page.items, page.next), out),
-                _ => self.survey_failed(&surveying, out),
-            },
+            CloudRequest::Survey(list) => self.surveyed(list, answer, troubles, out),
             CloudRequest::Machines(checking) => self.checked_machines(&checking, answer, troubles),
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
             // The next audit shows what came of it.
@@ -117,7 +112,7 @@ impl CloudState {
                     return self.ask_to_look(looking);
                 }
                 if let Some(vswitch) = &looking.call.vswitch {
-                    self.note_foreign(vswitch, &looking.enis, out);
+                    self.note_foreign(vswitch, &looking.enis, troubles, out);
                 }
                 Ok(looking.enis)
             }

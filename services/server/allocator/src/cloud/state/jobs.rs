@@ -34,7 +34,7 @@ impl CloudState {
         };
         let next = conducting.conductor.next(moment);
         let job = Arc::clone(conducting.conductor.job());
-        let (lane, at, trouble) = (conducting.lane, conducting.at(), conducting.words());
+        let (lane, at, trouble) = (conducting.lane, conducting.at(), conducting.words(now_ms));
         match next {
             None => {}
             // Somebody has taken its tag away: it is not ours to change.
@@ -60,7 +60,7 @@ impl CloudState {
                 if job.claim.is_none() && has_hidden_holder(&report) {
                     *troubles.hidden_conflicts.entry(job.vswitch).or_default() += 1;
                 }
-                out.push(conducting.report(report));
+                out.push(conducting.report(report, now_ms));
             }
         }
         troubles.slow(&job, trouble);
@@ -96,7 +96,10 @@ impl RunningJob {
     }
 
     /// Why it does not get on.
-    fn words(&self) -> Option<String> {
+    pub(super) fn words(&self, now_ms: u64) -> Option<String> {
+        if let Some((_, message)) = self.conductor.stuck_detach(now_ms) {
+            return Some(message);
+        }
         let error = self.conductor.trouble()?;
         let remedy = match error.cause {
             CloudCause::NoSuchInstance => {
@@ -114,13 +117,13 @@ impl RunningJob {
         Some(format!("{error}{remedy}"))
     }
 
-    fn report(&mut self, report: Report) -> Effect {
+    fn report(&mut self, report: Report, now_ms: u64) -> Effect {
         let job: &Job = self.conductor.job();
         let (id, step, attempt) = (job.id, job.step, job.attempt);
         self.reporting = Some((step, attempt));
         self.refused = match &report {
             Report::Refused { cause, .. } => {
-                let words = self.words().unwrap_or_else(|| cause.to_string());
+                let words = self.words(now_ms).unwrap_or_else(|| cause.to_string());
                 let at_quota = self
                     .conductor
                     .trouble()

@@ -3,7 +3,7 @@
 use super::audit::Auditing;
 use super::inventory::Others;
 use super::machines::Checking;
-use super::survey::Surveying;
+use super::survey::SurveyList;
 use crate::cloud::describe_batch::DescribeInFlight;
 use crate::cloud::message::SendCall;
 use berth_cloud::Call;
@@ -24,7 +24,7 @@ pub(super) enum CloudRequest {
     Look(DescribeInFlight),
     Audit(Auditing),
     Types(BTreeSet<InstanceTypeName>),
-    Survey(Surveying),
+    Survey(SurveyList),
     Machines(Checking),
     Call(Box<SendCall>),
     /// An orphan goes.
@@ -49,9 +49,7 @@ impl CloudRequest {
                 types: types.iter().cloned().collect(),
                 page: None,
             }),
-            Self::Survey(surveying) => {
-                Box::new(Call::DescribeNetworkInterfaces(surveying.call.clone()))
-            }
+            Self::Survey(list) => list.call.clone(),
             Self::Machines(checking) => Box::new(Call::DescribeInstances {
                 instances: checking.instances.iter().cloned().collect(),
             }),

@@ -293,7 +293,10 @@ impl RunningJob {
     /// The ledger has taken the last report. Whether it was a refusal.
     fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudErrors) -> bool {
         match self.refused.take() {
-            Some((cause, why, at_quota)) if job.work.brings() => {
+            // A slow detach is the fault of the instance that the ENI leaves, so the next node does not rest for it.
+            Some((cause, why, at_quota))
+                if job.work.brings() && job.step != Step::AwaitDetached =>
+            {
                 tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses \
                     for the node with this ID; Berth retries after a pause. If this repeats, fix the cause; see `berthctl cloud status`");
                 match &self.own_class {

@@ -5,13 +5,15 @@ use crate::cloud::foreign_addresses::{ForeignAddresses, commands};
 use crate::periods::PERIODS;
 use crate::term::CloudErrors;
 use berth_cloud::budget::{Lane, Level};
-use berth_cloud::call::DescribeNetworkInterfaces;
 use berth_cloud::conductor::Look;
 use berth_cloud::eni::Eni as CloudEni;
 use berth_cloud::id::CloudVSwitchId;
+use berth_cloud::reply::{Body, Reply};
+use berth_cloud::{Call, Error};
 use berth_domain::command::NoteForeign;
 use berth_domain::id::{JobId, VSwitchId};
 use berth_domain::row::VSwitch;
+use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -29,16 +31,49 @@ pub(super) struct Surveys {
     is_out: bool,
     /// Others' addresses, by the last look.
     shown: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
+    /// The surveys under way, by number.
+    open: BTreeMap<u64, Surveying>,
+    /// By vSwitch, and whether they are IPv6. A list that fails, as under an older RAM policy, leaves them as they were.
+    reservations: BTreeMap<(VSwitchId, bool), Vec<IpNet>>,
 }
 
-/// One vSwitch, page after page.
+/// One vSwitch. Its lists are read at the same time, because pods may wait for them.
 #[derive(Debug)]
-pub(super) struct Surveying {
-    pub vswitch: VSwitchId,
-    pub call: DescribeNetworkInterfaces,
-    pub theirs: BTreeSet<IpAddr>,
+struct Surveying {
+    vswitch: VSwitchId,
+    theirs: Taken,
+    lists_left: usize,
     /// Requests wait for it; it is no part of a round.
     is_awaited: bool,
+}
+
+/// One list of a survey, page after page.
+#[derive(Debug)]
+pub(super) struct SurveyList {
+    survey: u64,
+    pub call: Box<Call>,
+    /// The reservations on its earlier pages.
+    blocks: Vec<IpNet>,
+}
+
+/// What others have in a vSwitch.
+#[derive(Debug, Default)]
+struct Taken {
+    addresses: BTreeSet<IpAddr>,
+    ipv6_blocks: Vec<IpNet>,
+}
+
+impl Taken {
+    /// No vSwitch is larger than a /16, so the ledger can note each address of an IPv4 block.
+    fn add_block(&mut self, block: IpNet) {
+        match block {
+            IpNet::V4(block) => {
+                let all = block.network()..=block.broadcast();
+                self.addresses.extend(all.take(1 << 16).map(IpAddr::V4));
+            }
+            IpNet::V6(_) => self.ipv6_blocks.push(block),
+        }
+    }
 }
 
 // === impl Surveys ===
@@ -54,17 +89,6 @@ impl Surveys {
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
         self.next_ms.filter(|_| !self.is_out)
-    }
-}
-
-impl Surveying {
-    fn new(vswitch: VSwitchId, cloud: &CloudVSwitchId, is_awaited: bool) -> Self {
-        Self {
-            vswitch,
-            call: Look::VSwitch(cloud.clone()).filter(),
-            theirs: BTreeSet::new(),
-            is_awaited,
-        }
     }
 }
 
@@ -91,8 +115,8 @@ impl CloudState {
             .retain(|id| self.vswitches.contains_key(id));
         let next = self.surveys.left.pop();
         self.surveys.is_out = next.is_some();
-        if let Some((vswitch, cloud)) = next.and_then(|id| self.vswitches.get_key_value(&id)) {
-            self.ask_survey(Surveying::new(*vswitch, cloud, false));
+        if let Some(vswitch) = next {
+            self.begin_survey(vswitch, false);
         }
     }
 
@@ -105,26 +129,55 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         self.know_vswitch(row);
-        match self.vswitches.get(&row.id) {
-            Some(cloud) if self.budget.level() == Level::Normal => {
-                self.ask_survey(Surveying::new(row.id, cloud, true))
-            }
-            _ => out.push(Effect::SurveyFailed(row.id)),
+        if self.vswitches.contains_key(&row.id) && self.budget.level() == Level::Normal {
+            self.begin_survey(row.id, true);
+        } else {
+            out.push(Effect::SurveyFailed(row.id));
         }
         self.send(now_ms, troubles, out);
     }
 
-    fn ask_survey(&mut self, surveying: Surveying) {
-        let lane = if surveying.is_awaited {
+    fn begin_survey(&mut self, vswitch: VSwitchId, is_awaited: bool) {
+        let Some(cloud) = self.vswitches.get(&vswitch) else {
+            return;
+        };
+        let reservations = |is_ipv6| Call::ListVSwitchCidrReservations {
+            vswitch: cloud.clone(),
+            is_ipv6,
+            page: None,
+        };
+        let enis = Call::DescribeNetworkInterfaces(Look::VSwitch(cloud.clone()).filter());
+        let calls = [enis, reservations(false), reservations(true)];
+        self.number += 1;
+        let survey = self.number;
+        let surveying = Surveying {
+            vswitch,
+            theirs: Taken::default(),
+            lists_left: calls.len(),
+            is_awaited,
+        };
+        self.surveys.open.insert(survey, surveying);
+        for call in calls {
+            let list = SurveyList {
+                survey,
+                call: Box::new(call),
+                blocks: Vec::new(),
+            };
+            self.ask_survey(list, is_awaited);
+        }
+    }
+
+    fn ask_survey(&mut self, list: SurveyList, is_awaited: bool) {
+        let lane = if is_awaited {
             Lane::WaitingPod
         } else {
             Lane::Look
         };
-        self.ask(CloudRequest::Survey(surveying), lane, NOBODY);
+        self.ask(CloudRequest::Survey(list), lane, NOBODY);
     }
 
     /// The rest of a failed round is looked at in the next one.
-    pub(super) fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
+    fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
         if surveying.is_awaited {
             out.push(Effect::SurveyFailed(surveying.vswitch));
         } else {
@@ -133,38 +186,91 @@ impl CloudState {
         }
     }
 
-    fn foreign_addresses(&self, enis: &[CloudEni]) -> Vec<IpAddr> {
+    fn add_foreign(&self, enis: &[CloudEni], theirs: &mut Taken) {
         let known = self.known_ids();
         // One of ours that has lost its tag is no stranger's.
         let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_of_cluster(eni);
-        enis.iter()
-            .filter(|eni| !is_ours(eni))
-            .flat_map(CloudEni::addresses)
-            .collect()
+        let others = enis.iter().filter(|eni| !is_ours(eni));
+        theirs
+            .addresses
+            .extend(others.flat_map(CloudEni::addresses));
+        // Berth assigns no prefix, so one on its own ENI is somebody else's too.
+        for prefix in enis.iter().flat_map(|eni| &eni.prefixes) {
+            theirs.add_block(*prefix);
+        }
     }
 
-    /// A page has come.
+    /// A page has come, or has failed.
     pub(super) fn surveyed(
         &mut self,
-        mut surveying: Surveying,
-        (enis, next): (Vec<CloudEni>, Option<String>),
+        mut list: SurveyList,
+        answer: Result<Reply, Error>,
+        troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        surveying.theirs.extend(self.foreign_addresses(&enis));
-        if next.is_some() {
-            surveying.call.page = next;
-            return self.ask_survey(surveying);
+        let Some(mut surveying) = self.surveys.open.remove(&list.survey) else {
+            return;
+        };
+        let has_more = match (&mut *list.call, answer.map(|reply| reply.body)) {
+            (Call::DescribeNetworkInterfaces(filter), Ok(Body::Enis(page))) => {
+                self.add_foreign(&page.items, &mut surveying.theirs);
+                filter.page = page.next;
+                filter.page.is_some()
+            }
+            (
+                Call::ListVSwitchCidrReservations { is_ipv6, page, .. },
+                Ok(Body::Reservations(found)),
+            ) => {
+                list.blocks.extend(found.items);
+                *page = found.next;
+                if page.is_none() {
+                    self.surveys
+                        .reservations
+                        .insert((surveying.vswitch, *is_ipv6), list.blocks.clone());
+                }
+                page.is_some()
+            }
+            (Call::ListVSwitchCidrReservations { .. }, _) => false,
+            _ => return self.survey_failed(&surveying, out),
+        };
+        let survey = list.survey;
+        if has_more {
+            self.ask_survey(list, surveying.is_awaited);
+        } else {
+            surveying.lists_left -= 1;
         }
+        if surveying.lists_left == 0 {
+            return self.end_survey(surveying, troubles, out);
+        }
+        self.surveys.open.insert(survey, surveying);
+    }
+
+    fn end_survey(
+        &mut self,
+        surveying: Surveying,
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
         let Surveying {
             vswitch,
-            theirs,
+            mut theirs,
             is_awaited,
             ..
         } = surveying;
-        let before = self.surveys.shown.insert(vswitch, theirs.clone());
+        let reserved = self
+            .surveys
+            .reservations
+            .range((vswitch, false)..=(vswitch, true));
+        for block in reserved.flat_map(|(_, blocks)| blocks) {
+            theirs.add_block(*block);
+        }
+        troubles
+            .ipv6_blocks
+            .insert(vswitch, IpNet::aggregate(&theirs.ipv6_blocks).into());
+        let before = self.surveys.shown.insert(vswitch, theirs.addresses.clone());
         out.push(Effect::ForeignAddresses(ForeignAddresses {
             vswitch,
-            theirs,
+            theirs: theirs.addresses,
             before: before.unwrap_or_default(),
             tries_all: !is_awaited && self.surveys.rounds.is_multiple_of(TRIED_EACH),
         }));
@@ -178,12 +284,17 @@ impl CloudState {
         &mut self,
         cloud: &CloudVSwitchId,
         enis: &[CloudEni],
+        troubles: &mut CloudErrors,
         out: &mut Vec<Effect>,
     ) {
-        let theirs = self.foreign_addresses(enis);
+        let mut theirs = Taken::default();
+        self.add_foreign(enis, &mut theirs);
         for (&vswitch, _) in self.vswitches.iter().filter(|(_, id)| *id == cloud) {
+            let blocks = troubles.ipv6_blocks.entry(vswitch).or_default();
+            *blocks = IpNet::aggregate(&[&blocks[..], &theirs.ipv6_blocks[..]].concat()).into();
             let shown = self.surveys.shown.entry(vswitch).or_default();
             let come = theirs
+                .addresses
                 .iter()
                 .copied()
                 .filter(|at| shown.insert(*at))

@@ -42,6 +42,8 @@ fn orphan(status: EniStatus) -> CloudEni {
         primary: [10, 0, 0, 9].into(),
         secondary: Vec::new(),
         ipv6: Vec::new(),
+        prefixes: Vec::new(),
+        eips: Default::default(),
         security_groups: Vec::new(),
         description: String::new(),
         delete_on_release: None,

@@ -61,6 +61,15 @@ impl EniManagerState {
             .collect()
     }
 
+    /// A new pod would get the traffic of such an address's EIP.
+    pub(super) fn addresses_with_eips(&self, world: World<'_>) -> Vec<IpAddr> {
+        let all = world
+            .cloud
+            .into_iter()
+            .flat_map(|cloud| cloud.troubles.eips.keys());
+        all.copied().collect()
+    }
+
     /// Corrects a decision by what the cloud has shown.
     pub(super) fn with_drift(&self, add: &Add, decision: Decision, world: World<'_>) -> Decision {
         match &decision {
@@ -117,8 +126,11 @@ impl EniManagerState {
             return;
         }
         let (enis, missing) = (self.closed_enis(world), self.missing_addresses(world));
+        let public = self.addresses_with_eips(world);
         let is_unfit = |(at, eni): (IpAddr, Option<&EniId>)| {
-            missing.contains(&at) || eni.is_some_and(|eni| enis.contains(eni))
+            missing.contains(&at)
+                || public.contains(&at)
+                || eni.is_some_and(|eni| enis.contains(eni))
         };
         if self.warm.stock().lent().any(is_unfit) {
             world.sessions.recall(Lent::To(self.node.name.clone()));
@@ -225,4 +237,25 @@ impl EniManagerState {
             }
         }
     }
+}
+
+/// Takes the addresses with an EIP out of an ENI's warm ones, each with an IPv6 partner, and counts them. They keep their places as a
+/// pod's do, because the cloud does not say what an unassign does to an EIP.
+pub(super) fn set_eips_aside(
+    warm: &mut Vec<IpAddr>,
+    troubles: &CloudErrors,
+    world: World<'_>,
+) -> u32 {
+    if world.view.cluster_row().is_released {
+        return 0;
+    }
+    let count = warm
+        .extract_if(.., |at| troubles.eips.contains_key(at))
+        .count();
+    for _ in 0..count {
+        if let Some(partner) = warm.iter().rposition(IpAddr::is_ipv6) {
+            warm.remove(partner);
+        }
+    }
+    count as u32
 }

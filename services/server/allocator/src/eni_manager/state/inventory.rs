@@ -102,12 +102,16 @@ impl EniManagerState {
             is_broken: false,
             is_old: self.supply.is_old(row.number, world.now_ms),
         };
+        let with_eips = super::drift::set_eips_aside(&mut eni.warm, cloud.troubles, world);
         let mut usage = EniUsage {
             number: Some(row.number),
+            pods: with_eips,
             warm: sets(&eni.warm),
             parked: eni.parked.len() as u32,
             primary: if !eni.is_ready || eni.warm.contains(&row.primary) {
                 Primary::Warm
+            } else if cloud.troubles.eips.contains_key(&row.primary) {
+                Primary::Taken
             } else {
                 Primary::Pending
             },

@@ -251,6 +251,11 @@ impl EniManagerState {
                 .map_or_else(|| format!("with ID {id}"), |node| node.name.to_string())
         };
         let what = match &wanted.from {
+            Source::Job(job)
+                if let Some(why) = world.cloud.and_then(|cloud| cloud.troubles.why_slow(*job)) =>
+            {
+                format!("is being moved in the cloud, but cloud job {job} waits: {why}")
+            }
             Source::Job(job) => {
                 format!("is being moved in the cloud; see cloud job {job} in `berthctl job list`")
             }

@@ -108,6 +108,7 @@ impl EniManagerState {
             addresses: self.missing_addresses(world),
         };
         unfit.addresses.extend(world.sessions.recalled_addresses());
+        unfit.addresses.extend(self.addresses_with_eips(world));
         let Some(spec) = world.spec_of(&self.node) else {
             return unfit;
         };

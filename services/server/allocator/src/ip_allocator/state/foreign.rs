@@ -4,7 +4,9 @@ use super::{Effect, IpAllocatorState};
 use crate::periods::PERIODS;
 use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::row::VSwitch;
+use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 
 /// A survey serves the requests of so long.
 const SURVEY_FRESH_MS: u64 = 10_000;
@@ -15,16 +17,42 @@ pub(super) struct Avoidance {
     /// Requests wait for a survey until then.
     pub paused_until_ms: u64,
     hidden_conflicts: u32,
+    /// Others' IPv6 blocks, in order and without overlaps.
+    blocks: Arc<[IpNet]>,
 }
 
 impl Avoidance {
     /// Where to look first. Holders that no list shows tend to have a block of addresses, so each conflict with one moves the
-    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on.
+    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on. Others' blocks are left out.
     pub fn preferred_ranges(&self, row: &VSwitch) -> Option<Vec<AddressRange>> {
         let fraction = u128::from(self.hidden_conflicts).reverse_bits();
         let subnets = row.ipv4.iter().chain(&row.ipv6);
-        (fraction > 0).then(|| subnets.map(|subnet| tail(subnet, fraction)).collect())
+        let ranges = subnets.flat_map(|subnet| without(tail(subnet, fraction), &self.blocks));
+        (fraction > 0 || !self.blocks.is_empty()).then(|| ranges.collect())
     }
+}
+
+/// What these ordered IPv6 blocks leave of a range.
+fn without(range: AddressRange, blocks: &[IpNet]) -> Vec<AddressRange> {
+    let (IpAddr::V6(first), IpAddr::V6(last)) = (range.first, range.last) else {
+        return vec![range];
+    };
+    let mut gaps = Vec::new();
+    let mut from = first.to_bits();
+    for block in blocks {
+        if let IpNet::V6(block) = block {
+            gaps.push(from..block.network().to_bits().min(last.to_bits()));
+            from = from.max(block.broadcast().to_bits().saturating_add(1));
+        }
+    }
+    // The cloud reserves a vSwitch's last address, so the open end loses nothing.
+    gaps.push(from..last.to_bits());
+    let gaps = gaps.into_iter().filter(|gap| !gap.is_empty());
+    gaps.map(|gap| AddressRange {
+        first: Ipv6Addr::from(gap.start).into(),
+        last: Ipv6Addr::from(gap.end - 1).into(),
+    })
+    .collect()
 }
 
 /// A subnet from `fraction / 2^128` of its size on.
@@ -60,6 +88,10 @@ impl IpAllocatorState {
     pub(crate) fn on_surveyed(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         self.foreign.paused_until_ms = 0;
         self.serve(now_ms, out);
+    }
+
+    pub(crate) fn set_blocks(&mut self, blocks: &Arc<[IpNet]>) {
+        self.foreign.blocks = Arc::clone(blocks);
     }
 
     pub(crate) fn set_hidden_conflicts(&mut self, count: u32) {

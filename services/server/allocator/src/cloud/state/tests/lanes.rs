@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::term::Scope;
+use berth_domain::command::Report;
 use berth_domain::row::{Change, EniKind, EniState, Job, NO_NODE, Work};
 
 const NODE: NodeId = NodeId(9);
@@ -302,4 +303,103 @@ fn a_refusal_is_not_forgotten_on_the_way_back() {
     let rests = |scope| play.troubles.rests(scope, 2_000).is_some();
     assert!(rests(Scope::Eni(NODE, EniNumber(1))));
     assert!(!rests(Scope::Node(NODE)));
+}
+
+/// Plays ledger and cloud for five minutes, for an ENI that moves and is detaching until then. Returns when Berth called to detach it,
+/// and when it first named the remedy.
+fn detach_until(end_ms: u64) -> (Vec<u64>, Option<u64>) {
+    let mut state = state();
+    let mut troubles = CloudErrors::default();
+    let mut moving = Job {
+        step: Step::Detach,
+        ..job(1, Work::MoveEni)
+    };
+    let row = Change::Eni {
+        number: EniNumber(1),
+        before: None,
+        after: Some(Arc::new(eni(1))),
+    };
+    let mut out = Vec::new();
+    state.on_changed(
+        &[row, become_of(1, Some(moving.clone()))],
+        0,
+        &mut troubles,
+        &mut out,
+    );
+    let mut calls = Vec::new();
+    let mut said_ms = None;
+    for now_ms in (0..300_000).step_by(1_000) {
+        state.on_wake(now_ms, &mut troubles, &mut out);
+        while let Some(effect) = out.pop() {
+            match effect {
+                Effect::Send { ticket, call } => {
+                    let status = match calls.first() {
+                        None => EniStatus::InUse,
+                        Some(_) if now_ms < end_ms => EniStatus::Detaching,
+                        Some(_) => EniStatus::Available,
+                    };
+                    let instance = InstanceId::new("i-old").expect("a name");
+                    let shown = CloudEni {
+                        id: CloudEniId::new("eni-1").expect("a name"),
+                        attachment: Some(EniAttachment {
+                            instance,
+                            trunk: None,
+                            vlan: None,
+                        }),
+                        ..orphan(status)
+                    };
+                    let body = if call.action() == Action::DetachNetworkInterface {
+                        calls.push(now_ms);
+                        Body::Accepted
+                    } else {
+                        Body::Enis(Page {
+                            items: vec![shown],
+                            next: None,
+                        })
+                    };
+                    let answer = (ticket, Ok(Reply { call: None, body }));
+                    state.on_answer(answer, now_ms, &mut troubles, &mut out);
+                }
+                Effect::Propose { proposal, .. } => {
+                    let Command::AdvanceJob(advance) = proposal.command else {
+                        continue;
+                    };
+                    (moving.step, moving.attempt) = match advance.report {
+                        Report::Accepted => (Step::AwaitDetached, 0),
+                        Report::Refused { .. } => (Step::Detach, moving.attempt + 1),
+                        _ => return (calls, said_ms),
+                    };
+                    state.on_changed(
+                        &[become_of(1, Some(moving.clone()))],
+                        now_ms,
+                        &mut troubles,
+                        &mut out,
+                    );
+                }
+                _ => {}
+            }
+        }
+        assert!(!troubles.was_refused(Scope::Node(NODE)));
+        let is_said = troubles
+            .why_slow(JobId(1))
+            .is_some_and(|why| why.contains("restart its instance i-old"))
+            && state
+                .slow_jobs(now_ms)
+                .iter()
+                .any(|slow| slow.stuck_on.is_some());
+        assert!(is_said || said_ms.is_none(), "it is said without a gap");
+        said_ms = said_ms.or(is_said.then_some(now_ms));
+    }
+    (calls, said_ms)
+}
+
+/// Promise: a detach that does not end is repeated, and then reported with the remedy. The ENI's next node does not rest for it.
+/// Control: one that ends is neither repeated nor reported.
+#[test]
+fn a_stuck_detach_is_repeated_and_reported() {
+    let (calls, said_ms) = detach_until(u64::MAX);
+    assert_eq!(calls.len(), 3, "{calls:?}");
+    assert!(said_ms.is_some_and(|at_ms| calls[1] < at_ms && at_ms < calls[2]));
+    let (calls, said_ms) = detach_until(100_000);
+    assert_eq!((calls.len(), said_ms), (1, None));
 }

@@ -1,0 +1,49 @@
+//! What people should hear of: jobs that do not end, and EIPs on Berth's addresses.
+
+use super::{CloudState, Effect, RunningJob};
+use crate::term::CloudErrors;
+use berth_cloud::conductor::STUCK_MS;
+use berth_cloud::id::InstanceId;
+use berth_domain::row::Job;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Clone, Debug)]
+pub struct SlowJob {
+    pub job: Arc<Job>,
+    /// The instance that does not let the job's ENI go.
+    pub stuck_on: Option<InstanceId>,
+    /// The cause and its remedy, if they are known.
+    pub why: Option<String>,
+}
+
+impl CloudState {
+    pub(crate) fn slow_jobs(&self, now_ms: u64) -> Vec<SlowJob> {
+        let ledger_ms = self.clock.ledger_ms(now_ms);
+        let slow = |running: &RunningJob| {
+            let job = running.conductor.job();
+            let stuck_on = running
+                .conductor
+                .stuck_detach(now_ms)
+                .map(|(on, _)| on.clone());
+            // A job may have to wait until a lost call can no longer arrive.
+            let is_late = ledger_ms >= job.doubt_until_ms.unwrap_or(job.began_ms) + STUCK_MS;
+            (is_late || stuck_on.is_some()).then(|| SlowJob {
+                job: Arc::clone(job),
+                stuck_on,
+                why: running.words(now_ms),
+            })
+        };
+        self.conducting.values().filter_map(slow).collect()
+    }
+
+    /// Tells the nodes which addresses had an EIP at the last audit.
+    pub(super) fn note_eips(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
+        let enis = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
+        let eips: BTreeMap<_, _> = enis.flat_map(|eni| eni.eips.clone()).collect();
+        if eips != troubles.eips {
+            troubles.eips = eips;
+            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+        }
+    }
+}
