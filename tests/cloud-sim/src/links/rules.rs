@@ -186,6 +186,7 @@ fn address(address: IpAddr, link: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{Port, Trunk, filter};
+    use std::collections::BTreeSet;
 
     const TRUNK_MAC: &str = "00:16:3e:00:00:01";
     const MEMBER_MAC: &str = "00:16:3e:00:00:02";
@@ -216,7 +217,7 @@ mod tests {
                 .routes(&[])
                 .contains(&format!("lladdr {TRUNK_MAC} dev eni2"))
         );
-        let sources = filter(&[member], &[], &[].into());
+        let sources = filter(&[member], &[], &BTreeSet::new());
         for mac in [TRUNK_MAC, MEMBER_MAC] {
             assert!(
                 sources.contains(&format!("eni2 . {mac} . 10.1.0.7")),
@@ -224,6 +225,6 @@ mod tests {
             );
         }
         assert!(plain.routes(&[]).contains(MEMBER_MAC));
-        assert!(!filter(&[plain], &[], &[].into()).contains(TRUNK_MAC));
+        assert!(!filter(&[plain], &[], &BTreeSet::new()).contains(TRUNK_MAC));
     }
 }

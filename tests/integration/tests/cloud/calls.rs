@@ -29,7 +29,7 @@ async fn counted_apart<R>(world: &World, work: impl Future<Output = R>) -> [u64;
     let sums = || {
         let mut sums = [0, 0];
         for (action, count) in world.calls() {
-            sums[usize::from(action.starts_with("Describe"))] += count;
+            sums[usize::from(crate::world::only_looks(&action))] += count;
         }
         sums
     };

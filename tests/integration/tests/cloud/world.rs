@@ -68,6 +68,10 @@ pub fn name(number: usize) -> String {
     format!("worker-{number}")
 }
 
+pub fn only_looks(action: &str) -> bool {
+    action.starts_with("Describe") || action.starts_with("List")
+}
+
 pub fn now_ms() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
     since_1970.expect("after 1970").as_millis() as u64
@@ -472,7 +476,7 @@ impl World {
     /// The same, of those that change something.
     pub fn changes(&self) -> BTreeMap<String, u64> {
         let mut calls = self.calls();
-        calls.retain(|action, _| !action.starts_with("Describe"));
+        calls.retain(|action, _| !only_looks(action));
         calls
     }
 

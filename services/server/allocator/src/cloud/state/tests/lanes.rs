@@ -308,7 +308,16 @@ fn a_refusal_is_not_forgotten_on_the_way_back() {
 /// Plays ledger and cloud for five minutes, for an ENI that moves and is detaching until then. Returns when Berth called to detach it,
 /// and when it first named the remedy.
 fn detach_until(end_ms: u64) -> (Vec<u64>, Option<u64>) {
-    let mut state = state();
+    let ledger = ledger();
+    let view = LedgerView::of(&ledger);
+    let clock = LedgerClock::start(0, 0);
+    let mut state = CloudState::new(
+        ledger.cluster().clone(),
+        clock,
+        &view,
+        Provided::default(),
+        0,
+    );
     let mut troubles = CloudErrors::default();
     let mut moving = Job {
         step: Step::Detach,
