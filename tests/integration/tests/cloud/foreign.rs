@@ -156,12 +156,13 @@ async fn an_address_with_an_eip_is_withheld() {
     let is_found_on = async |kind: &str| {
         let listed = world
             .client
-            .list_troubles(Default::default())
+            .list_warnings(Default::default())
             .await
             .expect("listed");
         let found = listed
-            .troubles
+            .warnings
             .into_iter()
+            .chain(listed.notes)
             .find(|one| one.reason == "AddressHasEip");
         found.map(|one| one.kind).unwrap_or_default() == kind
     };
