@@ -4511,6 +4511,22 @@ pub struct Eni {
     pub trouble: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptEniRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// The cloud's id of the ENI.
+    #[prost(string, tag = "2")]
+    pub eni: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteEniRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// The cloud's id of the ENI.
+    #[prost(string, tag = "2")]
+    pub eni: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListJobsRequest {
     /// Empty = of all nodes.
     #[prost(string, tag = "1")]
@@ -5709,6 +5725,34 @@ pub mod admin_client {
                     .await?,
             )
         }
+        /// Records an ENI that CompareCloud lists as "orphan" or "unowned", or the "extra" addresses of a known one, as the cloud shows it now.
+        pub async fn adopt_eni(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdoptEniRequest>,
+        ) -> rpc::Reply<super::Eni> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Admin/AdoptEni",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        /// Deletes a detached ENI that CompareCloud lists as "orphan" or "unowned". Refused while a pod or claim has one of its addresses.
+        pub async fn delete_eni(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteEniRequest>,
+        ) -> rpc::Reply<super::DeleteResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Admin/DeleteEni",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
         /// What the leader asks of the cloud at the moment, and what it has asked since it began to lead.
         pub async fn cloud_status(
             &mut self,
@@ -6121,6 +6165,14 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListJobsRequest>,
         ) -> rpc::Reply<super::ListJobsResponse>;
+        async fn adopt_eni(
+            &self,
+            request: tonic::Request<super::AdoptEniRequest>,
+        ) -> rpc::Reply<super::Eni>;
+        async fn delete_eni(
+            &self,
+            request: tonic::Request<super::DeleteEniRequest>,
+        ) -> rpc::Reply<super::DeleteResponse>;
         async fn cloud_status(
             &self,
             request: tonic::Request<super::CloudStatusRequest>,
@@ -6590,6 +6642,44 @@ pub mod admin_server {
                                     Ok(
                                         service
                                             .list_jobs(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/AdoptEni" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .adopt_eni(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Admin/DeleteEni" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .delete_eni(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

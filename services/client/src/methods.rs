@@ -176,6 +176,10 @@ calls! { Admin:
     list_node_pools = ListNodePools(ListNodePoolsRequest) -> ListNodePoolsResponse, REPEATABLE;
     /// ENIs that Berth has made.
     list_enis = ListEnis(ListEnisRequest) -> ListEnisResponse, REPEATABLE;
+    /// Records an ENI that the ledger lacks.
+    adopt_eni = AdoptEni(AdoptEniRequest, change) -> Eni, REPEATABLE;
+    /// Deletes an ENI that the ledger lacks.
+    delete_eni = DeleteEni(DeleteEniRequest, change) -> DeleteResponse, ONCE;
     /// Cloud calls under way.
     list_jobs = ListJobs(ListJobsRequest) -> ListJobsResponse, REPEATABLE;
     /// What the leader asks of the cloud.

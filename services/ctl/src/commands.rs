@@ -142,7 +142,7 @@ pub enum Noun {
     /// Manage PodNetworking rules: where selected pods get addresses. For NetworkPolicies, see trace
     #[command(subcommand)]
     Policy(policy::Command),
-    /// List the cloud network interfaces (ENIs) that Berth has created
+    /// List Berth's cloud network interfaces (ENIs), and adopt or delete those that it has lost
     #[command(subcommand)]
     Eni(eni::Command),
     /// List the cloud API operations in progress

@@ -38,6 +38,7 @@ mod open_session;
 mod outside;
 mod reclaim;
 mod recover;
+mod recover_eni;
 mod recovering;
 mod register_member;
 mod register_node;
@@ -159,6 +160,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::SetQuota(quota) => tenants::set_quota(context, quota),
         Command::Adopt(command) => adopt::decide(context, command),
         Command::AdoptEni(command) => adopt_eni::decide(context, command),
+        Command::RecoverEni(command) => recover_eni::decide(context, command),
         Command::Withhold(command) => withhold::decide(context, command),
         Command::SetVSwitch(command) => set_vswitch::decide(context, command),
         Command::SetPodNetworking(command) => set_pod_networking::decide(context, command),

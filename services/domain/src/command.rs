@@ -112,6 +112,8 @@ stored! {
         Adopt(command: Adopt) = 231 hashed 231,
         /// Records an ENI that another IPAM has created.
         AdoptEni(command: AdoptEni) = 232 hashed 233,
+        /// Records an ENI of this cluster as the cloud shows it, where the ledger lacks it, its place or some of its addresses.
+        RecoverEni(command: AdoptEni) = 720 hashed 172,
         /// Free, warm and cooling addresses become foreign, until a [`Command::NoteForeign`] frees them.
         Withhold(command: Withhold) = 300 hashed 232,
         /// Records a fact about the cloud, or that all ENIs are to be returned.
@@ -536,6 +538,7 @@ pub const NAMES: &[&str] = &[
     "switch-sandbox",
     "withhold",
     "adopt-eni",
+    "recover-eni",
     "set-bgp-peer",
     "delete-bgp-peer",
     "acknowledge",
@@ -586,6 +589,7 @@ impl Command {
             Self::NoteForeign(_) => "note-foreign",
             Self::Withhold(_) => "withhold",
             Self::AdoptEni(_) => "adopt-eni",
+            Self::RecoverEni(_) => "recover-eni",
             Self::SetNodePool(_) => "set-node-pool",
             Self::DeleteNodePool(_) => "delete-node-pool",
             Self::SetVSwitch(_) => "set-vswitch",

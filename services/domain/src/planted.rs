@@ -34,6 +34,8 @@ pub enum Planted {
     StandbyIgnored,
     /// A pod that did not fit the ledger when its node reported is never adopted or routed.
     StraysForgotten,
+    /// An ENI that is newer than the backup is never adopted.
+    EnisDisowned,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

@@ -123,6 +123,9 @@ impl Admin {
     pub fn begin_anew(&mut self, ledger: &Ledger, fleet: &mut Fleet) {
         self.confirming = false;
         self.said.clear();
+        if ledger.node_pool_named(&pool_name()).is_none() {
+            self.pool.take_if(|step| *step == Step::Done);
+        }
         for (number, (name, _, _)) in self.planned.iter().enumerate() {
             let is_known = ledger.vswitches().any(|row| row.name.as_str() == *name);
             if !is_known && self.networks.get(&number) == Some(&Step::Done) {

@@ -57,6 +57,8 @@ pub struct Cloud {
     lives: u64,
     /// Calls that arrived.
     pub calls: u64,
+    /// The servers were lost, and the new ledger has not caught up with the cloud yet.
+    pub is_ahead: bool,
 }
 
 struct Sent {
@@ -89,6 +91,7 @@ impl Cloud {
             ended: BTreeSet::new(),
             lives: 0,
             calls: 0,
+            is_ahead: false,
         }
     }
 

@@ -168,6 +168,12 @@ impl Cluster {
             + counts.groups
     }
 
+    /// The rule that the ledger still breaks, if it has not caught up with the cloud since the servers were lost.
+    pub fn behind_the_cloud(&self) -> Option<Violation> {
+        let cloud = self.cloud.as_ref().filter(|cloud| cloud.is_ahead)?;
+        cloud.compare(self.oracle.ledger()).err()
+    }
+
     /// A13: attachments that hold addresses and whose sandboxes are gone, and addresses that stay taken without a reason.
     pub fn leaks(&self) -> Vec<String> {
         let is_alive = |key: &AttachmentKey| {

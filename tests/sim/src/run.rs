@@ -166,11 +166,17 @@ pub(crate) fn settle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     world.end_trouble()?;
     let patience = patience(plan);
     let settled = world.run_until(patience, |world| {
-        world.cluster.fleet.is_settled() && world.cluster.leaks().is_empty() && is_even(world)
+        world.cluster.fleet.is_settled()
+            && world.cluster.leaks().is_empty()
+            && is_even(world)
+            && world.cluster.behind_the_cloud().is_none()
     });
     settled.map_err(|violation| {
         if violation.rule != "R11" {
             return violation;
+        }
+        if let Some(behind) = world.cluster.behind_the_cloud() {
+            return behind;
         }
         let (pods, leaks) = (world.cluster.fleet.unsettled(), world.cluster.leaks());
         if world.cluster.fleet.is_settled() && is_even(world) {

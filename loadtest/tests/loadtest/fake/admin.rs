@@ -135,6 +135,14 @@ impl Admin for Fake {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn adopt_eni(&self, _: Request<AdoptEniRequest>) -> Answer<Eni> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn delete_eni(&self, _: Request<DeleteEniRequest>) -> Answer<DeleteResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn release_cloud(&self, _: Request<ReleaseCloudRequest>) -> Answer<ReleaseCloudResponse> {
         Err(Status::unimplemented("not here"))
     }

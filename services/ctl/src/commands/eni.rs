@@ -1,5 +1,7 @@
 //! Network interfaces that Berth has made.
 
+mod adopt;
+mod delete;
 mod list;
 
 use clap::Subcommand;
@@ -12,6 +14,8 @@ use crate::session::Session;
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),
+    Adopt(adopt::Adopt),
+    Delete(delete::Delete),
 }
 
 // === impl Command ===
@@ -20,6 +24,8 @@ impl Command {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self {
             Self::List(command) => command.run(session).await,
+            Self::Adopt(command) => command.run(session).await,
+            Self::Delete(command) => command.run(session).await,
         }
     }
 }

@@ -227,6 +227,8 @@ impl Admin for StandIn {
         remove_node(RemoveNodeRequest) -> DeleteResponse;
         get_node(GetNodeRequest) -> Node;
         set_node_pool(SetNodePoolRequest) -> NodePool;
+        adopt_eni(AdoptEniRequest) -> Eni;
+        delete_eni(DeleteEniRequest) -> DeleteResponse;
         release_cloud(ReleaseCloudRequest) -> ReleaseCloudResponse;
         delete_node_pool(DeleteNodePoolRequest) -> DeleteResponse;
         get_node_pool(GetNodePoolRequest) -> NodePool;

@@ -17,10 +17,31 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         return Err(Refusal::AlreadyExists { what, name });
     }
     let vswitch = &context.vswitch(command.vswitch)?.row;
-    let node = node(context, command, vswitch)?;
-    let number = EniNumber(context.revision.0);
-    let eni = Eni {
+    let eni = new_row(context, command, vswitch)?;
+    let number = eni.number;
+    let node = eni.node;
+    let mut changes = vec![Change::Eni {
         number,
+        before: None,
+        after: Some(Arc::new(eni)),
+    }];
+    for &address in &command.addresses {
+        let eni = command.id.clone();
+        changes.push(place(context, vswitch, address, OnEni { node, eni })?);
+    }
+    let outcome = Outcome::Done;
+    Ok(Decision { changes, outcome })
+}
+
+/// The ENI's row, if its node has room for it.
+pub(super) fn new_row(
+    context: &Context,
+    command: &AdoptEni,
+    vswitch: &VSwitch,
+) -> Result<Eni, Refusal> {
+    let node = node(context, command, vswitch)?;
+    Ok(Eni {
+        number: EniNumber(context.revision.0),
         id: Some(command.id.clone()),
         mac: Some(command.mac.clone()),
         node,
@@ -36,18 +57,7 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         vlan: command.vlan,
         planned_at_ms: Some(context.now_ms),
         has_own_groups: command.has_own_groups,
-    };
-    let mut changes = vec![Change::Eni {
-        number,
-        before: None,
-        after: Some(Arc::new(eni)),
-    }];
-    for &address in &command.addresses {
-        let eni = command.id.clone();
-        changes.push(place(context, vswitch, address, OnEni { node, eni })?);
-    }
-    let outcome = Outcome::Done;
-    Ok(Decision { changes, outcome })
+    })
 }
 
 /// The ENI's node, if it has room for it.

@@ -53,6 +53,16 @@ pub(super) fn decide(context: &Context, command: &Reclaim) -> Decided {
             {
                 recovering::none_open(context)?;
             }
+            // No job can take an address off an ENI that has no row.
+            Some(AddressState::Idle {
+                node,
+                eni: Some(eni),
+            }) if *node == command.node
+                && context.ledger.version() >= OWNERS
+                && context.ledger.eni_named(*node, eni).is_none() =>
+            {
+                recovering::none_open(context)?;
+            }
             Some(_)
                 if command.node == NO_NODE
                     && (has_settled(*address)

@@ -24,7 +24,7 @@ stored! {
 }
 
 stored! {
-    /// See [`super::Command::AdoptEni`].
+    /// See [`super::Command::AdoptEni`] and [`super::Command::RecoverEni`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct AdoptEni {
         /// As the cloud names it.

@@ -158,6 +158,7 @@ impl Command {
                 LIFE_CYCLE
             }
             Self::AdoptEni(_) => AUDIT,
+            Self::RecoverEni(_) => OWNERS,
             Self::Adopt(adopt) if adopt.boot.is_some() => AUDIT,
             Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_7) => AUDIT,
             Self::SetQuota(_) | Self::Adopt(_) => OVERLAY,

@@ -52,11 +52,12 @@ fn in_its_zone(ledger: &Ledger, node: &Node, pool: &NodePool) -> Result<(), Viol
     }
 }
 
-/// What a node's word brought in after a recovery is as the node says.
+/// What a node's word brought in after a recovery is as the node says. Its ENI may have no row until the audit has adopted it.
 fn on_its_enis(ledger: &Ledger, node: &Node) -> Result<(), Violation> {
     let ours = |eni: &Option<_>| {
-        eni.as_ref()
-            .is_some_and(|id| ledger.eni_named(node.id, id).is_some())
+        eni.as_ref().is_some_and(|id| {
+            ledger.recovery().is_some() || ledger.eni_named(node.id, id).is_some()
+        })
     };
     let bound = ledger
         .node_allocations(node.id)
@@ -116,7 +117,14 @@ mod tests {
         };
         let astray = AddressState::Idle { node, eni: None };
         let warm = Change::address(cloud.vswitch, ip("10.2.0.9"), None, Some(astray));
-        for planted in [warm, pool_becomes(None), pool_becomes(Some(other))] {
+        let eni = Some(name("eni-9", crate::id::EniId::new));
+        let unknown = Change::address(
+            cloud.vswitch,
+            ip("10.2.0.9"),
+            None,
+            Some(AddressState::Idle { node, eni }),
+        );
+        for planted in [warm, unknown, pool_becomes(None), pool_becomes(Some(other))] {
             let mut ledger = cloud.world.ledger.clone();
             ledger.install(std::slice::from_ref(&planted));
             assert!(on_enis_alone(&ledger).is_err(), "{planted:?}");

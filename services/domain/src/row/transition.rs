@@ -40,22 +40,26 @@ pub enum Phase {
 pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
     use Phase::*;
     &[
-        (NeverUsed, Idle, "stock"),
+        (NeverUsed, Idle, "stock, recover-eni"),
         (NeverUsed, Bound, "bind, confirm-node: it lives there"),
         (NeverUsed, Held, "create-claim"),
         (
             NeverUsed,
             Cooling,
-            "confirm-node: its sandbox is just leaving",
+            "confirm-node: its sandbox is just leaving; recover-eni",
         ),
-        (Free, Idle, "stock"),
+        (Free, Idle, "stock, recover-eni"),
         (Free, Bound, "bind, confirm-node: it lives there"),
         (Free, Held, "create-claim"),
-        (Free, Cooling, "confirm-node: its sandbox is just leaving"),
+        (
+            Free,
+            Cooling,
+            "confirm-node: its sandbox is just leaving; recover-eni",
+        ),
         (
             Idle,
             Cooling,
-            "repair: its node is not there; confirm-node: its sandbox is just leaving",
+            "repair: its node is not there; confirm-node: its sandbox is just leaving; recover-eni",
         ),
         (
             Idle,
@@ -99,7 +103,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
         (
             Held,
             Held,
-            "remove-node: it stands nowhere; recover: its ENI may be elsewhere",
+            "remove-node: it stands nowhere; recover: its ENI may be elsewhere; recover-eni",
         ),
         (
             Releasing,
@@ -144,9 +148,10 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
         (
             Foreign,
             Cooling,
-            "confirm-node: its sandbox is just leaving",
+            "confirm-node: its sandbox is just leaving; recover-eni",
         ),
         (Foreign, Quarantined, "confirm-node: a stray uses it"),
+        (Foreign, Idle, "recover-eni: it is on a detached ENI"),
         (Idle, Bound, "bind, confirm-node: it lives there"),
         (
             Bound,
@@ -173,7 +178,11 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
         (Bound, Quarantined, "as to cooling: a stray uses it"),
         (Cooling, Free, "expire; reclaim: its pod asks for it again"),
         (Cooling, Idle, "expire, reclaim: it stands on an ENI"),
-        (Cooling, Cooling, "remove-node: it stands on an ENI no more"),
+        (
+            Cooling,
+            Cooling,
+            "remove-node: it stands on an ENI no more; recover-eni",
+        ),
         (Cooling, Bound, "confirm-node: it lives there"),
         (Held, Bound, "bind, confirm-node: it lives there"),
         (Held, Cooling, "delete-claim, expire, repair"),

@@ -35,7 +35,7 @@ pub struct Provision {
     pub limits: Limits,
     /// False on a routed network: jobs that are there wait, and none is begun.
     pub makes_enis: bool,
-    /// An ENI of this cluster that the ledger does not know goes so long after it was first seen, if nobody uses it; none = never.
+    /// An ENI that this ledger created, and has no row for, goes so long after it was first seen, if nobody uses it; none = never.
     pub orphan_after_ms: Option<u64>,
 }
 

@@ -147,8 +147,8 @@ pub struct Options {
     /// Let Kubernetes nodes join a pool even if their instance type supports too few pods; see `berthctl capacity` [default: false]
     #[arg(long, env = "BERTH_ALLOW_FEW_PODS", num_args = 0..=1, default_missing_value = "true")]
     pub allow_few_pods: Option<bool>,
-    /// Seconds after which an unused ENI of this cluster is deleted if Berth has no record of it; at least 600, or 0 = never
-    /// [default: 600]
+    /// Seconds after which an unused ENI that this ledger created is deleted if Berth has no record of it; at least 600, or 0 = never. ENIs from
+    /// before a restore are never deleted this way [default: 600]
     #[arg(long, env = "BERTH_ORPHAN_AFTER_S")]
     pub orphan_after_s: Option<u64>,
     /// OTLP/gRPC collector to send traces to, such as "http://127.0.0.1:4317" [default: from the OTEL_* variables, else none]

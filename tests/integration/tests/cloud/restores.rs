@@ -1,7 +1,9 @@
 //! A cluster that is restored has another id, and its ENIs have the old one in their tags.
 
+use crate::drift::{differences, eni_of};
 use crate::periods;
 use crate::pods::addresses;
+use crate::statics::claim;
 use crate::world::{World, name};
 use berth_proto::v1;
 use berth_testkit::berthctl;
@@ -33,11 +35,28 @@ fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
     }
 }
 
-/// Promise: after a restore the ENIs that the backup knows are Berth's as before, those that came after it are said and left to the
-/// pods on them, and new pods get addresses.
+/// A detached ENI with this tag and address.
+fn detached(world: &World, owner: &str, address: &str) -> String {
+    let parameters = [
+        ("VSwitchId", "vsw-i"),
+        ("SecurityGroupId", "sg-machines"),
+        ("PrimaryIpAddress", address),
+        ("Tag.1.Key", "berth-cluster"),
+        ("Tag.1.Value", owner),
+    ];
+    let answer = world.stranger("CreateNetworkInterface", &parameters);
+    answer["NetworkInterfaceId"]
+        .as_str()
+        .expect("an id")
+        .to_owned()
+}
+
+/// Promise: after a restore, the ENIs and addresses that came after the backup are adopted with their pods, and new pods get addresses.
+/// Detached ENIs are listed and their addresses withheld, until a command adopts or deletes them.
 #[tokio::test(flavor = "multi_thread")]
 async fn enis_outlive_a_restore() {
-    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", periods::FREQUENT_AUDITS).await;
+    let periods = format!("{},inventory=3000", periods::FREQUENT_AUDITS);
+    let world = World::with_periods(1, "ecs.g7.4xlarge", "shared", &periods).await;
     let mut live = world.come((0..25).map(|n| (1, format!("pod-{n}")))).await;
     world.settle().await;
     let known: BTreeSet<String> = world.in_cloud().into_keys().collect();
@@ -52,6 +71,10 @@ async fn enis_outlive_a_restore() {
     let later: BTreeSet<String> = enis.difference(&known).cloned().collect();
     assert!(!later.is_empty(), "60 pods need more ENIs than 25");
     addresses(live.clone());
+    let owner = eni_of(&world, &live[0].1).tags["berth-cluster"].clone();
+    let lost = detached(&world, &owner, "10.1.9.9");
+    let id = owner.rsplit_once('.').expect("a uid").0;
+    let earlier = detached(&world, &format!("{id}.0123456789abcdef"), "10.1.9.8");
 
     let restore = [
         "snapshot", "restore", &file, "--into", &data, "--reason", "a drill",
@@ -68,24 +91,45 @@ async fn enis_outlive_a_restore() {
         &world.cluster.endpoints(),
         "recover confirm --unknown-nodes --reason drill",
     );
+    let listed = async |wanted: &[(&str, &String)]| {
+        let found = differences(&world).await;
+        found
+            .iter()
+            .map(|(kind, eni)| (kind.as_str(), eni))
+            .eq(wanted.iter().copied())
+    };
+    let both = [("orphan", &lost), ("unowned", &earlier)];
     world
-        .until("the cloud is compared", async || {
-            let compared = world.client.compare_cloud(v1::CompareCloudRequest {}).await;
-            let compared = compared.expect("the leader answers");
-            let kinds = compared.differences.iter();
-            let said: BTreeSet<(&str, String)> = kinds
-                .map(|one| (one.kind.as_str(), one.eni.clone()))
-                .collect();
-            let wanted = later.iter().map(|eni| ("orphan", eni.clone()));
-            compared.looked && wanted.collect::<BTreeSet<_>>().is_subset(&said) && {
-                let strange = said
-                    .iter()
-                    .find(|(kind, _)| *kind == "untagged" || *kind == "vanished");
-                assert_eq!(strange, None);
-                true
-            }
+        .until("only the detached ENIs are listed", async || {
+            listed(&both).await
         })
         .await;
+    let pods: u32 = world.enis().await.iter().map(|eni| eni.bound).sum();
+    assert_eq!(pods, 60);
+    let claimed = async || world.client.create_claim(claim("db-0", "10.1.9.8")).await;
+    claimed().await.expect_err("the address is withheld");
+
+    let endpoints = world.cluster.endpoints();
+    let eni =
+        |verb: &str, id: &str| berthctl::call(&endpoints, &["eni", verb, id, "--timeout=100s"]);
+    assert!(eni("adopt", "eni-typo").refused().contains("check --cloud"));
+    assert!(
+        eni("delete", later.first().expect("one"))
+            .refused()
+            .contains("in the ledger")
+    );
+    assert_eq!(eni("adopt", &lost).good()["state"], "kept");
+    eni("delete", &earlier).good();
+    world
+        .until("it is deleted", async || {
+            !world.in_cloud().contains_key(&earlier)
+        })
+        .await;
+    world
+        .until("nothing is listed", async || listed(&[]).await)
+        .await;
+    claimed().await.expect("the address is free");
+    world.agree().await;
     let fresh = world.come((60..70).map(|n| (1, format!("pod-{n}")))).await;
     let held: BTreeSet<&str> = live
         .iter()

@@ -14,13 +14,22 @@ use std::net::IpAddr;
 // === impl Cloud ===
 
 impl Cloud {
+    /// After a loss of the servers the rules hold again from the first moment in which they all do. A run does not end before that.
+    pub fn check(&mut self, ledger: &Ledger) -> Result<(), Violation> {
+        let compared = self.compare(ledger);
+        self.is_ahead &= compared.is_err() || ledger.is_recovering();
+        if self.is_ahead { Ok(()) } else { compared }
+    }
+
     /// E4: an address that is granted or warm is on its ENI in the cloud, and that on a machine. E5: one that is free, or was never used, is on none of
-    /// ours. E6: each of our ENIs is in a row, or a job is making it. And the cloud broke none of its own quotas.
-    pub fn check(&self, ledger: &Ledger) -> Result<(), Violation> {
+    /// ours. E6: each of our ENIs is in a row, or a job is making it. E7: see [`claims_are_on_known_enis`]. And the cloud broke none of its own
+    /// quotas.
+    pub fn compare(&self, ledger: &Ledger) -> Result<(), Violation> {
         if let Some(text) = self.simulator.check().into_iter().next() {
             return Err(Violation::new("E4", format!("the cloud: {text}")));
         }
         let truth = self.truth();
+        claims_are_on_known_enis(ledger, &truth)?;
         granted(ledger, &truth)?;
         for (id, eni) in &truth {
             for address in addresses(eni) {
@@ -51,6 +60,32 @@ impl Cloud {
         let ours = ours.filter(|eni| eni.tags.contains_key(TAG_CLUSTER));
         ours.map(|eni| (eni.id.clone(), eni)).collect()
     }
+}
+
+/// E7: if one of our ENIs has a claim's address, the ledger knows that ENI and has the address on it, or a job is moving the address.
+fn claims_are_on_known_enis(
+    ledger: &Ledger,
+    truth: &BTreeMap<String, &Eni>,
+) -> Result<(), Violation> {
+    for (id, eni) in truth {
+        for at in addresses(eni) {
+            let Some(claim) = ledger.claim_with(at) else {
+                continue;
+            };
+            let is_moving = ledger.jobs().any(|job| job.addresses.contains(&at));
+            let row = ledger
+                .enis()
+                .find(|row| row.id.as_ref().is_some_and(|known| known.as_str() == id));
+            if !is_moving && !row.is_some_and(|row| ledger.addresses_on(row).contains(&at)) {
+                let text = format!(
+                    "{at} of claim {} is on {id}, and the ledger does not know that",
+                    claim.name
+                );
+                return Err(Violation::new("E7", text));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn granted(ledger: &Ledger, truth: &BTreeMap<String, &Eni>) -> Result<(), Violation> {

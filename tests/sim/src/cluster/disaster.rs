@@ -69,6 +69,9 @@ impl Cluster {
         self.dataplane.lose_servers(self.oracle.ledger().revision());
         self.auditor.lose_servers();
         self.wire.lost();
+        if let Some(cloud) = &mut self.cloud {
+            cloud.is_ahead = true;
+        }
         let lost = self.oracle.ledger().position();
         self.hear_last_position(&lost);
         if comeback == Comeback::Empty {

@@ -201,7 +201,10 @@ impl Fleet {
         let hand = &mut self.machines[sandbox.node].agent.hand;
         hand.is_telling = false;
         match answer {
-            Some(Answer::Given(Ok((row, _)))) => sandbox.generation = row.generation.0,
+            Some(Answer::Given(Ok((row, _)))) => {
+                sandbox.generation = row.generation.0;
+                sandbox.eni = row.eni.clone();
+            }
             // A restored cluster, or a later session, hears it yet.
             Some(Answer::Given(Err(Failure::Refused(
                 Refusal::Recovering { .. } | Refusal::SessionOver { .. },

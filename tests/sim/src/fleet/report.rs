@@ -124,6 +124,7 @@ fn record(sandbox: &Sandbox) -> Allocation {
         generation: sandbox.generation,
         addresses: sandbox.addresses.clone(),
         claim: claim.unwrap_or_default(),
+        eni: link(sandbox).eni,
         pod: Some(PodIdentity {
             namespace: make::namespace().to_string(),
             name: pod_text(sandbox.pod),
@@ -150,7 +151,11 @@ fn link(sandbox: &Sandbox) -> PodLink {
         pod: format!("{}/{}", make::namespace(), pod_text(sandbox.pod)),
         pod_uid: uid_text(sandbox.uid),
         invoked_at_ms: sandbox.invoked_at_ms,
-        eni: String::new(),
+        eni: sandbox
+            .eni
+            .as_ref()
+            .map(ToString::to_string)
+            .unwrap_or_default(),
         addresses: sandbox.addresses.iter().copied().collect(),
     }
 }

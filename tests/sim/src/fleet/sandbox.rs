@@ -4,7 +4,7 @@ use super::{Fleet, Purpose, Wish, uid_text};
 use crate::answer::Answer;
 use crate::call::{Body, CallId};
 use crate::make;
-use berth_domain::id::{AttachmentKey, BootId, PodIdentity, PodUid, SessionEpoch};
+use berth_domain::id::{AttachmentKey, BootId, EniId, PodIdentity, PodUid, SessionEpoch};
 use berth_domain::row::Policy;
 use berth_testkit_core::random::Random;
 use berthd_replica::failure::Failure;
@@ -50,6 +50,8 @@ pub struct Sandbox {
     /// How far it is.
     pub stage: Stage,
     pub addresses: Vec<IpAddr>,
+    /// The ENI that has them; none on a routed network.
+    pub eni: Option<EniId>,
     /// The bind it was answered.
     pub generation: u64,
     /// They are its pod's for longer than it lives.
@@ -118,6 +120,7 @@ impl Fleet {
             began_at: self.now,
             stage: Stage::Adding,
             addresses: Vec::new(),
+            eni: None,
             generation: 0,
             is_claimed: false,
             is_silent: false,
@@ -347,6 +350,7 @@ fn live(sandbox: &mut Sandbox, allocated: &Allocated) {
     sandbox
         .addresses
         .clone_from(&allocated.allocation.addresses);
+    sandbox.eni.clone_from(&allocated.allocation.eni);
     sandbox.is_claimed = allocated.allocation.claim.is_some();
     sandbox.generation = allocated.allocation.generation.0;
 }

@@ -1,9 +1,10 @@
 //! All members are lost, and the backup lacks pods that still run.
 
-use crate::judge::finds;
+use crate::addresses::in_cloud;
+use crate::judge::{finds, holds};
 use crate::plans::{ADDRESSES, small, start_all, with_sessions};
 use berth_domain::planted::Planted as Ledger;
-use berth_sim::plan::Comeback;
+use berth_sim::plan::{Comeback, Plan};
 use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
 use berthd_replica::planted::Planted as Server;
@@ -100,5 +101,63 @@ fn an_old_majority_is_refused() {
         assert!(!script.is_live(1), "the old cluster has served a machine");
         script.reinstate();
         script.live(1).map(drop)
+    });
+}
+
+/// Two machines with agents, on ENIs. Pod 0 is static.
+fn with_a_static_pod() -> Plan {
+    let mut plan = in_cloud();
+    plan.sessions = with_sessions(small()).sessions;
+    plan.fleet.nodes = 2;
+    plan.fleet.static_pods = 1;
+    plan
+}
+
+/// The static pod starts after the backup. It ends before its ENI is adopted, and is to start on the other machine.
+fn lose_its_eni(script: &mut Script, comeback: Comeback) -> Went {
+    let backup = script.backup()?;
+    let (_, addresses) = script.start(0, 0)?;
+    script.lose_servers(backup, comeback)?;
+    script.until_ledger("the claim", |ledger| {
+        ledger.claim_with(addresses[0]).is_some()
+    })?;
+    recover(script)?;
+    script.remove(0)?;
+    script.schedule(0, 1);
+    Ok(())
+}
+
+/// Promise (E7): an ENI that is newer than the backup is adopted, so its static pod starts again.
+#[test]
+fn a_younger_eni_is_adopted() {
+    let bug = Bug::Ledger(Ledger::EnisDisowned);
+    finds(with_a_static_pod(), bug, "E7", |script| {
+        lose_its_eni(script, Comeback::Restored)
+    });
+}
+
+/// Promise (E7): so it is by a ledger that was rolled back or is empty. The test above is the negative control.
+#[test]
+fn a_younger_eni_is_adopted_without_a_restore() {
+    for comeback in [Comeback::RolledBack, Comeback::Empty] {
+        holds(&with_a_static_pod(), |script| {
+            lose_its_eni(script, comeback)
+        });
+    }
+}
+
+/// Promise (E5, E7): so are addresses that came onto a known ENI after the backup.
+#[test]
+fn a_younger_address_is_adopted() {
+    holds(&with_a_static_pod(), |script| {
+        script.start(1, 0)?;
+        let backup = script.backup()?;
+        start_all(script, 2..4, 0)?;
+        script.start(0, 0)?;
+        script.restore(backup)?;
+        recover(script)?;
+        script.remove(0)?;
+        script.schedule(0, 1);
+        Ok(())
     });
 }

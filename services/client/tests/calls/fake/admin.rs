@@ -119,6 +119,14 @@ impl Admin for Heart {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn adopt_eni(&self, _: Request<AdoptEniRequest>) -> Refused<Eni> {
+        Err(Status::unimplemented("not here"))
+    }
+
+    async fn delete_eni(&self, _: Request<DeleteEniRequest>) -> Refused<DeleteResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn release_cloud(
         &self,
         _: Request<ReleaseCloudRequest>,

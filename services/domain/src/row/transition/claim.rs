@@ -69,6 +69,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "move-claim",
                 "set-claim-template",
                 "advance-job",
+                "recover-eni",
                 "release",
                 "open-session",
                 "remove-node",

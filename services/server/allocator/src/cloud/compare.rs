@@ -3,13 +3,15 @@
 //! Pure. What a job works on, or has worked on since the look began, is left out: there the two may differ for a moment. But a lost
 //! tag is said of everything.
 
+mod adoption;
 mod inventory;
 mod judge;
 mod kind;
 
+pub use adoption::{Adoptions, adoption};
 pub use inventory::Inventory;
 pub(crate) use judge::judge;
-pub use judge::{Harm, Judged};
+pub use judge::{Harm, Judged, is_nobodys};
 pub use kind::Kind;
 
 use berth_cloud::eni::{Eni as CloudEni, EniStatus, Tags};
@@ -35,8 +37,12 @@ pub struct Audit {
     pub orphans: BTreeMap<CloudEniId, u64>,
     /// Addresses that a job has worked on since, or so shortly before that the cloud may not show it yet.
     pub moved: BTreeSet<IpAddr>,
-    /// ENIs in Berth's vSwitches whose tag has this cluster's id, but does not prove whose they are.
-    pub unowned: Vec<CloudEniId>,
+    /// The ENIs of those jobs.
+    pub busy: BTreeSet<EniNumber>,
+    /// ENIs in Berth's vSwitches or on its nodes whose tag may be this cluster's, or an earlier installation's.
+    pub unowned: Vec<CloudEni>,
+    /// Why the audit could not adopt these ENIs.
+    pub refused: BTreeMap<String, String>,
     /// Why Berth cannot set these ENIs' security groups.
     pub outdated: BTreeMap<EniNumber, String>,
     pub inventory: Inventory,
@@ -139,13 +145,6 @@ pub fn compare(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
         .collect();
     let mut found = orphans(ledger, audit);
     found.extend(inventory::differences(ledger, audit));
-    let what = "is not in the ledger; an older release of this cluster, or of another one with the same id, created it";
-    found.extend(
-        audit
-            .unowned
-            .iter()
-            .map(|id| of_resource(Kind::Unowned, id, what.into())),
-    );
     found.extend(ledger.claims_lost().filter_map(|claim| lost(claim)));
     for eni in ledger.enis() {
         // Also where a job works: it waits for the tag.
@@ -178,26 +177,37 @@ fn orphans(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
         .enis()
         .filter_map(|eni| Some(eni.id.as_ref()?.as_str()))
         .collect();
-    let unknown = audit
+    let orphans = audit
         .enis
         .iter()
-        .filter(|eni| !known.contains(eni.id.as_str()) && audit.orphans.contains_key(&eni.id));
-    let one = |eni: &CloudEni| {
-        let on = eni.attachment.as_ref().map(|on| on.instance.to_string());
-        Difference {
-            kind: Kind::Orphan,
-            eni: eni.id.to_string(),
-            address: None,
-            what: match on {
-                Some(instance) => format!(
-                    "attached to instance {instance}, primary address {}",
-                    eni.primary
-                ),
-                None => format!("not attached, primary address {}", eni.primary),
-            },
-        }
+        .filter(|eni| audit.orphans.contains_key(&eni.id));
+    let orphans = orphans.map(|eni| (Kind::Orphan, eni));
+    let unowned = audit.unowned.iter().map(|eni| (Kind::Unowned, eni));
+    orphans
+        .chain(unowned)
+        .filter(|(_, eni)| !known.contains(eni.id.as_str()))
+        .map(|(kind, eni)| of_resource(kind, &eni.id, unknown(ledger, audit, eni)))
+        .collect()
+}
+
+/// What an administrator needs to decide about an ENI without a row.
+fn unknown(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> String {
+    let mut what = match &eni.attachment {
+        Some(on) => format!("attached to instance {}", on.instance),
+        None => "not attached".to_owned(),
     };
-    unknown.map(one).collect()
+    what += &format!(", primary address {}", eni.primary);
+    let claims = eni
+        .addresses()
+        .filter(IpAddr::is_ipv4)
+        .filter_map(|at| ledger.claim_with(at));
+    for claim in claims {
+        what += &format!(", has the address of claim {}", claim.name);
+    }
+    if let Some(why) = audit.refused.get(eni.id.as_str()) {
+        what += &format!("; Berth cannot adopt it: {why}");
+    }
+    what
 }
 
 fn lost(claim: &Claim) -> Option<Difference> {

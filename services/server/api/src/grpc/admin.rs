@@ -32,6 +32,7 @@ mod quota;
 mod rows;
 mod session;
 mod terway;
+mod unknown_eni;
 mod usage;
 mod version;
 mod view;
@@ -266,6 +267,14 @@ impl Admin for AdminService {
         request: Request<CloudStatusRequest>,
     ) -> Answered<CloudStatusResponse> {
         answered!(self, request, cloud::status)
+    }
+
+    async fn adopt_eni(&self, request: Request<AdoptEniRequest>) -> Answered<Eni> {
+        answered!(self, request, unknown_eni::adopt)
+    }
+
+    async fn delete_eni(&self, request: Request<DeleteEniRequest>) -> Answered<DeleteResponse> {
+        answered!(self, request, unknown_eni::delete)
     }
 
     async fn release_cloud(

@@ -99,6 +99,8 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Admin/GetNodePool", READERS, USUAL),
     row("/berth.v1.Admin/ListNodePools", READERS, USUAL),
     row("/berth.v1.Admin/ListEnis", READERS, USUAL),
+    row("/berth.v1.Admin/AdoptEni", ADMINS, USUAL),
+    row("/berth.v1.Admin/DeleteEni", ADMINS, USUAL),
     row("/berth.v1.Admin/ListJobs", READERS, USUAL),
     row("/berth.v1.Admin/CloudStatus", READERS, USUAL),
     row("/berth.v1.Admin/ReleaseCloud", ADMINS, USUAL),

@@ -1,11 +1,14 @@
 //! Decides what Berth does about the differences. Pure.
 
+use super::adoption::{Adoptions, adoptions};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
 use crate::term::{Drift, Flaw};
+use berth_cloud::conductor::TAG_JOB;
 use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
-use berth_domain::id::{EniNumber, SecurityGroup};
+use berth_domain::command::Command;
+use berth_domain::id::{EniNumber, JobId, Revision, SecurityGroup};
 use berth_domain::row::{AddressState, Allocation, Eni, EniState, Node};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -18,6 +21,7 @@ const HARMS_MAX: usize = 250;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
     pub drift: Drift,
+    pub adoptions: Adoptions,
     /// Orphans that no pod uses, with where on a machine of ours they are. None while the cluster is being restored: nodes
     /// have not said yet what lives on them.
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
@@ -85,7 +89,12 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
             judged.regrouped.push((eni.number, wanted.to_vec()));
         }
     }
+    judged.adoptions = adoptions(ledger, audit);
     judged.unused = unused(ledger, audit);
+    judged.unused.retain(|(id, _)| {
+        let adopts_it = |command: &Command| matches!(command, Command::RecoverEni(eni) if eni.id.as_str() == id.as_str());
+        !judged.adoptions.commands.iter().any(adopts_it)
+    });
     judged
 }
 
@@ -150,10 +159,20 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
     let orphans = audit
         .enis
         .iter()
-        .filter(|eni| audit.orphans.contains_key(&eni.id));
+        .filter(|eni| audit.orphans.contains_key(&eni.id))
+        .filter(|eni| ledger.cluster_row().is_released || is_of_this_history(ledger, eni));
     let unused = orphans
         .filter(|eni| !ledger.is_recovering() && eni.addresses().all(|at| is_nobodys(ledger, at)));
     unused.filter_map(|eni| removable(ledger, eni)).collect()
+}
+
+/// Whether a job of this very ledger may have made the ENI. One from the time that a recovery has lost may serve a drill's original, or keep
+/// the addresses of lost claims.
+fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
+    let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
+    let began = ledger.recovery().map_or(Revision(0), |row| row.began);
+    let jobs = JobId::of(began, 0).0..JobId::of(Revision(ledger.revision().0 + 1), 0).0;
+    jobs.contains(&job.unwrap_or(0))
 }
 
 /// One that is on a machine goes only if that one is a node of ours that has reported: of others the ledger does not know who lives there. What Berth cannot have
@@ -173,7 +192,7 @@ fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniA
 }
 
 /// Whether no pod has the address, and none is promised it. After a restore a living one may have an address of no vSwitch.
-fn is_nobodys(ledger: &Ledger, at: IpAddr) -> bool {
+pub fn is_nobodys(ledger: &Ledger, at: IpAddr) -> bool {
     if ledger.strays_at(at).next().is_some() {
         return false;
     }

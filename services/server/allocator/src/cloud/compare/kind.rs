@@ -58,8 +58,9 @@ impl Kind {
     pub fn repair(self) -> &'static str {
         match self {
             Self::Orphan => {
-                "wait: Berth deletes this ENI ten minutes after finding it (berthd --orphan-after-s), once no pod uses it; if it is \
-                 attached to a machine that is not a Berth node, detach it first"
+                "on a node, Berth adopts this ENI once the node's agent has reported. An unused one that this ledger created is deleted after ten \
+                 minutes (berthd --orphan-after-s). Any other stays: unless this is a drill and the original still runs, use `berthctl eni \
+                 adopt ENI` or `berthctl eni delete ENI`"
             }
             Self::Vanished => {
                 "delete the pods on this ENI, which have no network; their replacements get other ENIs, and Berth forgets this one when \
@@ -79,7 +80,8 @@ impl Kind {
                  resource has taken it: unassign it there, or delete the pod that uses it"
             }
             Self::Extra => {
-                "unassign the address from the ENI in the cloud console; Berth does not give it to pods there"
+                "unassign the address from the ENI in the cloud console, or take it over with `berthctl eni adopt ENI`; until then, Berth does \
+                 not give it to pods there"
             }
             Self::Groups => {
                 "set the ENI's security groups in the cloud console, or, if it follows its pool, the pool's with `berthctl pool set --security-group`, or delete \
@@ -89,8 +91,9 @@ impl Kind {
                 "re-create the pods on this ENI, or keep the vSwitch in the pool as a draining one; no new pod uses the ENI, but it takes a slot"
             }
             Self::Unowned => {
-                "if no other Berth cluster lists this ENI (`berthctl eni list`), delete it in the cloud console; else upgrade that \
-                 cluster, which then marks its ENIs as its own. Berth never changes this ENI"
+                "this ENI is of an earlier installation, or of another cluster. On a node, Berth adopts it once the node's agent \
+                 has reported. Otherwise, if no other cluster lists it (`berthctl eni list`), use `berthctl eni adopt ENI` or `berthctl eni \
+                 delete ENI`"
             }
             Self::VSwitch => {
                 "give the vSwitch the cloud's CIDR with `berthctl vswitch set`, or replace it in its pools with `berthctl pool set \

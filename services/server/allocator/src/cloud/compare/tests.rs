@@ -9,6 +9,8 @@ use berth_domain::row::EniKind;
 use berth_domain::version::CLOUD;
 use berthd_replica::samples::{ip, proposal};
 
+mod adoption;
+
 const ADDRESSES: [&str; 3] = ["10.1.0.5", "10.1.0.6", "10.1.0.7"];
 
 /// A ledger with one ENI in use, with [`ADDRESSES`].
@@ -75,6 +77,12 @@ impl World {
             attempt: row.attempt,
             report,
         }));
+    }
+
+    fn mark_as_made_now(&self, eni: &mut CloudEni) {
+        let job = JobId::of(self.ledger.revision(), 0);
+        eni.tags
+            .insert(berth_cloud::conductor::TAG_JOB.into(), job.to_string());
     }
 
     /// What is said of this cloud: kind, ENI and address.
@@ -262,7 +270,7 @@ fn a_living_stray_keeps_its_eni() {
     let mut orphan = there("eni-9");
     orphan.primary = [172, 16, 0, 9].into();
     orphan.secondary.clear();
-    let audit = Audit {
+    let mut audit = Audit {
         began_ms: 0,
         orphans: [(orphan.id.clone(), 0)].into(),
         untagged: BTreeMap::new(),
@@ -277,6 +285,7 @@ fn a_living_stray_keeps_its_eni() {
         revision_jump: 1 << 40,
         unknown_nodes: false,
     }));
+    world.mark_as_made_now(&mut audit.enis[0]);
     assert_eq!(
         judge(&world.ledger, &audit).unused.len(),
         0,
@@ -355,6 +364,7 @@ fn a_silent_node_keeps_its_enis() {
     let mut younger = there("eni-9");
     younger.primary = [10, 1, 0, 9].into();
     younger.secondary.clear();
+    world.mark_as_made_now(&mut younger);
     let audit = Audit {
         orphans: [(younger.id.clone(), 0)].into(),
         enis: vec![younger],

@@ -12,7 +12,7 @@ use berth_cloud::eni::{Eni as CloudEni, Tags};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_cloud::reply::Page;
 use berth_domain::id::EniNumber;
-use berth_domain::row::Eni;
+use berth_domain::row::{Eni, Job};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,7 +37,12 @@ pub(super) struct Audits {
     touched: BTreeMap<EniNumber, u64>,
     tagged: BTreeMap<EniNumber, u64>,
     moved: BTreeMap<IpAddr, u64>,
-    unowned: Vec<CloudEniId>,
+    busy: BTreeMap<EniNumber, u64>,
+    forgotten: BTreeMap<String, u64>,
+    pub unowned: Vec<CloudEni>,
+    refused: BTreeMap<String, String>,
+    /// Further values of the tag, which ENIs that may be this cluster's have.
+    pub other_owners: BTreeSet<String>,
     harms: Vec<Harm>,
     last: Option<(u64, Vec<CloudEni>)>,
     pub orphans: BTreeMap<CloudEniId, u64>,
@@ -83,9 +88,30 @@ impl Audits {
         self.tagged.insert(eni, until_ms);
     }
 
-    pub fn moved(&mut self, addresses: &[IpAddr], until_ms: u64) {
+    /// A job works on an ENI's addresses.
+    pub fn moved(&mut self, job: &Job, until_ms: u64) {
+        self.busy.insert(job.eni, until_ms);
         self.moved
-            .extend(addresses.iter().map(|at| (*at, until_ms)));
+            .extend(job.addresses.iter().map(|at| (*at, until_ms)));
+    }
+
+    /// An ENI has lost its row. A list that still shows it must not bring it back.
+    pub fn forget(&mut self, row: &Eni, until_ms: u64) {
+        self.forgotten
+            .extend(row.id.as_ref().map(|id| (id.to_string(), until_ms)));
+    }
+
+    pub fn is_forgotten(&self, eni: &CloudEni) -> bool {
+        self.forgotten.contains_key(eni.id.as_str())
+    }
+
+    /// Whether the last audit showed this ENI without a row.
+    pub fn was_unknown(&self, id: &str) -> bool {
+        let unowned = self.unowned.iter().map(|eni| &eni.id);
+        self.orphans
+            .keys()
+            .chain(unowned)
+            .any(|other| other.as_str() == id)
     }
 
     /// The next one begins by then.
@@ -102,6 +128,7 @@ impl Audits {
     /// Keeps a verdict's harms. Returns its drift; an ENI that Berth has changed meanwhile stays as `before`.
     pub fn accept(&mut self, judged: &Judged, before: &Drift) -> Drift {
         self.harms.clone_from(&judged.harms);
+        self.refused.clone_from(&judged.adoptions.refused);
         let mut drift = judged.drift.clone();
         drift.enis.retain(|eni, _| !self.touched.contains_key(eni));
         drift
@@ -129,6 +156,8 @@ impl Audits {
         self.touched.retain(|_, until_ms| *until_ms >= began_ms);
         self.tagged.retain(|_, until_ms| *until_ms >= began_ms);
         self.moved.retain(|_, until_ms| *until_ms >= began_ms);
+        self.busy.retain(|_, until_ms| *until_ms >= began_ms);
+        self.forgotten.retain(|_, until_ms| *until_ms >= began_ms);
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
@@ -229,7 +258,7 @@ impl CloudState {
         auditing.call.page = page.next;
         let Some(_) = auditing.before else {
             let known = self.known_ids();
-            let is_ours = |eni: &CloudEni| known.contains(eni.id.as_str()) || self.has_our_id(eni);
+            let is_ours = |eni: &CloudEni| known.contains(eni.id.as_str()) || self.has_our_tag(eni);
             auditing.enis.extend(page.items.into_iter().filter(is_ours));
             return;
         };
@@ -237,23 +266,21 @@ impl CloudState {
     }
 
     /// Keeps this cluster's ENIs, each once. Returns those that may or may not be its own.
-    fn sort_out(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEniId> {
+    fn sort_out(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
         let (known, mut seen) = (self.known_ids(), BTreeSet::new());
         enis.retain(|eni| seen.insert(eni.id.clone()));
         let others = enis.extract_if(.., |eni| {
             !known.contains(eni.id.as_str()) && !self.is_of_cluster(eni)
         });
-        let is_near = |eni: &CloudEni| self.vswitches.values().any(|id| *id == eni.vswitch);
         others
-            .filter(|eni| self.has_bare_id(eni) && is_near(eni))
-            .map(|eni| eni.id)
+            .filter(|eni| self.may_be_ours(eni) && !self.audits.is_forgotten(eni))
             .collect()
     }
 
     /// Adds the uid to the tags of older ENIs, so that a cluster with the same id and an older release leaves them alone.
     fn mark(&mut self, shown: &[CloudEni]) {
         let old = shown.iter().filter(|eni| {
-            self.cluster_row.uid != 0 && self.has_our_id(eni) && !self.has_our_uid(eni)
+            self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
         });
         let old: BTreeSet<&str> = old.map(|eni| eni.id.as_str()).collect();
         for row in self.enis.values() {
@@ -275,7 +302,7 @@ impl CloudState {
                 return None;
             }
             let mut tags = self.all_tags(row.node);
-            if self.has_our_id(there) {
+            if self.has_our_tag(there) {
                 tags.remove(TAG_CLUSTER);
             }
             tags.retain(|key, value| there.tags.get(key) != Some(&*value));
@@ -308,6 +335,7 @@ impl CloudState {
             }
         }
         self.audits.orphans = orphans;
+        self.withhold_unknown(&auditing.enis, out);
         self.audits.last = Some((auditing.began_ms, auditing.enis));
         out.extend(
             self.last_audit(troubles)
@@ -319,7 +347,11 @@ impl CloudState {
     /// Those that no row knows and no job is making, and since when they were seen.
     fn orphans(&self, auditing: &Auditing) -> BTreeMap<CloudEniId, u64> {
         let known = self.known_ids();
-        let is_known = |eni: &CloudEni| known.contains(eni.id.as_str()) || self.is_being_made(eni);
+        let is_known = |eni: &CloudEni| {
+            known.contains(eni.id.as_str())
+                || self.is_being_made(eni)
+                || self.audits.is_forgotten(eni)
+        };
         let unknown = auditing.enis.iter().filter(|eni| !is_known(eni));
         let since = |eni: &CloudEni| {
             let before = self.audits.orphans.get(&eni.id).copied();
@@ -343,6 +375,8 @@ impl CloudState {
             touched: self.audits.touched.keys().copied().collect(),
             moved: self.audits.moved.keys().copied().collect(),
             unowned: self.audits.unowned.clone(),
+            busy: self.audits.busy.keys().copied().collect(),
+            refused: self.audits.refused.clone(),
             outdated: troubles.outdated.clone(),
             inventory: self.inventories.known.clone(),
             untagged: self.audits.untagged.clone(),

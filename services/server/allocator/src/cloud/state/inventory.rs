@@ -242,6 +242,7 @@ impl CloudState {
         mut others: Others,
         out: &mut Vec<Effect>,
     ) {
+        self.learn_owners(&page.items);
         // Most pages are of one new node, which has only its primary ENI.
         let has_secondary = page.items.iter().any(|eni| eni.kind != EniKind::Primary);
         let known = has_secondary.then(|| self.known_ids());

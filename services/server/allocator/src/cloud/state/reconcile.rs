@@ -2,7 +2,7 @@
 
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
-use crate::cloud::compare::{Judged, changes_eni};
+use crate::cloud::compare::{Adoptions, Judged, changes_eni};
 use crate::term::{CloudErrors, Drift, Flaw};
 use berth_cloud::Call;
 use berth_cloud::budget::Lane;
@@ -82,11 +82,16 @@ impl CloudState {
                 troubles.outdated.remove(number);
                 if let Some(row) = after {
                     // An import tags its ENIs only after it has stored them.
-                    if before.is_none() && row.id.is_some() {
+                    if let (None, Some(id)) = (before, &row.id) {
                         self.audits.tagged(*number, now_ms + SETTLE_MS);
+                        if self.audits.was_unknown(id.as_str()) {
+                            self.repairs.want(*number, Repair::Tags);
+                        }
                     }
                     self.regroup(row);
                     self.count_as_ours(row, out);
+                } else if let Some(row) = before {
+                    self.audits.forget(row, now_ms + SETTLE_MS);
                 }
             }
             Change::Job { before, after, .. } => {
@@ -123,7 +128,7 @@ impl CloudState {
         match changes_eni(job) {
             true => self.audits.touch(job.eni, now_ms),
             // Such a job may end on the cloud's answer, before any list shows its effect.
-            false => self.audits.moved(&job.addresses, now_ms + SETTLE_MS),
+            false => self.audits.moved(job, now_ms + SETTLE_MS),
         }
     }
 
@@ -166,6 +171,7 @@ impl CloudState {
         self.regroup_all(None);
         self.identify(out);
         self.watch_groups(&judged.own_groups);
+        self.adopt(&judged.adoptions, now_ms, out);
         self.remove_orphans(judged, now_ms);
         out.extend(
             judged
@@ -177,6 +183,19 @@ impl CloudState {
             self.release(now_ms, troubles, out);
         }
         self.send(now_ms, troubles, out);
+    }
+
+    /// If a proposal is lost, the next audit repeats it.
+    fn adopt(&mut self, adoptions: &Adoptions, now_ms: u64, out: &mut Vec<Effect>) {
+        for command in &adoptions.commands {
+            if let Command::RecoverEni(eni) = command {
+                tracing::info!(eni = %eni.id, "adopting an ENI, or addresses on it, that the ledger lacks");
+            }
+            out.push(Effect::propose(command.clone(), JobId(0)));
+        }
+        if adoptions.is_pending {
+            self.audits.hasten(now_ms + SETTLE_MS);
+        }
     }
 
     /// Deletes the ENIs that are on no node; the nodes' actors delete the others.

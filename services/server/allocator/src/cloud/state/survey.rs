@@ -189,7 +189,7 @@ impl CloudState {
     fn add_foreign(&self, enis: &[CloudEni], theirs: &mut Taken) {
         let known = self.known_ids();
         // One of ours that has lost its tag is no stranger's.
-        let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_of_cluster(eni);
+        let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_in_passing(eni);
         let others = enis.iter().filter(|eni| !is_ours(eni));
         theirs
             .addresses

@@ -2,7 +2,7 @@ use super::*;
 use crate::cloud::ORPHAN_AFTER_MS;
 use crate::cloud::compare::judge;
 use crate::term::Holder;
-use berth_cloud::conductor::tags_of_cluster;
+use berth_cloud::conductor::{TAG_JOB, tags_of_cluster};
 use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus, Tags};
 use berth_cloud::error::{self, Error};
 use berth_cloud::id::{EniId as CloudEniId, ZoneId};
@@ -123,7 +123,7 @@ fn identified(wall_time_ms: u64) -> Ledger {
 }
 
 /// Promise: the detached ENI of another cluster with the same id stays, whichever release created it. The cluster's own goes (the
-/// control), also after a restore, and so does one with an older release's tag on its own node.
+/// control), and so does one with an older release's tag on its own node. After a restore, only one that the restored ledger has made goes.
 #[test]
 fn a_twins_eni_is_never_touched() {
     let (mut ledger, twin) = (identified(0), identified(1).cloud_owner());
@@ -162,10 +162,12 @@ fn a_twins_eni_is_never_touched() {
         unknown_nodes: false,
     };
     apply(&mut ledger, Command::Recover(restore), 3);
-    assert_eq!(
-        owners.map(|owner| goes(&ledger, owner, None)),
-        [true, false, false]
-    );
+    assert_eq!(owners.map(|owner| goes(&ledger, owner, None)), [false; 3]);
+    let mut made = orphan(EniStatus::Available);
+    made.tags = tags_of_cluster(&ledger.cloud_owner());
+    made.tags
+        .insert(TAG_JOB.into(), JobId::of(ledger.revision(), 0).to_string());
+    assert!(changed_at(&made, &ledger, 1_000_000).is_some());
 }
 
 /// Promise: an ENI of this cluster that no row knows has ten minutes from when it was first seen; then it is deleted, or detached if it

@@ -135,7 +135,7 @@ fn untold_trunks<'a>(ledger: &'a Ledger, row: &NodePool, known: &InstanceTypes) 
     untold.map(|name| name.as_str()).collect()
 }
 
-fn eni(ledger: &Ledger, row: &Eni) -> v1::Eni {
+pub(in crate::grpc::admin) fn eni(ledger: &Ledger, row: &Eni) -> v1::Eni {
     let addresses = ledger.addresses_on(row);
     let bound = addresses.iter().filter(|at| ledger.holder(**at).is_some());
     v1::Eni {

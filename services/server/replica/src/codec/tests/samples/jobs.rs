@@ -207,7 +207,7 @@ fn note_cloud() -> impl Strategy<Value = NoteCloud> {
 }
 
 fn adopt_eni() -> impl Strategy<Value = Command> {
-    (eni_row(), mac(), addresses(), any::<bool>()).prop_map(|(row, mac, addresses, is_step)| {
+    (eni_row(), mac(), addresses(), 0..3).prop_map(|(row, mac, addresses, form)| {
         let adopt = AdoptEni {
             node: row.id.map(|_| NodeName::new("worker-1").expect("a name")),
             id: EniId::new("eni-1").expect("an id"),
@@ -219,11 +219,12 @@ fn adopt_eni() -> impl Strategy<Value = Command> {
             vlan: row.vlan,
             has_own_groups: row.has_own_groups,
         };
-        match is_step {
-            true => Command::Import(Import {
+        match form {
+            0 => Command::Import(Import {
                 steps: vec![ImportStep::AdoptEni(adopt)],
             }),
-            false => Command::AdoptEni(adopt),
+            1 => Command::AdoptEni(adopt),
+            _ => Command::RecoverEni(adopt),
         }
     })
 }

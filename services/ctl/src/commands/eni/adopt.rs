@@ -1,0 +1,36 @@
+//! `berthctl eni adopt`
+
+use berth_proto::v1;
+use clap::Args;
+
+use crate::commands::options::change::Change;
+use crate::error::Error;
+use crate::output::Document;
+use crate::session::Session;
+
+const EXAMPLES: &str = "\
+Example:
+  berthctl eni adopt eni-0abc --reason 'created after the backup'
+
+Make sure first that no other cluster uses the ENI, such as the original of a drill. Berth then treats it as its own, and deletes it once
+no pod or claim has an address on it.";
+
+/// Take over an ENI that `check --cloud` lists as orphan or unowned, or the extra addresses of a known one
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Adopt {
+    /// The cloud's id of the ENI
+    eni: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Adopt {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let request = v1::AdoptEniRequest {
+            change: Some(self.change.to_wire()),
+            eni: self.eni,
+        };
+        Ok(Box::new(session.client().adopt_eni(request).await?))
+    }
+}

@@ -1,0 +1,37 @@
+//! `berthctl eni delete`
+
+use berth_proto::v1;
+use clap::Args;
+
+use crate::commands::options::change::Change;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::removal::Done;
+use crate::session::Session;
+
+const EXAMPLES: &str = "\
+Example:
+  berthctl eni delete eni-0abc --reason 'left by the old installation'
+
+Make sure first that no other cluster keeps static addresses on the ENI, such as the original of a drill.";
+
+/// Delete a detached ENI that `check --cloud` lists as orphan or unowned. Fails if a claim has one of its addresses
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Delete {
+    /// The cloud's id of the ENI
+    eni: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl Delete {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let request = v1::DeleteEniRequest {
+            change: Some(self.change.to_wire()),
+            eni: self.eni.clone(),
+        };
+        let response = session.client().delete_eni(request).await?;
+        Ok(Box::new(Done::deleted("ENI", self.eni, response.revision)))
+    }
+}

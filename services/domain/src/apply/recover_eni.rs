@@ -1,0 +1,212 @@
+//! Records an ENI of this cluster as the cloud shows it. The ledger may lack the ENI, its place, or some of its addresses.
+//!
+//! The nodes' reports have said who uses an address. This command only says where it is, and takes it from nobody.
+
+use super::{Context, Decided, Decision, adopt_eni, ending, given, invalid, recovering};
+use crate::address::Family;
+use crate::command::AdoptEni;
+use crate::outcome::{Outcome, Refusal};
+use crate::planted::{self, Planted};
+use crate::row::{AddressState, Allocation, Change, Claim, Eni, NO_NODE, OnEni};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
+    if planted::has(Planted::EnisDisowned) {
+        return Ok(Decision::nothing(Outcome::Done));
+    }
+    given::distinct(&command.addresses)?;
+    let ledger = context.ledger;
+    let before = ledger
+        .enis()
+        .find(|row| row.id.as_ref() == Some(&command.id));
+    let row = row(context, command, before)?;
+    recovering::has_reported(context, row.node)?;
+    let stays = before.is_some_and(|before| before.node == row.node);
+    let mut on_it =
+        BTreeSet::from_iter(before.into_iter().flat_map(|row| ledger.addresses_on(row)));
+    if !stays && let Some(left) = on_it.iter().find(|at| !command.addresses.contains(at)) {
+        return Err(in_use(
+            command,
+            format!("the ledger still has {left} on it, on another node"),
+        ));
+    }
+    let mut changes = Vec::new();
+    for &address in &command.addresses {
+        if stays && on_it.contains(&address) {
+            continue;
+        }
+        match place(context, command, &row, address) {
+            Ok(change) => changes.extend(change),
+            Err(_) if stays => continue,
+            // A new row without this address would let Berth delete the ENI under its user.
+            Err(refusal) => return Err(refusal),
+        }
+        on_it.insert(address);
+    }
+    check_room(context, command, &row, &on_it)?;
+    changes.extend(found_claims(context, &changes));
+    if before.is_none_or(|before| **before != row) {
+        let change = Change::Eni {
+            number: row.number,
+            before: before.cloned(),
+            after: Some(Arc::new(row)),
+        };
+        changes.insert(0, change);
+    }
+    let outcome = Outcome::Done;
+    Ok(Decision { changes, outcome })
+}
+
+fn in_use(command: &AdoptEni, by: String) -> Refusal {
+    Refusal::InUse {
+        what: "ENI",
+        name: command.id.to_string(),
+        by,
+    }
+}
+
+/// A known ENI keeps its number and its class.
+fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Result<Eni, Refusal> {
+    let vswitch = &context.vswitch(command.vswitch)?.row;
+    let Some(before) = before else {
+        return adopt_eni::new_row(context, command, vswitch);
+    };
+    if let Some(job) = context
+        .ledger
+        .jobs_of(before.node)
+        .find(|job| job.eni == before.number)
+    {
+        return Err(in_use(
+            command,
+            format!("cloud job {} is working on it; try again later", job.id),
+        ));
+    }
+    let mut row = Eni {
+        vlan: command.vlan,
+        ..(**before).clone()
+    };
+    if context.ledger.node(row.node).map(|node| &node.name) != command.node.as_ref() {
+        recovering::has_reported(context, row.node)?;
+        let moved = adopt_eni::new_row(context, command, vswitch)?;
+        row.node = moved.node;
+        row.state = moved.state;
+    }
+    Ok(row)
+}
+
+/// None = a pod has the address on this ENI already.
+fn place(
+    context: &Context,
+    command: &AdoptEni,
+    row: &Eni,
+    address: IpAddr,
+) -> Result<Option<Change>, Refusal> {
+    let ledger = context.ledger;
+    let is_here = |holder: &Arc<Allocation>| holder.node == row.node && holder.eni == row.id;
+    if ledger.holder(address).is_some_and(is_here) && !ledger.is_contested(address) {
+        return Ok(None);
+    }
+    given::in_range(&context.vswitch(row.vswitch)?.row, address)?;
+    let before = ledger.address_state(address);
+    let after = match &before {
+        Some(AddressState::Held { claim, .. }) => AddressState::Held {
+            claim: *claim,
+            on: Some(OnEni {
+                node: row.node,
+                eni: command.id.clone(),
+            }),
+        },
+        // No pod sends from a detached ENI.
+        None | Some(AddressState::Free { .. } | AddressState::Foreign) if row.node == NO_NODE => {
+            AddressState::Idle {
+                node: NO_NODE,
+                eni: row.id.clone(),
+            }
+        }
+        // The agent's loan names this ENI already.
+        Some(AddressState::Lent { node, eni, .. }) if *node == row.node && *eni == row.id => {
+            return Ok(None);
+        }
+        // A pod that the ledger never knew may just have left the address.
+        None
+        | Some(
+            AddressState::Free { .. }
+            | AddressState::Foreign
+            | AddressState::Idle { .. }
+            | AddressState::Cooling { .. },
+        ) => ending::cooling(context, row.vswitch, row.node, row.id.as_ref()),
+        Some(_) => return Err(ledger.in_use(address).unwrap_or(Refusal::Taken { address })),
+    };
+    Ok((before.as_ref() != Some(&after))
+        .then(|| Change::address(row.vswitch, address, before, Some(after))))
+}
+
+/// What the ledger wrongly keeps on the node counts too, until the audit has removed it.
+fn check_room(
+    context: &Context,
+    command: &AdoptEni,
+    row: &Eni,
+    on_it: &BTreeSet<IpAddr>,
+) -> Result<(), Refusal> {
+    let Some(node) = context.ledger.node(row.node) else {
+        return Ok(());
+    };
+    if node.pool.is_none() {
+        let reason = format!(
+            "node {0} is in no pool; label it berth.io/pool, or run `berthctl node register {0} --pool POOL`",
+            node.name
+        );
+        return Err(invalid("node", reason));
+    }
+    let has_its_vlan = |other: &&Arc<Eni>| {
+        other.number != row.number && other.vlan.is_some() && other.vlan == row.vlan
+    };
+    if let Some(other) = context.ledger.enis_of(node.id).find(has_its_vlan) {
+        return Err(in_use(
+            command,
+            format!(
+                "the ledger still has its VLAN on ENI {}; try again later",
+                other.number
+            ),
+        ));
+    }
+    for family in Family::ALL {
+        let used = on_it.iter().filter(|at| Family::of(**at) == family).count() as u32;
+        if used > node.addresses_per_eni {
+            return Err(Refusal::EniFull {
+                eni: row.number,
+                used,
+                capacity: node.addresses_per_eni,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Claims that counted as lost, because their address was on this ENI.
+fn found_claims(context: &Context, changes: &[Change]) -> Vec<Change> {
+    let is_placed = |claim: &&Arc<Claim>| {
+        let is_its = |change: &Change| matches!(change, Change::Address { address, .. } if claim.addresses.contains(address));
+        changes.iter().any(is_its)
+    };
+    let found = |claim: &Arc<Claim>| {
+        ending::changed(
+            claim,
+            Claim {
+                lost: None,
+                ..(**claim).clone()
+            },
+        )
+    };
+    context
+        .ledger
+        .claims_lost()
+        .filter(is_placed)
+        .map(found)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,240 @@
+//! Decides which ENIs and addresses Berth adopts by itself, and builds the commands for that. Pure.
+//!
+//! A tag does not prove whose an ENI is: a restored copy shares it with its original. An instance whose agent reports to this ledger does.
+
+use super::{Audit, has_groups, is_worked_on};
+use berth_cloud::eni::{Eni as CloudEni, EniKind as CloudKind, EniStatus};
+use berth_domain::Ledger;
+use berth_domain::command::{AdoptEni, Command, Header, Reclaim};
+use berth_domain::id::{EniId, MacAddress, NodeIdentity, SecurityGroup};
+use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node, UNKNOWN_PARAMETERS};
+use berth_domain::version::OWNERS;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// What an audit adopts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Adoptions {
+    /// The ledger takes them in this order.
+    pub commands: Vec<Command>,
+    /// Why these ENIs on nodes that have reported cannot be adopted.
+    pub refused: BTreeMap<String, String>,
+    /// Another audit soon may adopt more.
+    pub is_pending: bool,
+}
+
+/// The node that an ENI is attached to.
+fn node_of<'a>(ledger: &'a Ledger, eni: &CloudEni) -> Option<&'a Arc<Node>> {
+    let instance = &eni
+        .attachment
+        .as_ref()
+        .filter(|_| eni.status == EniStatus::InUse)?
+        .instance;
+    ledger.node_identified(&NodeIdentity::new(instance.as_str()).ok()?)
+}
+
+/// Whether the node's own agent has spoken to this ledger. An administrator's confirmation does not count: in a drill, the node still serves
+/// the original.
+fn has_reported(ledger: &Ledger, node: &Node) -> bool {
+    let has_reported_pods = ledger.recovery().is_some_and(|recovery| {
+        let mut pods = ledger.node_allocations(node.id);
+        pods.any(|pod| {
+            pod.parameters == UNKNOWN_PARAMETERS
+                && (recovery.follows.0 + 1..recovery.began.0).contains(&pod.generation.0)
+        })
+    });
+    ledger.session(node.id).is_some() || has_reported_pods
+}
+
+/// The command that records an ENI as the cloud shows it, or why there is none.
+pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
+    let kind = match eni.kind {
+        CloudKind::Secondary => EniKind::Secondary,
+        CloudKind::Trunk => EniKind::Trunk,
+        CloudKind::Member => EniKind::Member,
+        CloudKind::Primary | CloudKind::Other => {
+            return Err("Berth creates no ENIs of this type; remove its tag berth-cluster in the cloud console".into());
+        }
+    };
+    let node = node_of(ledger, eni);
+    if node.is_none() && eni.status != EniStatus::Available {
+        return Err("it is neither detached nor in use on a node of this cluster; register its instance as a node, or detach it in the cloud console".into());
+    }
+    let mut vswitches = ledger.vswitches();
+    let vswitch = vswitches
+        .find(|row| {
+            row.cloud
+                .as_ref()
+                .is_some_and(|id| id.as_str() == eni.vswitch.as_str())
+        })
+        .ok_or_else(|| {
+            format!(
+                "its vSwitch is unknown; run `berthctl vswitch create NAME --cloud-id {}`",
+                eni.vswitch
+            )
+        })?;
+    let has_pool_groups = |node: &Arc<Node>| {
+        ledger
+            .pool_of(node)
+            .is_some_and(|pool| has_groups(eni, pool.groups_of(node)))
+    };
+    if node.is_some_and(|node| {
+        ledger
+            .pool_of(node)
+            .is_some_and(|pool| pool.groups_of(node).is_empty())
+    }) {
+        return Err(
+            "Berth has not read the security groups of its instance yet; wait a minute".into(),
+        );
+    }
+    let follows_pool = node.map_or_else(|| ledger.nodes().any(has_pool_groups), has_pool_groups);
+    let groups = eni
+        .security_groups
+        .iter()
+        .map(|id| SecurityGroup::new(id.as_str()));
+    let unreadable = |error| {
+        format!(
+            "the cloud's description of it is invalid ({error}); delete it in the cloud console"
+        )
+    };
+    Ok(AdoptEni {
+        id: EniId::new(eni.id.as_str()).map_err(unreadable)?,
+        mac: MacAddress::new(&eni.mac).map_err(unreadable)?,
+        node: node.map(|node| node.name.clone()),
+        vswitch: vswitch.id,
+        kind,
+        security_groups: groups.collect::<Result<_, _>>().map_err(unreadable)?,
+        addresses: eni.addresses().collect(),
+        vlan: node.and(eni.attachment.as_ref()).and_then(|on| on.vlan),
+        has_own_groups: kind == EniKind::Secondary && !follows_pool,
+    })
+}
+
+pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
+    let mut found = Adoptions::default();
+    if ledger.version() < OWNERS {
+        return found;
+    }
+    let rows: BTreeMap<&str, &Arc<Eni>> = ledger
+        .enis()
+        .filter_map(|row| Some((row.id.as_ref()?.as_str(), row)))
+        .collect();
+    let is_wanted = |eni: &&CloudEni| match rows.get(eni.id.as_str()) {
+        Some(row) => is_behind(ledger, audit, row, eni),
+        None => audit.orphans.contains_key(&eni.id),
+    };
+    let mut enis: Vec<&CloudEni> = audit
+        .enis
+        .iter()
+        .filter(is_wanted)
+        .chain(&audit.unowned)
+        .collect();
+    // A member needs its trunk.
+    enis.sort_by_key(|eni| eni.kind);
+    if ledger.is_recovering() {
+        found.is_pending = !enis.is_empty();
+        return found;
+    }
+    let mut trial = ledger.clone();
+    for eni in enis {
+        let is_kept = rows
+            .get(eni.id.as_str())
+            .is_some_and(|row| row.state == EniState::Kept);
+        if !is_kept && !node_of(ledger, eni).is_some_and(|node| has_reported(ledger, node)) {
+            continue;
+        }
+        let is_in_a_job = |at| {
+            matches!(
+                ledger.address_state(at),
+                Some(AddressState::Reserved { .. } | AddressState::Releasing { .. })
+            )
+        };
+        found.is_pending |= eni.addresses().any(is_in_a_job);
+        let tried = adoption(ledger, eni).and_then(|mut command| {
+            // The other addresses of a detached ENI may be the claims of a drill's original.
+            command
+                .addresses
+                .retain(|at| !is_kept || *at == eni.primary || ledger.claim_with(*at).is_some());
+            found.try_out(&mut trial, Command::RecoverEni(command))
+        });
+        if let Err(why) = tried {
+            found.refused.insert(eni.id.to_string(), why);
+        }
+    }
+    found.commands.extend(leftovers(&trial, audit));
+    found.is_pending |= !found.commands.is_empty();
+    found
+}
+
+impl Adoptions {
+    /// Keeps a command if it changes the ledger, after those before it.
+    fn try_out(&mut self, trial: &mut Ledger, command: Command) -> Result<(), String> {
+        let header = Header {
+            ledger_time_ms: trial.ledger_time_ms(),
+            wall_time_ms: trial.wall_time_ms(),
+        };
+        let applied = trial.apply(&header, vec![crate::cloud::proposal(command.clone())]);
+        self.commands
+            .extend((!applied.groups.is_empty()).then_some(command));
+        let refusal = applied
+            .answers
+            .into_iter()
+            .find_map(|answer| answer.result.err());
+        refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))
+    }
+}
+
+/// Whether a row lacks what the lost time did to its ENI. Without a recovery, somebody else has made such a change, and it is only listed.
+fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> bool {
+    let Some(recovery) = ledger.recovery() else {
+        return false;
+    };
+    if is_worked_on(ledger, audit, row)
+        || audit.busy.contains(&row.number)
+        || audit.untagged.contains_key(&row.number)
+    {
+        return false;
+    }
+    let is_in_place = match row.state {
+        EniState::Kept => there.status == EniStatus::Available,
+        _ => node_of(ledger, there).is_some_and(|node| node.id == row.node),
+    };
+    if !is_in_place {
+        return row.state == EniState::InUse && row.number.0 <= recovery.follows.0;
+    }
+    let on_it: BTreeSet<IpAddr> = ledger.addresses_on(row).into_iter().collect();
+    there.addresses().any(|at| !on_it.contains(&at))
+        || row.state == EniState::InUse
+            && there.attachment.as_ref().and_then(|on| on.vlan) != row.vlan
+}
+
+/// Frees warm addresses whose ENI is neither in the ledger nor in the cloud.
+fn leftovers(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
+    let shown: BTreeSet<&str> = audit
+        .enis
+        .iter()
+        .chain(&audit.unowned)
+        .map(|eni| eni.id.as_str())
+        .collect();
+    let nodes = ledger
+        .nodes()
+        .filter(|node| node.pool.is_some() && ledger.recovery().is_some());
+    let reclaim = |(address, state)| match state {
+        AddressState::Idle {
+            node,
+            eni: Some(eni),
+        } if !shown.contains(eni.as_str()) && ledger.eni_named(node, &eni).is_none() => {
+            Some(Command::Reclaim(Reclaim {
+                vswitch: ledger.vswitch_containing(address)?.id,
+                node,
+                addresses: vec![address],
+            }))
+        }
+        _ => None,
+    };
+    nodes
+        .flat_map(|node| ledger.node_standing(node.id))
+        .filter_map(reclaim)
+        .collect()
+}
