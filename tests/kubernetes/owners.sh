@@ -1,25 +1,45 @@
 #!/bin/bash
 # Promise: with the chart's default values, each pod has the address that its owner declared, or a finding says how to get it.
 #
-# owners.sh FOLDER [guide|SEED ...], with the programs in this folder; by default the guide and five seeds. It only sets the cluster up:
-# owners/README.md describes the play. With BERTH_KEEP_RUNS=1 and the NAME of a kept cluster, it goes on there with these programs.
+# owners.sh FOLDER [guide|SEED ...] plays on the overlay, and owners.sh FOLDER vpc SEED ... in a simulated VPC, with the programs in this
+# folder. By default it runs the guide and five seeds, and then two in the VPC. It only sets the cluster up: owners/README.md describes the
+# play. With BERTH_KEEP_RUNS=1 and the NAME of a kept cluster, it goes on there with these programs.
 set -euo pipefail
-programs=$(realpath "${1:?usage: owners.sh FOLDER [guide|SEED ...]}")
+programs=$(realpath "${1:?usage: owners.sh FOLDER [guide|SEED ...], or owners.sh FOLDER vpc SEED ...}")
 shift
-[ $# != 0 ] || set -- guide 1 2 3 4 5
-for part; do
-  [[ $part =~ ^(guide|[0-9]+)$ ]] || { echo "$part is neither the word guide nor a seed such as 17" >&2; exit 2; }
-done
+if [ $# = 0 ]; then
+  "$0" "$programs" guide 1 2 3 4 5
+  NAME=${NAME:+$NAME-vpc} exec "$0" "$programs" vpc 1 2
+fi
+[[ "$* " =~ ^(((guide|[0-9]+)\ )+|vpc\ ([0-9]+\ )+)$ ]] ||
+  { echo "cannot play $*; name the word guide or seeds such as 17, or the word vpc and then seeds" >&2; exit 2; }
+export TOPOLOGY=lan
+if [ "$1" = vpc ]; then
+  export TOPOLOGY=routed BERTH_BIN_DIR=$programs SPARE_NODES=n3
+  shift
+fi
+wanted_topology=$TOPOLOGY
 export NAME=${NAME:-owners-$$} NODES=2 CNI_BIN=none LEAN=1 EVICT_AFTER=${EVICT_AFTER:-10} MAY_REUSE=${BERTH_KEEP_RUNS:-}
 . "$(dirname "$0")/testing.sh"
 CHART=$HARNESS/../../deploy/chart
+[ "$TOPOLOGY" = "$wanted_topology" ] || { echo "the kept cluster $NAME has the other network; choose another NAME" >&2; exit 2; }
 
+is_in_vpc() { [ "$TOPOLOGY" = routed ]; }
 fingerprint() { cat "$programs"/berth{d,ctl,-agent,-cni,-operator} | cksum | cut -d' ' -f1; }
 as_owner() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" "$@"; }
 
 install_berth() {
   start_cluster "$programs"
-  helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.88.0.0/16' >/dev/null
+  if is_in_vpc; then
+    "$HARNESS/vpc.sh" up
+    kubectl create namespace berth >/dev/null
+    kubectl --namespace berth create secret generic berth-cloud \
+      --from-literal ALIBABA_CLOUD_ACCESS_KEY_ID=sim-key --from-literal ALIBABA_CLOUD_ACCESS_KEY_SECRET=sim-secret >/dev/null
+    helm install berth "$CHART" --namespace berth --values "$STATE/cloud-values.yaml" --set "network.cgroup=/$NAME-\$(NODE)" \
+      --set 'cloud.vSwitches={vsw-i}' --set cloud.credentialsSecret=berth-cloud >/dev/null
+  else
+    helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.88.0.0/16' >/dev/null
+  fi
 }
 
 # A failed play leaves its nodes as they were.
@@ -38,13 +58,17 @@ upgrade_berth() { # TAG
 }
 
 play() { # SEED
+  local first=pods second='cidr: 10.89.0.0/16' power=node.sh
+  if is_in_vpc; then first=vsw-i second='cloudID: vsw-j' power=vpc.sh; fi
   kubectl apply --filename - >/dev/null <<END
 apiVersion: berth.io/v1beta1
 kind: VSwitch
 metadata: {name: second}
-spec: {cidr: 10.89.0.0/16}
+spec: {$second}
 END
-  as_owner python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches pods second --power "$HARNESS/node.sh" --spare-node n3
+  kubectl wait --for=condition=Ready vswitches.berth.io --all --timeout=120s >/dev/null
+  as_owner python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches "$first" second --power "$HARNESS/$power" --spare-node n3
+  if is_in_vpc; then retry 120 berthctl check --cloud || berthctl check --cloud; fi
 }
 
 tag=$(fingerprint)

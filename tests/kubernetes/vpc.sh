@@ -1,5 +1,6 @@
 #!/bin/bash
 # vpc.sh up|down: puts a running cluster with TOPOLOGY=routed into a simulated VPC, with cloud-sim of BERTH_BIN_DIR.
+# vpc.sh on|off|destroy NODE: as node.sh, for a node in the VPC. A new node must have been among the SPARE_NODES of the first `up`.
 #
 # The node X is the instance i-X, with 7 ENIs of 30 addresses in each family for pods. They can use vsw-i (10.1.0.0/20 and
 # 2408:4005:300:1::/64) and sg-built-in. The router drops a packet whose source is not its ENI's, or that the security groups
@@ -15,9 +16,9 @@ is_running() { grep -qsaF "$STATE/cloud.json" "/proc/$(cat "$STATE/vpc.pid" 2>/d
 has_ended() { ! is_running; }
 
 start() {
-  "$simulator" --print-setup | jq --arg type $type --arg nodes "$(all_nodes)" '
+  "$simulator" --print-setup | jq --arg type $type --arg nodes "$(all_nodes) ${SPARE_NODES:-}" '
     .instance_types += [{name: $type, enis: 8, addresses: 30, ipv6: 30, total: 8, trunk: false}] |
-    .instances = [.instances[0] + {id: "i-\($nodes | splits("\n"))", instance_type: $type}] |
+    .instances = [.instances[0] + {id: "i-\($nodes | scan("\\S+"))", instance_type: $type}] |
     .instances += [.instances[0] + {id: "i-host", security_group: "sg-host"}] |
     .vswitches[].zone = "cn-hangzhou-i" |
     .security_groups += [{id: ("sg-pay", "sg-host"), vpc: "vpc-built-in"}] |
@@ -30,15 +31,18 @@ start() {
   retry 60 grep -q "listens at" "$STATE/vpc.log" || { cat "$STATE/vpc.log" >&2; exit 1; }
 }
 
+# What the cloud's controller sets.
+initialise() { # NODE
+  retry 300 kubectl get "node/$1"
+  kubectl patch node "$1" --patch "spec: {providerID: cn-hangzhou.i-$1}" >/dev/null
+  kubectl label node "$1" --overwrite topology.kubernetes.io/{region=cn-hangzhou,zone=cn-hangzhou-i} \
+    node.kubernetes.io/instance-type=$type >/dev/null
+}
+
 up() {
   [ "$TOPOLOGY" = routed ] || { echo "start a cluster with TOPOLOGY=routed first" >&2; exit 2; }
   is_running || start
-  # What the cloud's controller sets.
-  for node in $(all_nodes); do
-    kubectl patch node "$node" --patch "spec: {providerID: cn-hangzhou.i-$node}" >/dev/null
-    kubectl label node "$node" --overwrite topology.kubernetes.io/{region=cn-hangzhou,zone=cn-hangzhou-i} \
-      node.kubernetes.io/instance-type=$type >/dev/null
-  done
+  for node in $(all_nodes); do initialise "$node"; done
   jq -n --arg url "http://$address" \
     '{server: {extraEnv: [{name: (("ECS", "VPC", "STS", "ECS_METADATA") + "_ENDPOINT"), value: $url}]}}' >"$STATE/cloud-values.yaml"
 }
@@ -55,5 +59,7 @@ down() {
 case ${1:-} in
   up) up ;;
   down) down ;;
-  *) echo "usage: vpc.sh up|down" >&2; exit 2 ;;
+  on) "$HARNESS/node.sh" "$@"; initialise "$2" ;;
+  off | destroy) "$HARNESS/node.sh" "$@" ;;
+  *) echo "usage: vpc.sh up|down, or vpc.sh on|off|destroy NODE" >&2; exit 2 ;;
 esac

@@ -126,7 +126,8 @@ def play(options: argparse.Namespace) -> None:
     control_plane = space.get("nodes", "--selector=node-role.kubernetes.io/control-plane")[0]["metadata"]["name"]
     witness = next(pod for pod in space.pods() if pod.node == control_plane)
 
-    subnets = {item["metadata"]["name"]: item["spec"]["cidr"] for item in space.get("vswitches")}
+    # A cloud's vSwitch is declared by its id alone.
+    subnets = {one["metadata"]["name"]: (one["status"] | one["spec"])["cidr"] for one in space.get("vswitches")}
     # Dynamic pods begin at the subnet's start, so the owners name addresses of its upper half.
     _, upper_half = ip_network(subnets[options.vswitches[0]]).subnets()
     addresses = [str(address) for address in islice(upper_half, upper_half.num_addresses - 4)]

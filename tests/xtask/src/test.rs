@@ -66,7 +66,7 @@ pub enum Name {
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
-    /// With --long: the guide to static addresses, and applications' owners by five seeds
+    /// With --long: the guide to static addresses, and applications' owners on the overlay and in a simulated VPC
     Owners,
     /// With --long: the servers' data are destroyed and restored under load
     Restore,
