@@ -951,6 +951,7 @@ spec:
         - {"jsonPath":".spec.priority","name":"Priority","type":"integer"}
         - {"jsonPath":".spec.allocationType.type","name":"Type","type":"string"}
         - {"jsonPath":".status.pods","name":"Pods","type":"integer"}
+        - {"jsonPath":".status.podsOutside","name":"Outside","type":"integer"}
         - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
         - {name: Reason, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -1154,6 +1155,10 @@ spec:
               properties:
                 pods:
                   description: Number of pods that this rule applies to.
+                  type: integer
+                podsOutside:
+                  description: Number of those pods that run outside its vSwitches or security groups.
+                    Each has an event with the remedy.
                   type: integer
                 digest: {type: string, description: "Hash of the settings in Berth, which the operator uses to detect changes made outside Kubernetes."}
                 observedGeneration: {type: integer, format: int64}

@@ -5,6 +5,7 @@ columns:
   - {name: Priority, type: integer, jsonPath: .spec.priority}
   - {name: Type, type: string, jsonPath: .spec.allocationType.type}
   - {name: Pods, type: integer, jsonPath: .status.pods}
+  - {name: Outside, type: integer, jsonPath: .status.podsOutside}
 spec:
   properties:
     priority: {type: integer, format: int32, default: 0, description: "If several rules match a pod, the highest priority wins. Ties go to the name that sorts first."}
@@ -67,3 +68,4 @@ spec:
     securityGroupIDs: {type: array, maxItems: 10, items: {type: string}, description: "Security groups of the pods' ENIs, on nodes of any mode. Defaults to those of the node's pool. They do not judge traffic between pods on shared ENIs of one node."}
 status:
   pods: {type: integer, description: Number of pods that this rule applies to.}
+  podsOutside: {type: integer, description: "Number of those pods that run outside its vSwitches or security groups. Each has an event with the remedy."}

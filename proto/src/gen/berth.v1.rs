@@ -535,6 +535,9 @@ pub struct Carrier {
     /// The MAC address of the node's trunk ENI, if that ENI is a member of it.
     #[prost(string, tag = "3")]
     pub trunk_mac: ::prost::alloc::string::String,
+    /// The ENI's security groups do not follow the node's pool: they are a rule's or a claim's, or the ENI is a trunk member.
+    #[prost(bool, tag = "760")]
+    pub has_own_groups: bool,
 }
 /// The CNI plugin that sets the pod's interface up.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -635,6 +638,9 @@ pub struct AllocateResponse {
     /// Of a static address that BGP announces: grows with each new holder. Otherwise 0.
     #[prost(uint32, tag = "481")]
     pub handover: u32,
+    /// The pod is on an ENI, and the kernel of its network namespace does not route its packets. False if the servers do not know the pod.
+    #[prost(bool, tag = "760")]
+    pub has_own_kernel: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseRequest {
@@ -8405,6 +8411,9 @@ pub struct PodReach {
     /// A few of the latter: "cluster/namespace/pod".
     #[prost(string, repeated, tag = "4")]
     pub some: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Those to which it applies, and that run outside its vSwitches or security groups. Each has a finding.
+    #[prost(uint64, tag = "760")]
+    pub outside: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MatchPodRequest {

@@ -79,9 +79,10 @@ impl Spec for PodNetworking {
                 "securityGroupIDs": row.security_groups, "eniType": row.eni_type, "allocationType": row.allocation_type,
                 "releaseStrategy": row.release,
             }),
-            status: row
-                .reach
-                .map_or_else(|| json!({}), |reach| json!({"pods": reach.applies})),
+            status: row.reach.map_or_else(
+                || json!({}),
+                |reach| json!({"pods": reach.applies, "podsOutside": reach.outside}),
+            ),
             is_used: false,
             warnings: row.warnings,
             unservable: Some(row.unservable).filter(|why| !why.is_empty()),

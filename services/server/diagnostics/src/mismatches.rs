@@ -82,6 +82,31 @@ pub async fn of(backend: &Backend, pod: Option<&ClaimName>) -> Result<Vec<Mismat
     })
 }
 
+/// How many of these pods run outside the vSwitches or security groups that their rules give them. [`of`] names each.
+pub fn count_outside_rule(ledger: &Ledger, facts: &Facts, pods: &[&NamedPod]) -> usize {
+    let slots = FreeSlots::of(ledger, facts, &[]);
+    let is_outside = |named: &NamedPod| {
+        let rows = running::rows(ledger, named);
+        let Some(pod) = running::started(facts, named, &rows) else {
+            return false;
+        };
+        rows.iter().any(|row| {
+            let running = Running { row, rows: &rows };
+            let comparison = Comparison {
+                facts,
+                ledger,
+                slots: &slots,
+                pod: &pod,
+                running,
+                request: &running.full_request(ledger, &pod),
+            };
+            comparison.is_outside_rule()
+        })
+    };
+    let staying = pods.iter().filter(|pod| !pod.fact.is_terminating);
+    staying.filter(|pod| is_outside(pod)).count()
+}
+
 /// The request of the pod's first interface, or of `eth0` while it has none.
 pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRequest {
     let rows = running::rows(ledger, &pod.named);
@@ -133,11 +158,7 @@ fn of_pod(
     let annotations = &named.fact.annotations;
     let mismatch = |row: &Arc<Allocation>| {
         let running = Running { row, rows: &rows };
-        let mut request = running.request(ledger, &pod, false);
-        // A peer's annotation is either honoured or reported, but it must not hide that Berth's own ask for a claim.
-        if !annotations.is_empty() && (row.claim.is_some() || request.claim.get().is_none()) {
-            request = running.request(ledger, &pod, true);
-        }
+        let request = running.full_request(ledger, &pod);
         let comparison = Comparison {
             facts,
             ledger,

@@ -159,6 +159,7 @@ async fn a_pod_beside_its_claim_is_reported() {
 }
 
 /// Promise: each edit of an annotation or a rule is reported with the command that mends it, but not from the facts of a namesake.
+/// The rule counts the pod that is outside it.
 #[tokio::test]
 async fn an_edit_is_reported() {
     let (mut site, mut source) = site().await;
@@ -188,11 +189,18 @@ async fn an_edit_is_reported() {
         vswitches: vec!["storage".into()],
         ..Default::default()
     };
-    PoliciesClient::new(site.berthd.channel().await)
-        .set_pod_networking(rule)
-        .await
-        .expect("set");
+    let mut rules = PoliciesClient::new(site.berthd.channel().await);
+    let mut count_outside = async |rule| {
+        let set = rules.set_pod_networking(rule).await.expect("set");
+        set.into_inner().reach.expect("it leads").outside
+    };
+    assert_eq!(count_outside(rule.clone()).await, 1);
     assert_warns(&mut site, "should have vSwitch storage (PodNetworking all)").await;
+    let vswitches = Vec::new();
+    assert_eq!(
+        count_outside(v1::SetPodNetworkingRequest { vswitches, ..rule }).await,
+        0
+    );
 }
 
 /// Promise: a pod that was faster than its rule is offered its present address only if the rule permits that vSwitch.

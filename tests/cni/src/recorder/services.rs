@@ -125,6 +125,7 @@ impl Allocator for Services {
         Ok(Response::new(AllocateResponse {
             has_outside: false,
             handover: 0,
+            has_own_kernel: false,
             link: None,
             standby: false,
             addresses: assigned.collect(),

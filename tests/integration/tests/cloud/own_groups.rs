@@ -4,7 +4,7 @@ use crate::drift::{differences, eni_of, quick};
 use crate::periods::NO_ROUNDS;
 use crate::policies::{pod, rule};
 use crate::statics::{Life, TYPE};
-use crate::world::World;
+use crate::world::{World, until_added};
 use berth_client::{FactsSession, FactsSource};
 use berth_proto::v1;
 use berth_testkit::polling::PATIENCE;
@@ -71,4 +71,23 @@ async fn a_refused_group_stops_no_other_pod() {
     );
     let answer = Life::first("web", 1).begin(&world.client).await;
     assert_eq!(eni_of(&world, &answer).security_groups, ["sg-built-in"]);
+}
+
+/// Promise: a running pod outside its rule's groups is counted and named, also if the rule now leaves them to the pool. Control: as it began.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_counts_the_pods_outside_its_groups() {
+    let (world, _facts) = world(NO_ROUNDS).await;
+    until_added(world.client.clone(), World::add(1, "machines")).await;
+    for (groups, outside) in [(&["sg-built-in"][..], 1), (&[], 1), (&["sg-machines"], 0)] {
+        let rule = v1::SetPodNetworkingRequest {
+            security_groups: groups.iter().map(ToString::to_string).collect(),
+            ..rule("machines")
+        };
+        let set = world.client.set_pod_networking(rule).await.expect("set");
+        assert_eq!(set.reach.expect("it leads").outside, outside, "{groups:?}");
+        let found = world.client.list_warnings(Default::default()).await;
+        let text = format!("{:?}", found.expect("listed"));
+        let is_named = text.contains("machines should have security groups sg-built-in");
+        assert_eq!(is_named, outside == 1, "{text}");
+    }
 }

@@ -54,6 +54,7 @@ fn reached(reach: &v1::PodReach) -> String {
         selected,
         applies,
         some,
+        ..
     } = reach;
     let more = match *applies > some.len() as u64 {
         true => ", ...",
@@ -64,6 +65,16 @@ fn reached(reach: &v1::PodReach) -> String {
         false => format!(": {}{more}", some.join(", ")),
     };
     format!("{applies} of {pods} pods (its selectors match {selected}){named}")
+}
+
+/// Empty if no pod is outside, which leaves the line out.
+fn outside(reach: &v1::PodReach) -> String {
+    match reach.outside {
+        0 => String::new(),
+        count => format!(
+            "{count} of them, with another vSwitch or other security groups; see `berthctl check`"
+        ),
+    }
 }
 
 fn in_full(rule: &v1::PodNetworking, tried: &str) -> String {
@@ -77,6 +88,10 @@ fn in_full(rule: &v1::PodNetworking, tried: &str) -> String {
         (
             "applies to",
             rule.reach.as_ref().map_or_else(String::new, reached),
+        ),
+        (
+            "outside it",
+            rule.reach.as_ref().map_or_else(String::new, outside),
         ),
         ("vSwitches", drawn_from(rule)),
         ("security groups", rule.security_groups.join(", ")),

@@ -213,6 +213,7 @@ fn wire_policy() -> v1::PodNetworking {
             pods: 340,
             selected: 14,
             applies: 12,
+            outside: 1,
             some: vec![word("default/shop/db-0"), word("default/shop/db-1")],
         }),
         ..v1::PodNetworking::default()

@@ -87,7 +87,9 @@ impl AllocatorService {
                 allocated => allocated,
             };
             let failure = match allocated {
-                Ok(allocated) => return Ok(encode::allocated(&allocated)),
+                Ok(allocated) => {
+                    return Ok(encode::allocated(&allocated, self.backend.reads.facts()));
+                }
                 Err(failure) => omitted::explain_add(failure, &request),
             };
             let failure = Box::pin(self.explained(failure, Arc::clone(&request))).await;
@@ -193,8 +195,9 @@ impl Allocator for AllocatorService {
             self.backend.refusals.count(first, failure, now_wall_ms());
         }
         let allocated = allocated?;
+        let encode = |one| encode::allocated(one, self.backend.reads.facts());
         Ok(Response::new(AllocateAllResponse {
-            interfaces: allocated.iter().map(encode::allocated).collect(),
+            interfaces: allocated.iter().map(encode).collect(),
         }))
     }
 

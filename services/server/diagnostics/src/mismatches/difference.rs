@@ -56,6 +56,16 @@ impl Comparison<'_> {
         all.into_iter().flatten().collect()
     }
 
+    /// What an annotation, a template or a person's claim says in the rule's place does not count.
+    pub fn is_outside_rule(&self) -> bool {
+        let AddressRequest {
+            vswitches, groups, ..
+        } = self.request;
+        matches!(vswitches, Part::Set(_, Source::Rule(_))) && self.vswitch().is_some()
+            || matches!(groups, Part::Open | Part::Set(_, Source::Rule(_)))
+                && self.groups().is_some()
+    }
+
     fn invalid(&self) -> Option<Difference> {
         let asked = &self.request.asked;
         let is_reported = self.pod.has_labels;
@@ -240,15 +250,25 @@ impl Comparison<'_> {
     }
 
     fn groups(&self) -> Option<Difference> {
-        let Part::Set(wanted, source) = &self.request.groups else {
-            return None;
-        };
         let row = self.running.row;
         let eni = self.ledger.eni_named(row.node, row.eni.as_ref()?)?;
-        (eni.security_groups != *wanted && !self.has_overflowed(source)).then(|| {
+        let (wanted, source) = match &self.request.groups {
+            Part::Set(wanted, source) => (wanted.as_slice(), source.clone()),
+            // A rule that names no groups gives the pool's. Other ENIs get those by themselves.
+            Part::Open if !eni.follows_pool() => {
+                let node = self.ledger.node(row.node)?;
+                let pool = self.ledger.node_pool(node.pool?)?;
+                (
+                    pool.groups_of(node),
+                    Source::Rule(self.request.rule.as_ref()?.name.clone()),
+                )
+            }
+            _ => return None,
+        };
+        (eni.security_groups != wanted && !self.has_overflowed(&source)).then(|| {
             let actual = format!("its ENI has {}", joined(&eni.security_groups, ", "));
             difference(
-                source,
+                &source,
                 &format!("security groups {}", joined(wanted, ", ")),
                 &actual,
                 &self.restart(),

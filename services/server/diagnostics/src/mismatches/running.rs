@@ -68,6 +68,16 @@ impl Running<'_> {
         AddressRequest::of(pod, &interface, ledger)
     }
 
+    /// With a peer's annotations, which are either honoured or reported. But they must not hide that Berth's own ask for a claim.
+    pub fn full_request(&self, ledger: &Ledger, pod: &Pod) -> AddressRequest {
+        let own = self.request(ledger, pod, false);
+        let lacks_claim = self.row.claim.is_none() && own.claim.get().is_some();
+        if lacks_claim || pod.named.fact.annotations.is_empty() {
+            return own;
+        }
+        self.request(ledger, pod, true)
+    }
+
     pub fn is_first(&self) -> bool {
         self.rows
             .first()

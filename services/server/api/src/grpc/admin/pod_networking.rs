@@ -94,7 +94,7 @@ pub(super) async fn set(
         if let Some(refusal) = refused {
             return Err(Failure::Refused(refusal));
         }
-        let shown = with_reach(service, found?).await;
+        let shown = with_reach(service, copy.clone(), found?).await;
         let mut shown = readiness::judge(service, copy, vec![shown], false)
             .await?
             .remove(0);
@@ -158,7 +158,7 @@ async fn find(
 ) -> Result<v1::PodNetworking, Failure> {
     let look = service.look(stale, move |ledger| (found(ledger, name), ledger.clone()));
     let (found, ledger) = look.await?;
-    let shown = with_reach(service, found?).await;
+    let shown = with_reach(service, ledger.clone(), found?).await;
     Ok(readiness::judge(service, ledger, vec![shown], !stale)
         .await?
         .remove(0))
@@ -187,13 +187,13 @@ fn pod_networkings(ledger: &Ledger) -> PodNetworkings {
 
 async fn with_reach(
     service: &AdminService,
+    ledger: Ledger,
     (name, all): (PodNetworkingName, PodNetworkings),
 ) -> v1::PodNetworking {
-    let rules: Vec<Arc<PodNetworking>> = all.iter().map(|(rule, _)| Arc::clone(rule)).collect();
     let shown = all.into_iter().find(|(rule, _)| rule.name == name);
     let shown = shown.map(|(_, shown)| shown).unwrap_or_default();
     v1::PodNetworking {
-        reach: pods::reach(service, rules, name).await,
+        reach: pods::reach(service, ledger, name).await,
         ..shown
     }
 }

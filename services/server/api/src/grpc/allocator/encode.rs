@@ -5,13 +5,16 @@ use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::id::{ClaimId, EniId, MacAddress};
 use berth_domain::row::{Allocation, Fencing, VSwitch};
 use berth_proto::v1::{self, AllocateResponse, AssignedAddress};
+use berthd_facts::Facts;
+use berthd_facts::audit::has_own_kernel;
 use berthd_replica::request::{Allocated, Carrier};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-pub(super) fn allocated(allocated: &Allocated) -> AllocateResponse {
+pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateResponse {
     let claim = allocated.claim.as_ref();
     let (row, carrier) = (&allocated.allocation, allocated.carrier.as_ref());
+    let fact = carrier.and_then(|_| facts.last_of(&row.key.cluster, &row.pod));
     AllocateResponse {
         addresses: assigned(
             &row.addresses,
@@ -31,6 +34,7 @@ pub(super) fn allocated(allocated: &Allocated) -> AllocateResponse {
         standby: row.is_standby,
         has_outside: allocated.vswitch.outside.is_set(),
         handover: allocated.handover,
+        has_own_kernel: fact.is_some_and(|fact| has_own_kernel(&fact.unconfined)),
     }
 }
 
@@ -91,6 +95,7 @@ fn on_the_wire(carrier: &Carrier) -> v1::Carrier {
         mode: carrier.mode.into(),
         mac: text(&carrier.eni.mac),
         trunk_mac: text(&carrier.trunk),
+        has_own_groups: !carrier.eni.follows_pool(),
     }
 }
 

@@ -12,7 +12,7 @@ use berth_domain::row::{AllocationType, PodNetworking};
 use berth_proto::v1;
 use berthd_allocator::request::{Pod, no_statics};
 use berthd_diagnostics::mismatches;
-use berthd_facts::{Lookup, NamedPod, PodFact};
+use berthd_facts::{Facts, Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -22,17 +22,19 @@ const NAMED_MAX: usize = 5;
 /// Whom a rule selects, and whom of those it is for, beside all others; none = this replica does not know the pods.
 pub(super) async fn reach(
     service: &AdminService,
-    rules: Vec<Arc<PodNetworking>>,
+    ledger: Ledger,
     name: PodNetworkingName,
 ) -> Option<v1::PodReach> {
-    let pods = service.backend.reads.facts().pods()?;
+    let facts = service.backend.reads.facts().clone();
+    let pods = facts.pods()?;
     // There may be a hundred thousand, and this thread serves everybody.
-    let counted = tokio::task::spawn_blocking(move || count(&rules, &name, &pods));
+    let counted = tokio::task::spawn_blocking(move || count(&ledger, &facts, &name, &pods));
     counted.await.ok()
 }
 
 fn count(
-    rules: &[Arc<PodNetworking>],
+    ledger: &Ledger,
+    facts: &Facts,
     name: &PodNetworkingName,
     pods: &[NamedPod],
 ) -> v1::PodReach {
@@ -40,22 +42,26 @@ fn count(
         pods: pods.len() as u64,
         ..v1::PodReach::default()
     };
+    let rules = rules(ledger);
     let Some(own) = rules.iter().find(|rule| rule.name == *name) else {
         return reach;
     };
     let selected = pods
         .iter()
         .filter(|pod| own.mismatch(pod.subject()).is_none());
+    let mut ruled = Vec::new();
     for pod in selected {
         reach.selected += 1;
-        let found = resolved(rules, pod.subject());
+        let found = resolved(&rules, pod.subject());
         if found.applies.is_some_and(|rule| rule.id == own.id) {
-            reach.applies += 1;
+            ruled.push(pod);
             reach
                 .some
                 .push(format!("{}/{}/{}", pod.cluster, pod.namespace, pod.name));
         }
     }
+    reach.applies = ruled.len() as u64;
+    reach.outside = mismatches::count_outside_rule(ledger, facts, &ruled) as u64;
     // The same ones each time.
     reach.some.sort();
     reach.some.truncate(NAMED_MAX);
