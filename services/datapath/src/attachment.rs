@@ -148,6 +148,12 @@ pub struct Request {
     /// The node's end of a veth that Terway has made. The pod knows its MAC, and a link that is up cannot be renamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_veth: Option<(String, Mac)>,
+    /// Its ENI's security groups do not follow the node's pool, so calls through Services must pass that ENI too.
+    #[serde(default)]
+    pub has_own_groups: bool,
+    /// The pod may forward its own calls to Services for the sake of such groups. False for a virtual machine, and before 0.6.0.
+    #[serde(default)]
+    pub can_detour: bool,
 }
 
 /// A request that the node has accepted.
@@ -210,6 +216,13 @@ impl Mac {
     pub(crate) fn name(self, prefix: &str) -> String {
         let digits = self.0[1..].iter().map(|byte| format!("{byte:02x}"));
         prefix.to_owned() + &digits.collect::<String>()
+    }
+
+    /// The MAC of the node's end of the side link with this name.
+    pub(crate) fn of_side_link(name: &str) -> Option<Self> {
+        let digits = u64::from_str_radix(name.strip_prefix(SIDE_PREFIX)?, 16).ok()?;
+        let [.., a, b, c, d, e] = digits.to_be_bytes();
+        Some(Self([NODE_END, a, b, c, d, e]))
     }
 
     /// Whether a link with this MAC and name is Berth's. Nobody else derives the one from the other in this way.
@@ -325,6 +338,12 @@ impl Request {
     /// The node's end of the pod's veth, if there is one.
     pub fn node_link(&self) -> Option<(String, Mac)> {
         self.veth().map(|veth| (veth.node_name, veth.node_mac))
+    }
+
+    /// The name of the node's end of the pod's side link, if there is one.
+    pub(crate) fn side_link(&self) -> Option<String> {
+        self.mode.direct()?;
+        self.veth().map(|veth| veth.node_name)
     }
 
     /// Where the pod sends packets from this address.

@@ -7,6 +7,7 @@ mod attachment;
 mod bridged;
 pub mod cleanup;
 mod cluster;
+mod detour;
 pub mod echo;
 pub mod egress;
 mod encoded;

@@ -2,6 +2,7 @@
 
 mod alias;
 mod connections;
+mod detours;
 mod dhcp;
 mod enis;
 mod fast_path;
@@ -290,6 +291,7 @@ impl Node {
         }
         // Before the pod has an address or a route.
         self.filter_new_pod(attachment, pod)?;
+        self.prepare_detours(attachment)?;
         // After a failure all packets take the ordinary path, and the node reports why.
         drop(self.write_fast_path());
         let added = { items.iter().filter(|item| !request.defers(item)) }

@@ -10,7 +10,9 @@ use crate::eni_marks;
 pub use crate::kernel::POD_TABLE;
 use crate::kernel::{IPV6_MTU_MIN, Item, Link, MAIN, MARK, Mark, Selector, VIA_POD_MARK, set};
 
-/// Priorities of rules; the first and the last are Terway's.
+/// Priorities of rules; `TO_POD` and `FROM_POD` are Terway's.
+const BACK_TO_POD: u32 = 510;
+const VIA_OWN_GROUPS: u32 = 511;
 pub const TO_POD: u32 = 512;
 const VIA_POD: u32 = 1000;
 pub const BY_ENI: u32 = 2047;
@@ -53,8 +55,9 @@ pub fn on_node(attachment: &Attachment, links: &NodeLinks) -> Items {
         let ip = address.address.addr();
         if let Some(veth) = &links.veth {
             to_pod(&mut items, attachment, ip, veth);
-            if links.enforces_policies && attachment.request.mode.direct().is_some() {
-                via_pod(&mut items, ip, veth);
+            let request = &attachment.request;
+            if request.mode.direct().is_some() && (links.enforces_policies || request.can_detour) {
+                via_pod(&mut items, request, ip, veth);
             }
         }
         if let Some(eni) = &links.eni {
@@ -123,14 +126,30 @@ pub fn unwanted_gateway(attachment: &Attachment, veth: &Link) -> Option<Item> {
     node_address(attachment, address).map(|_| Item::Address { link, address })
 }
 
-/// The way of `policy::services`.
-fn via_pod(items: &mut Items, address: IpAddr, veth: &Link) {
+/// The way of [`crate::detour`].
+fn via_pod(items: &mut Items, request: &Request, address: IpAddr, veth: &Link) {
     let (everywhere, table) = (IpNet::new_assert(address, 0).trunc(), TABLES + veth.index);
+    let mark = Mark::with(VIA_POD_MARK);
+    // A pod's own groups also judge its calls to the node's shared pods, so its rule precedes theirs.
+    let priority = if request.has_own_groups && request.can_detour {
+        VIA_OWN_GROUPS
+    } else {
+        VIA_POD
+    };
     items.insert(rule(
-        VIA_POD,
-        Selector::FromMarked(address.into(), Mark::with(VIA_POD_MARK)),
+        priority,
+        Selector::FromMarked(address.into(), mark),
         table,
     ));
+    if request.can_detour {
+        // An answer has the backend's source, and a backend on this node has such a rule too. Only IPVS' packets have no input link.
+        let selector = Selector::SideLink {
+            is_ipv6: address.is_ipv6(),
+            mac: request.node_mac(),
+            mark,
+        };
+        items.insert(rule(BACK_TO_POD, selector, table));
+    }
     via(items, everywhere, address, veth.index, (table, METRIC));
 }
 

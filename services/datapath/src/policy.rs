@@ -3,7 +3,6 @@
 mod cache;
 pub mod denials;
 mod rules;
-pub mod services;
 pub mod sources;
 mod table;
 

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 
 use super::message::{any_route, encode};
 use super::{Kernel, Mark, Message};
-use crate::Mac;
+use crate::attachment::{Mac, SIDE_PREFIX};
 use crate::error::{During, Error};
 
 /// The kernel's main routing table.
@@ -90,9 +90,20 @@ pub enum Item {
 pub enum Selector {
     From(IpNet),
     To(IpNet),
-    All { is_ipv6: bool },
-    Marked { is_ipv6: bool, mark: Mark },
+    All {
+        is_ipv6: bool,
+    },
+    Marked {
+        is_ipv6: bool,
+        mark: Mark,
+    },
     FromMarked(IpNet, Mark),
+    /// Packets that arrive by the side link with this MAC.
+    SideLink {
+        is_ipv6: bool,
+        mac: Mac,
+        mark: Mark,
+    },
 }
 
 /// In the calling thread's namespace.
@@ -221,6 +232,10 @@ impl fmt::Display for Item {
                 Selector::From(from) => write!(f, "rule {priority} from {from} lookup {table}"),
                 Selector::FromMarked(from, mark) => {
                     write!(f, "rule {priority} from {from} {mark} lookup {table}")
+                }
+                Selector::SideLink { mac, mark, .. } => {
+                    let link = mac.name(SIDE_PREFIX);
+                    write!(f, "rule {priority} {mark} iif {link} lookup {table}")
                 }
                 Selector::To(to) => write!(f, "rule {priority} to {to} lookup {table}"),
                 Selector::All { .. } => write!(f, "rule {priority} lookup {table}"),

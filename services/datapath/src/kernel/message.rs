@@ -15,7 +15,7 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::{Item, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector};
-use crate::Mac;
+use crate::attachment::{Mac, SIDE_PREFIX};
 
 pub fn family(is_ipv6: bool) -> AddressFamily {
     if is_ipv6 {
@@ -189,8 +189,15 @@ fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMes
         Selector::All { is_ipv6 } | Selector::Marked { is_ipv6, .. } => {
             header.family = family(is_ipv6)
         }
+        Selector::SideLink { is_ipv6, mac, .. } => {
+            header.family = family(is_ipv6);
+            attributes.push(RuleAttribute::Iifname(mac.name(SIDE_PREFIX)));
+        }
     }
-    if let Selector::Marked { mark, .. } | Selector::FromMarked(_, mark) = selector {
+    if let Selector::Marked { mark, .. }
+    | Selector::FromMarked(_, mark)
+    | Selector::SideLink { mark, .. } = selector
+    {
         attributes.extend([
             RuleAttribute::FwMark(mark.value),
             RuleAttribute::FwMask(mark.mask),
@@ -247,6 +254,7 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
     );
     let (mut selector, mut priority, mut table) = (Selector::All { is_ipv6 }, 0, 0);
     let (mut is_own, mut mark) = (false, Mark::default());
+    let mut side_link = None;
     for attribute in message.attributes {
         match attribute {
             RuleAttribute::Source(from) => {
@@ -255,6 +263,7 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
             RuleAttribute::Destination(to) => {
                 selector = Selector::To(IpNet::new(to, header.dst_len).ok()?);
             }
+            RuleAttribute::Iifname(name) => side_link = Mac::of_side_link(&name),
             RuleAttribute::FwMark(value) => mark.value = value,
             RuleAttribute::FwMask(mask) => mark.mask = mask,
             RuleAttribute::Priority(number) => priority = number,
@@ -266,7 +275,10 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
     let selector = match selector {
         _ if mark.mask == 0 => selector,
         Selector::From(from) => Selector::FromMarked(from, mark),
-        _ => Selector::Marked { is_ipv6, mark },
+        _ => match side_link {
+            Some(mac) => Selector::SideLink { is_ipv6, mac, mark },
+            None => Selector::Marked { is_ipv6, mark },
+        },
     };
     is_own &= own != Protocol::Overlay || [priority / 10, table / 1_000].contains(&(own as u32));
     is_own &= (own == Protocol::Announce) == SOURCE_TABLES.contains(&table);

@@ -15,8 +15,8 @@ use crate::attachment::{Attachment, MAIN_PREFIX, Mode, Owner, Request, SIDE_PREF
 use crate::kernel::nftables::{Nftables, Table};
 use crate::kernel::{Kernel, Namespace};
 use crate::policy::denials::Denials;
-use crate::policy::{self, Link, Place, Policies, services, sources};
-use crate::{Error, PolicyMode, links};
+use crate::policy::{self, Link, Place, Policies, sources};
+use crate::{Error, PolicyMode, detour, links};
 use filter::Filter;
 use sandbox::SandboxFilter;
 
@@ -255,7 +255,7 @@ impl Node {
             let pods = Vec::from_iter(self.requests().filter(has_detour).flat_map(Request::ips));
             table
                 .chains
-                .extend([services::on_node(&side_links), services::behind_ipvs(&pods)]);
+                .extend(detour::for_policies(&side_links, &pods));
         }
         table
     }

@@ -1,4 +1,4 @@
-//! Takes over from release 0.3.0, whose policy table gave packets on the detour of `policy::services` one of Talos' marks.
+//! Takes over from release 0.3.0, whose policy table gave packets on the detour one of Talos' marks.
 
 use tracing::warn;
 

@@ -11,7 +11,9 @@ use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::fast_path::ports;
 use crate::kernel::nftables::{Chain, Nftables, Table};
 use crate::masquerade::{self, Masquerading};
-use crate::{Error, Mode, OwnSources, PodRanges, Request, eni_marks, netfilter, service_source};
+use crate::{
+    Error, Mode, OwnSources, PodRanges, Request, detour, eni_marks, netfilter, service_source,
+};
 
 #[derive(Debug)]
 pub enum WrittenTable {
@@ -44,6 +46,7 @@ impl Node {
             self.port_addresses().as_ref(),
         );
         self.add_eni_marks(&mut wanted);
+        wanted.chains.extend(detour::for_groups(&requests));
         wanted.chains.extend(self.service_source(peers.clone()));
         wanted
             .chains

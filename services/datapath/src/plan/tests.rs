@@ -52,6 +52,8 @@ fn attachment(mode: Mode, address: &str) -> Attachment {
         host_ports: Vec::new(),
         mac: None,
         is_standby: false,
+        has_own_groups: false,
+        can_detour: false,
     };
     Attachment {
         request,

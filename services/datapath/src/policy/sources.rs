@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::{id, services};
+use super::id;
+use crate::detour;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::octets;
 use crate::netfilter::SIDE_LINKS;
@@ -25,7 +26,7 @@ pub fn on_node(veths: &[&str]) -> Chain {
         let from_pod = Field::InputName.is_named(links);
         Rule::from([from_pod, is_forged, Step::Count, Step::Drop])
     });
-    let answers = Rule::from([services::is_answer(), vec![Step::Accept]].concat());
+    let answers = Rule::from([detour::is_answer(), vec![Step::Accept]].concat());
     let rules = [answers].into_iter().chain(rules).collect();
     Chain::filter("sources", Hook::Prerouting, -150, rules)
 }

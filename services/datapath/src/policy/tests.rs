@@ -96,11 +96,13 @@ fn the_nodes_tables_are_golden() {
     );
     policies.trust_fast_path();
     let mut enforced = table(&policies, Place::Node, PolicyMode::Enforce);
-    enforced.chains.extend([
-        sources::on_node(&[crate::netfilter::POD_LINKS]),
-        services::on_node(&["bside-db".into()]),
-        services::behind_ipvs(&[parse("10.88.0.5")]),
-    ]);
+    enforced
+        .chains
+        .push(sources::on_node(&[crate::netfilter::POD_LINKS]));
+    enforced.chains.extend(crate::detour::for_policies(
+        &["bside-db".into()],
+        &[parse("10.88.0.5")],
+    ));
     assert_golden("policy-on-node", &nft::table(&enforced));
 }
 
@@ -108,7 +110,7 @@ fn the_nodes_tables_are_golden() {
 #[test]
 fn a_pods_tables_are_golden() {
     let mut rules = table(&policies(), Place::Pod, PolicyMode::Enforce);
-    rules.chains.extend(services::in_pod(true));
+    rules.chains.extend(crate::detour::in_pod(true));
     let frames = sources::in_pod(&[sources::Interface {
         name: "eth0".into(),
         addresses: vec![parse("10.88.0.1"), parse("fd00:88::1")],

@@ -2,9 +2,11 @@
 
 use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::overlay::sysctl;
-use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
+use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::services::frontends;
 use berth_cni_tests::paths::{World, addresses, ip};
+
+use crate::policy::is_answered;
 
 /// Promise: a shared pod loses no packet when nftables is flushed, nor when its node gets the ENIs' marks, as in an upgrade. Then it needs
 /// no rule of its own, and other programs' chains see no mark.
@@ -119,4 +121,52 @@ pub fn each_pod_leaves_by_its_own_eni() {
         }
     }
     assert!(is_cut_off(&plain, &db, db.addresses[0]));
+}
+
+/// Promise: without NetworkPolicies, an exclusive pod's own security groups judge its calls through a Service, and its neighbours' calls to it.
+/// Control: an ordinary pod calls other ordinary pods as its node, and they answer.
+#[test]
+pub fn own_groups_count_through_services() {
+    let mut world = World::in_vpc(&["--mode exclusive", "--mode shared"]);
+    for pod in ["pay", "near-db", "far-db"] {
+        world.berthctl(&format!(
+            "claim create shop/{pod} --vswitch pods --security-group sg-db"
+        ));
+    }
+    // One ordinary pod is older than those with groups, and one is younger.
+    let [early, pay, near_db, late] =
+        ["early", "pay", "near-db", "late"].map(|name| world.nodes[0].run(name));
+    let [web, far_db] = ["web", "far-db"].map(|name| world.nodes[1].run(name));
+    world.nodes[0].restart_agent();
+    let node = &world.nodes[0];
+    for (family, service) in frontends(1).into_iter().enumerate() {
+        for (to, is_masqueraded) in [(&far_db, false), (&near_db, false), (&near_db, true)] {
+            node.serve(service, to.addresses[family], is_masqueraded);
+            assert_eq!(talk(&pay, to, service), pay.addresses[family]);
+        }
+        // IPVS must not know the call again by its port.
+        let (_, accepted) = connect(&pay, &near_db, service);
+        assert!(accepted.peer_addr().expect("a peer").port() < 30_000);
+        assert!(!is_answered(&early, &near_db, service));
+        node.serve(service, pay.addresses[family], false);
+        talk(&pay, &pay, service);
+        for to in [&web, &late] {
+            node.serve(service, to.addresses[family], false);
+            assert_eq!(
+                talk(&early, to, service),
+                addresses(&node.namespace)[family]
+            );
+            assert!(!is_answered(&pay, to, service));
+        }
+    }
+    world.berthctl(
+        "claim create shop/open --vswitch pods --security-group sg-db --security-group sg-built-in",
+    );
+    let open = node.run("open");
+    for (family, service) in frontends(1).into_iter().enumerate() {
+        node.serve(service, open.addresses[family], false);
+        for from in [&early, &late] {
+            assert_eq!(talk(from, &open, service), from.addresses[family]);
+        }
+    }
 }

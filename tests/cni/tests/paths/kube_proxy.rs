@@ -62,7 +62,7 @@ pub fn every_path_works(
     kubernetes: &Kubernetes,
     mode: ProxyMode,
     pods: &[(usize, &str)],
-) {
+) -> Vec<Backend> {
     let paths = Paths::start(world, kubernetes, pods);
     for (at, node) in world.nodes.iter().enumerate() {
         node.install_kube_proxy(mode, &paths.frontends(at));
@@ -72,6 +72,7 @@ pub fn every_path_works(
     }
     paths.everybody_is_reached();
     paths.policies_hold(kubernetes);
+    paths.pods
 }
 
 pub fn wait_until_agents_notice_ipvs(world: &World) {

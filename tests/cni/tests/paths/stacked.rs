@@ -23,7 +23,7 @@ use rustix::net::{
 use serde_json::{Value, json};
 
 use crate::bad_input::assert_nothing_made;
-use crate::kube_proxy::every_path_works;
+use crate::kube_proxy::{every_path_works, service};
 use crate::policy::services_show_the_caller;
 use crate::policy::verdicts::agree_with_the_model;
 use crate::reach::{
@@ -131,7 +131,14 @@ fn every_path_works_under_ipvs(world: &World, kubernetes: &Kubernetes) {
         (2, "ipvlan-1"),
         (2, "ipvlan-2"),
     ];
-    every_path_works(world, kubernetes, ProxyMode::Ipvs, &pods);
+    let pods = every_path_works(world, kubernetes, ProxyMode::Ipvs, &pods);
+    // Only a call that has passed the member's ENI, and so its groups, shows its address. The first backend is on its node.
+    let member = &pods[1].pod;
+    for to in [&pods[0], &pods[2]] {
+        for (family, own) in member.addresses.iter().enumerate() {
+            assert_eq!(talk(member, &to.pod, service(to.number, family)), *own);
+        }
+    }
 }
 
 fn policies_hold(world: &World, kubernetes: &Kubernetes) {

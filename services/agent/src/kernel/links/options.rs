@@ -42,6 +42,7 @@ impl Asked {
         };
         let addresses = addresses(given, stack)?;
         let mode = mode(options, given)?;
+        let mut carriers = given.addresses.iter().flat_map(|one| &one.carrier);
         Ok(Request {
             owner: self.key.owner(),
             network: self.key.network.clone(),
@@ -61,6 +62,8 @@ impl Asked {
             mac: (!given.claim.is_empty()).then(|| Mac::of_claim(&given.claim)),
             is_standby: given.standby,
             adopted_veth: None,
+            has_own_groups: carriers.any(|carrier| carrier.has_own_groups),
+            can_detour: !given.has_own_kernel,
             mtu: [options.mtu, defaults.mtu]
                 .into_iter()
                 .find(|mtu| *mtu != 0),

@@ -65,6 +65,8 @@ pub enum Field {
     HasReversePath,
     /// The same for the route to the destination.
     HasPathBack,
+    /// The same, by the rules that apply to the packet's mark.
+    HasMarkedPathBack,
     /// The link by which the route to the destination leaves.
     RouteOutputName,
     /// Local, unicast, broadcast and so on.
@@ -188,6 +190,7 @@ impl Field {
             // The flags are 1 = by source, 2 = by destination, 8 = with the input link.
             Self::HasReversePath => fib(1, 1 | 8),
             Self::HasPathBack => fib(1, 2 | 8),
+            Self::HasMarkedPathBack => fib(1, 2 | 4 | 8),
             Self::RouteOutputName => fib(2, 2),
             Self::DestinationType => fib(3, 2),
             Self::SourceType => fib(3, 1),

@@ -58,6 +58,8 @@ pub enum Step {
     AddConnectionMark(u32),
     NoTrack,
     Masquerade,
+    /// The same, with a port in this range.
+    MasqueradePorts(u16, u16),
     /// SNAT to the same address and a port in this range.
     SourcePorts(u16, u16),
     Dnat(SocketAddr),
@@ -204,6 +206,7 @@ impl Step {
             ],
             Self::NoTrack => vec![("notrack", Attributes::new())],
             Self::Masquerade => vec![("masq", Attributes::new())],
+            Self::MasqueradePorts(first, last) => masquerade_ports(*first, *last),
             Self::SourcePorts(first, last) => source_ports(*first, *last),
             Self::Dnat(to) => dnat(*to),
             Self::Jump(chain) => vec![verdict(code(JUMP).text(2, chain))],
@@ -284,6 +287,17 @@ fn source_ports(first: u16, last: u16) -> Vec<Expression> {
         immediate(REGISTER, data(&first.to_be_bytes())),
         immediate(SECOND_REGISTER, data(&last.to_be_bytes())),
         ("nat", nat.number(5, REGISTER).number(6, SECOND_REGISTER)),
+    ]
+}
+
+fn masquerade_ports(first: u16, last: u16) -> Vec<Expression> {
+    // Without it, the kernel ignores the range.
+    const PORTS_SPECIFIED: u32 = 1 << 1;
+    let masq = Attributes::new().number(1, PORTS_SPECIFIED);
+    vec![
+        immediate(REGISTER, data(&first.to_be_bytes())),
+        immediate(SECOND_REGISTER, data(&last.to_be_bytes())),
+        ("masq", masq.number(2, REGISTER).number(3, SECOND_REGISTER)),
     ]
 }
 

@@ -9,8 +9,8 @@ use crate::error::During;
 use crate::kernel::nftables::{Nftables, Table};
 use crate::policy::denials::Denials;
 use crate::policy::sources::{self, Interface};
-use crate::policy::{self, Link, Place, Policies, services};
-use crate::{Attachment, Error, PolicyMode};
+use crate::policy::{self, Link, Place, Policies};
+use crate::{Attachment, Error, PolicyMode, detour};
 
 #[derive(Debug)]
 pub struct SandboxFilter {
@@ -68,11 +68,9 @@ impl SandboxFilter {
             .iter()
             .find(|one| can_forward && one.request.veth().is_some());
         // They stay after the last policy, for the connections that are open.
-        rules.chains.extend(
-            first
-                .into_iter()
-                .flat_map(|_| services::in_pod(is_confined)),
-        );
+        rules
+            .chains
+            .extend(first.into_iter().flat_map(|_| detour::in_pod(is_confined)));
         let first = first.filter(|_| policies.exist() && policies.is_known());
         let detour_link = first.and_then(|one| Some(one.request.node_link()?.0));
         let checked = links
@@ -87,7 +85,7 @@ impl SandboxFilter {
         let socket = self.inside(|this, nftables| {
             this.rules.write(nftables, rules)?;
             this.write_sources(nftables, sources);
-            services::enable_forwarding(&forwarded)?;
+            detour::enable_forwarding(&forwarded)?;
             this.detour_link = detour_link;
             Ok(())
         })?;

@@ -40,7 +40,7 @@ fn load(kind: &str, data: &[u8]) -> Option<(String, u32)> {
         "ct" => format!("ct {}", name(CT, first)),
         "fib" => format!(
             "fib {} {}",
-            flags("1=saddr 2=daddr 8=iif", second),
+            flags("1=saddr 2=daddr 4=mark 8=iif", second),
             name("1=oif 2=oifname 3=type", first)
         ),
         "immediate" => match constant(data, 2) {
