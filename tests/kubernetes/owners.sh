@@ -58,8 +58,8 @@ upgrade_berth() { # TAG
 }
 
 play() { # SEED
-  local first=pods second='cidr: 10.89.0.0/16' power=node.sh
-  if is_in_vpc; then first=vsw-i second='cloudID: vsw-j' power=vpc.sh; fi
+  local first=pods second='cidr: 10.89.0.0/16' options=(--power "$HARNESS/node.sh")
+  if is_in_vpc; then first=vsw-i second='cloudID: vsw-j' options=(--power "$HARNESS/vpc.sh" --needs-taint); fi
   kubectl apply --filename - >/dev/null <<END
 apiVersion: berth.io/v1beta1
 kind: VSwitch
@@ -67,7 +67,7 @@ metadata: {name: second}
 spec: {$second}
 END
   kubectl wait --for=condition=Ready vswitches.berth.io --all --timeout=120s >/dev/null
-  as_owner python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches "$first" second --power "$HARNESS/$power" --spare-node n3
+  as_owner python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches "$first" second --spare-node n3 "${options[@]}"
   if is_in_vpc; then retry 120 berthctl check --cloud || berthctl check --cloud; fi
 }
 

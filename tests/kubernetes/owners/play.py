@@ -30,6 +30,7 @@ class Play:
     review: Review
     power: str
     spare_node: str
+    needs_taint: bool
 
     def busy_node(self) -> str:
         name = self.random.choice([Gateway.name, Export.name])
@@ -62,11 +63,14 @@ class Play:
         say(f"switch {node} off")
         run(self.power, "off", node)
         self.review.dead_nodes.add(node)
-        # Kubernetes replaces a StatefulSet's pod only after the taint, or when the node is back.
-        movable = [app for app in self.review.apps if app.kind != "StatefulSet"]
-        await_none(lambda: self.review.unsettled(movable), EVICTION_SECONDS + PATIENCE_SECONDS)
-        self.review.judge_packets()
-        is_tainted = self.random.choice([False, True])
+        if self.needs_taint:
+            run("kubectl", "wait", "--for=condition=Ready=Unknown", f"node/{node}", f"--timeout={PATIENCE_SECONDS}s")
+        else:
+            # Kubernetes replaces a StatefulSet's pod only after the taint, or when the node is back.
+            movable = [app for app in self.review.apps if app.kind != "StatefulSet"]
+            await_none(lambda: self.review.unsettled(movable), EVICTION_SECONDS + PATIENCE_SECONDS)
+            self.review.judge_packets()
+        is_tainted = self.random.choice([False, True]) or self.needs_taint
         if is_tainted:
             say(f"take {node} out of service")
             run("kubectl", "taint", "node", node, OUT_OF_SERVICE)
@@ -137,7 +141,7 @@ def play(options: argparse.Namespace) -> None:
 
     owner = Owner(random, space)
     review = Review(space, owner, Judge(subnets), witness, apps)
-    script = Play(random, owner, review, options.power, options.spare_node)
+    script = Play(random, owner, review, options.power, options.spare_node, options.needs_taint)
     for app in random.sample(apps, len(apps)):
         owner.install(app)
     review.judge_all()
@@ -156,6 +160,7 @@ def main() -> None:
     parser.add_argument("--vswitches", nargs=2, required=True, help="two VSwitch objects that every node can serve")
     parser.add_argument("--power", required=True, help="a program that takes on, off or destroy, and a node's name")
     parser.add_argument("--spare-node", required=True, help="the name of a node that the play may add")
+    parser.add_argument("--needs-taint", action="store_true", help="a dead node keeps its addresses until the taint")
     parser.add_argument("--image", default="localhost/busybox:1", help="an image with BusyBox")
     options = parser.parse_args()
     try:
