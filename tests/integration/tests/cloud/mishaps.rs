@@ -39,11 +39,10 @@ async fn from_a_node_that_is_silent() {
     world.agree().await;
 }
 
-/// Promise: when a node goes, the address of its static pod is taken in by another node, so that no stranger gets it, and the pod has it again.
+/// Promise: when a node goes, the address of its static pod is parked on a detached ENI, so that no stranger gets it, and the pod has it again.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_its_node() {
     let world = World::usual(3, TYPE, "shared").await;
-    crate::pods::addresses(world.come([(2, "other".to_owned())]).await);
     world
         .client
         .create_claim(claim("db-0", ""))
@@ -58,10 +57,10 @@ async fn after_its_node() {
     };
     world.client.remove_node(remove).await.expect("removed");
     world
-        .until("it stands on the other ENI", async || {
+        .until("it is parked", async || {
             let enis = world.enis().await;
             let on = enis.iter().find(|eni| eni.addresses.contains(&first[0]));
-            on.is_some_and(|eni| eni.node == "worker-2" && eni.state == "in use")
+            on.is_some_and(|eni| eni.state == "kept")
         })
         .await;
     world.agree().await;

@@ -75,7 +75,7 @@ async fn a_named_address_in_every_mode() {
         }
     };
     let story = async |mode| {
-        let world = World::usual(2, "ecs.g7.xlarge", mode).await;
+        let world = World::usual(2, TYPE, mode).await;
         for (node, pod) in [(1, "first"), (2, "second")] {
             let given = until_added(world.client.clone(), add(node, pod)).await;
             assert_eq!(shown(&given), [NAMED], "{mode}");

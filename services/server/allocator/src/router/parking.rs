@@ -39,7 +39,10 @@ impl Router {
         }
         let view = leading.term.view.borrow();
         let before = std::mem::take(&mut leading.housekeeping.parking.due_ms);
-        let mut demand = Demand::default();
+        let mut demand = Demand {
+            ledger_ms: leading.term.clock.ledger_ms(now_ms),
+            ..Demand::default()
+        };
         for claim in view.exposed() {
             let next_ms = now_ms + PARK_AFTER_MS;
             let mut due_ms = before.get(&claim.id).copied().unwrap_or(next_ms);

@@ -335,7 +335,7 @@ impl CloudState {
             }
         }
         self.audits.orphans = orphans;
-        self.withhold_unknown(&auditing.enis, out);
+        self.withhold_unknown(&auditing.enis, troubles, out);
         self.audits.last = Some((auditing.began_ms, auditing.enis));
         out.extend(
             self.last_audit(troubles)

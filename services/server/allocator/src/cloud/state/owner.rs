@@ -1,6 +1,7 @@
 //! Decides which ENIs are this cluster's. Clusters from one template share their id, so the tag also has the ledger's uid.
 
 use super::{CloudState, Effect};
+use crate::term::CloudErrors;
 use berth_cloud::conductor::{TAG_CLUSTER, tags_of_cluster};
 use berth_cloud::eni::{Eni, Tags};
 use berth_domain::command::NoteCloud;
@@ -123,7 +124,12 @@ impl CloudState {
     }
 
     /// Keeps the addresses of ENIs without a row from new pods and claims, without waiting for the next survey.
-    pub(super) fn withhold_unknown(&mut self, shown: &[Eni], out: &mut Vec<Effect>) {
+    pub(super) fn withhold_unknown(
+        &mut self,
+        shown: &[Eni],
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
         let orphans = shown.iter().filter(|eni| self.audits.is_orphan(&eni.id));
         let mut by_vswitch: BTreeMap<_, Vec<Eni>> = BTreeMap::new();
         for eni in orphans.chain(&self.audits.unowned) {
@@ -133,7 +139,7 @@ impl CloudState {
                 .push(eni.clone());
         }
         for (vswitch, enis) in by_vswitch {
-            self.note_foreign(&vswitch, &enis, out);
+            self.note_foreign(&vswitch, &enis, troubles, out);
         }
     }
 

@@ -17,6 +17,8 @@ use std::net::IpAddr;
 
 /// A vSwitch with fewer free addresses needs them for pods and claims.
 const SPARE_ADDRESSES_MIN: usize = 16;
+/// How long an administrator has to create lost claims again on an adopted ENI.
+const ADOPTED_STAYS_MS: u64 = 600_000;
 
 /// The claims whose addresses are on no ENI.
 #[derive(Debug, Default)]
@@ -25,6 +27,8 @@ pub(super) struct Demand {
     pub due: Vec<ClaimId>,
     /// The vSwitches of all of them, in which an empty ENI stays.
     pub vswitches: BTreeSet<VSwitchId>,
+    /// The ledger's own clock stands still between two entries.
+    pub ledger_ms: u64,
 }
 
 #[derive(Debug)]
@@ -71,7 +75,11 @@ pub(super) fn plan(
         plans: Vec::new(),
     };
     for eni in ledger.enis_of(NO_NODE) {
-        planner.tidy(eni, demand.vswitches.contains(&eni.vswitch));
+        let is_new = eni.planned_at_ms.unwrap_or(0) + ADOPTED_STAYS_MS > demand.ledger_ms;
+        let may_be_adopted = is_new && ledger.recovery().is_some();
+        if !may_be_adopted || errors.drift.enis.contains_key(&eni.number) {
+            planner.tidy(eni, demand.vswitches.contains(&eni.vswitch));
+        }
     }
     let may_park = ledger.version() >= OWNERS && !planner.rests(Scope::Node(NO_NODE));
     for vswitch in ledger.vswitches().filter(|_| may_park) {
