@@ -168,10 +168,14 @@ impl Cluster {
             + counts.groups
     }
 
-    /// The rule that the ledger still breaks, if it has not caught up with the cloud since the servers were lost.
+    /// The rule that is still broken: the ledger has not caught up with the cloud since the servers were lost, or the cloud lacks a claim.
     pub fn behind_the_cloud(&self) -> Option<Violation> {
-        let cloud = self.cloud.as_ref().filter(|cloud| cloud.is_ahead)?;
-        cloud.compare(self.oracle.ledger()).err()
+        let cloud = self.cloud.as_ref()?;
+        let ledger = self.oracle.ledger();
+        let behind = cloud.is_ahead.then(|| cloud.compare(ledger).err());
+        behind
+            .flatten()
+            .or_else(|| cloud.holds_claims(ledger).err())
     }
 
     /// A13: attachments that hold addresses and whose sandboxes are gone, and addresses that stay taken without a reason.

@@ -19,6 +19,8 @@ pub enum Planted {
     PromiseKept,
     /// An ADD of an earlier boot takes effect after a newer boot has spoken.
     OldBootsHeard,
+    /// A static address without a pod is put on no ENI.
+    NeverParked,
     /// A follower acknowledges before its disk has it.
     AcknowledgeEarly,
     /// A leader answers reads without asking a quorum.

@@ -8,6 +8,7 @@ use berth_cloud_sim::eni::Eni;
 use berth_domain::Ledger;
 use berth_domain::id::{EniId, JobId};
 use berth_domain::row::AddressState;
+use berth_domain::version::OWNERS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -52,6 +53,19 @@ impl Cloud {
             }
         }
         Ok(())
+    }
+
+    /// E8: once the troubles are over, each claim's address is on one of our ENIs.
+    pub fn holds_claims(&self, ledger: &Ledger) -> Result<(), Violation> {
+        let held: BTreeSet<IpAddr> = self.truth().into_values().flat_map(addresses).collect();
+        let mut claims = ledger.claims().filter(|_| ledger.version() >= OWNERS);
+        match claims.find(|claim| claim.addresses.iter().any(|at| !held.contains(at))) {
+            None => Ok(()),
+            Some(claim) => {
+                let text = format!("{claim:?} is on no ENI {}", in_words(ledger));
+                Err(Violation::new("E8", text))
+            }
+        }
     }
 
     /// Our ENIs, by the cloud's name.

@@ -2,7 +2,7 @@
 
 use super::{Kept, Oracle};
 use crate::fleet::Fleet;
-use berth_domain::row::{AddressState, Policy};
+use berth_domain::row::{AddressState, NO_NODE, Policy};
 use std::net::IpAddr;
 
 impl Oracle {
@@ -12,6 +12,11 @@ impl Oracle {
         let addresses = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
         let has_stray =
             |address: IpAddr| ledger.strays().any(|row| row.addresses.contains(&address));
+        let parks_claims = |primary: IpAddr| {
+            let enis = ledger.enis_of(NO_NODE).filter(|eni| eni.primary == primary);
+            enis.flat_map(|eni| ledger.addresses_on(eni))
+                .any(|at| ledger.claim_with(at).is_some())
+        };
         let leaked = addresses.filter(|(address, state)| match state {
             AddressState::Held { claim, .. } => self
                 .claims
@@ -21,7 +26,7 @@ impl Oracle {
                 !has_stray(*address)
             }
             AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
-                ledger.node(*node).is_none()
+                ledger.node(*node).is_none() && !parks_claims(*address)
             }
             AddressState::Cooling { until_ms, .. } => *until_ms < ledger.ledger_time_ms(),
             _ => false,

@@ -3,7 +3,9 @@
 use crate::addresses::in_cloud;
 use crate::judge::{finds, holds};
 use crate::plans::{ADDRESSES, small, start_all, with_sessions};
+use berth_domain::command::{Command, CreateClaim};
 use berth_domain::planted::Planted as Ledger;
+use berth_domain::row::Policy;
 use berth_sim::plan::{Comeback, Plan};
 use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
@@ -159,5 +161,25 @@ fn a_younger_address_is_adopted() {
         script.remove(0)?;
         script.schedule(0, 1);
         Ok(())
+    });
+}
+
+/// Promise (E8): the cloud comes to hold a claim that has never had a pod, also after a restore.
+#[test]
+fn an_unused_claim_is_parked() {
+    let bug = Bug::Server(Server::NeverParked);
+    finds(with_a_static_pod(), bug, "E8", |script| {
+        let vswitch = script.ledger().vswitches().next().expect("furnished").id;
+        script.propose(Command::CreateClaim(CreateClaim {
+            name: berth_sim::make::claim_name(0),
+            vswitch,
+            addresses: Vec::new(),
+            policy: Policy::Never,
+            security_groups: Vec::new(),
+        }));
+        script.until_ledger("the claim", |ledger| ledger.claims().next().is_some())?;
+        let backup = script.backup()?;
+        script.restore(backup)?;
+        recover(script)
     });
 }

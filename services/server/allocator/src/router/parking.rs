@@ -9,6 +9,7 @@ use berth_domain::command::{BeginJob, Command};
 use berth_domain::id::ClaimId;
 use berth_domain::row::{EniState, NO_NODE};
 use berthd_replica::journal::Committed;
+use berthd_replica::planted::{self, Planted};
 use plan::{Demand, Planned};
 use std::collections::BTreeMap;
 
@@ -35,6 +36,9 @@ impl Router {
             return;
         };
         if !leading.term.makes_enis.get() || leading.housekeeping.parking.is_planning {
+            return;
+        }
+        if planted::has(Planted::NeverParked) {
             return;
         }
         let view = leading.term.view.borrow();

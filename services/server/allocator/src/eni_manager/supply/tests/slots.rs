@@ -59,6 +59,7 @@ fn an_idle_eni_gives_its_slot() {
     assert_eq!(planner.vacating, [EniNumber(1)].into());
     assert_eq!(planner.finish(0), []);
     park(&mut node, 1);
+    node.model.can_park = false;
     assert_eq!(node.model.serve(&ruled()), Err(Shortage::Slots));
 }
 
