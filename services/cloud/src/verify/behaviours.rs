@@ -91,7 +91,7 @@ pub static BEHAVIOURS: &[Behaviour] = &[
     },
     Behaviour {
         name: "wrong-state",
-        assumption: "an attach or delete of an attached ENI, and the detach of a detached one, are refused",
+        assumption: "a repeated attach or detach, and the delete of an attached ENI, are refused",
         consequence: "a late or repeated call may fail a job, or remove an ENI that is in use",
         check: |trial| Box::pin(enis::wrong_state(trial)),
     },

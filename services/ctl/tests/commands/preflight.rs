@@ -40,7 +40,7 @@ fn nothing_is_missing() {
     );
     let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(document["holds"], true);
-    assert_eq!(document["rights"].as_array().map(Vec::len), Some(18));
+    assert_eq!(document["rights"].as_array().map(Vec::len), Some(19));
 }
 
 /// Promise: what is missing is named and is status 1; a secret that does not fit is not shown.

@@ -98,3 +98,33 @@ async fn a_named_address_in_every_mode() {
     };
     tokio::join!(story(MODES[0]), story(MODES[1]), story(MODES[2]));
 }
+
+/// Promise: in a full vSwitch a claim is parked without a spare address. Its pod is told what a new ENI lacks, and that remedy works.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_vswitch_names_a_remedy() {
+    let mut setup = region(2, TYPE);
+    let small = setup.vswitches.iter_mut().find(|row| row.id == "vsw-i");
+    let small = small.expect("built in");
+    small.cidr = "10.1.0.0/28".parse().expect("a cidr");
+    let world = World::start(setup).await;
+    world.vswitch("pods", "10.1.0.0/28", "", "vsw-i").await;
+    let pool = World::pool(&["pods"], "shared");
+    world.client.set_node_pool(pool).await.expect("set");
+    world.node(1, TYPE).await;
+    world.node(2, TYPE).await;
+    let made = world.client.create_claim(claim("db-0", "")).await;
+    let made = made.expect("made");
+    crate::pods::addresses(world.come((0..11).map(|n| (1, format!("web-{n}")))).await);
+    until_parked(&world).await;
+
+    let remedy = "end a pod or delete a claim in that vSwitch";
+    world.until_refused(2, "db-0", remedy).await;
+    // One of two pods does not have the ENI's primary address.
+    for pod in ["web-9", "web-10"] {
+        let released = world.client.release(World::del(1, pod)).await;
+        assert!(released.expect("released").released);
+    }
+    let given = until_added(world.client.clone(), World::add(2, "db-0")).await;
+    assert_eq!(shown(&given), made.addresses);
+    world.agree().await;
+}

@@ -110,7 +110,7 @@ impl Kind {
             Self::Unchecked => "allow this action in the RAM policy of Berth's credentials",
             Self::Lost => {
                 "unassign the address from its new owner in the cloud console so that Berth can take it back, or delete the claim \
-                 so that its pod gets another address"
+                 so that its pod gets another address. If that owner is listed as an orphan, `berthctl eni adopt ENI` is enough"
             }
         }
     }
