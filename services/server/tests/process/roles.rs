@@ -121,14 +121,14 @@ async fn each_call_with_each_identity() {
     let pool = DescriptorPool::decode(DESCRIPTORS).expect("descriptors");
     let mut wrong = Vec::new();
     for identity in IDENTITIES {
-        let channel = authority.channel(&berthd, identity).await;
         for service in pool
             .services()
             .filter(|one| one.package_name() == "berth.v1")
         {
             for method in service.methods() {
-                if is_denied(channel.clone(), &method).await == allowed(&method).contains(&identity)
-                {
+                // HTTP/2 closes a connection on which too many requests were denied unread.
+                let channel = authority.channel(&berthd, identity).await;
+                if is_denied(channel, &method).await == allowed(&method).contains(&identity) {
                     wrong.push(format!("{identity} {}", method.name()));
                 }
             }
