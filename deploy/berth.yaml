@@ -1481,6 +1481,12 @@ rules:
   - apiGroups: [k8s.cni.cncf.io]
     resources: [ipamclaims/status]
     verbs: [update]
+  # The hooks that an earlier uninstall has left, in any namespace.
+  - {apiGroups: [batch], resources: [jobs], resourceNames: [berth-uninstall], verbs: [delete]}
+  - {apiGroups: [apps], resources: [daemonsets], resourceNames: [berth-cleanup], verbs: [delete]}
+  - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-cleanup, berth-uninstall], verbs: [list, delete]}
+  - {apiGroups: [rbac.authorization.k8s.io], resources: [roles, rolebindings], resourceNames: [berth-cleanup], verbs: [list, delete]}
+  - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-uninstall], verbs: [list, delete]}
   # On which node a server's volume is.
   - apiGroups: [""]
     resources: [persistentvolumes]

@@ -1,12 +1,14 @@
 //! What the chart needs around the agent: mounts before it starts, and an order for `helm uninstall`.
 
 mod cleanup;
+mod leftovers;
 mod mounts;
 mod prepare;
 mod wait;
 
 use clap::Args;
 
+pub use leftovers::delete_leftovers;
 pub use mounts::{mount_and_run, run_agent};
 pub use prepare::prepare_node;
 pub use wait::{Awaited, wait};

@@ -17,7 +17,7 @@ use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
 use crate::scheduling::Scheduling;
 use crate::volumes::Volumes;
-use crate::{Error, cluster, remaining_enis, resources, servers, subnets};
+use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets};
 
 /// As the servers name the source of facts.
 const SOURCE: &str = "operator";
@@ -96,6 +96,7 @@ async fn compete(
         }) => Err(blind),
         never = make_volumes(arguments, kubernetes) => match never {},
         never = keep_servers(arguments, kubernetes) => match never {},
+        never = data_path::delete_leftovers(arguments, kubernetes) => match never {},
         never = keep_network(network) => match never {},
         () = &mut stopped => Ok(()),
     };

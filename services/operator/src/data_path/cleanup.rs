@@ -18,8 +18,8 @@ use super::wait::{LOOK_EVERY, SETTLED_AFTER, nodes_down, unready};
 use crate::chain;
 use crate::failure::{Failure, within};
 
-/// Of the DaemonSet, its ServiceAccount, its Role and its RoleBinding.
-const NAME: &str = "berth-cleanup";
+/// The name of the DaemonSet, its ServiceAccount, its Role and its RoleBinding.
+pub(super) const NAME: &str = "berth-cleanup";
 const SELECTOR: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=cleanup";
 /// The init container whose termination message counts the pods that use Berth.
 const START: &str = "start";

@@ -1,0 +1,108 @@
+//! A new install deletes the hooks of an earlier uninstall. They end by themselves only if their pods run, and with a wrong image none does.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::time::Duration;
+
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::ServiceAccount;
+use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use kube::api::{DeleteParams, ListParams, Preconditions};
+use kube::core::{ApiResource, DynamicObject};
+use kube::{Api, Client, ResourceExt};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::cleanup::NAME as CLEANUP;
+use super::wait::unready;
+use crate::arguments::Arguments;
+use crate::chain;
+use crate::failure::{Failure, within};
+
+const UNINSTALL: &str = "berth-uninstall";
+const TRY_EVERY: Duration = Duration::from_secs(5);
+
+/// Deletes the leftover hooks in all namespaces, if the chart has installed this operator.
+pub async fn delete_leftovers(arguments: &Arguments, kubernetes: &Client) -> Infallible {
+    if arguments.chart.servers.is_none() {
+        return pending().await;
+    }
+    loop {
+        match try_delete(kubernetes, &arguments.lease.lease_namespace).await {
+            Ok(true) => break,
+            Ok(false) => {}
+            Err(failure) => warn!(
+                failure = chain(&failure),
+                "cannot look for or delete an earlier uninstall's hooks; trying again"
+            ),
+        }
+        sleep(TRY_EVERY).await;
+    }
+    info!("no hook of an earlier uninstall is left");
+    pending().await
+}
+
+/// Returns whether all leftovers are gone.
+async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failure> {
+    let sets = Api::<DaemonSet>::namespaced(kubernetes.clone(), namespace);
+    let Some(agents) = within(sets.list(&named("berth-agent"))).await?.items.pop() else {
+        return Ok(false);
+    };
+    for (kind, name) in [
+        (ApiResource::erase::<Job>(&()), UNINSTALL),
+        (ApiResource::erase::<DaemonSet>(&()), CLEANUP),
+        (ApiResource::erase::<RoleBinding>(&()), CLEANUP),
+        (ApiResource::erase::<Role>(&()), CLEANUP),
+        (ApiResource::erase::<ServiceAccount>(&()), CLEANUP),
+        (ApiResource::erase::<ClusterRoleBinding>(&()), UNINSTALL),
+        (ApiResource::erase::<ClusterRole>(&()), UNINSTALL),
+        (ApiResource::erase::<ServiceAccount>(&()), UNINSTALL),
+    ] {
+        let all = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
+        let found = within(all.list(&named(name))).await?;
+        for hook in found.iter().filter(|one| is_leftover(one, &agents)) {
+            // A ready clean-up pod removes its node's tunnel when it stops, unless an agent has started there.
+            let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
+            if has_ready_pods && unready(&agents) != Some(0) {
+                return Ok(false);
+            }
+            delete(kubernetes, &kind, hook).await?;
+        }
+    }
+    Ok(true)
+}
+
+/// The hooks of this install's own uninstall are younger than its agents.
+fn is_leftover(object: &DynamicObject, agents: &DaemonSet) -> bool {
+    let hook = object.annotations().get("helm.sh/hook");
+    hook.is_some_and(|hook| hook == "post-delete")
+        && object.creation_timestamp() < agents.creation_timestamp()
+}
+
+async fn delete(
+    kubernetes: &Client,
+    kind: &ApiResource,
+    hook: &DynamicObject,
+) -> Result<(), Failure> {
+    let name = hook.name_any();
+    let namespace = hook.namespace();
+    let objects: Api<DynamicObject> = match &namespace {
+        Some(namespace) => Api::namespaced_with(kubernetes.clone(), namespace, kind),
+        None => Api::all_with(kubernetes.clone(), kind),
+    };
+    let only_this = DeleteParams::background().preconditions(Preconditions {
+        uid: hook.uid(),
+        resource_version: None,
+    });
+    within(objects.delete(&name, &only_this)).await?;
+    info!(
+        kind = kind.kind,
+        namespace, name, "deleted a hook of an earlier uninstall"
+    );
+    Ok(())
+}
+
+fn named(name: &str) -> ListParams {
+    ListParams::default().fields(&format!("metadata.name={name}"))
+}
