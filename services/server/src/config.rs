@@ -43,6 +43,10 @@ pub struct Config {
     pub start: Start,
     /// How it is taken if there is no log in it; none = as `start` says.
     pub start_if_empty: Option<Start>,
+    /// The file that says whether this server creates a new cluster or joins it. None = all listed members create it together.
+    pub bootstrap_file: Option<PathBuf>,
+    /// The fewest voters that automatic promotions may lead to.
+    pub min_voters: u64,
     /// Where it listens, and what it says of that to others.
     pub listeners: Listeners,
     /// Says where the hosts of other replicas' endpoints are now.
@@ -158,6 +162,8 @@ impl Config {
             data_directory: start::data_directory(&options, flags)?,
             start: start::start(&options, flags)?,
             start_if_empty: start::if_empty(&options, flags)?,
+            bootstrap_file: flags.bootstrap_file.clone(),
+            min_voters: positive("min_voters", options.min_voters, 1)?,
             listeners,
             hosts_file: options.hosts_file.clone(),
             client_tls,
@@ -201,6 +207,7 @@ impl Config {
             insecure_listen: Some(false),
             snapshot_every_entries: Some(self.snapshot_every_entries),
             snapshot_keep_entries: Some(self.snapshot_keep_entries),
+            min_voters: Some(self.min_voters),
             tick_ms: Some(self.tick_ms),
             ballast_mib: Some(self.ballast_mib),
             disk_low_mib: Some(self.disk_low_mib),

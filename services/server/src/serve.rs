@@ -7,6 +7,7 @@ mod backups;
 mod bootstrap;
 mod cloud;
 mod connections;
+mod first_server;
 mod health;
 mod listeners;
 mod reflection;

@@ -60,6 +60,11 @@ async fn overview(
         is_all_right: !stale && !subnets.is_empty() && warnings.warnings.is_empty(),
         leader: leader.map(|one| one.name.clone()),
         servers: members.members.iter().map(|one| one.name.clone()).collect(),
+        voters: members
+            .members
+            .iter()
+            .filter(|one| one.role == "voter")
+            .count(),
         version: cluster.version.clone(),
         cluster_version: cluster.cluster_version,
         nodes,

@@ -55,21 +55,26 @@ impl PortForwards {
                 for line in lines.map_while(Result::ok) {
                     if let Some(port) = port(&line) {
                         let here = format!("https://127.0.0.1:{port}");
-                        tell.send((endpoint.clone(), here)).ok()?;
+                        tell.send((endpoint.clone(), Some(here))).ok()?;
                     }
                 }
-                Some(())
+                // On a small cluster some servers do not run, and must not be waited for.
+                tell.send((endpoint, None)).ok()
             });
         }
         drop(tell);
         let mut until = Instant::now() + FIRST_OPEN_WITHIN;
-        while forwards.tunnels.len() < servers.len() {
+        let mut awaited = Vec::from_iter(servers.iter().map(|(_, endpoint)| endpoint));
+        while !awaited.is_empty() {
             let left = until.saturating_duration_since(Instant::now());
-            match told.recv_timeout(left) {
-                Ok((endpoint, here)) => forwards.tunnels.insert(endpoint, here),
-                Err(_) => break,
+            let Ok((endpoint, here)) = told.recv_timeout(left) else {
+                break;
             };
-            until = until.min(Instant::now() + OPEN_WITHIN);
+            awaited.retain(|other| **other != endpoint);
+            if let Some(here) = here {
+                forwards.tunnels.insert(endpoint, here);
+                until = until.min(Instant::now() + OPEN_WITHIN);
+            }
         }
         if forwards.tunnels.is_empty() {
             return Err(Error::NothingFound {

@@ -37,6 +37,15 @@ pub struct Flags {
     /// containers, which always restart with the same arguments
     #[arg(long, value_name = "STATE", env = "BERTH_INITIAL_CLUSTER_STATE")]
     pub initial_cluster_state: Option<ClusterState>,
+    /// With --initial-cluster-state=new: wait until this file says "new", and create the cluster with this server alone, or
+    /// "existing", and join it. berth-operator uses this to choose the first server
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "BERTH_BOOTSTRAP_FILE",
+        requires = "initial_cluster_state"
+    )]
+    pub bootstrap_file: Option<PathBuf>,
     /// Print the effective configuration as TOML, and exit
     #[arg(long)]
     pub print_config: bool,

@@ -64,6 +64,9 @@ pub struct Options {
     )]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberOption>,
+    /// Promote learners automatically only if the cluster then has this many voters; 3 avoids two, which survive no failure [default: 1]
+    #[arg(long, env = "BERTH_MIN_VOTERS")]
+    pub min_voters: Option<u64>,
     /// CA certificate for verifying clients (PEM); if set, every client must present a certificate
     #[arg(long, env = "BERTH_TLS_CLIENT_CA")]
     pub tls_client_ca: Option<PathBuf>,

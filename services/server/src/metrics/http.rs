@@ -5,6 +5,7 @@ use axum::Router;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use berth_raft::status::Status;
 use berth_telemetry::{CONTENT_TYPE, Registry};
 use berthd_leader::Backend;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub fn router(
 }
 
 /// `/readyz?voter` is for a disruption budget: a learner adds nothing to the majority, so no other member may go yet.
+/// `/readyz?settled` also accepts the only learner of a sole voter, which may wait for a third server for ever.
 async fn readiness(
     backend: &Backend,
     reaches_a_leader: bool,
@@ -44,7 +46,17 @@ async fn readiness(
             "this server cannot reach a leader\n",
         );
     }
-    if uri.query() == Some("voter") && !has_vote(backend).await {
+    let is_ready = match uri.query() {
+        Some("voter") => holds(backend, has_vote).await,
+        Some("settled") => {
+            holds(backend, |status| {
+                has_vote(status) || is_second_server(status)
+            })
+            .await
+        }
+        _ => true,
+    };
+    if !is_ready {
         return (
             StatusCode::SERVICE_UNAVAILABLE,
             "this server is still a learner and has no vote yet\n",
@@ -54,12 +66,18 @@ async fn readiness(
 }
 
 /// While the voters change, only a member of both sets counts in both majorities.
-async fn has_vote(backend: &Backend) -> bool {
-    let read = backend.reads.read_stale(|_, status| {
-        let (me, members) = (&status.member, &status.membership);
-        let outgoing = &members.voters_outgoing;
-        members.voters.contains(me) && (outgoing.is_empty() || outgoing.contains(me))
-    });
+fn has_vote(status: &Status) -> bool {
+    let me = &status.member;
+    let outgoing = &status.membership.voters_outgoing;
+    status.membership.voters.contains(me) && (outgoing.is_empty() || outgoing.contains(me))
+}
+
+fn is_second_server(status: &Status) -> bool {
+    status.membership.voters.len() == 1 && status.membership.learners == [status.member]
+}
+
+async fn holds(backend: &Backend, condition: fn(&Status) -> bool) -> bool {
+    let read = backend.reads.read_stale(move |_, status| condition(status));
     matches!(tokio::time::timeout(PATIENCE, read).await, Ok(Ok(true)))
 }
 

@@ -1,6 +1,6 @@
 //! Opens the data directory: creates a cluster, joins one, or restarts. The server serves nothing before that.
 
-use super::Error;
+use super::{Error, first_server};
 use crate::config::{Config, Member, Start};
 use berth_domain::id::{Endpoint, MemberId, NodeName};
 use berth_domain::version::applies;
@@ -55,7 +55,9 @@ pub async fn begin(
     let path = &config.data_directory;
     let options = options(config);
     let start = match &config.start_if_empty {
-        Some(start) if !has_begun(path, options)? => start,
+        Some(start) if !has_begun(path, options)? => {
+            &first_server::resolve(start, config, dialer).await
+        }
         _ => &config.start,
     };
     match start {

@@ -152,8 +152,10 @@ impl Running {
         let follow = self.follow_members();
         self.helpers.push(tokio::spawn(follow));
         let membership = Arc::clone(&self.membership);
-        self.helpers
-            .push(tokio::spawn(async move { membership.supervise().await }));
+        let min_voters = config.min_voters;
+        self.helpers.push(tokio::spawn(async move {
+            membership.supervise(min_voters).await
+        }));
         let (vitals_table, backend) = (self.vitals_table.clone(), self.engine.backend());
         self.helpers.push(tokio::spawn(async move {
             vitals_table.keep(&backend.reads).await

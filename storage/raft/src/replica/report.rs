@@ -19,10 +19,14 @@ impl<M: StateMachine> Replica<M> {
             StateRole::Candidate | StateRole::PreCandidate => Standing::Candidate,
         };
         let leads = standing == Standing::Leader;
+        // A learner never campaigns, so raft would name a dead leader for ever.
+        let is_leader_silent =
+            !raft.promotable() && raft.election_elapsed > 2 * self.options.election_ticks;
         Role {
             term: raft.term,
             standing,
-            leader: Some(raft.leader_id).filter(|leader| *leader != 0 && !self.is_removed),
+            leader: Some(raft.leader_id)
+                .filter(|leader| *leader != 0 && !self.is_removed && !is_leader_silent),
             ready: leads && self.applied_term == raft.term && !self.is_paused(),
         }
     }

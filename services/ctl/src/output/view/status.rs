@@ -19,7 +19,9 @@ pub struct Overview {
     pub leader: Option<String>,
     /// The members' names.
     pub servers: Vec<String>,
-    /// Of the server that was asked.
+    /// How many servers vote. Fewer than three survive no failure.
+    pub voters: usize,
+    /// The release of the server that was asked.
     pub version: String,
     /// At which the log is written.
     pub cluster_version: u32,
@@ -116,8 +118,12 @@ impl Document for Overview {
             false => name.clone(),
         };
         let servers: Vec<String> = self.servers.iter().map(server).collect();
+        let mut servers = servers.join(", ");
+        if self.voters < 3 {
+            servers += "; no redundancy until three servers vote";
+        }
         let fields = table::fields(&[
-            ("servers", servers.join(", ")),
+            ("servers", servers),
             (
                 "version",
                 format!("{}, cluster version {}", self.version, self.cluster_version),

@@ -3,12 +3,13 @@
 //! A new member is registered, then a learner, then a voter; the one whose place it takes leaves in the same step.
 
 mod admin;
+mod promotion;
 
 use admin::UnderWay;
 pub(crate) use admin::{Audit, MemberList};
 
-use super::{Registry, Vitals, VitalsTable};
-use berth_domain::command::{Command, RegisterMember, RemoveMember, Vote};
+use super::{Registry, VitalsTable};
+use berth_domain::command::{Command, RegisterMember, Vote};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_proto::peer::v1::{JoinRequest, JoinResponse, PeerMember};
@@ -20,19 +21,14 @@ use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::machine::Handle;
 use berthd_replica::request::proposal;
-use berthd_replica::ticker;
 use berthd_replica::versions::range;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use tokio::sync::oneshot;
 use tonic::Status as Answer;
-use tracing::{info, warn};
-
-/// How often learners are looked at.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+use tracing::info;
 
 /// One per process; it does something on the leader only.
 pub struct Membership {
@@ -118,6 +114,12 @@ impl Membership {
         if takes_part(&status.membership, id.0) {
             return Ok(self.described(true, ""));
         }
+        if let Err(refused) = self
+            .remove_former_learners(&request.name, &status.membership)
+            .await
+        {
+            return Ok(self.described(false, &refused.to_string()));
+        }
         if request.replaces > 0 {
             let mut replaces = self.replaces.lock().unwrap_or_else(PoisonError::into_inner);
             replaces.insert(id.0, request.replaces);
@@ -131,6 +133,25 @@ impl Membership {
         }
     }
 
+    /// A learner that lost its data joins again under its name. No promotion would remove the old one, since that replaces only voters.
+    async fn remove_former_learners(
+        &self,
+        name: &str,
+        membership: &Taking,
+    ) -> Result<(), ChangeRefused> {
+        for address in self.registry.addresses() {
+            let member = address.member.0;
+            if address.name == name && membership.learners.contains(&member) {
+                self.change(Change::Remove {
+                    member,
+                    forced: false,
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Who has a past here and takes part no more was removed. A leader that was deposed may not know a newer member, so
     /// a quorum is asked before anybody is refused for good.
     async fn check_part(&self, id: MemberId) -> Result<MemberList, Answer> {
@@ -141,108 +162,6 @@ impl Membership {
                 "member {id} was removed from this cluster, and its id cannot be reused; start it with --rejoin to join as a new member, \
                  or leave it stopped"
             ))),
-        }
-    }
-
-    /// Until the process ends: gives learners that have caught up their vote, and forgets whom they replaced.
-    pub async fn supervise(&self) {
-        let mut look = ticker::every(LOOK_EVERY);
-        loop {
-            look.tick().await;
-            // Before the look: what a joining member has changed meanwhile is in it.
-            let _changing = self.changing.lock().await;
-            let seen = self
-                .backend
-                .reads
-                .read_stale(|ledger, status| (status.clone(), ledger.revision()));
-            let Ok((status, revision)) = seen.await else {
-                continue;
-            };
-            self.registry
-                .forget_replaced(|id| takes_part(&status.membership, id.0));
-            if status.role.leads() && status.role.ready {
-                self.give_votes(&status).await;
-                self.forget(&status.membership).await;
-            }
-            self.seen.store(revision.0, Ordering::Release);
-        }
-    }
-
-    async fn give_votes(&self, status: &Status) {
-        for learner in status.membership.learners.clone() {
-            if self.registry.stays_learner(MemberId(learner))
-                || !self.has_history(MemberId(learner))
-            {
-                continue;
-            }
-            let replaces = self.replaced_by(learner, &status.membership.voters);
-            let change = Change::Promote {
-                member: learner,
-                replaces,
-            };
-            match self.change(change).await {
-                Ok(_) => info!(member = learner, replaces, "promoted a learner to voter"),
-                Err(ChangeRefused::NotCaughtUp { .. } | ChangeRefused::Pending) => {}
-                Err(refused) => {
-                    warn!(member = learner, reason = %refused, "cannot promote a learner to voter yet; retrying")
-                }
-            }
-        }
-    }
-
-    /// A member without the history would be no help to anybody who asks about the past, and if the others were lost
-    /// with it the past would be too. Compared with where the leader was a look ago: what came since is on its way.
-    fn has_history(&self, learner: MemberId) -> bool {
-        let at_least = Revision(self.seen.load(Ordering::Acquire));
-        is_whole(self.vitals_table.of(learner), at_least)
-    }
-
-    /// As the learner said, else the voter of the same name.
-    fn replaced_by(&self, learner: u64, voters: &[u64]) -> Option<u64> {
-        let said = self
-            .replaces
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get(&learner)
-            .copied();
-        let addresses = self.registry.addresses();
-        let name = |id: u64| {
-            addresses
-                .iter()
-                .find(|address| address.member.0 == id)
-                .map(|address| &address.name)
-        };
-        let same_name = || {
-            voters
-                .iter()
-                .copied()
-                .find(|voter| name(*voter) == name(learner))
-        };
-        said.filter(|id| voters.contains(id)).or_else(same_name)
-    }
-
-    /// Registered members that take part no more, because another took their place.
-    async fn forget(&self, membership: &Taking) {
-        let addresses = self.registry.addresses();
-        for gone in addresses
-            .iter()
-            .filter(|address| !takes_part(membership, address.member.0))
-        {
-            // One that registers at this moment and is not a learner yet has nobody of its name beside it.
-            let replaced = addresses.iter().any(|other| {
-                other.name == gone.name && membership.voters.contains(&other.member.0)
-            });
-            if replaced {
-                let command = Command::RemoveMember(RemoveMember { id: gone.member });
-                match self.propose(command).await {
-                    Ok(_) => {
-                        info!(member = %gone.member, name = gone.name, "removed a replaced member from the member list")
-                    }
-                    Err(failure) => {
-                        warn!(member = %gone.member, reason = %failure, "cannot remove a replaced member from the member list yet; retrying")
-                    }
-                }
-            }
         }
     }
 
@@ -353,10 +272,6 @@ fn takes_part(membership: &Taking, id: u64) -> bool {
     lists.iter().any(|list| list.contains(&id))
 }
 
-fn is_whole(said: Option<Vitals>, at_least: Revision) -> bool {
-    said.is_some_and(|said| said.history.0 > 0 && said.history >= at_least)
-}
-
 /// What the ledger refuses here it refuses for good: another store under a known id.
 fn denied(failure: Failure) -> Answer {
     match failure {
@@ -397,25 +312,4 @@ fn read(request: &JoinRequest, cluster: &ClusterId) -> Result<RegisterMember, Re
         store: store.map_err(|_| invalid("store", "is not 16 bytes"))?,
         vote,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Promise: nobody has the whole history who said nothing, who misses a part, or who ends before the leader's last look;
-    /// who has come along does (the control).
-    #[test]
-    fn a_part_of_the_history_is_not_enough() {
-        let said = |revision| {
-            Some(Vitals {
-                history: Revision(revision),
-                ..Vitals::default()
-            })
-        };
-        assert!(!is_whole(None, Revision(0)));
-        assert!(!is_whole(said(0), Revision(0)), "a part is missing");
-        assert!(!is_whole(said(6), Revision(7)), "it is behind");
-        assert!(is_whole(said(7), Revision(7)) && is_whole(said(9), Revision(7)));
-    }
 }

@@ -172,7 +172,11 @@ impl Membership {
         let roll = self.roll().await?;
         let id = match roll.find(member) {
             Ok(row) => row.id,
-            Err(missing) => return self.repeated(&audit, missing).await,
+            Err(missing) => match member.parse() {
+                // An initial member that never started has a vote, but no row.
+                Ok(id) if takes_part(&roll.status.membership, id) => MemberId(id),
+                _ => return self.repeated(&audit, missing).await,
+            },
         };
         if takes_part(&roll.status.membership, id.0) {
             let change = Change::Remove {

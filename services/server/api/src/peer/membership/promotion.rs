@@ -1,0 +1,169 @@
+//! The leader promotes learners that have caught up, and forgets the members that they replace.
+
+use super::{Membership, Taking, takes_part};
+use crate::peer::Vitals;
+use berth_domain::command::{Command, RemoveMember};
+use berth_domain::id::{MemberId, Revision};
+use berth_raft::replica::input::Change;
+use berth_raft::replica::output::ChangeRefused;
+use berth_raft::status::Status;
+use berthd_replica::ticker;
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::{info, warn};
+
+/// How often learners are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+impl Membership {
+    /// Until the process ends: gives learners that have caught up their vote, and forgets whom they replaced.
+    pub async fn supervise(&self, min_voters: u64) {
+        let mut look = ticker::every(LOOK_EVERY);
+        let mut was_withholding = false;
+        loop {
+            look.tick().await;
+            // Before the look: what a joining member has changed meanwhile is in it.
+            let _changing = self.changing.lock().await;
+            let seen = self
+                .backend
+                .reads
+                .read_stale(|ledger, status| (status.clone(), ledger.revision()));
+            let Ok((status, revision)) = seen.await else {
+                continue;
+            };
+            self.registry
+                .forget_replaced(|id| takes_part(&status.membership, id.0));
+            if status.role.leads() && status.role.ready {
+                let is_withholding = self.give_votes(&status, min_voters).await;
+                if is_withholding && !was_withholding {
+                    info!(
+                        min_voters,
+                        "the new members stay learners until enough servers have caught up; start another server"
+                    );
+                }
+                was_withholding = is_withholding;
+                self.forget(&status.membership).await;
+            }
+            self.seen.store(revision.0, Ordering::Release);
+        }
+    }
+
+    /// Returns whether a learner that has caught up must wait for more servers.
+    async fn give_votes(&self, status: &Status, min_voters: u64) -> bool {
+        let voters = &status.membership.voters;
+        let active = status
+            .members
+            .iter()
+            .filter(|one| one.learner && one.recent_active);
+        let candidates: BTreeMap<u64, Option<u64>> = active
+            .map(|one| MemberId(one.member))
+            .filter(|id| !self.registry.stays_learner(*id) && self.has_history(*id))
+            .map(|id| (id.0, self.replaced_by(id.0, voters)))
+            .collect();
+        let additional = candidates
+            .values()
+            .filter(|replaces| replaces.is_none())
+            .count();
+        let may_grow = (voters.len() + additional) as u64 >= min_voters;
+        for (learner, replaces) in candidates {
+            if replaces.is_none() && !may_grow {
+                continue;
+            }
+            let change = Change::Promote {
+                member: learner,
+                replaces,
+            };
+            match self.change(change).await {
+                Ok(_) => info!(member = learner, replaces, "promoted a learner to voter"),
+                Err(ChangeRefused::NotCaughtUp { .. } | ChangeRefused::Pending) => {}
+                Err(refused) => {
+                    warn!(member = learner, reason = %refused, "cannot promote a learner to voter yet; retrying")
+                }
+            }
+        }
+        additional > 0 && !may_grow
+    }
+
+    /// A member without the history would be no help to anybody who asks about the past, and if the others were lost
+    /// with it the past would be too. Compared with where the leader was a look ago: what came since is on its way.
+    pub(super) fn has_history(&self, learner: MemberId) -> bool {
+        let at_least = Revision(self.seen.load(Ordering::Acquire));
+        is_whole(self.vitals_table.of(learner), at_least)
+    }
+
+    /// As the learner said, else the voter of the same name.
+    fn replaced_by(&self, learner: u64, voters: &[u64]) -> Option<u64> {
+        let said = self
+            .replaces
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(&learner)
+            .copied();
+        let addresses = self.registry.addresses();
+        let name = |id: u64| {
+            addresses
+                .iter()
+                .find(|address| address.member.0 == id)
+                .map(|address| &address.name)
+        };
+        let same_name = || {
+            voters
+                .iter()
+                .copied()
+                .find(|voter| name(*voter) == name(learner))
+        };
+        said.filter(|id| voters.contains(id)).or_else(same_name)
+    }
+
+    /// Registered members that take part no more, because another took their place.
+    async fn forget(&self, membership: &Taking) {
+        let addresses = self.registry.addresses();
+        for gone in addresses
+            .iter()
+            .filter(|address| !takes_part(membership, address.member.0))
+        {
+            // One that registers at this moment and is not a learner yet has nobody of its name beside it.
+            let replaced = addresses
+                .iter()
+                .any(|other| other.name == gone.name && takes_part(membership, other.member.0));
+            if replaced {
+                let command = Command::RemoveMember(RemoveMember { id: gone.member });
+                match self.propose(command).await {
+                    Ok(_) => {
+                        info!(member = %gone.member, name = gone.name, "removed a replaced member from the member list")
+                    }
+                    Err(failure) => {
+                        warn!(member = %gone.member, reason = %failure, "cannot remove a replaced member from the member list yet; retrying")
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn is_whole(said: Option<Vitals>, at_least: Revision) -> bool {
+    said.is_some_and(|said| said.history.0 > 0 && said.history >= at_least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: nobody has the whole history who said nothing, who misses a part, or who ends before the leader's last look;
+    /// who has come along does (the control).
+    #[test]
+    fn a_part_of_the_history_is_not_enough() {
+        let said = |revision| {
+            Some(Vitals {
+                history: Revision(revision),
+                ..Vitals::default()
+            })
+        };
+        assert!(!is_whole(None, Revision(0)));
+        assert!(!is_whole(said(0), Revision(0)), "a part is missing");
+        assert!(!is_whole(said(6), Revision(7)), "it is behind");
+        assert!(is_whole(said(7), Revision(7)) && is_whole(said(9), Revision(7)));
+    }
+}

@@ -1,0 +1,65 @@
+//! Lets one server create a cluster alone, when it is unknown how many of the listed members can run.
+
+use crate::config::{ClusterState, Config, Start};
+use berthd_api::peer::{Dialer, REMIND_EVERY, join};
+use clap::ValueEnum;
+use std::path::Path;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tracing::info;
+
+const READ_EVERY: Duration = Duration::from_millis(100);
+
+/// The start of an empty directory, once `--bootstrap-file` has said whether this server is the first.
+pub(super) async fn resolve(start: &Start, config: &Config, dialer: &Dialer) -> Start {
+    let Some(file) = &config.bootstrap_file else {
+        return start.clone();
+    };
+    let Start::Bootstrap {
+        cluster_id,
+        members,
+        id,
+    } = start
+    else {
+        return start.clone();
+    };
+    let (own, others): (Vec<_>, Vec<_>) =
+        members.iter().cloned().partition(|member| member.id == *id);
+    let endpoints = Vec::from_iter(others.into_iter().map(|member| member.peer));
+    if wait_for_state(file).await == ClusterState::New {
+        // A peer that runs outweighs the file, whose writer may have lost its record.
+        let running = join::clusters(endpoints.clone(), dialer, config.name.as_str()).await;
+        if running.is_empty() {
+            info!("creating a new cluster, with this server as its only voter");
+            return Start::Bootstrap {
+                cluster_id: cluster_id.clone(),
+                members: own,
+                id: *id,
+            };
+        }
+    }
+    Start::Join {
+        endpoints,
+        set_aside: true,
+        stays_learner: false,
+    }
+}
+
+async fn wait_for_state(file: &Path) -> ClusterState {
+    let mut remind_at = Instant::now();
+    loop {
+        let found = berth_client::input::text_file(file).unwrap_or_else(|error| error.to_string());
+        if let Ok(state) = ClusterState::from_str(found.trim(), true) {
+            return state;
+        }
+        if Instant::now() >= remind_at {
+            info!(
+                file = %file.display(),
+                found,
+                "waiting until the bootstrap file says new or existing; if this lasts, read berth-operator's log"
+            );
+            remind_at += REMIND_EVERY;
+        }
+        sleep(READ_EVERY).await;
+    }
+}
