@@ -3,10 +3,10 @@
 # The subnets that pods get their addresses from. Each becomes a VSwitch object. If you remove one
 # from this list, its object remains until you run `kubectl delete vswitch NAME`.
 #   subnets:
-#     - cidr: 10.88.0.0/16
+#     - cidr: 10.244.0.0/16
 #       name: pods                 # the default; must be unique
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
-#       exclude: [10.88.0.9-20]    # never assigned
+#       exclude: [10.244.0.9-20]   # never assigned
 #       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/fencing.md)
 #       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
 #     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)
@@ -57,13 +57,13 @@ network:
   #   mtu: 1400
   # UDP port of the VXLAN tunnel. Default: 4789. All nodes must use the same port, so traffic between them is interrupted while a change rolls out.
   #   vxlanPort: 8472
-  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/claims.md).
+  # Honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway (../docs/reference/claims.md).
   #   peerAnnotations: true
   # Name of the CNI network.
   name: pods
   # File name of the CNI configuration. It must sort before every other plugin's file in /etc/cni/net.d.
   file: 10-berth.conflist
-  # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/data-path.md lists those of berth-cni.
+  # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/reference/node-network.md lists those of berth-cni.
   # If `mode` is empty: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.
   plugin: {}
   # Pods' routes. Default: a default route of each address family that the subnets have.
@@ -128,7 +128,7 @@ scheduling: {}
 #   extraVolumes: []
 #   extraVolumeMounts: []
 
-# Number of servers: 3 (needs three nodes), or 1 for a smaller cluster. The operator runs two replicas, or one with a single server.
+# The most servers to run: 3, or 1 to stay with one. On fewer than three nodes one server votes, and the others follow as nodes join.
 replicas: 3
 server:
   # berthd options, named as in its config.example.toml, such as {history_days: 90}

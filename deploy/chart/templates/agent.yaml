@@ -61,7 +61,7 @@ kind: DaemonSet
 metadata:
   name: berth-agent
   namespace: {{ .Release.Namespace }}
-  {{- include "berth.metadata" (list "agent" .Values.agent.labels .Values.agent.annotations) | nindent 2 }}
+  {{- include "berth.workloadMetadata" (list . "agent") | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -153,6 +153,8 @@ spec:
             - name: BERTH_AGENT_NODE_IPS
               valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
             {{- end }}
+            - name: BERTH_AGENT_API_SERVICE_IP
+              value: $(KUBERNETES_SERVICE_HOST)
             - name: BERTH_AGENT_OVERLAY_NETWORKS
               value: {{ quote .Values.network.name }}
             {{- with (.Values.network.bgp).routeTable }}

@@ -16,6 +16,15 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
+  # No subnet may hold the API server's addresses.
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    resourceNames: [kubernetes]
+    verbs: [get]
+  # Kubelets report the pods that get no network.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
@@ -61,6 +70,9 @@ rules:
   - apiGroups: [berth.io]
     resources: [vswitches{{ if (.Values.cloud).vSwitches }}, nodepools{{ end }}]
     verbs: [get, create]
+  - apiGroups: [berth.io]
+    resources: [vswitches]
+    verbs: [delete]
   # Copies of Terway's rules.
   - apiGroups: [berth.io]
     resources: [podnetworkings]
@@ -121,6 +133,8 @@ kind: Role
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
+  annotations:
+    berth.io/replicas: {{ quote .Values.replicas }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -142,7 +156,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-ca, berth-node]
+    resourceNames: [berth-ca, berth-members, berth-node]
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
@@ -174,6 +188,15 @@ rules:
       - data-berth-{{ . }}
       {{- end }}
     verbs: [get, delete]
+  # To add servers and a second operator as nodes come.
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [berth]
+    verbs: [get, patch]
+  - apiGroups: [apps]
+    resources: [deployments/scale]
+    resourceNames: [berth-operator]
+    verbs: [get, patch]
   # Only as a dry run: before Kubernetes 1.33, a refused Service is the one way to learn the Service CIDRs.
   - apiGroups: [""]
     resources: [services]
@@ -210,9 +233,9 @@ kind: Deployment
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
-  {{- include "berth.metadata" (list "operator" .Values.operator.labels .Values.operator.annotations) | nindent 2 }}
+  {{- include "berth.workloadMetadata" (list . "operator") | nindent 2 }}
 spec:
-  replicas: {{ min 2 .Values.replicas }}
+  # The operator sets its own replicas: a second pod without a node would block every rollout.
   # The old pod has to go first: there may be no free node for one more.
   strategy:
     type: RollingUpdate

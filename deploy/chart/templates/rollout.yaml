@@ -23,6 +23,8 @@ spec:
     objectSelector:
       matchLabels:
         {{- include "berth.labels" "server" | nindent 8 }}
+      matchExpressions:
+        - {key: berth.io/no-redundancy, operator: DoesNotExist}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:

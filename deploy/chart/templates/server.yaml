@@ -32,6 +32,8 @@ metadata:
   namespace: {{ $.Release.Namespace }}
   annotations:
     helm.sh/resource-policy: keep
+    # Argo CD must not delete it in a sync that is refused.
+    argocd.argoproj.io/sync-options: PruneLast=true
 spec:
   selector:
     statefulset.kubernetes.io/pod-name: berth-{{ . }}
@@ -51,6 +53,9 @@ spec:
   selector:
     matchLabels:
       {{- include "berth.labels" "server" | nindent 6 }}
+    # A sole voter has no majority to protect, and its node must stay drainable.
+    matchExpressions:
+      - {key: berth.io/no-redundancy, operator: DoesNotExist}
 ---
 # What every start is told. The operator's ConfigMap berth-cluster, made once the cluster has begun, wins over it: no server that has
 # lost its data begins a second cluster.
@@ -70,10 +75,12 @@ kind: StatefulSet
 metadata:
   name: berth
   namespace: {{ .Release.Namespace }}
-  {{- include "berth.metadata" (list "server" .Values.server.labels .Values.server.annotations) | nindent 2 }}
+  {{- include "berth.workloadMetadata" (list . "server") | nindent 2 }}
 spec:
   serviceName: berth
+  {{- if not (include "berth.followsNodes" .) }}
   replicas: {{ .Values.replicas }}
+  {{- end }}
   # A majority is needed before any of them is ready.
   podManagementPolicy: Parallel
   minReadySeconds: 5
@@ -141,6 +148,11 @@ spec:
               value: /var/lib/berth
             - name: BERTH_MEMBERS
               value: {{ include "berth.members" . | quote }}
+            # The operator chooses the server that creates the cluster. The others vote once there are three.
+            - name: BERTH_BOOTSTRAP_FILE
+              value: /etc/berth-bootstrap/state
+            - name: BERTH_MIN_VOTERS
+              value: {{ (.Values.server.config).min_voters | default 3 | quote }}
             - name: BERTH_HOSTS_FILE
               value: /etc/berth-hosts/hosts
             - name: BERTH_LISTEN_CLIENT
@@ -171,9 +183,9 @@ spec:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
             - {name: metrics, containerPort: 7402}
-          # Ready: it reaches a leader and has its vote, so that another one may be evicted. A server that waits for the others is alive.
+          # Ready: it reaches a leader and has its vote, so that another one may be evicted; or it is the second of two servers.
           readinessProbe:
-            httpGet: {host: 127.0.0.1, port: 7402, path: "/readyz?voter"}
+            httpGet: {host: 127.0.0.1, port: 7402, path: "/readyz?settled"}
             periodSeconds: 3
           resources: {{ toJson .Values.server.resources }}
           securityContext:
@@ -181,6 +193,7 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/berth}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
+            - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
             - {name: hosts, mountPath: /etc/berth-hosts, readOnly: true}
             {{- if (.Values.cloud).oidcProviderArn }}
             - {name: rrsa, mountPath: /var/run/secrets/rrsa, readOnly: true}
@@ -188,6 +201,10 @@ spec:
             {{- include "berth.backupMount" . | trim | nindent 12 }}
             {{- include "berth.items" .Values.server.extraVolumeMounts | trim | nindent 12 }}
       volumes:
+        - name: bootstrap
+          downwardAPI:
+            items:
+              - {path: state, fieldRef: {fieldPath: "metadata.annotations['berth.io/initial-cluster-state']"}}
         - {name: hosts, configMap: {name: berth-hosts, optional: true}}
         # The operator makes them; the pods wait until they are there.
         - name: tls

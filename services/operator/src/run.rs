@@ -87,12 +87,14 @@ async fn compete(
     let source = FactsSource::new(&arguments.cluster, SOURCE).fenced(token);
     let mut feed = Feed::start(kubernetes, health, mode, candidate.restores(), arguments);
     let objects = feed.objects();
+    let synced = feed.synced();
     let ended = tokio::select! {
         lost = candidate.hold(token) => Err(lost),
         blind = lead(arguments, way, async |berth| tokio::select! {
             blind = feed.run(source, berth) => blind,
             never = scheduling.publish_resources(berth, objects) => match never {},
-            never = configure(arguments, kubernetes, berth) => match never {},
+            never = keep_members(arguments, kubernetes, berth) => match never {},
+            never = configure(arguments, kubernetes, berth, synced) => match never {},
         }) => Err(blind),
         never = make_volumes(arguments, kubernetes) => match never {},
         never = keep_servers(arguments, kubernetes) => match never {},
@@ -140,9 +142,17 @@ async fn lead(arguments: &Arguments, way: Way, work: impl AsyncFnOnce(&Client) -
     }
 }
 
-async fn configure(arguments: &Arguments, kubernetes: &kube::Client, berth: &Client) -> Infallible {
+async fn configure(
+    arguments: &Arguments,
+    kubernetes: &kube::Client,
+    berth: &Client,
+    synced: impl Future,
+) -> Infallible {
     let namespace = &arguments.lease.lease_namespace;
-    let objects = resources::run(arguments, kubernetes, berth);
+    let objects = async {
+        synced.await;
+        resources::run(arguments, kubernetes, berth).await
+    };
     match &arguments.chart.subnets {
         Some(file) => {
             subnets::begin(kubernetes, namespace, berth).await;
@@ -150,7 +160,7 @@ async fn configure(arguments: &Arguments, kubernetes: &kube::Client, berth: &Cli
                 never = objects => never,
                 // After the note, with which an empty server joins and begins no cluster.
                 never = move_servers(arguments, kubernetes, berth) => never,
-                never = subnets::keep(kubernetes, Kind::VSWITCH, file) => never,
+                never = subnets::keep(kubernetes, berth, Kind::VSWITCH, file) => never,
                 never = keep_pools(arguments, kubernetes, berth) => never,
             }
         }
@@ -168,7 +178,7 @@ async fn keep_pools(
         return pending().await;
     };
     tokio::select! {
-        never = subnets::keep(kubernetes, Kind::NODE_POOL, file) => never,
+        never = subnets::keep(kubernetes, berth, Kind::NODE_POOL, file) => never,
         never = remaining_enis::keep_note(kubernetes, &arguments.lease.lease_namespace, berth) => never,
     }
 }
@@ -191,6 +201,20 @@ async fn keep_servers(arguments: &Arguments, kubernetes: &kube::Client) -> Infal
         never = publisher.run() => never,
         never = servers::Rollout::new(kubernetes, namespace, selector).run() => never,
     }
+}
+
+async fn keep_members(
+    arguments: &Arguments,
+    kubernetes: &kube::Client,
+    berth: &Client,
+) -> Infallible {
+    let Some(selector) = &arguments.chart.servers else {
+        return pending().await;
+    };
+    let namespace = &arguments.lease.lease_namespace;
+    servers::Membership::new(kubernetes, namespace, selector)
+        .run(berth)
+        .await
 }
 
 async fn move_servers(

@@ -11,16 +11,17 @@ use std::time::Duration;
 use berth_client::Client;
 use berth_proto::v1::ListVSwitchesRequest;
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::Api;
 use kube::api::PostParams;
+use kube::core::DynamicObject;
+use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use tracing::warn;
 
 use crate::chain;
-use crate::failure::{Failure, within};
-use crate::resources::{Kind, Resources, is_announced};
+use crate::failure::{CONFLICT, Failure, within};
+use crate::resources::{Kind, Resources, is_announced, is_paused};
 
 /// The servers' starts read it.
 pub const NOTE: &str = "berth-cluster";
@@ -28,6 +29,10 @@ const BEGUN: (&str, &str) = ("BERTH_INITIAL_CLUSTER_STATE", "existing");
 /// The first pod waits for the note.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+const OPERATOR: &str = "berth-operator";
+/// The definition of VSwitch ends its refusal of another zone or family with these words.
+const IMMUTABLE: &str = "create another vSwitch";
 
 /// A subnet or pool, as the chart's values have it.
 #[derive(Deserialize)]
@@ -70,21 +75,33 @@ async fn note(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
     berth
         .list_vswitches(ListVSwitchesRequest::default())
         .await?;
+    Ok(record_begun(notes).await?)
+}
+
+/// Creates the note, unless it exists. Call it only after a leader has answered.
+pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     let (name, value) = BEGUN;
     let mut note = ConfigMap {
         data: Some([(name.to_owned(), value.to_owned())].into()),
         ..ConfigMap::default()
     };
     note.metadata.name = Some(NOTE.to_owned());
-    within(notes.create(&PostParams::default(), &note)).await?;
-    Ok(())
+    match within(notes.create(&PostParams::default(), &note)).await {
+        Err(failure) if !failure.is(CONFLICT) => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 /// Keeps an object for each entry of the file, which may change.
-pub async fn keep(kubernetes: &kube::Client, kind: Kind, file: &Path) -> Infallible {
+pub async fn keep(
+    kubernetes: &kube::Client,
+    berth: &Client,
+    kind: Kind,
+    file: &Path,
+) -> Infallible {
     let objects = Resources::new(kubernetes, kind);
     loop {
-        if let Err(trouble) = apply(&objects, kind, file).await {
+        if let Err(trouble) = apply(&objects, berth, kind, file).await {
             warn!(
                 reason = chain(&trouble),
                 "cannot apply the chart's {} objects; trying again", kind.name
@@ -94,27 +111,65 @@ pub async fn keep(kubernetes: &kube::Client, kind: Kind, file: &Path) -> Infalli
     }
 }
 
-async fn apply(objects: &Resources, kind: Kind, file: &Path) -> Result<(), Trouble> {
+async fn apply(
+    objects: &Resources,
+    berth: &Client,
+    kind: Kind,
+    file: &Path,
+) -> Result<(), Trouble> {
     let text =
         berth_client::input::text_file(file).map_err(|error| Trouble::File(file.into(), error))?;
     let mut declared: Vec<Declared> =
         serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))?;
     declared.sort_by_key(|one| is_announced(&one.spec));
     for Declared { name, spec } in declared {
-        let labels = json!({"app.kubernetes.io/managed-by": "berth-operator"});
+        let labels = json!({MANAGED_BY: OPERATOR});
         let status = match objects.apply(&name, labels, spec).await {
             Ok(()) => continue,
             Err(Failure::Refused(status)) => status,
             Err(failure) => return Err(failure.into()),
         };
-        let note = format!(
+        let mut note = format!(
             "Kubernetes rejected the {} {name} from the Helm values: {}; correct the value, and run `helm upgrade`",
             kind.name, status.message
         );
         match objects.get(&name).await? {
+            Some(object) if status.message.contains(IMMUTABLE) => {
+                if is_replaceable(&object, berth).await? {
+                    // The next round creates it from the values.
+                    objects.delete(&object).await?;
+                    continue;
+                }
+                note += &format!(
+                    ". To replace it, cordon the nodes, delete its pods and claims, run `kubectl delete vswitch {name}`, and uncordon the \
+                     nodes when the operator has created it again"
+                );
+                objects.warn(&object, "ValuesRefused", &note).await;
+            }
             Some(object) => objects.warn(&object, "ValuesRefused", &note).await,
             None => objects.warn_of_definition("ValuesRefused", &note).await,
         }
     }
     Ok(())
+}
+
+/// Whether the chart's VSwitch was never stored, or the cluster has nothing to lose yet: no pod, claim or reservation in any subnet.
+async fn is_replaceable(object: &DynamicObject, berth: &Client) -> Result<bool, Trouble> {
+    if object
+        .labels()
+        .get(MANAGED_BY)
+        .is_none_or(|by| by != OPERATOR)
+        || is_paused(object)
+    {
+        return Ok(false);
+    }
+    let list = berth.list_vswitches(Default::default()).await?;
+    let is_unused = list.vswitches.iter().all(|row| {
+        let mut counts = row
+            .counts
+            .iter()
+            .flat_map(|one| [&one.bound, &one.held, &one.disputed, &one.quarantined]);
+        row.cloud_id.is_empty() && row.reservations.is_empty() && counts.all(|count| count == "0")
+    });
+    Ok(object.finalizers().is_empty() || is_unused && list.next_page_token.is_empty())
 }

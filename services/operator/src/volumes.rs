@@ -1,7 +1,7 @@
 //! The servers' volumes: folders on the nodes that Kubernetes has chosen for them. Other provisioners are pods that need an
 //! address themselves, which there is none of before the servers have their volumes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,8 +11,8 @@ use k8s_openapi::api::core::v1::{
     ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec,
     VolumeNodeAffinity,
 };
-use kube::Api;
 use kube::api::{ListParams, PostParams};
+use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
@@ -65,17 +65,20 @@ impl Volumes {
     }
 
     async fn look(&self) -> Result<(), Failure> {
-        for claim in within(self.claims.list(&ListParams::default()))
+        let claims = within(self.claims.list(&ListParams::default()))
             .await?
-            .items
-        {
-            let Some(node) = wanted_on(&claim) else {
+            .items;
+        // Two servers cannot run on one node, so the second one gets no volume there.
+        let held = claims.iter().filter(|claim| holds_a_server(claim));
+        let mut taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
+        for claim in &claims {
+            let Some(node) = wanted_on(claim).filter(|node| taken.insert(node)) else {
                 continue;
             };
             let named = ListParams::default().fields(&format!("metadata.name={node}"));
             let node = within(self.nodes.list(&named)).await?.items.pop();
             let hostname = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME));
-            let volume = hostname.and_then(|hostname| volume(&claim, &hostname, &self.folder));
+            let volume = hostname.and_then(|hostname| volume(claim, &hostname, &self.folder));
             let Some(volume) = volume else { continue };
             match within(self.volumes.create(&PostParams::default(), &volume)).await {
                 Ok(_) => info!(
@@ -92,13 +95,27 @@ impl Volumes {
 
 /// The node that a claim waits for a volume on.
 fn wanted_on(claim: &PersistentVolumeClaim) -> Option<&str> {
-    let annotations = claim.metadata.annotations.as_ref()?;
-    let is_bound = claim.spec.as_ref()?.volume_name.is_some();
-    let is_ours = annotations.get(MADE_BY).is_some_and(|by| by == PROVISIONER);
-    annotations
-        .get(NODE)
-        .filter(|_| is_ours && !is_bound)
-        .map(String::as_str)
+    let is_ours = claim
+        .annotations()
+        .get(MADE_BY)
+        .is_some_and(|by| by == PROVISIONER);
+    selected_node(claim).filter(|_| is_ours && !is_bound(claim))
+}
+
+/// The node that the scheduler chose for a claim's volume.
+pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.annotations().get(NODE).map(String::as_str)
+}
+
+pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.volume_name.is_some())
+}
+
+fn holds_a_server(claim: &PersistentVolumeClaim) -> bool {
+    is_bound(claim) && claim.name_any().starts_with("data-berth-")
 }
 
 /// It has the claim's own id in its path: who deletes a claim wants an empty volume next time.

@@ -134,7 +134,7 @@ impl Mover {
 }
 
 /// A server's data are in its pod's volume "data".
-fn claim_of(pod: &Pod) -> Option<&str> {
+pub(super) fn claim_of(pod: &Pod) -> Option<&str> {
     let mut volumes = pod.spec.as_ref()?.volumes.iter().flatten();
     let data = volumes.find(|volume| volume.name == "data")?;
     Some(&data.persistent_volume_claim.as_ref()?.claim_name)

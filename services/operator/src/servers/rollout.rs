@@ -1,30 +1,32 @@
 //! Lets a rollout begin with the server that is down. The chart's admission policy holds the rollout until all servers are ready,
-//! so without this a change that repairs a server would never reach it.
+//! so without this a change that repairs a server would never reach it. On fewer nodes than servers, it does the whole rollout.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::LOOK_EVERY;
 use super::mover::delete;
+use super::record::{Members, Record};
+use super::{LOOK_EVERY, is_ready, node_of};
 use crate::chain;
 use crate::failure::{Failure, within};
 
 const REVISION: &str = "controller-revision-hash";
-/// Longer than an election, during which no server is ready.
-const UNREADY_FOR: Duration = Duration::from_secs(20);
+/// How long a server must be next before it is replaced: longer than an election, during which no server is ready.
+const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Replaces outdated servers that are not ready, in one namespace.
+/// Replaces outdated servers that the StatefulSet does not get to, in one namespace.
 pub struct Rollout {
     selector: ListParams,
     sets: Api<StatefulSet>,
     pods: Api<Pod>,
+    maps: Api<ConfigMap>,
     /// The uid of the pod that is next, and since when.
     candidate: Option<(Option<String>, Instant)>,
 }
@@ -36,6 +38,7 @@ impl Rollout {
             selector: ListParams::default().labels(selector),
             sets: Api::namespaced(kubernetes.clone(), namespace),
             pods: Api::namespaced(kubernetes.clone(), namespace),
+            maps: Api::namespaced(kubernetes.clone(), namespace),
             candidate: None,
         }
     }
@@ -58,19 +61,20 @@ impl Rollout {
             return Ok(());
         };
         let pods = within(self.pods.list(&self.selector)).await?.items;
-        let Some(pod) = next_to_replace(&pods, revision) else {
+        let members = Record::read(&self.maps).await?.members();
+        let Some(pod) = next_to_replace(&pods, revision, &members) else {
             return Ok(());
         };
         let same = before.filter(|(uid, _)| *uid == pod.uid());
         let since = same.map_or_else(Instant::now, |(_, since)| since);
-        if since.elapsed() < UNREADY_FOR {
+        if since.elapsed() < PATIENCE && !is_spare(pod, &members) {
             self.candidate = Some((pod.uid(), since));
             return Ok(());
         }
         delete(&self.pods, pod).await?;
         info!(
             server = pod.name_any(),
-            "deleted an outdated server's pod that was not ready, so that the rollout updates it first"
+            "deleted an outdated server's pod, so that the rollout goes on"
         );
         Ok(())
     }
@@ -83,24 +87,40 @@ fn wanted_revision(set: &StatefulSet) -> Option<&str> {
     status.update_revision.as_deref().filter(|_| is_current)
 }
 
-/// None while an updated server is not ready, because the new revision may be the broken one.
-fn next_to_replace<'a>(pods: &'a [Pod], revision: &str) -> Option<&'a Pod> {
-    let mut unready = pods.iter().filter(|pod| !is_ready(pod));
-    let is_outdated = |pod: &Pod| {
-        pod.labels()
-            .get(REVISION)
-            .is_some_and(|own| own != revision)
-    };
-    let is_replaceable = |pod: &Pod| is_outdated(pod) && pod.metadata.deletion_timestamp.is_none();
-    let is_safe = unready.clone().all(is_replaceable);
-    unready.next().filter(|_| is_safe)
+fn is_outdated(pod: &Pod, revision: &str) -> bool {
+    let own = pod.labels().get(REVISION);
+    own.is_some_and(|own| own != revision) && pod.metadata.deletion_timestamp.is_none()
 }
 
-fn is_ready(pod: &Pod) -> bool {
-    let conditions = pod.status.iter().flat_map(|status| &status.conditions);
-    conditions
-        .flatten()
-        .any(|one| one.type_ == "Ready" && one.status == "True")
+/// A spare server waits for a node, and the cluster does not need it.
+fn is_spare(pod: &Pod, members: &Members) -> bool {
+    node_of(pod).is_none() && !members.contains(&pod.name_any())
+}
+
+/// None while an updated server is not ready, because the new revision may be the broken one.
+fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Option<&'a Pod> {
+    let (spare, needed): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| is_spare(pod, members));
+    if let Some(pod) = spare.iter().find(|pod| is_outdated(pod, revision)) {
+        return Some(pod);
+    }
+    let unready = Vec::from_iter(needed.iter().filter(|pod| !is_ready(pod)));
+    if let Some(first) = unready.first() {
+        return unready
+            .iter()
+            .all(|pod| is_outdated(pod, revision))
+            .then_some(first);
+    }
+    // The StatefulSet would wait for the spare server for ever. A learner tries the new revision before the voter does.
+    if spare.is_empty() || members.voters.is_empty() {
+        return None;
+    }
+    let is_restarting = needed
+        .iter()
+        .any(|pod| pod.metadata.deletion_timestamp.is_some());
+    let outdated = needed.into_iter().filter(|pod| is_outdated(pod, revision));
+    outdated
+        .min_by_key(|pod| members.voters.contains(&pod.name_any()))
+        .filter(|_| !is_restarting)
 }
 
 #[cfg(test)]
@@ -110,14 +130,39 @@ mod tests {
     use super::*;
 
     fn next(servers: [(&str, &str); 3]) -> Option<String> {
+        next_with_voters(servers, &[0, 1, 2])
+    }
+
+    /// A server whose readiness is empty has no node.
+    fn next_with_voters(servers: [(&str, &str); 3], voters: &[u8]) -> Option<String> {
+        let members = Members {
+            voters: voters.iter().map(|at| format!("berth-{at}")).collect(),
+            ..Members::default()
+        };
         let pods = servers.iter().enumerate().map(|(at, (revision, ready))| {
             let pod = json!({
                 "metadata": {"name": format!("berth-{at}"), "labels": {REVISION: revision}},
+                "spec": {"containers": [], "nodeName": (!ready.is_empty()).then_some("node")},
                 "status": {"conditions": [{"type": "Ready", "status": ready}]},
             });
             serde_json::from_value(pod).expect("a pod")
         });
-        next_to_replace(&Vec::from_iter(pods), "new").map(Pod::name_any)
+        next_to_replace(&Vec::from_iter(pods), "new", &members).map(Pod::name_any)
+    }
+
+    /// Promise: a sole voter is upgraded last, beside servers without a node. Controls: a failing learner or a missing voter stops that.
+    #[test]
+    fn a_sole_voter_is_upgraded() {
+        let old = ("old", "True");
+        let spare = ("new", "");
+        let next_of = |second| next_with_voters([old, second, spare], &[0]);
+        assert_eq!(next_of(("old", "")).as_deref(), Some("berth-1"));
+        assert_eq!(next_of(old).as_deref(), Some("berth-1"));
+        assert_eq!(next_of(("new", "True")).as_deref(), Some("berth-0"));
+        assert_eq!(next_of(spare).as_deref(), Some("berth-0"));
+        assert_eq!(next_of(("new", "False")), None);
+        assert_eq!(next([old, old, spare]), None);
+        assert_eq!(next_with_voters([old, old, spare], &[]), None);
     }
 
     /// Promise: an outdated server that is down is replaced. Controls: ready ones stay, and a revision that fails does not spread.

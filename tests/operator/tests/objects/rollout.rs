@@ -1,8 +1,8 @@
-//! The admission policy that keeps a rollout from costing the servers' majority.
+//! The admission policies that keep a rollout or a lower `replicas` from costing the servers' majority.
 
 use berth_testkit::polling::eventually;
 
-use crate::world::{Api, repeated_releases};
+use crate::world::{Api, DEPLOY, repeated_releases};
 
 const CONTROLLER: &str = "--as=system:serviceaccount:kube-system:statefulset-controller";
 const ADMINISTRATOR: &str = "--as=administrator";
@@ -70,5 +70,65 @@ async fn a_rollout_waits_for_a_server_that_is_down() {
         api.kubectl("delete validatingadmissionpolicybinding berth-rollout.berth");
         let refusal = api.helm(&[]).expect_err("nothing would hold this upgrade");
         assert!(refusal.contains("only two"), "{refusal}");
+    }
+}
+
+/// Promise: a number of replicas that would stop a member changes no workload, with Helm's `lookup` and without. Controls: a restore
+/// may scale to zero and back, and the number is accepted once the members are removed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_few_replicas_are_refused() {
+    for release in repeated_releases() {
+        let api = Api::start_with(&release, &[]).await;
+        let kubectl =
+            |words: &str, input: &str| api.run("kubectl", &Vec::from_iter(words.split(' ')), input);
+        let scale = |flags: &str| {
+            kubectl(
+                &format!("--namespace=berth scale statefulset/berth {flags}"),
+                "",
+            )
+        };
+        api.kubectl(
+            "--namespace=berth create configmap berth-members --from-literal=minReplicas=3",
+        );
+        let is_refused = async || scale("--replicas=1 --dry-run=server").err();
+        let by_policy = eventually("scaling down is refused", is_refused).await;
+        let by_helm = api
+            .helm(&["replicas=1"])
+            .expect_err("two members would stop");
+        for refusal in [by_policy, by_helm] {
+            assert!(refusal.contains("kubectl berth member remove"), "{refusal}");
+        }
+
+        let chart = format!("{DEPLOY}/chart");
+        let values = "--set=replicas=1,subnets[0].cidr=10.88.0.0/16";
+        let template = [
+            "template",
+            "berth",
+            &chart,
+            "--namespace=berth",
+            "--no-hooks",
+            values,
+        ];
+        let manifest = api.run("helm", &template, "").expect("it renders");
+        let apply = || {
+            kubectl(
+                "apply --server-side --force-conflicts --dry-run=server --filename=-",
+                &manifest,
+            )
+        };
+        let refusal = apply().expect_err("two members would stop");
+        for kind in ["statefulsets", "daemonsets", "deployments", "roles"] {
+            assert!(refusal.contains(kind), "{kind}: {refusal}");
+        }
+
+        for replicas in [0, 1, 3] {
+            scale(&format!("--replicas={replicas}")).expect("as in a restore");
+        }
+        patch(
+            &api,
+            "configmap/berth-members",
+            r#"{"data":{"minReplicas":"1"}}"#,
+        );
+        eventually("one replica is accepted", async || apply().ok()).await;
     }
 }

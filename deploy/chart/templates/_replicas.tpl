@@ -1,0 +1,31 @@
+{{/* Takes the root and a component's name. The policy in members.yaml reads this annotation of the component's workload. */}}
+{{- define "berth.workloadMetadata" -}}
+{{- $root := first . }}
+{{- $values := get $root.Values (last .) }}
+{{- $own := dict "berth.io/replicas" $root.Values.replicas }}
+{{- if and (eq (last .) "server") (include "berth.followsNodes" $root) }}
+  {{- $_ := set $own "berth.io/follows-nodes" "true" }}
+{{- end }}
+{{- include "berth.metadata" (list (last .) $values.labels (merge $own ($values.annotations | default dict))) }}
+{{- end }}
+
+{{/*
+Whether the operator sets the StatefulSet's size, so that a small cluster has no Pending servers for `helm --wait` to wait for.
+Dropping the field `replicas` resets it to 1, so this begins only where no second server runs, and then stays.
+*/}}
+{{- define "berth.followsNodes" -}}
+{{- $namespace := .Release.Namespace }}
+{{- $set := lookup "apps/v1" "StatefulSet" $namespace "berth" }}
+{{- $areMembersKnown := or $set (lookup "v1" "ConfigMap" $namespace "berth-members") (not (lookup "v1" "ConfigMap" $namespace "berth-cluster")) }}
+{{- if dig "metadata" "annotations" "berth.io/follows-nodes" "" $set -}}
+true
+{{- else if and $areMembersKnown (gt (int .Values.replicas) 1) (eq (dig "spec" "replicas" 1 $set | int) 1) }}
+  {{- if has ((lookup "v1" "Node" "" "").items | default list | len) (list 1 2) -}}
+true
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "berth.shrinkSteps" -}}
+Keep replicas=3, which works on any number of nodes. To go to one server: (1) see `kubectl berth member list`; berth-0 must run, and if it is a learner, run `kubectl berth member promote berth-0`; (2) run `kubectl berth member remove NAME-OR-ID` for each other member, silent ones first; (3) ten seconds later, set replicas=1; (4) run `kubectl --namespace {{ .Release.Namespace }} delete --ignore-not-found persistentvolumeclaim data-berth-1 data-berth-2`
+{{- end }}

@@ -1,0 +1,104 @@
+//! Decides which server creates the cluster, how the pods are marked, and which server is in a member's way. Pure.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::record::Members;
+use super::{is_ready, node_of};
+use crate::volumes::{is_bound, selected_node};
+
+/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all.
+const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
+/// A label that the operator sets on the servers' pods while only one votes. The disruption budget and the rollout's guard skip them.
+const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
+/// An autoscaler would delete the only data with the node. Unlike a disruption budget, these let an administrator drain it.
+const PINS: [(&str, &str); 2] = [
+    ("karpenter.sh/do-not-disrupt", "true"),
+    ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+];
+
+pub struct Server {
+    pub pod: Pod,
+    pub claim: PersistentVolumeClaim,
+}
+
+impl Server {
+    fn is_running(&self) -> bool {
+        let phase = self
+            .pod
+            .status
+            .as_ref()
+            .and_then(|status| status.phase.as_deref());
+        phase == Some("Running") && self.pod.metadata.deletion_timestamp.is_none()
+    }
+
+    /// The node that the server runs on, or that its volume was requested for.
+    pub fn node(&self) -> Option<&str> {
+        node_of(&self.pod).or_else(|| selected_node(&self.claim))
+    }
+
+    /// Whether its volume may hold data that the cluster needs.
+    fn has_data(&self, members: &Members) -> bool {
+        let is_unknown = members.voters.is_empty();
+        let is_member = members.contains(&self.pod.name_any());
+        is_bound(&self.claim) && (is_unknown || is_member || is_ready(&self.pod))
+    }
+}
+
+/// The members of a new cluster: the first server that runs. A server that only has a node may never start.
+pub fn first_server(servers: &[Server]) -> Option<Members> {
+    let first = servers.iter().find(|server| server.is_running())?;
+    Some(Members {
+        voters: [first.pod.name_any()].into(),
+        bootstrap_claim: first.claim.uid(),
+        ..Members::default()
+    })
+}
+
+/// What the marks of all servers follow from.
+pub struct ClusterState<'a> {
+    pub members: &'a Members,
+    /// Whether the ConfigMap berth-cluster exists.
+    pub has_begun: bool,
+    /// The number of servers that have a node.
+    pub scheduled: usize,
+    /// The annotations of the pod template, which are the user's choice.
+    pub declared: &'a Value,
+}
+
+impl ClusterState<'_> {
+    /// The labels and annotations that the pod should have, as a merge patch of its metadata.
+    pub fn marks(&self, server: &Server) -> Value {
+        let first = &self.members.bootstrap_claim;
+        // The others join only a cluster that has begun. Until then, the first server can start over without leaving a second cluster.
+        let state = if self.has_begun {
+            Some("existing")
+        } else {
+            (first.is_some() && *first == server.claim.uid()).then_some("new")
+        };
+        let mut annotations = json!({CLUSTER_STATE: state});
+        let has_sole_voter = self.members.voters.len() == 1;
+        let is_pinned = has_sole_voter && self.members.voters.contains(&server.pod.name_any());
+        for (key, value) in PINS {
+            if self.declared[key].is_null() {
+                annotations[key] = json!(is_pinned.then_some(value));
+            }
+        }
+        // With a third server, the promotions may come before the next round.
+        let is_small = has_sole_voter && self.scheduled < 3;
+        json!({"annotations": annotations, "labels": {NO_REDUNDANCY: is_small.then_some("true")}})
+    }
+}
+
+/// A server without data that has taken the node of a server with data. With fewer nodes than servers, the scheduler gives a
+/// node away while its server's pod is re-created, and the member could never return.
+pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
+    let owners = servers.iter().filter(|server| server.has_data(members));
+    let taken = Vec::from_iter(owners.filter_map(Server::node));
+    let mut empty = servers.iter().filter(|server| !server.has_data(members));
+    empty.find(|server| server.node().is_some_and(|node| taken.contains(&node)))
+}
+
+#[cfg(test)]
+mod tests;
