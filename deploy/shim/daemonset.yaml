@@ -35,7 +35,7 @@ spec:
           image: localhost/example-shim:1
           env:
             - *node
-            - {name: SUBNET, value: 10.88.0.0/16}
+            - {name: SUBNET, value: 10.244.0.0/16}
             - {name: UPLINK, value: eth0}
           # It sets a route and sysctls of the node.
           securityContext: {privileged: true}

@@ -19,7 +19,7 @@ const API: &str = "
 ## API codes
 
 The `code` of a `berth.v1.Refusal`; the .proto files prefix each name with `REFUSAL_CODE_`. Refusals reach callers
-[over gRPC](../limits.md#calls) and [over HTTP](../console.md#http-api).
+[over gRPC](limits.md#calls) and [over HTTP](../console.md#http-api).
 ";
 
 pub fn page(tree: &Tree) -> Generated {

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What somebody changes who does without Helm: the subnet and the image.
-const PLAIN: [&str; 1] = ["subnets[0].cidr=10.88.0.0/16"];
+const PLAIN: [&str; 1] = ["subnets[0].cidr=10.244.0.0/16"];
 const VSWITCHES: &str = "cloud.vSwitches={vsw-a,vsw-b}";
 
 const HEAD: &str = "\
@@ -95,14 +95,14 @@ fn an_upgrade_leaves_time_for_a_rollback() {
 /// Promise: the subnets are all that has to be said, and a slip is refused by its name.
 #[test]
 fn a_slip_is_refused_by_its_name() {
-    let cidr = "subnets[0].cidr=10.88.0.0/16";
+    let cidr = "subnets[0].cidr=10.244.0.0/16";
     for (values, named) in [
         (vec![], "subnets is empty"),
         (
             vec!["network.mode=secondary", "network.policy=enforce"],
             "network.policy has no effect",
         ),
-        (vec!["subnets[0].cidr=10.88.0.0"], "/subnets/0/cidr"),
+        (vec!["subnets[0].cidr=10.244.0.0"], "/subnets/0/cidr"),
         (vec![cidr, "subnets[1].cidr=10.89.0.0/16"], "\"pods\""),
         (
             vec!["cloud.vSwitches={10.1.0.0/20}"],
@@ -297,8 +297,8 @@ fn argo_cd_gets_the_hooks() {
 #[test]
 fn all_options_render() {
     let rendered = rendered(&[
-        "subnets[0].cidr=10.88.0.0/16",
-        "subnets[0].exclude={10.88.0.9-20}",
+        "subnets[0].cidr=10.244.0.0/16",
+        "subnets[0].exclude={10.244.0.9-20}",
         "replicas=1",
         "tolerations[0].key=dedicated",
         "server.config.history_days=90",

@@ -1,4 +1,4 @@
-//! Promise: security.md lists exactly the rights that the chart grants.
+//! Promise: reference/rights.md lists exactly the rights that the chart grants.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -124,13 +124,13 @@ fn manifests() -> [String; 2] {
 /// Promise: the page omits no right, and names none that the chart lacks. One more verb is noticed (control).
 #[test]
 fn the_manual_lists_the_charts_rights() {
-    let page = fs::read_to_string(deploy().join("docs/security.md")).expect("readable");
+    let page = fs::read_to_string(deploy().join("docs/reference/rights.md")).expect("readable");
     let documented = documented(&page);
     let manifests = manifests();
     let all: Rights = manifests.iter().flat_map(|one| granted(one)).collect();
     assert!(
         all == documented,
-        "add to security.md: {:#?}\nremove from it: {:#?}",
+        "add to reference/rights.md: {:#?}\nremove from it: {:#?}",
         &all - &documented,
         &documented - &all
     );
