@@ -78,8 +78,8 @@ pub fn tool(name: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// Builds all that people get.
-pub fn released(architecture: Architecture, interrupt: &Interrupt) -> Result<Paths> {
+/// Builds all that people get, with this profile of Cargo.toml.
+pub fn released(architecture: Architecture, profile: &str, interrupt: &Interrupt) -> Result<Paths> {
     let target = workspace::target()?;
     let mut all = cargo(&PROGRAMS)?;
     let mut folder = target.clone();
@@ -89,8 +89,8 @@ pub fn released(architecture: Architecture, interrupt: &Interrupt) -> Result<Pat
         for_target(&mut all, architecture, &gnu);
         folder.push(gnu);
     }
-    run(all.arg("--release"), interrupt)?;
-    Ok(in_folder(&folder.join("release")))
+    run(all.args(["--profile", profile]), interrupt)?;
+    Ok(in_folder(&folder.join(profile)))
 }
 
 /// Cargo finds the cross compiler for C by itself, but not the linker.

@@ -10,6 +10,7 @@ mod files;
 mod foreign;
 mod image;
 mod licences;
+mod push;
 mod sbom;
 mod system;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use crate::interrupt::Interrupt;
 use crate::workspace;
 use crate::{bench, build};
 use contents::Programs;
+use push::ImageName;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -52,8 +54,11 @@ pub struct Arguments {
     /// Builds the server twice more, to optimise it by a profile of itself under load; only for this machine's processor
     #[arg(long, conflicts_with = "programs")]
     profile_guided: bool,
-    /// The image's name
-    #[arg(long, value_name = "NAME:TAG", default_value_t = format!("localhost/berth:{VERSION}"))]
+    /// Only an image for a first try: it is unoptimised, builds much faster, and is marked as not for production
+    #[arg(long, conflicts_with = "profile_guided")]
+    quick: bool,
+    /// The image's name. The default tag is the version, or VERSION-quick
+    #[arg(long, value_name = "NAME[:TAG]", default_value = "localhost/berth")]
     image: String,
 }
 
@@ -63,7 +68,7 @@ enum Package {
     Tarball,
     /// The same for Debian and Ubuntu, with the user and the folders that they need
     Deb,
-    /// An OCI archive, for `podman load` and `ctr images import`
+    /// An archive for `docker load`, `podman load` and `ctr images import`
     Image,
     /// The Helm chart, packaged; it needs no build
     Chart,
@@ -72,15 +77,27 @@ enum Package {
 }
 
 /// Writes the packages, and `SHA256SUMS` beside them.
-pub fn run(arguments: Arguments) -> Result<bool> {
+pub fn run(mut arguments: Arguments) -> Result<bool> {
     let root = workspace::root()?;
-    let out = match arguments.out {
+    let mut settings = container::Settings::read(&root)?;
+    let mut tag = VERSION.to_owned();
+    if arguments.quick {
+        if arguments.only.iter().any(|one| *one != Package::Image) {
+            return Err(Error::new(
+                "--quick makes only the image; leave out --quick or --only",
+            ));
+        }
+        arguments.only = vec![Package::Image];
+        settings.mark_as_quick();
+        tag += "-quick";
+    }
+    let out = match arguments.out.take() {
         Some(folder) => folder,
         None => workspace::target()?.join("dist"),
     };
     let builds = match arguments.programs.is_empty() {
         _ if arguments.only == [Package::Chart] => Vec::new(),
-        true => built(&arguments.arch, arguments.profile_guided)?,
+        true => built(&arguments)?,
         false => arguments
             .programs
             .iter()
@@ -88,7 +105,6 @@ pub fn run(arguments: Arguments) -> Result<bool> {
             .collect(),
     };
     let wanted = |package: Package| arguments.only.is_empty() || arguments.only.contains(&package);
-    let settings = container::Settings::read(&root)?;
     let (mut packages, mut layers) = (Vec::new(), BTreeMap::new());
     for (architecture, (paths, programs)) in by_architecture(&root, builds)? {
         if wanted(Package::Tarball) {
@@ -114,26 +130,35 @@ pub fn run(arguments: Arguments) -> Result<bool> {
             );
         }
     }
+    let mut instructions = None;
     if wanted(Package::Image) {
         let names: Vec<String> = layers.keys().map(Architecture::to_string).collect();
-        let image = image::archive(&arguments.image, &settings, &layers)?;
-        packages.push((
-            format!("berth-{VERSION}-image-{}.tar", names.join("-")),
-            image,
-        ));
+        let file = format!("berth-{tag}-image-{}.tar", names.join("-"));
+        let name = ImageName::new(&arguments.image, &tag);
+        instructions = Some(name.instructions(&out.join(&file), layers.len()));
+        packages.push((file, image::archive(&name.to_string(), &settings, &layers)?));
     }
     if wanted(Package::Chart) {
         let chart = files::gzip(&contents::chart(&root)?.tar()?)?;
         packages.push((format!("berth-{VERSION}.tgz"), chart));
     }
     write(&out, &packages)?;
+    // The standard output has only the files' paths, for scripts.
+    if let Some(instructions) = instructions {
+        eprintln!("\n{instructions}");
+    }
+    if arguments.quick {
+        eprintln!("\nThis image is not for production. For that, build one without --quick.");
+    }
     Ok(true)
 }
 
 /// The server is optimised by a profile only where this machine can run it.
-fn built(architectures: &[Architecture], profile_guided: bool) -> Result<Vec<build::Paths>> {
+fn built(arguments: &Arguments) -> Result<Vec<build::Paths>> {
+    let profile = if arguments.quick { "quick" } else { "release" };
+    let profile_guided = arguments.profile_guided;
     let interrupt = Interrupt::listen()?;
-    let mut architectures = BTreeSet::from_iter(architectures.iter().copied());
+    let mut architectures = BTreeSet::from_iter(arguments.arch.iter().copied());
     if architectures.is_empty() {
         architectures.insert(Architecture::native()?);
     }
@@ -147,12 +172,12 @@ fn built(architectures: &[Architecture], profile_guided: bool) -> Result<Vec<bui
     }
     let mut builds = Vec::new();
     for architecture in foreign {
-        builds.push(build::released(architecture, &interrupt)?);
+        builds.push(build::released(architecture, profile, &interrupt)?);
     }
     for architecture in native {
         let server = profile_guided.then(|| bench::trained_server(&interrupt));
         let server = server.transpose()?;
-        let mut paths = build::released(architecture, &interrupt)?;
+        let mut paths = build::released(architecture, profile, &interrupt)?;
         paths.extend(server.map(|server| ("berthd", server)));
         builds.push(paths);
     }

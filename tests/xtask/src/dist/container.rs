@@ -16,6 +16,7 @@ pub struct Settings {
     pub config: Value,
     pub user: u64,
     pub volume: String,
+    quick_labels: Value,
 }
 
 /// `a b` as `{"a": {}, "b": {}}`.
@@ -33,6 +34,11 @@ impl Settings {
             .map_err(|error| Error::system(format!("cannot read {CONTAINERFILE}"), &error))?;
         Self::parse(&text)
             .map_err(|what| Error::new(format!("{CONTAINERFILE}: its last stage has {what}")))
+    }
+
+    /// Adds the label of the Containerfile's quick image.
+    pub fn mark_as_quick(&mut self) {
+        self.config["Labels"] = self.quick_labels.clone();
     }
 
     fn parse(text: &str) -> std::result::Result<Self, String> {
@@ -57,7 +63,12 @@ impl Settings {
             "StopSignal": value("STOPSIGNAL")?,
         });
         let number = user.split(':').next().and_then(|user| user.parse().ok());
+        let label = text
+            .lines()
+            .find_map(|line| line.strip_prefix("LABEL ")?.split_once('='));
+        let (key, warning) = label.ok_or("no base with a LABEL for the quick image")?;
         Ok(Self {
+            quick_labels: json!({key: warning.trim_matches('"')}),
             config,
             user: number.ok_or(format!("a USER without a number: {user}"))?,
             volume: volume.trim_start_matches('/').to_owned(),

@@ -1,4 +1,5 @@
 //! The OCI archive: a tar of blobs named by their digests, and an index that `podman load` and `ctr images import` read.
+//! Docker's classic image store reads only `manifest.json`, which names the same blobs.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,13 @@ const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 #[derive(Debug, Default)]
 struct Blobs(Files);
 
+/// One architecture's image, as descriptors of its blobs.
+struct Manifest {
+    descriptor: Value,
+    config: Value,
+    layers: Vec<Value>,
+}
+
 /// One image for all these architectures, each with its layers, the lowest first.
 pub fn archive(
     name: &str,
@@ -29,8 +37,9 @@ pub fn archive(
     for (architecture, layers) in layers {
         manifests.push(blobs.add_manifest(*architecture, settings, layers)?);
     }
+    let descriptors = Vec::from_iter(manifests.iter().map(|one| one.descriptor.clone()));
     // A name stands for one descriptor, so several manifests need an index of their own.
-    let mut image = match manifests.as_slice() {
+    let mut image = match descriptors.as_slice() {
         [only] => only.clone(),
         all => blobs.add(INDEX, index(all).into_bytes()),
     };
@@ -41,8 +50,22 @@ pub fn archive(
     });
     let Blobs(mut files) = blobs;
     files.file("index.json", 0o644, index(&[image]));
+    // Docker's format has one architecture for each name.
+    let first = manifests.first().map(|one| for_docker(name, one));
+    files.file("manifest.json", 0o644, Value::from_iter(first).to_string());
     files.file("oci-layout", 0o644, r#"{"imageLayoutVersion":"1.0.0"}"#);
     files.tar()
+}
+
+fn for_docker(name: &str, manifest: &Manifest) -> Value {
+    let layers = Vec::from_iter(manifest.layers.iter().map(path));
+    json!({"Config": path(&manifest.config), "RepoTags": [name], "Layers": layers})
+}
+
+/// Where the archive has a descriptor's blob.
+fn path(descriptor: &Value) -> String {
+    let digest = descriptor["digest"].as_str().unwrap_or_default();
+    format!("blobs/{}", digest.replace(':', "/"))
 }
 
 fn index(manifests: &[Value]) -> String {
@@ -57,7 +80,7 @@ impl Blobs {
         architecture: Architecture,
         settings: &Settings,
         layers: &[Files],
-    ) -> Result<Value> {
+    ) -> Result<Manifest> {
         let mut packed = Vec::new();
         let mut unpacked = Vec::new();
         for layer in layers {
@@ -77,7 +100,11 @@ impl Blobs {
             json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": packed});
         let mut descriptor = self.add(MANIFEST, manifest.to_string().into_bytes());
         descriptor["platform"] = json!({"architecture": architecture, "os": "linux"});
-        Ok(descriptor)
+        Ok(Manifest {
+            descriptor,
+            config,
+            layers: packed,
+        })
     }
 
     /// How others name it.
@@ -88,7 +115,7 @@ impl Blobs {
             "digest": format!("sha256:{digest}"),
             "size": bytes.len(),
         });
-        self.0.file(format!("blobs/sha256/{digest}"), 0o644, bytes);
+        self.0.file(path(&descriptor), 0o644, bytes);
         descriptor
     }
 }

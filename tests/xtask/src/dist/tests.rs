@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::container::Settings;
 use super::contents::{self, Programs};
 use super::files::{Files, sha256};
+use super::push::ImageName;
 use super::{VERSION, crates, deb, image, sbom};
 use crate::architecture::Architecture::{self, Amd64, Arm64};
 use crate::build::PROGRAMS;
@@ -215,6 +216,39 @@ fn the_image_is_whole() {
     assert_eq!(config["Env"][1], "BERTH_DATA_DIR=/var/lib/berth");
     assert!(config["Volumes"]["/var/lib/berth"].is_object());
     assert!(config["ExposedPorts"]["7400/tcp"].is_object());
+}
+
+/// Promise: Docker's manifest leads to the image's layers, and to a label that only the quick image has.
+#[test]
+fn docker_finds_the_image_and_its_mark() {
+    let mut settings = Settings::read(&workspace::root().unwrap()).unwrap();
+    let layers = BTreeMap::from([(Amd64, vec![Files::default()])]);
+    let labels = |settings: &Settings| {
+        let opened = untar(&image::archive("localhost/berth:1", settings, &layers).unwrap());
+        let file = |path: &Value| &opened[path.as_str().unwrap()].2;
+        let images: Value = serde_json::from_slice(&opened["manifest.json"].2).unwrap();
+        assert_eq!(images[0]["RepoTags"][0], "localhost/berth:1");
+        let config: Value = serde_json::from_slice(file(&images[0]["Config"])).unwrap();
+        let layer = sha256(&gunzip(file(&images[0]["Layers"][0])));
+        assert_eq!(config["rootfs"]["diff_ids"][0], format!("sha256:{layer}"));
+        config["config"]["Labels"].to_string()
+    };
+    assert_eq!(labels(&settings), "null");
+    settings.mark_as_quick();
+    assert!(labels(&settings).contains("not for production"));
+}
+
+/// Promise: the printed commands push every architecture, to the registry that the image's name has, or else to an example.
+#[test]
+fn the_instructions_follow_the_name() {
+    let of = |name, count| ImageName::new(name, "1").instructions("my dist/a.tar".as_ref(), count);
+    let local = of("localhost/berth", 1);
+    assert!(local.contains("docker load --input 'my dist/a.tar'\n"));
+    assert!(local.contains("docker tag localhost/berth:1 registry.example.org/berth:1\n"));
+    let named = of("example.com:5000/berth", 1);
+    assert!(named.contains(".tar'\n  docker push example.com:5000/berth:1\n"));
+    let both = of("example.com/berth:2", 2);
+    assert!(both.contains("--all oci-archive:'my dist/a.tar' docker://example.com/berth:2\n"));
 }
 
 /// Promise: one name leads to a manifest for each architecture, and each of them to that architecture's files.

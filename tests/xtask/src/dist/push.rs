@@ -1,0 +1,73 @@
+//! The image's name, and the commands that take its archive to a registry.
+
+use std::fmt;
+use std::path::Path;
+
+const EXAMPLE: &str = "registry.example.org/berth";
+
+#[derive(Debug)]
+pub struct ImageName {
+    repository: String,
+    tag: String,
+}
+
+impl ImageName {
+    /// Docker refuses an archive whose image has no tag.
+    pub fn new(name: &str, default_tag: &str) -> Self {
+        // A colon before a slash belongs to the registry's port.
+        let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
+        let (repository, tag) = tagged.unwrap_or((name, default_tag));
+        Self {
+            repository: repository.to_owned(),
+            tag: tag.to_owned(),
+        }
+    }
+
+    /// What to do with the archive. Docker and Podman would push only one of several architectures.
+    pub fn instructions(&self, archive: &Path, architecture_count: usize) -> String {
+        let archive = quoted(&archive.to_string_lossy());
+        let tag = &self.tag;
+        let is_local = self.repository.starts_with("localhost/") || !self.repository.contains('/');
+        let repository = if is_local { EXAMPLE } else { &self.repository };
+        let mut text = String::from("To push the image");
+        if is_local {
+            text += ", with your registry in place of registry.example.org";
+        }
+        if architecture_count > 1 {
+            text += &format!(
+                ":\n  skopeo copy --all oci-archive:{archive} docker://{repository}:{tag}\n"
+            );
+        } else {
+            text +=
+                &format!(" (podman takes the same arguments):\n  docker load --input {archive}\n");
+            if is_local {
+                text += &format!("  docker tag {self} {repository}:{tag}\n");
+            }
+            text += &format!("  docker push {repository}:{tag}\n");
+        }
+        format!(
+            "{text}Then give Helm: --set-string image.repository={repository},image.tag={tag}\n\n\
+             Without a registry, copy the archive to each node, and run there:\n  \
+             ctr --namespace k8s.io images import {archive}\n\
+             Then give Helm: --set-string image.repository={},image.tag={tag}",
+            self.repository
+        )
+    }
+}
+
+impl fmt::Display for ImageName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.repository, self.tag)
+    }
+}
+
+/// The text as one word of a shell.
+fn quoted(text: &str) -> String {
+    if text
+        .chars()
+        .all(|one| one.is_alphanumeric() || "/._-".contains(one))
+    {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
