@@ -17,6 +17,7 @@ jobs:
       - run: |
           # shellcheck source=/dev/null
           . .ci/install
+          cargo-deny --locked check advisories
           cargo xtask test --long
   draft:
     needs: long
