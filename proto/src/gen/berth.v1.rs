@@ -2373,6 +2373,31 @@ pub struct WorkloadFact {
     /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
     #[prost(message, optional, tag = "620")]
     pub declared: ::core::option::Option<DeclaredFact>,
+    /// Set for "ClusterNetwork/". Older servers accept a workload, and would refuse a new kind of report.
+    #[prost(message, optional, tag = "710")]
+    pub network: ::core::option::Option<ClusterNetworkFact>,
+    /// Set for "FailedSandbox/POD_UID", also when it is gone: the message of the kubelet's last event.
+    #[prost(string, optional, tag = "711")]
+    pub sandbox_failure: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// What a cluster uses beside its pods' subnets. Only a source that knows the kind of network reports it.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterNetworkFact {
+    /// Another plugin provides the pod network.
+    #[prost(bool, tag = "1")]
+    pub is_secondary: bool,
+    /// The main plugin may put pods on the nodes' link, as macvlan does.
+    #[prost(bool, tag = "2")]
+    pub shares_link: bool,
+    #[prost(string, repeated, tag = "3")]
+    pub service_cidrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The API server's addresses.
+    #[prost(string, repeated, tag = "4")]
+    pub api_servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The CIDRs that the source's own node reaches without a router. No agent reports its node's before there is a subnet.
+    #[prost(string, repeated, tag = "5")]
+    pub link_networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// How far one of Berth's own objects is applied, and which pods it concerns.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4275,7 +4300,7 @@ pub struct SetVSwitchRequest {
     pub change: ::core::option::Option<Change>,
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
-    /// Empty = as it is. A CIDR holds the old one or lies in it.
+    /// Empty = as it is. A CIDR must hold all addresses that are in use.
     #[prost(string, tag = "3")]
     pub ipv4_cidr: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]

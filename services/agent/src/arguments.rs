@@ -84,6 +84,10 @@ pub struct Arguments {
     /// This node's IP addresses in Kubernetes, the primary one first. Repeat it, or separate by commas
     #[arg(long = "node-ip", env = "BERTH_AGENT_NODE_IPS", value_delimiter = ',', value_name = "ADDRESS", value_parser = optional_address)]
     pub node_ips: Vec<OptionalAddress>,
+    /// The cluster IP of the Service "kubernetes", which no subnet may make unreachable. With it, --pod-cidr gets its route only once
+    /// the servers have that subnet
+    #[arg(long, env = "BERTH_AGENT_API_SERVICE_IP", value_name = "ADDRESS")]
+    pub api_service_ip: Option<String>,
     /// How to reach pods on other nodes, for networks whose CNI configuration has "mode": "overlay"
     #[arg(long, env = "BERTH_AGENT_OVERLAY", value_enum, ignore_case = true, default_value_t = Overlay::Off)]
     pub overlay: Overlay,
@@ -297,6 +301,11 @@ impl Arguments {
             uplink: self.uplink.clone().filter(|name| !name.is_empty()),
             servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
             node_ips,
+            // Some clusters put a host name into the variable from which the chart takes it.
+            api_service_ip: self
+                .api_service_ip
+                .as_ref()
+                .and_then(|text| text.parse().ok()),
             overlay,
             bpf_dir: self.uses_v2().then(|| self.bpf_dir.clone()),
             policy: match self.network_policy {

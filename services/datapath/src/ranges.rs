@@ -58,12 +58,21 @@ impl PodRanges {
                 return false;
             }
             let is_largest = others.all(|other| other.prefix_len() > subnet.prefix_len());
-            has_other_hosts(*subnet, state, own)
+            // An unreachable route over the API server's address would keep the operator from correcting the subnet.
+            settings
+                .api_service_ip
+                .is_some_and(|ip| subnet.contains(&ip))
+                || has_other_hosts(*subnet, state, own)
                 || !is_largest && is_in_nodes_prefix(*subnet, state)
         };
         let mut ranges = Self::default();
         (ranges.shared, ranges.exclusive) = subnets.iter().copied().partition(is_shared);
-        let others = own.routers.iter().chain(&settings.servers).copied();
+        let others = own
+            .routers
+            .iter()
+            .chain(&settings.servers)
+            .chain(&settings.api_service_ip)
+            .copied();
         let hosts = state.node_addresses().chain(own.addresses()).chain(others);
         ranges.hosts = hosts.filter(|host| ranges.is_shared(*host)).collect();
         let located = ranges

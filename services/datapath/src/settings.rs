@@ -16,6 +16,8 @@ pub struct Settings {
     pub node_ips: Vec<IpAddr>,
     /// Without `uplink` and `node_ips`, the overlay uses the link that leads to these.
     pub servers: Vec<IpAddr>,
+    /// The cluster IP of the Service `kubernetes`. The chart sets it, and takes `pod_cidrs` from values that the servers may refuse.
+    pub api_service_ip: Option<IpAddr>,
     /// None = the node has no overlay.
     pub overlay: Option<OverlaySettings>,
     /// None = the node ignores NetworkPolicies.

@@ -209,7 +209,7 @@ stored! {
 }
 
 stored! {
-    /// See [`Command::SetVSwitch`]. Each CIDR holds the old one or lies in it; refused while an address that would not be given out any more
+    /// See [`Command::SetVSwitch`]. Before cluster version 9, each CIDR holds the old one or lies in it; refused while an address that would not be given out any more
     /// is other than free, cooling or foreign.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct SetVSwitch {

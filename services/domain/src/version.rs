@@ -42,6 +42,7 @@ pub const AUDIT: ClusterVersion = ClusterVersion(7);
 /// Routers of vSwitches, BGP peers that are limited to vSwitches, and the nodes' MACs.
 pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// Claims and templates that follow their owners' declarations. Binds that name the pod's workload. Fencing by the overlay.
+/// Unused vSwitches that move to another CIDR.
 pub const OWNERS: ClusterVersion = ClusterVersion(9);
 /// A version that no release has. A program applies it when an upgrade is rehearsed.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(10);

@@ -7,7 +7,7 @@ use berth_client::{Client, Facts, FactsSession, FactsSource, PolicyReporting};
 use berth_proto::v1::NetworkPolicyMode;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::Error;
@@ -16,6 +16,7 @@ use crate::events::Events;
 use crate::follower::{Follower, Told};
 use crate::health::Health;
 use crate::known::{Directory, Known};
+use crate::network::{failed_sandboxes, surroundings};
 use crate::objects::{CronJob, DaemonSet, Job, Rollout};
 use crate::objects::{
     Deployment, EndpointSlice, Namespace, NetworkPolicy, Node, Object, Pod, Service, StatefulSet,
@@ -28,6 +29,8 @@ const AHEAD: usize = 64;
 const END_WITHIN: Duration = Duration::from_secs(2);
 /// Facts that nobody has taken for so long are worth a line in the log.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
+/// Objects are applied without the first list after so long.
+const SYNCED_WITHIN: Duration = Duration::from_secs(30);
 /// From this age on, nodes leave their Services to kube-proxy.
 const OUTDATED: Duration = Duration::from_secs(25);
 
@@ -44,6 +47,8 @@ pub struct Feed {
     followed: Followed,
     /// None until everything was listed once.
     session: Option<FactsSession>,
+    /// The servers have the cluster's networks, or this operator reports none.
+    is_synced: watch::Sender<bool>,
 }
 
 /// The kinds that were listed, and are not forbidden now, with their last confirmations.
@@ -112,6 +117,7 @@ impl Feed {
             restores,
             followed: Followed::default(),
             session: None,
+            is_synced: watch::Sender::new(arguments.chart.network.is_none()),
         };
         feed.follow::<Node>(kubernetes, &tell);
         feed.follow::<Namespace>(kubernetes, &tell);
@@ -134,7 +140,23 @@ impl Feed {
             feed.follow::<IpamClaim>(kubernetes, &tell);
             crate::resources::follow(&mut feed, kubernetes, &tell);
         }
+        if arguments.chart.network.is_some() {
+            let kubernetes = kubernetes.clone();
+            let namespace = arguments.lease.lease_namespace.clone();
+            feed.followers.spawn(async move {
+                tokio::select! {
+                    never = surroundings::report(&kubernetes, &namespace, &tell) => match never {},
+                    never = failed_sandboxes::report(&kubernetes, &tell) => match never {},
+                }
+            });
+        }
         feed
+    }
+
+    /// Waits until the servers can compare a subnet with the cluster's networks.
+    pub fn synced(&self) -> impl Future<Output = ()> + use<> {
+        let mut is_synced = self.is_synced.subscribe();
+        async move { drop(timeout(SYNCED_WITHIN, is_synced.wait_for(|is| *is)).await) }
     }
 
     pub fn objects(&self) -> Directory {
@@ -173,7 +195,7 @@ impl Feed {
             error = ended(&mut self.followers) => error,
             never = forward(&mut self.told, &mut self.mode, &mut self.followed, session) => never,
             never = events.run(berth) => never,
-            refused = look_after(session, health) => refused,
+            refused = look_after(session, health, &self.is_synced) => refused,
         }
     }
 
@@ -242,11 +264,16 @@ async fn forward<T>(
 }
 
 /// Says when Berth does not take what it is told; ends when it never will.
-async fn look_after(session: &FactsSession, health: &Health) -> Error {
+async fn look_after(
+    session: &FactsSession,
+    health: &Health,
+    is_synced: &watch::Sender<bool>,
+) -> Error {
     let mut was_settled = false;
     loop {
         let settled = session.settled(SETTLED_WITHIN).await;
         health.settled(settled.is_ok());
+        is_synced.send_modify(|is| *is |= settled.is_ok());
         match &settled {
             Ok(()) if was_settled => sleep(SETTLED_WITHIN).await,
             Ok(()) => info!("Berth's servers are in sync with Kubernetes"),

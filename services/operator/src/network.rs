@@ -3,9 +3,11 @@
 //! The chart's ConfigMap says what the values want. The operator's own ConfigMap, the record, keeps the last choice, so that an
 //! upgrade whose values choose nothing changes nothing. Agents' pods take their conflist and their flags from the record.
 
+pub mod failed_sandboxes;
 mod plan;
 mod policy_mode;
 mod service_cidrs;
+pub mod surroundings;
 
 use std::convert::Infallible;
 use std::time::Duration;

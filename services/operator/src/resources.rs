@@ -18,6 +18,7 @@ mod terway;
 mod vswitch;
 
 pub(crate) use api::{Kind, Resources};
+pub(crate) use controller::is_paused;
 pub(crate) use outside::is_announced;
 
 use std::convert::Infallible;

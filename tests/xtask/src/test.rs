@@ -60,8 +60,16 @@ pub enum Name {
     PathsV2,
     /// With --long: pods on ENIs beside the real kube-proxy in mode IPVS, in qemu
     Ipvs,
-    /// With --long: the guide for kind and k3d, on nodes that imitate theirs
+    /// With --long: the guide for kind and k3d, on nodes that imitate theirs, with containerd 2 and CoreDNS
     TryIt,
+    /// With --long: one node grows to three servers, and the first is switched off
+    Growth,
+    /// With --long: the manual's remedies for a failed install
+    Remedies,
+    /// With --long: new installs after one with a mistyped image
+    Reinstall,
+    /// With --long: wrong subnets, and their correction
+    Subnets,
     /// With --long: DataPath V2 on Linux 5.10, in qemu
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
@@ -222,6 +230,10 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
         Name::TryIt => script("try-it.sh"),
+        Name::Growth => script("growth.sh"),
+        Name::Remedies => script("remedies.sh"),
+        Name::Reinstall => script("reinstall.sh"),
+        Name::Subnets => script("subnets.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Node;
 use crate::kernel::{Kernel, Link, set};
+use crate::settings::overlap;
 use crate::uplink::is_strict;
 use crate::{Error, Mode, NodeNetworks, Request, Uplink, plan, survey};
 
@@ -21,6 +22,13 @@ impl Node {
         let uplink = Uplink::choose(kernel, &self.settings, self.settings.uplink.as_deref())?;
         let mut all = BTreeSet::from_iter(self.cluster.ranges.subnets());
         all.extend(&self.settings.pod_cidrs);
+        if self.settings.api_service_ip.is_some() {
+            // A subnet of the chart's values gets its route only when the servers have accepted it.
+            let stored = self.cluster.networks.keys().copied();
+            all = stored
+                .filter(|one| all.iter().any(|named| overlap(*named, *one)))
+                .collect();
+        }
         all.retain(|subnet| subnet.addr().is_ipv4() || super::has_ipv6());
         self.subnets.clear();
         self.in_lan.clear();

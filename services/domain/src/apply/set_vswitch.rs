@@ -9,7 +9,7 @@ use crate::id::VSwitchName;
 use crate::ledger::vswitches::Entry;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Lease, Phase, VSwitch};
-use crate::version::MACHINES;
+use crate::version::{MACHINES, OWNERS};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,8 +37,9 @@ pub(super) fn decide(context: &Context, command: &SetVSwitch) -> Decided {
         )?,
         ..(**before).clone()
     };
+    let may_move = context.ledger.version() >= OWNERS && before.cloud.is_none();
     for family in Family::ALL {
-        check_family(before.subnet(family), row.subnet(family), family)?;
+        check_family(before.subnet(family), row.subnet(family), family, may_move)?;
     }
     let after = with_exclusions(context, row, &command.exclusions)?;
     replace(context, before, with_reservations(after)?)
@@ -89,10 +90,12 @@ pub(super) fn replace(context: &Context, before: &Arc<VSwitch>, after: VSwitch) 
 }
 
 /// Pods keep their gateway and their prefix's first bits: a CIDR grows around the old one or shrinks into it.
+/// A CIDR that moves loses all its addresses, so [`check_use`] allows that only while none is in use.
 fn check_family(
     before: Option<&Subnet>,
     after: Option<&Subnet>,
     family: Family,
+    may_move: bool,
 ) -> Result<(), Refusal> {
     let field = match family {
         Family::V4 => "ipv4.cidr",
@@ -102,13 +105,13 @@ fn check_family(
         (None, None) => Ok(()),
         (Some(before), Some(after)) if after.family() == family => {
             let holds = |outer: &Subnet, inner: &Subnet| outer.cidr.contains(&inner.cidr);
-            match holds(before, after) || holds(after, before) {
+            match may_move || holds(before, after) || holds(after, before) {
                 true => Ok(()),
                 false => Err(invalid(
                     field,
                     format!(
-                        "{} neither contains nor is inside the current CIDR {}; a vSwitch can only grow or shrink, so create another \
-                         vSwitch for that CIDR",
+                        "{} neither contains nor is inside the current CIDR {}; a cloud's vSwitch cannot move, nor can any before \
+                         cluster version {OWNERS}, so create another vSwitch for that CIDR",
                         after.cidr, before.cidr
                     ),
                 )),
@@ -174,9 +177,11 @@ fn check_use(
             what: "vSwitch",
             name: before.name.to_string(),
             by: format!(
-                "the change would remove {count} address(es) still in use, including {}; release them first (see `berthctl allocation \
-                 list` and `berthctl claim list`)",
-                used.join(", ")
+                "the change would remove {count} address(es) still in use, including {}; release them first: cordon the nodes, delete \
+                 their pods and claims (see `berthctl allocation list --vswitch {name}` and `berthctl claim list`), and uncordon the nodes \
+                 once the change is applied. To keep the pods, add another vSwitch instead",
+                used.join(", "),
+                name = before.name
             ),
         }),
     }

@@ -134,6 +134,12 @@ impl Choice {
         self.plugin_type() == NO_PLUGIN
     }
 
+    /// Whether the main plugin may put pods on the nodes' link, although their subnet is not announced.
+    pub fn shares_link(&self) -> bool {
+        self.plugin_type() != OUR_PLUGIN
+            || self.overlay == Overlay::Off && self.text("uplink").is_some()
+    }
+
     /// For a new cluster.
     fn overlay() -> Self {
         let plugin = json!({"type": OUR_PLUGIN, "mode": "overlay", "ipMasq": true, "capabilities": {"portMappings": true}});

@@ -387,7 +387,7 @@ fn digest(row: Option<&Row>) -> String {
 }
 
 /// Any value but "false" pauses: a misread "yes" would delete a row that was meant to stay.
-pub(super) fn is_paused(object: &DynamicObject) -> bool {
+pub fn is_paused(object: &DynamicObject) -> bool {
     let value = object.annotations().get(PAUSED);
     value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
 }

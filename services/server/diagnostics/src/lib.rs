@@ -15,6 +15,8 @@ pub mod lists;
 pub mod mismatches;
 pub mod objects;
 pub mod outside;
+pub mod overlaps;
+mod pod_network;
 pub mod reason;
 pub mod usage;
 pub mod workloads;

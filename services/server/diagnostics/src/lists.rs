@@ -113,6 +113,7 @@ fn listed_max(reason: &Reason) -> usize {
         | Reason::ClaimLost
         | Reason::NodeSilent
         | Reason::NotCompared
+        | Reason::PodOnOtherNetwork
         | Reason::ReservationEnding => 50,
         _ => 1_000,
     }

@@ -14,6 +14,7 @@ pub use store::age::AGE_EVERY;
 pub use store::declared;
 pub use store::departure::Departure;
 pub use store::list::NamedPod;
+pub use store::network::ClusterNetwork;
 pub use store::place::{NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
 pub use store::policies::{PolicyChanges, PolicyList};
 pub use store::scheduling::SchedulingNode;

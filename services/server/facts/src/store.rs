@@ -6,6 +6,7 @@ pub mod declared;
 pub mod departure;
 pub mod list;
 mod load_test;
+pub mod network;
 mod observed;
 pub mod place;
 pub mod policies;

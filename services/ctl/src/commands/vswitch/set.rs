@@ -35,13 +35,13 @@ pub struct Set {
     name: String,
     #[command(flatten)]
     description: crate::commands::options::description::Description,
-    /// The new IPv4 CIDR; it must contain the current one or lie within it
+    /// The new IPv4 CIDR; it must contain all addresses that are in use
     #[arg(long, value_name = "CIDR")]
     cidr: Option<String>,
     /// The IPv4 gateway, or "none"
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<String>,
-    /// The new IPv6 CIDR; it must contain the current one or lie within it
+    /// The new IPv6 CIDR; it must contain all addresses that are in use
     #[arg(long, value_name = "CIDR")]
     ipv6_cidr: Option<String>,
     /// The IPv6 gateway, or "none"

@@ -237,6 +237,25 @@ fn other_hosts_ranges_stay_reachable() {
     }
 }
 
+/// Promise: a stored subnet that holds the API server's Service is not made unreachable. Without that address it is (the control).
+#[test]
+fn the_api_server_stays_reachable() {
+    let subnet = net("10.96.0.0/12");
+    for api_service_ip in ["10.96.0.1".parse().ok(), None] {
+        let settings = Settings {
+            api_service_ip,
+            overlay: Some(OverlaySettings {
+                direct_routes: false,
+                port: 4789,
+                networks: Vec::new(),
+            }),
+            ..Settings::default()
+        };
+        let ranges = PodRanges::of(&[subnet], &cluster(), &settings, &host().networks);
+        assert_eq!(ranges.exclusive.contains(&subnet), api_service_ip.is_none());
+    }
+}
+
 /// Promise: where pods share the nodes' whole network, no packet of a node or for the router enters the tunnel, whatever the ledger says.
 #[test]
 fn nodes_and_routers_are_never_pods() {

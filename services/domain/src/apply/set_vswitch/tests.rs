@@ -108,6 +108,23 @@ fn a_cidr_grows_and_shrinks() {
     world.bind(bind);
 }
 
+/// Promise: a vSwitch moves to another CIDR once no pod uses it, and not before (the control).
+#[test]
+fn an_unused_vswitch_moves() {
+    let mut world = world();
+    world.raise(crate::version::OWNERS);
+    let bind = world.add("a", "10.0.0.9");
+    world.bind(bind);
+    let moved = || Command::SetVSwitch(set("10.9.0.0/24", &[]));
+    let said = world.refused(moved()).to_string();
+    assert!(said.contains("cordon the nodes"), "{said}");
+    world.release(world.del("a"));
+    world.done(moved());
+    assert_eq!(free(&world), 254);
+    let bind = world.add("b", "10.9.0.9");
+    world.bind(bind);
+}
+
 /// Promise: what cannot be is refused: a CIDR beside the old one or over another vSwitch's, another family, an unknown name.
 #[test]
 fn what_cannot_be() {

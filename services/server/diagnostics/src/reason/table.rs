@@ -104,6 +104,20 @@ reasons! {
             "the operator, or the agent of a node with pods, does not report",
             "check that it runs and reaches the servers";
     }
+    "The pod network" {
+        NoPodCanStart(Cluster: Error) alert "BerthCheckFails",
+            "no node is Ready and has both an agent and a usable subnet with room",
+            "correct the subnet or its zone, or start the agents";
+        PodSetupFailed(Node: Error) alert "BerthCheckFails",
+            "the kubelet has failed for 20 s to give a pod its network, although the servers refuse nothing",
+            "remove the cause that the plugin names";
+        SubnetOverlaps(VSwitch: Warning) alert "",
+            "a stored subnet overlaps the Services, the nodes' network or the API server",
+            "give the vSwitch another CIDR";
+        PodOnOtherNetwork(Pod: Warning) alert "",
+            "the pod has its address from another network plugin",
+            "re-create the pod";
+    }
     "Pods that wait for an address" {
         NoNodeCanServe(Pod: Warning) alert "",
             "the pod has no node, and none can give it its vSwitch, security groups and ENI type",

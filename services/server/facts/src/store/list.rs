@@ -2,6 +2,7 @@
 
 use super::addresses::Addresses;
 use super::declared;
+use super::network::FailedSandbox;
 use super::vms::{self, Vms};
 use super::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;
@@ -41,6 +42,8 @@ pub(super) struct List {
     /// The pods of each Job, whose fact may come after theirs.
     pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
     pub(super) vms: Vms,
+    pub(super) network: Option<v1::ClusterNetworkFact>,
+    pub(super) failed_sandboxes: HashMap<(String, String), FailedSandbox>,
     pub(super) declared: declared::Objects,
     pub(super) policies: HashMap<(String, String), Arc<v1::NetworkPolicyFact>>,
     /// Without this, an empty `policies` says nothing.
@@ -169,6 +172,14 @@ impl List {
             }
             Report::Workload(object) if object.declared.is_some() => {
                 self.declared.take(object, self.heard_at_ms);
+                Ok(())
+            }
+            Report::Workload(object) if object.network.is_some() => {
+                self.network = object.network;
+                Ok(())
+            }
+            Report::Workload(object) if object.sandbox_failure.is_some() => {
+                self.take_failed_sandbox(object);
                 Ok(())
             }
             Report::Workload(object) if vms::is_its_kind(&object) => self.vms.take(object),

@@ -97,10 +97,11 @@ async fn tried(
         .pod_networkings()
         .any(|rule| rule.spec.allocation == AllocationType::ElasticOnly);
     let own_cooling = claims::own_cooling(service, &ledger, &request).await?;
+    let in_use = super::vswitch::overlaps::InUse::read(service, &ledger).await;
     let mut trial = blocking(move || {
         let _turn = turn;
         let mut trial = Trial::new(ledger, template)?;
-        subnets::try_all(&mut trial, &request);
+        subnets::try_all(&mut trial, &request, &in_use);
         reservations::try_all(&mut trial, &request);
         claims::try_all(&mut trial, &request, &own_cooling);
         Ok(trial)

@@ -2,6 +2,7 @@
 
 pub(super) mod cloud;
 mod outside;
+pub(super) mod overlaps;
 mod router;
 mod set;
 
@@ -33,7 +34,11 @@ pub(super) async fn create(
     {
         router::at_create(&mut request);
     }
+    let names_gateway = overlaps::names_gateway(&request);
     let command = cloud::completed(service, request).await?;
+    let ledger = service.backend.reads.read(Ledger::clone).await?;
+    let in_use = overlaps::InUse::read(service, &ledger).await;
+    in_use.check_new(&ledger, &command, names_gateway)?;
     let name = command.name.clone();
     let command = Command::CreateVSwitch(command);
     service.propose(caller, change, command).await?;
@@ -52,17 +57,20 @@ pub(super) async fn set(
     let _alone = service.alone(&request.name).await;
     let known = name.clone();
     let row = service.backend.reads.read(move |ledger| {
-        ledger
-            .vswitch_named(&known)
-            .map(|row| (row.clone(), ledger.version()))
+        let row = ledger.vswitch_named(&known)?;
+        let has_pods = ledger
+            .counts(row.id)?
+            .families()
+            .any(|(_, one)| one.bound > 0);
+        Some((row.clone(), ledger.version(), has_pods))
     });
-    let (row, version) = row.await?.ok_or_else(|| missing(&name))?;
+    let (row, version, has_pods) = row.await?.ok_or_else(|| missing(&name))?;
     cloud::keep_ipv6(&mut request.ipv6_cidr, &row)?;
     if version >= LIFE_CYCLE {
         router::at_set(&mut request, &row);
     }
     let mut command = match request.update_mask.take() {
-        Some(mask) => set::masked(&request, mask.paths, &row)?,
+        Some(mask) => set::masked(&request, mask.paths, &row, has_pods)?,
         None => whole(&request, &row)?,
     };
     // The operator always names these settings, also while an upgrade has not raised the cluster version yet.
@@ -70,6 +78,7 @@ pub(super) async fn set(
         .outside
         .take_if(|new| version < AUDIT && !new.is_set());
     cloud::check_change(service, &row, &command).await?;
+    overlaps::check_change(service, &row, &command).await?;
     let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
     let goes = move |at: IpAddr| {
         let mut left = subnets.iter().flatten();

@@ -1,6 +1,7 @@
 //! Rows that are subnets. An existing one gets the row's tags and description; its other settings are only compared, because pods and
 //! Kubernetes objects depend on them.
 
+use super::super::vswitch::overlaps::{InUse, names_gateway};
 use super::super::{description, notes, quota, vswitch};
 use super::trial::{Action, Trial};
 use crate::grpc::decode::{Decoded, invalid};
@@ -11,9 +12,9 @@ use berth_domain::id::Namespace;
 use berth_domain::row::{Outside, Tag, VSwitch};
 use berth_proto::v1;
 
-pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest) {
+pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest, in_use: &InUse) {
     for subnet in &request.subnets {
-        match try_one(trial, subnet, &request.default_zone) {
+        match try_one(trial, subnet, &request.default_zone, in_use) {
             Ok(action) => trial.note(subnet.row, action),
             Err(why) => trial.refuse(subnet.row, why),
         }
@@ -24,6 +25,7 @@ fn try_one(
     trial: &mut Trial,
     row: &v1::ImportSubnetRequest,
     default_zone: &str,
+    in_use: &InUse,
 ) -> Decoded<Action> {
     let said = row.settings.clone().unwrap_or_default();
     let mut whole = said.clone();
@@ -40,6 +42,7 @@ fn try_one(
     match &known {
         Some(known) => compare(known, &said, &command, &namespaces)?,
         None => {
+            in_use.check_new(&trial.ledger, &command, names_gateway(&said))?;
             trial.step(ImportStep::CreateVSwitch(command))?;
             let (name, note) = (name.clone(), Note::Namespaces(namespaces));
             trial.step(ImportStep::Note(NoteVSwitch { name, note }))?;

@@ -5,7 +5,7 @@ use super::{outside, subnet};
 use crate::grpc::decode::{self, Decoded, number};
 use crate::grpc::limits;
 use berth_domain::address::{
-    AddressRange, Family, NetworkKind, Subnet, merge, number as place, without,
+    AddressRange, Family, NetworkKind, Subnet, merge, number as place, parse, without,
 };
 use berth_domain::command::SetVSwitch;
 use berth_domain::row::{Fencing, VSwitch};
@@ -27,10 +27,11 @@ pub(super) fn masked(
     request: &SetVSwitchRequest,
     paths: Vec<String>,
     row: &VSwitch,
+    has_pods: bool,
 ) -> Decoded<SetVSwitch> {
     let mask = Mask::new(paths, &[&FIELDS[..], &outside::FIELDS].concat())?;
-    let ipv4 = family(&mask, request, row, Family::V4)?;
-    let ipv6 = family(&mask, request, row, Family::V6)?;
+    let ipv4 = family(&mask, request, row, Family::V4, has_pods)?;
+    let ipv6 = family(&mask, request, row, Family::V6, has_pods)?;
     let mut exclusions = match mask.names("exclusions") {
         true => decode::ranges("exclusions", &request.exclusions)?,
         false => own_exclusions(row, [ipv4, ipv6]),
@@ -58,12 +59,13 @@ pub(super) fn masked(
     })
 }
 
-/// A CIDR keeps its gateway, and a gateway its CIDR.
+/// A CIDR keeps its gateway, and a gateway its CIDR. A CIDR that leaves its gateway behind gets the default one, unless pods stay in it.
 fn family(
     mask: &Mask,
     request: &SetVSwitchRequest,
     row: &VSwitch,
     family: Family,
+    has_pods: bool,
 ) -> Decoded<Option<Subnet>> {
     let (fields, said) = match family {
         Family::V4 => (
@@ -81,9 +83,16 @@ fn family(
         true => said[0].clone(),
         false => own(before.map(|subnet| subnet.cidr.to_string())),
     };
+    let is_left_behind = |gateway: IpAddr| {
+        parse::network(&cidr).is_ok_and(|new| {
+            let keeps_pods = has_pods && before.is_some_and(|old| old.cidr.contains(&new));
+            !new.contains(&gateway) && !keeps_pods
+        })
+    };
     let gateway = match (mask.names(fields[1]), before.map(|subnet| subnet.gateway)) {
         (true, _) => said[1].clone(),
         (false, None) => String::new(),
+        (false, Some(Some(gateway))) if is_left_behind(gateway) => String::new(),
         (false, Some(Some(gateway))) => gateway.to_string(),
         (false, Some(None)) if row.kind == NetworkKind::Routed => super::NO_GATEWAY.to_owned(),
         (false, Some(None)) => String::new(),
@@ -154,7 +163,7 @@ mod tests {
 
     fn set(paths: &[&str], request: SetVSwitchRequest) -> SetVSwitch {
         let paths = paths.iter().map(|path| (*path).to_owned()).collect();
-        masked(&request, paths, &row()).expect("well said")
+        masked(&request, paths, &row(), true).expect("well said")
     }
 
     /// Promise: what is set is set, and gateway, exclusions and rest stay: a CIDR that grows gives no router's address to a pod.

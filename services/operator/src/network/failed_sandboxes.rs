@@ -1,0 +1,75 @@
+//! Passes on the kubelets' events about sandboxes that got no network. Only they show the failures of all plugins of a conflist.
+//!
+//! The API server has no cache of events, so this keeps one long watch, where a `Follower` would open one every few seconds.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_proto::v1::WorkloadFact;
+use berth_proto::v1::facts_report::Report;
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Event;
+use kube::api::{WatchEvent, WatchParams};
+use kube::{Api, ResourceExt};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use crate::follower::Told;
+
+/// The API server ends a watch a little earlier.
+const ENDED_WITHIN: Duration = Duration::from_secs(300);
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Reports the last failure of each pod, for ever.
+pub async fn report(kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) -> Infallible {
+    let events = Api::all(kubernetes.clone());
+    let mut before = BTreeSet::new();
+    loop {
+        let mut seen = BTreeSet::new();
+        if let Ok(Err(reason)) = timeout(ENDED_WITHIN, watch(&events, tell, &mut seen)).await {
+            warn!(%reason, "cannot watch events, so `berthctl check` misses pods that get no network; trying again");
+        }
+        let gone = before
+            .difference(&seen)
+            .map(|(namespace, uid)| fact(namespace, uid, None));
+        drop(tell.send(Told::Facts(gone.collect())).await);
+        before = seen;
+        sleep(PAUSE).await;
+    }
+}
+
+/// Begins with the events that exist. `seen` gets their pods' namespaces and uids.
+async fn watch(
+    events: &Api<Event>,
+    tell: &mpsc::Sender<Told>,
+    seen: &mut BTreeSet<(String, String)>,
+) -> kube::Result<()> {
+    let parameters = WatchParams::default().fields("reason=FailedCreatePodSandBox");
+    let mut changes = events.watch(&parameters, "0").await?.boxed();
+    while let Some(change) = changes.next().await {
+        if let WatchEvent::Added(event) | WatchEvent::Modified(event) = change?
+            && let Some(namespace) = event.namespace()
+            && let Some(uid) = event.involved_object.uid
+            && let Some(message) = event.message.filter(|text| text.contains("network"))
+        {
+            drop(
+                tell.send(Told::Facts(vec![fact(&namespace, &uid, Some(message))]))
+                    .await,
+            );
+            seen.insert((namespace, uid));
+        }
+    }
+    Ok(())
+}
+
+fn fact(namespace: &str, uid: &str, message: Option<String>) -> Report {
+    Report::Workload(WorkloadFact {
+        namespace: namespace.into(),
+        name: format!("FailedSandbox/{uid}"),
+        gone: message.is_none(),
+        sandbox_failure: Some(message.unwrap_or_default()),
+        ..WorkloadFact::default()
+    })
+}

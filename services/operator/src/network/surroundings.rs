@@ -1,0 +1,116 @@
+//! Tells the servers what the cluster uses beside its pods' subnets, so that they can refuse a subnet that overlaps it.
+
+use std::convert::Infallible;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use berth_proto::v1::facts_report::Report;
+use berth_proto::v1::{ClusterNetworkFact, WorkloadFact};
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Api;
+use tokio::net::lookup_host;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::plan::Choice;
+use super::{RECORD, service_cidrs};
+use crate::failure::within;
+use crate::follower::Told;
+
+const NAME: &str = "ClusterNetwork/";
+const LOOK_EVERY: Duration = Duration::from_secs(30);
+const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Reports for ever. A failed look holds no other facts up.
+pub async fn report(
+    kubernetes: &kube::Client,
+    namespace: &str,
+    tell: &mpsc::Sender<Told>,
+) -> Infallible {
+    loop {
+        if let Some(network) = look(kubernetes, namespace).await {
+            let fact = Report::Workload(WorkloadFact {
+                name: NAME.into(),
+                network: Some(network),
+                ..WorkloadFact::default()
+            });
+            drop(tell.send(Told::Facts(vec![fact])).await);
+        }
+        drop(tell.send(Told::Confirmed(NAME, Instant::now())).await);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn look(kubernetes: &kube::Client, namespace: &str) -> Option<ClusterNetworkFact> {
+    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
+    let record = within(maps.get(RECORD)).await.ok()?.data?;
+    let choice = Choice::recorded(&record).ok()??;
+    // The chart runs the operator in its node's network namespace.
+    let read = |file| std::fs::read_to_string(file).unwrap_or_default();
+    let mut link_networks = Vec::from_iter(read("/proc/net/route").lines().filter_map(ipv4_link));
+    link_networks.extend(read("/proc/net/ipv6_route").lines().filter_map(ipv6_link));
+    Some(ClusterNetworkFact {
+        is_secondary: choice.is_secondary_only(),
+        shares_link: choice.shares_link(),
+        service_cidrs: service_cidrs::find(kubernetes, namespace).await,
+        api_servers: api_servers(kubernetes).await,
+        link_networks,
+    })
+}
+
+/// The endpoints of the Service `kubernetes`, and the address that this pod calls, which may be a load balancer's.
+async fn api_servers(kubernetes: &kube::Client) -> Vec<String> {
+    let slices = Api::<EndpointSlice>::namespaced(kubernetes.clone(), "default");
+    let slice = within(slices.get("kubernetes")).await.unwrap_or_default();
+    let mut addresses = Vec::from_iter(slice.endpoints.into_iter().flat_map(|one| one.addresses));
+    if let Ok(host) = std::env::var("KUBERNETES_SERVICE_HOST")
+        && let Ok(Ok(found)) = timeout(RESOLVE_WITHIN, lookup_host((host, 0))).await
+    {
+        addresses.extend(found.map(|one| one.ip().to_string()));
+    }
+    addresses
+}
+
+/// The destination of a route without a gateway, unless it is a host route, a default route or a VPN's half of one.
+fn ipv4_link(route: &str) -> Option<String> {
+    let column = |at| u32::from_str_radix(route.split_whitespace().nth(at)?, 16).ok();
+    let network = Ipv4Addr::from(column(1)?.to_ne_bytes());
+    let prefix = column(7)?.count_ones();
+    // An unreachable route has no link.
+    (column(2)? == 0 && (8..32).contains(&prefix) && !route.starts_with('*'))
+        .then(|| format!("{network}/{prefix}"))
+}
+
+/// See [`ipv4_link`].
+fn ipv6_link(route: &str) -> Option<String> {
+    let column = |at| u128::from_str_radix(route.split_whitespace().nth(at)?, 16).ok();
+    let network = Ipv6Addr::from(column(0)?);
+    let prefix = column(1)?;
+    (column(4)? == 0 && (16..128).contains(&prefix) && !route.ends_with(" lo"))
+        .then(|| format!("{network}/{prefix}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a link's network is read in both families, and one behind a router is not (the control).
+    #[test]
+    fn only_links_count() {
+        let ipv4 = |via: u32| {
+            ipv4_link(&format!(
+                "eth0\t006433C6\t{via:08X}\t0001\t0\t0\t0\t00FFFFFF\t0\t0\t0"
+            ))
+        };
+        let ipv6 = |via: u128| {
+            ipv6_link(&format!(
+                "20010db8{0:024} 40 {0:032} 00 {via:032x} 00000100 00000001 00000000 00000001 eth0",
+                0
+            ))
+        };
+        assert_eq!(ipv4(0).as_deref(), Some("198.51.100.0/24"));
+        assert_eq!(ipv6(0).as_deref(), Some("2001:db8::/64"));
+        assert_eq!(ipv4(1).or(ipv6(1)), None);
+    }
+}

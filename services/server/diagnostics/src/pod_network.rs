@@ -1,0 +1,189 @@
+//! Finds out whether pods can start on Berth's network, and which pods run on another.
+
+use crate::finding::{Finding, Subject};
+use crate::overlaps::Surroundings;
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimName, ClusterName, NodeName};
+use berth_domain::row::{AddressState, Node, VSwitch};
+use berth_proto::v1::DeclaredState;
+use berthd_facts::declared::VSWITCH;
+use berthd_facts::{Facts, NamedPod, ZONE_LABEL};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A kubelet has tried again by then.
+const FAILS_FOR_MS: u64 = 20_000;
+/// A refusal by the servers explains a pod's failures for so long.
+const EXPLAINS_FOR_MS: u64 = 120_000;
+
+pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
+    let mut found = Vec::new();
+    // A recovering ledger lacks pods and sessions, and is a finding of its own.
+    if ledger.is_recovering() {
+        return found;
+    }
+    for network in facts.pod_networks() {
+        let surroundings = Surroundings::new(ledger, &network);
+        let mut usable = Vec::new();
+        let mut causes = Vec::new();
+        for row in ledger.vswitches().filter(|row| !row.zone.is_load_test()) {
+            let counts = ledger.counts(row.id).unwrap_or_default();
+            let overlap = surroundings.overlaps(ledger, row, true).into_iter().next();
+            // The audit watches over the hosts in an announced range.
+            if let Some(overlap) = overlap.filter(|_| !row.outside.is_announced()) {
+                let message = format!("vSwitch {}: {}", row.name, overlap.message);
+                found.push(Finding::new(
+                    Reason::SubnetOverlaps,
+                    Subject::named(VSWITCH, &row.name),
+                    message.clone(),
+                ));
+                if surroundings.is_lan(overlap.with)
+                    && counts.families().all(|(_, one)| one.bound == 0)
+                {
+                    causes.push(message);
+                    continue;
+                }
+            }
+            if counts.families().all(|(_, one)| {
+                one.free + one.idle + one.cooling + one.reserved + one.releasing > 0
+            }) {
+                usable.push(&**row);
+            } else {
+                causes.push(format!(
+                    "vSwitch {} is full; widen it, or add another",
+                    row.name
+                ));
+            }
+        }
+        let Some(pods) = facts.current_pods(&network.cluster) else {
+            continue;
+        };
+        if let Some(cause) = obstacle(ledger, facts, &network.cluster, &usable, causes) {
+            let finding = Finding::new(
+                Reason::NoPodCanStart,
+                Subject::cluster(ledger),
+                format!("no pod can start: {cause}"),
+            );
+            found.push(finding.about(&network.cluster));
+        }
+        let mut failing = BTreeMap::new();
+        for pod in pods.iter().filter(|pod| !pod.fact.is_terminating) {
+            if pod.fact.has_address {
+                found.extend(on_other_network(ledger, pod));
+            } else if let Some(finding) = setup_failed(ledger, facts, pod) {
+                failing.insert(&pod.fact.node, finding);
+            }
+        }
+        found.extend(failing.into_values());
+    }
+    found
+}
+
+/// Why no node can give a pod an address; none = one can. `causes` says why the other vSwitches are not `usable`.
+fn obstacle(
+    ledger: &Ledger,
+    facts: &Facts,
+    cluster: &ClusterName,
+    usable: &[&VSwitch],
+    mut causes: Vec<String>,
+) -> Option<String> {
+    let zones = BTreeSet::from_iter(usable.iter().map(|row| row.zone.as_str()));
+    let has_subnet = |row: &Node| {
+        zones.contains(row.zone.as_str()) || row.zone.as_str().is_empty() && !zones.is_empty()
+    };
+    let mut is_served = zones.contains("default");
+    let nodes = facts.scheduling_nodes(cluster);
+    for node in &nodes {
+        if let Some(row) = ledger.node_named(&node.name).filter(|row| has_subnet(row))
+            && node.is_ready
+            && (ledger.open_session(row.id).is_some() || ledger.last_session(row.id).is_none())
+        {
+            return None;
+        }
+        let zone = facts.place(&node.name).and_then(|place| place.zone);
+        is_served |= zone.is_some_and(|zone| zones.contains(zone.as_str()));
+    }
+    let mut refused = facts.unsettled(cluster);
+    refused.retain(|one| one.kind == VSWITCH && one.fact.state() == DeclaredState::Refused);
+    causes.extend(
+        refused
+            .iter()
+            .map(|one| format!("{one} is refused: {}", one.fact.problem)),
+    );
+    Some(if is_served {
+        "no node is both Ready and served by a berth-agent; see `kubectl describe nodes`, and the logs of the agents' pods".into()
+    } else if let Some(cause) = causes.first() {
+        format!(
+            "{cause}. Correct the Helm value subnets and run `helm upgrade`, or edit your own VSwitch object"
+        )
+    } else if zones.is_empty() {
+        "there is no subnet; set the Helm value subnets, and see `kubectl get events --field-selector reason=ValuesRefused`".into()
+    } else {
+        format!(
+            "no node is in a zone that has a subnet ({}); remove the zone from the Helm value subnets, or run `kubectl label node NODE \
+             {ZONE_LABEL}=ZONE`",
+            Vec::from_iter(zones).join(", ")
+        )
+    })
+}
+
+fn has_allocation(ledger: &Ledger, pod: &NamedPod) -> bool {
+    let rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
+    rows.iter().any(|row| row.pod.uid.as_str() == pod.fact.uid)
+}
+
+fn setup_failed(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Finding> {
+    let failure = facts.sandbox_failure(pod, FAILS_FOR_MS)?;
+    let place = ClaimName::of_pod(pod.cluster.clone(), pod.namespace.clone(), pod.name.clone());
+    let is_refused = facts
+        .waits(&place)
+        .is_some_and(|(_, ago_ms)| ago_ms < EXPLAINS_FOR_MS);
+    // A pod shows no address while it pulls its image. If a later plugin is missing, the failed sandbox keeps its allocation.
+    let has_recovered = has_allocation(ledger, pod) && !failure.contains("failed to find plugin");
+    let node = &pod.fact.node;
+    if is_refused || has_recovered || facts.departure(ledger, node).is_some() {
+        return None;
+    }
+    // The sandbox's id comes before that, and differs with each try.
+    let cause = &failure[failure.find("plugin type=").unwrap_or(0)..];
+    let message = format!(
+        "node {node} cannot set up the network of pod {}/{}: {cause:.700}. The kubelet tries again once you have removed that cause",
+        pod.namespace, pod.name
+    );
+    Some(Finding::new(
+        Reason::PodSetupFailed,
+        Subject::node(node),
+        message,
+    ))
+}
+
+fn on_other_network(ledger: &Ledger, pod: &NamedPod) -> Option<Finding> {
+    let address = *pod.fact.addresses.first()?;
+    // An earlier plugin may have had the same subnet. The audit then withholds the address.
+    let is_foreign = ledger.vswitch_containing(address).is_none()
+        || ledger.address_state(address) == Some(AddressState::Foreign)
+            && !has_allocation(ledger, pod);
+    // Terway's pods are in the same VPC, and have findings of their own.
+    if !is_foreign || pod.fact.is_terways {
+        return None;
+    }
+    // A new pod would be no better off on a node that Berth does not serve.
+    ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
+    let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
+    let remedy = match pod.fact.owner.split_once('/') {
+        None => {
+            format!("`kubectl get {object} --output yaml | kubectl replace --force --filename -`")
+        }
+        Some(("Node", _)) => "a change to its manifest on the node".into(),
+        Some(_) => format!("`kubectl delete {object}`"),
+    };
+    let message = format!(
+        "pod {}/{} has {address} from another network plugin, so Berth's pods may not reach it; re-create it with {remedy}",
+        pod.namespace, pod.name
+    );
+    Some(Finding::new(
+        Reason::PodOnOtherNetwork,
+        Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
+        message,
+    ))
+}

@@ -1,0 +1,68 @@
+//! A cluster's own networks, and the pods whose sandboxes got none.
+
+use super::list::{FACTS_MAX, List};
+use super::{Facts, NamedPod};
+use berth_domain::id::ClusterName;
+use berth_proto::v1;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// What one Kubernetes cluster uses beside its pods' subnets.
+#[derive(Clone, Debug)]
+pub struct ClusterNetwork {
+    pub cluster: ClusterName,
+    pub fact: v1::ClusterNetworkFact,
+    /// The addresses of all Nodes but virtual and Windows ones: a virtual Node may show its pod's.
+    pub nodes: BTreeMap<IpAddr, String>,
+}
+
+pub(super) struct FailedSandbox {
+    since_ms: u64,
+    message: String,
+}
+
+impl List {
+    pub(super) fn take_failed_sandbox(&mut self, fact: v1::WorkloadFact) {
+        let key = (fact.namespace, fact.name);
+        let before = self.failed_sandboxes.remove(&key);
+        if !fact.gone && self.failed_sandboxes.len() < FACTS_MAX {
+            let since_ms = before.map_or(self.heard_at_ms, |one| one.since_ms);
+            let message = fact.sandbox_failure.unwrap_or_default();
+            self.failed_sandboxes
+                .insert(key, FailedSandbox { since_ms, message });
+        }
+    }
+}
+
+impl Facts {
+    /// The clusters whose pod network is Berth's, however old the facts are.
+    pub fn pod_networks(&self) -> Vec<ClusterNetwork> {
+        let state = self.state();
+        let found = state.real_clusters().filter_map(|(cluster, known)| {
+            let list = known.current.as_ref()?;
+            let nodes = list.nodes.values().filter(|node| list.supports(&node.name));
+            let addresses = nodes.flat_map(|node| {
+                let parsed = node.addresses.iter().flat_map(|text| text.parse());
+                parsed.map(|address| (address, node.name.clone()))
+            });
+            Some(ClusterNetwork {
+                cluster: cluster.clone(),
+                fact: list.network.clone().filter(|fact| !fact.is_secondary)?,
+                nodes: addresses.collect(),
+            })
+        });
+        found.collect()
+    }
+
+    /// The kubelet's last message about the pod's network, if the first came at least `for_ms` ago.
+    pub fn sandbox_failure(&self, pod: &NamedPod, for_ms: u64) -> Option<String> {
+        let key = (
+            pod.namespace.to_string(),
+            format!("FailedSandbox/{}", pod.fact.uid),
+        );
+        let state = self.state();
+        let list = state.clusters.get(&pod.cluster)?.current.as_ref()?;
+        let failure = list.failed_sandboxes.get(&key)?;
+        (list.heard_at_ms >= failure.since_ms + for_ms).then(|| failure.message.clone())
+    }
+}
