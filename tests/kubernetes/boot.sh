@@ -6,6 +6,7 @@ node=$1 folder=$STATE/nodes/$1 pki=$STATE/pki
 place "$node"
 cd /
 hostname "$node"
+PATH=${CONTAINERD_BIN:+$CONTAINERD_BIN:}$PATH
 
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /run/{cgroup,fake,hold,lock}

@@ -8,7 +8,7 @@ STATE=$CLUSTERS/$NAME
 # shellcheck source=/dev/null
 if [ -e "$STATE/options" ]; then . "$STATE/options"; fi
 : "${NODES:=3}" "${PROXY:=iptables}" "${STACK:=ipv4}" "${TOPOLOGY:=lan}" "${POD_CIDR:=}" "${EVICT_AFTER:=300}"
-: "${STRICT:=}" "${LEAN:=}" "${LIKE:=}" "${CNI_BIN:=/usr/lib/cni}" "${K8S_BIN:=$STATE/bin}"
+: "${STRICT:=}" "${LEAN:=}" "${LIKE:=}" "${CONTAINERD_BIN:=}" "${CNI_BIN:=/usr/lib/cni}" "${K8S_BIN:=$STATE/bin}"
 export KUBECONFIG=$STATE/pki/admin.conf
 
 OUTSIDE4=203.0.113.1

@@ -91,10 +91,10 @@ leftovers_of() { # NODE
 }
 is_clean() { is_on "$1" && [ -z "$(leftovers_of "$1")" ]; }
 
-start_cluster() { # FOLDER
+start_cluster() { # FOLDER [TAG]
   mkdir -p "$STATE"/{images,plugins}
   ln -s "$1/berthctl" "$STATE/plugins/kubectl-berth"
-  "$HARNESS/image.sh" "$1" >"$STATE/images/berth.tar"
+  "$HARNESS/image.sh" "$1" "${2:-}" >"$STATE/images/berth.tar"
   "$HARNESS/up.sh" >/dev/null
 }
 

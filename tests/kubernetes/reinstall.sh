@@ -1,0 +1,67 @@
+#!/bin/bash
+# Promise: an install with a mistyped image leaves nothing that harms the next one, or that one's uninstall.
+#
+# reinstall.sh FOLDER, with the programs in this folder.
+set -euo pipefail
+programs=$(realpath "${1:?usage: reinstall.sh FOLDER}")
+export NAME=${NAME:-again-$$} NODES=1 LEAN=1 PATIENCE=240
+. "$(dirname "$0")/testing.sh"
+. "$HARNESS/pods.sh"
+
+install_chart() { # NAMESPACE [HELM-ARGUMENT...]
+  helm install berth "$HARNESS/../../deploy/chart" --create-namespace --set 'subnets[0].cidr=10.244.0.0/16' \
+    --set replicas=1,image.pullPolicy=Never --namespace "$@" >/dev/null
+}
+# Helm uninstalls at once, and its hooks have the wrong image too.
+fail_to_install() { # NAMESPACE [HELM-ARGUMENT...]
+  if install_chart "$@" --set image.tag=mistyped --rollback-on-failure --timeout 10s; then fail "the mistyped image runs"; fi
+  if has_no_hooks >/dev/null; then fail "the failed install has left no hook"; fi
+}
+has_no_hooks() {
+  local all
+  all=$(kubectl get pods,jobs,daemonsets,serviceaccounts,roles,rolebindings,clusterroles,clusterrolebindings --all-namespaces --output name) &&
+    ! grep -E '/berth-(cleanup|uninstall)' <<<"$all"
+}
+has_finalizer() { [ -n "$(kubectl get vswitches --output 'jsonpath={.items[*].metadata.finalizers}')" ]; }
+check_install() { # NEW-POD
+  retry "$PATIENCE" has_no_hooks || has_no_hooks
+  kubectl --namespace berth rollout status daemonset/berth-agent "--timeout=${PATIENCE}s" >/dev/null
+  start_pod "$1" n1
+  retry "$PATIENCE" on cp ping -c 1 -W 1 "$(address_of "$1")"
+  retry "$PATIENCE" has_finalizer
+}
+uninstall() { helm uninstall berth --namespace berth --timeout "${PATIENCE}s" >/dev/null; }
+
+start_cluster "$programs"
+
+step "two failed installs leave hooks in kube-system and, with a pull secret, in their own namespace"
+fail_to_install first
+fail_to_install first --set 'imagePullSecrets[0].name=registry'
+
+step "an install in another namespace removes them"
+install_chart berth --take-ownership
+check_install one
+
+step "an install cancels a working clean-up, and the node without pods keeps its tunnel"
+tunnel=$(on cp cat /sys/class/net/vxlan.berth/ifindex)
+uninstall
+kubectl --namespace kube-system wait daemonset/berth-cleanup '--for=jsonpath={.status.numberReady}=1' "--timeout=${PATIENCE}s"
+install_chart berth
+check_install two
+[ "$(on cp cat /sys/class/net/vxlan.berth/ifindex)" = "$tunnel" ] || fail "the clean-up has removed the tunnel"
+
+step "the hooks' image appears just before the next install"
+helm uninstall berth --namespace berth --no-hooks >/dev/null
+fail_to_install berth
+"$HARNESS/image.sh" "$programs" mistyped >"$STATE/late.tar"
+"$HARNESS/load.sh" "$STATE/late.tar" >/dev/null
+install_chart berth
+check_install three
+retry "$PATIENCE" on cp ping -c 1 -W 1 "$(address_of one)"
+
+step "the last uninstall cleans the nodes"
+kubectl delete pods --all >/dev/null
+uninstall
+in_parallel "$(all_nodes)" retry "$PATIENCE" is_clean
+retry "$PATIENCE" has_no_hooks || has_no_hooks
+step "passed"
