@@ -9,7 +9,7 @@
   {{- fail $refusal }}
 {{- end }}
 # Refuses a number of replicas that would stop a member, also where Helm cannot look into the cluster. Tools apply the other objects after
-# a refusal, so it covers each one that depends on that number. Scaling to zero, as a restore does, stays allowed.
+# a refusal, so it covers each workload. Scaling to zero, as a restore does, stays allowed.
 # Both objects outlive the release, as the members do.
 apiVersion: {{ $api }}
 kind: ValidatingAdmissionPolicy
@@ -24,10 +24,10 @@ spec:
     namespaceSelector:
       matchLabels: {kubernetes.io/metadata.name: {{ quote $namespace }}}
     resourceRules:
-      - apiGroups: [apps, rbac.authorization.k8s.io]
+      - apiGroups: [apps]
         apiVersions: [v1]
         operations: [CREATE, UPDATE]
-        resources: [statefulsets, statefulsets/scale, daemonsets, deployments, roles]
+        resources: [statefulsets, statefulsets/scale, daemonsets, deployments]
         resourceNames: [berth, berth-agent, berth-operator]
   variables:
     - name: needed

@@ -127,14 +127,12 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: berth-op
 subjects:
   - {kind: ServiceAccount, name: berth-operator, namespace: {{ .Release.Namespace }}}
 ---
-# Kubernetes cannot restrict "create" to names.
+# Kubernetes cannot restrict "create" to names. The role names all three servers, because some may outlast a lower `replicas`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: berth-operator
   namespace: {{ .Release.Namespace }}
-  annotations:
-    berth.io/replicas: {{ quote .Values.replicas }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -150,7 +148,7 @@ rules:
     resources: [secrets]
     resourceNames:
       - berth-authority
-      {{- range until (int .Values.replicas) }}
+      {{- range until 3 }}
       - berth-member-{{ . }}
       {{- end }}
     verbs: [get, update]
@@ -177,14 +175,14 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     resourceNames:
-      {{- range until (int .Values.replicas) }}
+      {{- range until 3 }}
       - berth-{{ . }}
       {{- end }}
     verbs: [patch, delete]
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     resourceNames:
-      {{- range until (int .Values.replicas) }}
+      {{- range until 3 }}
       - data-berth-{{ . }}
       {{- end }}
     verbs: [get, delete]
@@ -209,7 +207,7 @@ rules:
     resources: [services]
     resourceNames:
       - berth
-      {{- range until (int .Values.replicas) }}
+      {{- range until 3 }}
       - berth-{{ . }}
       {{- end }}
     verbs: [get]

@@ -41,4 +41,3 @@ mod pauses;
 mod scheduling;
 mod servers;
 mod subnets;
-mod volumes;

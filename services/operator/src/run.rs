@@ -16,7 +16,7 @@ use crate::lease::Candidate;
 use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
 use crate::scheduling::Scheduling;
-use crate::volumes::Volumes;
+use crate::servers::Volumes;
 use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets};
 
 /// As the servers name the source of facts.

@@ -10,12 +10,14 @@ mod record;
 mod rollout;
 mod scale;
 mod verdict;
+mod volumes;
 
 pub use hosts::{CONFIG_MAP as HOSTS, Publisher, text as hosts_text};
 pub use membership::Membership;
 pub use mirror::{mirror, watch_config_map};
 pub use mover::Mover;
 pub use rollout::Rollout;
+pub use volumes::Volumes;
 
 use std::time::Duration;
 

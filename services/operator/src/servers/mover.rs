@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::verdict::{Verdict, pinned_to, verdict};
+use super::volumes::HOSTNAME;
 use super::{LOOK_EVERY, node_of};
 use crate::chain;
 use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
-use crate::volumes::HOSTNAME;
 
 /// Of one namespace.
 pub struct Mover {

@@ -5,8 +5,8 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::record::Members;
+use super::volumes::{is_bound, selected_node};
 use super::{is_ready, node_of};
-use crate::volumes::{is_bound, selected_node};
 
 /// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";

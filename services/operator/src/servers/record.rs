@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::PostParams;
 
-use crate::failure::{Failure, within};
+use crate::failure::{FORBIDDEN, Failure, within};
 
 const CONFIG_MAP: &str = "berth-members";
 
@@ -53,10 +53,12 @@ impl Members {
 pub struct Record(ConfigMap);
 
 impl Record {
+    /// A role that was written for an earlier release cannot read the record, and has none.
     pub async fn read(maps: &Api<ConfigMap>) -> Result<Self, Failure> {
-        Ok(Self(
-            within(maps.get_opt(CONFIG_MAP)).await?.unwrap_or_default(),
-        ))
+        match within(maps.get_opt(CONFIG_MAP)).await {
+            Err(failure) if failure.is(FORBIDDEN) => Ok(Self(ConfigMap::default())),
+            found => Ok(Self(found?.unwrap_or_default())),
+        }
     }
 
     pub fn members(&self) -> Members {

@@ -67,7 +67,7 @@ impl Rollout {
         };
         let same = before.filter(|(uid, _)| *uid == pod.uid());
         let since = same.map_or_else(Instant::now, |(_, since)| since);
-        if since.elapsed() < PATIENCE && !is_spare(pod, &members) {
+        if since.elapsed() < PATIENCE && !is_spare(pod, &members) && !cannot_start(pod) {
             self.candidate = Some((pod.uid(), since));
             return Ok(());
         }
@@ -97,6 +97,16 @@ fn is_spare(pod: &Pod, members: &Members) -> bool {
     node_of(pod).is_none() && !members.contains(&pod.name_any())
 }
 
+/// Whether a container lacks its image or configuration, or has crashed.
+fn cannot_start(pod: &Pod) -> bool {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| &status.container_statuses);
+    let mut states = containers.flatten().filter_map(|one| one.state.as_ref());
+    states.any(|state| state.running.is_none())
+}
+
 /// None while an updated server is not ready, because the new revision may be the broken one.
 fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Option<&'a Pod> {
     let (spare, needed): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| is_spare(pod, members));
@@ -104,6 +114,13 @@ fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Op
         return Some(pod);
     }
     let unready = Vec::from_iter(needed.iter().filter(|pod| !is_ready(pod)));
+    // Without a leader, the updated servers may be waiting for one that only the new revision can start.
+    let broken = needed
+        .iter()
+        .find(|pod| is_outdated(pod, revision) && cannot_start(pod));
+    if broken.is_some() && unready.len() == needed.len() {
+        return broken.copied();
+    }
     if let Some(first) = unready.first() {
         return unready
             .iter()
@@ -140,10 +157,11 @@ mod tests {
             ..Members::default()
         };
         let pods = servers.iter().enumerate().map(|(at, (revision, ready))| {
+            let state = if *ready == "Crashed" { "waiting" } else { "running" };
             let pod = json!({
                 "metadata": {"name": format!("berth-{at}"), "labels": {REVISION: revision}},
                 "spec": {"containers": [], "nodeName": (!ready.is_empty()).then_some("node")},
-                "status": {"conditions": [{"type": "Ready", "status": ready}]},
+                "status": {"conditions": [{"type": "Ready", "status": ready}], "containerStatuses": [{"state": {state: {}}}]},
             });
             serde_json::from_value(pod).expect("a pod")
         });
@@ -173,5 +191,7 @@ mod tests {
         assert_eq!(next([up, up, up]), None);
         assert_eq!(next([up, up, failing]), None);
         assert_eq!(next([down, down, failing]), None);
+        let crashed = ("old", "Crashed");
+        assert_eq!(next([crashed, down, failing]).as_deref(), Some("berth-0"));
     }
 }

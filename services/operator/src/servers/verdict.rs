@@ -5,7 +5,7 @@ use std::time::Duration;
 use berth_proto::v1::{ListMembersResponse, Member};
 use k8s_openapi::api::core::v1::PersistentVolume;
 
-use crate::volumes::HOSTNAME;
+use super::volumes::HOSTNAME;
 
 /// A Node that was deleted by mistake is back in this time if somebody restarts its kubelet.
 const GRACE: Duration = Duration::from_secs(30);
@@ -61,10 +61,12 @@ fn obstacle(server: &str, list: &ListMembersResponse) -> Option<String> {
     let is_joining = |member: &Member| {
         member.role == "learner" && !member.stays_learner && member.recently_active
     };
-    if list.changing || list.members.iter().any(is_joining) {
+    let voters = list.members.iter().filter(|member| member.role == "voter");
+    // The learner of a sole voter may be waiting for this very server.
+    let has_vote = !voters.clone().all(|voter| is_other(&voter));
+    if list.changing || has_vote && list.members.iter().any(is_joining) {
         return Some("another server is joining the Berth cluster. This server will move automatically afterwards".to_owned());
     }
-    let voters = list.members.iter().filter(|member| member.role == "voter");
     let mut others = voters.clone().filter(is_other);
     if others.clone().count() * 2 <= voters.count() {
         return Some(NO_MAJORITY.to_owned());
@@ -107,7 +109,8 @@ mod tests {
         assert_eq!(verdict("a", GRACE / 2, Some(&healthy)), Verdict::Wait);
         let cut_short = list(&[LOST, B, C, ("a", "learner", false)]);
         let never_started = list(&[("", "voter", false), B, C]);
-        for members in [healthy, cut_short, never_started] {
+        let awaited = list(&[("a", "learner", false), B, ("c", "learner", true)]);
+        for members in [healthy, cut_short, never_started, awaited] {
             assert_eq!(verdict("a", GRACE, Some(&members)), Verdict::Move);
         }
     }

@@ -8,20 +8,23 @@ use axum::routing::get;
 use berth_raft::status::Status;
 use berth_telemetry::{CONTENT_TYPE, Registry};
 use berthd_leader::Backend;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A scrape that finds the replica's thread busy for longer gets what is known without it.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Two learners of a sole voter are promoted within this time, unless one of them is lost.
+const PROMOTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub fn router(
     registry: Registry,
     (gauges, backend): (Gauges, Backend),
     is_ready: impl Fn() -> bool + Clone + Send + Sync + 'static,
 ) -> Router {
+    let started = Instant::now();
     let probed = backend.clone();
     let ready = move |uri: Uri| {
         let (backend, reaches_a_leader) = (probed.clone(), is_ready());
-        async move { readiness(&backend, reaches_a_leader, &uri).await }
+        async move { readiness(&backend, reaches_a_leader, started.elapsed(), &uri).await }
     };
     let scrape = move || {
         let (registry, gauges, backend) = (registry.clone(), gauges.clone(), backend.clone());
@@ -34,10 +37,11 @@ pub fn router(
 }
 
 /// `/readyz?voter` is for a disruption budget: a learner adds nothing to the majority, so no other member may go yet.
-/// `/readyz?settled` also accepts the only learner of a sole voter, which may wait for a third server for ever.
+/// `/readyz?settled` also accepts a learner of a sole voter, which may wait for a third server for ever.
 async fn readiness(
     backend: &Backend,
     reaches_a_leader: bool,
+    uptime: Duration,
     uri: &Uri,
 ) -> (StatusCode, &'static str) {
     if !reaches_a_leader {
@@ -49,8 +53,8 @@ async fn readiness(
     let is_ready = match uri.query() {
         Some("voter") => holds(backend, has_vote).await,
         Some("settled") => {
-            holds(backend, |status| {
-                has_vote(status) || is_second_server(status)
+            holds(backend, move |status| {
+                has_vote(status) || awaits_third_server(status, uptime)
             })
             .await
         }
@@ -72,11 +76,15 @@ fn has_vote(status: &Status) -> bool {
     status.membership.voters.contains(me) && (outgoing.is_empty() || outgoing.contains(me))
 }
 
-fn is_second_server(status: &Status) -> bool {
-    status.membership.voters.len() == 1 && status.membership.learners == [status.member]
+fn awaits_third_server(status: &Status, uptime: Duration) -> bool {
+    let is_only_learner = status.membership.learners == [status.member];
+    status.membership.voters.len() == 1 && (is_only_learner || uptime > PROMOTED_WITHIN)
 }
 
-async fn holds(backend: &Backend, condition: fn(&Status) -> bool) -> bool {
+async fn holds(
+    backend: &Backend,
+    condition: impl FnOnce(&Status) -> bool + Send + 'static,
+) -> bool {
     let read = backend.reads.read_stale(move |_, status| condition(status));
     matches!(tokio::time::timeout(PATIENCE, read).await, Ok(Ok(true)))
 }

@@ -117,7 +117,7 @@ async fn too_few_replicas_are_refused() {
             )
         };
         let refusal = apply().expect_err("two members would stop");
-        for kind in ["statefulsets", "daemonsets", "deployments", "roles"] {
+        for kind in ["statefulsets", "daemonsets", "deployments"] {
             assert!(refusal.contains(kind), "{kind}: {refusal}");
         }
 

@@ -6,7 +6,7 @@ use crate::tree::Tree;
 const HEAD: &str = "\
 # Error codes
 
-Every error has a message for people and a code for programs. [Troubleshooting](../troubleshooting.md) goes by symptom, and explains
+Every error has a message for people and a code for programs. [Another page](symptoms.md) goes by symptom, and explains
 the reasons of Kubernetes events.
 
 ## CNI codes

@@ -8,14 +8,14 @@ use crate::tree::Tree;
 const VALUES: &str = "\
 # Chart values
 
-Only `subnets` is required, unless `network.mode` is `secondary`. [Berth on Kubernetes](../kubernetes.md) says what to set for which cluster, and
+Only `subnets` is required, unless `network.mode` is `secondary`. [Installation details](installation.md#other-clusters) says what to set for which cluster, and
 [values.yaml](../../chart/values.yaml) has examples. Helm refuses a key that the chart does not know.
 ";
 
 const OBJECTS: &str = "\
 # Objects
 
-The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) explains them, and the condition `Ready` that each has.
+The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) explains them, and each has [the condition `Ready`](claims.md#the-condition-ready).
 ";
 
 pub fn values(tree: &Tree) -> Generated {

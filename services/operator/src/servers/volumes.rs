@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{
-    HostPathVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
+    ConfigMap, HostPathVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
     ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec,
     VolumeNodeAffinity,
 };
@@ -16,6 +16,7 @@ use kube::{Api, ResourceExt};
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::record::{Members, Record};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, within};
 
@@ -35,6 +36,7 @@ pub struct Volumes {
     claims: Api<PersistentVolumeClaim>,
     volumes: Api<PersistentVolume>,
     nodes: Api<Node>,
+    maps: Api<ConfigMap>,
 }
 
 // === impl Volumes ===
@@ -47,6 +49,7 @@ impl Volumes {
             claims: Api::namespaced(kubernetes.clone(), namespace),
             volumes: Api::all(kubernetes.clone()),
             nodes: Api::all(kubernetes.clone()),
+            maps: Api::namespaced(kubernetes.clone(), namespace),
         }
     }
 
@@ -68,11 +71,14 @@ impl Volumes {
         let claims = within(self.claims.list(&ListParams::default()))
             .await?
             .items;
-        // Two servers cannot run on one node, so the second one gets no volume there.
-        let held = claims.iter().filter(|claim| holds_a_server(claim));
-        let mut taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
+        let members = Record::read(&self.maps).await?.members();
+        // Two servers cannot run on one node, so a member's node gets no second volume.
+        let held = claims
+            .iter()
+            .filter(|claim| holds_a_member(claim, &members));
+        let taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
         for claim in &claims {
-            let Some(node) = wanted_on(claim).filter(|node| taken.insert(node)) else {
+            let Some(node) = wanted_on(claim).filter(|node| !taken.contains(node)) else {
                 continue;
             };
             let named = ListParams::default().fields(&format!("metadata.name={node}"));
@@ -114,8 +120,12 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
         .is_some_and(|spec| spec.volume_name.is_some())
 }
 
-fn holds_a_server(claim: &PersistentVolumeClaim) -> bool {
-    is_bound(claim) && claim.name_any().starts_with("data-berth-")
+fn holds_a_member(claim: &PersistentVolumeClaim, members: &Members) -> bool {
+    let name = claim.name_any();
+    is_bound(claim)
+        && name
+            .strip_prefix("data-")
+            .is_some_and(|server| members.contains(server))
 }
 
 /// It has the claim's own id in its path: who deletes a claim wants an empty volume next time.
