@@ -4,6 +4,7 @@ mod applied;
 mod chart;
 mod deleted;
 mod import;
+mod leftovers;
 mod network;
 mod outside;
 mod policies;
