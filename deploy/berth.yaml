@@ -33,6 +33,9 @@ spec:
     matchLabels:
       app.kubernetes.io/name: berth
       app.kubernetes.io/component: server
+    # A sole voter has no majority to protect, and its node must stay drainable.
+    matchExpressions:
+      - {key: berth.io/no-redundancy, operator: DoesNotExist}
 ---
 # On every node: the agent, which answers the plugin, and beside it what gets the node's certificate and installs the plugin.
 apiVersion: v1
@@ -67,7 +70,7 @@ data:
   subnets.json: |
     [
       {
-        "cidr": "10.88.0.0/16",
+        "cidr": "10.244.0.0/16",
         "name": "pods",
         "zone": "default"
       }
@@ -1227,12 +1230,12 @@ spec:
                   - message: must be none, link or bgp
                     rule: self.matches('(?i)^ *(none|link|bgp)? *$')
                 cidr:
-                  description: The IPv4 subnet. It can be widened, or narrowed if it still contains
-                    all addresses in use.
+                  description: The IPv4 subnet. It can change to any CIDR that contains all addresses
+                    in use.
                   maxLength: 64
                   type: string
                   x-kubernetes-validations:
-                  - message: must be an IPv4 subnet such as 10.88.0.0/16
+                  - message: must be an IPv4 subnet such as 10.244.0.0/16
                     rule: self.matches('^ *[0-9.]+/[0-9.]+ *$')
                 cloudID:
                   description: The id of this vSwitch in a VPC, such as vsw-0abc. Berth reads its
@@ -1274,7 +1277,7 @@ spec:
                   maxLength: 64
                   type: string
                   x-kubernetes-validations:
-                  - message: must be an IPv6 subnet such as fd00:88::/64, or auto with cloudID
+                  - message: must be an IPv6 subnet such as fd00:244::/64, or auto with cloudID
                     rule: self.matches(':.*/[0-9]+ *$') || self == 'auto'
                 ipv6Gateway:
                   description: The IPv6 gateway. Defaults to the subnet's first address; set it
@@ -1410,6 +1413,15 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
+  # No subnet may hold the API server's addresses.
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    resourceNames: [kubernetes]
+    verbs: [get]
+  # Kubelets report the pods that get no network.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [watch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
@@ -1451,6 +1463,9 @@ rules:
   - apiGroups: [berth.io]
     resources: [vswitches]
     verbs: [get, create]
+  - apiGroups: [berth.io]
+    resources: [vswitches]
+    verbs: [delete]
   # Copies of Terway's rules.
   - apiGroups: [berth.io]
     resources: [podnetworkings]
@@ -1523,7 +1538,7 @@ rules:
     resourceNames: [berth-hosts]
     verbs: [list, watch]
 ---
-# Kubernetes cannot restrict "create" to names.
+# Kubernetes cannot restrict "create" to names. The role names all three servers, because some may outlast a lower `replicas`.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -1550,7 +1565,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-ca, berth-node]
+    resourceNames: [berth-ca, berth-members, berth-node]
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
@@ -1575,6 +1590,15 @@ rules:
       - data-berth-1
       - data-berth-2
     verbs: [get, delete]
+  # To add servers and a second operator as nodes come.
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [berth]
+    verbs: [get, patch]
+  - apiGroups: [apps]
+    resources: [deployments/scale]
+    resourceNames: [berth-operator]
+    verbs: [get, patch]
   # Only as a dry run: before Kubernetes 1.33, a refused Service is the one way to learn the Service CIDRs.
   - apiGroups: [""]
     resources: [services]
@@ -1637,6 +1661,8 @@ metadata:
   namespace: berth
   annotations:
     helm.sh/resource-policy: keep
+    # Argo CD must not delete it in a sync that is refused.
+    argocd.argoproj.io/sync-options: PruneLast=true
 spec:
   selector:
     statefulset.kubernetes.io/pod-name: berth-0
@@ -1653,6 +1679,8 @@ metadata:
   namespace: berth
   annotations:
     helm.sh/resource-policy: keep
+    # Argo CD must not delete it in a sync that is refused.
+    argocd.argoproj.io/sync-options: PruneLast=true
 spec:
   selector:
     statefulset.kubernetes.io/pod-name: berth-1
@@ -1669,6 +1697,8 @@ metadata:
   namespace: berth
   annotations:
     helm.sh/resource-policy: keep
+    # Argo CD must not delete it in a sync that is refused.
+    argocd.argoproj.io/sync-options: PruneLast=true
 spec:
   selector:
     statefulset.kubernetes.io/pod-name: berth-2
@@ -1685,6 +1715,8 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: agent
+  annotations:
+    "berth.io/replicas": "3"
 spec:
   selector:
     matchLabels:
@@ -1796,6 +1828,8 @@ spec:
               value: json
             - name: BERTH_AGENT_NODE_IPS
               valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
+            - name: BERTH_AGENT_API_SERVICE_IP
+              value: $(KUBERNETES_SERVICE_HOST)
             - name: BERTH_AGENT_OVERLAY_NETWORKS
               value: "pods"
             - name: BERTH_AGENT_OVERLAY
@@ -1886,8 +1920,10 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: operator
+  annotations:
+    "berth.io/replicas": "3"
 spec:
-  replicas: 2
+  # The operator sets its own replicas: a second pod without a node would block every rollout.
   # The old pod has to go first: there may be no free node for one more.
   strategy:
     type: RollingUpdate
@@ -2002,6 +2038,8 @@ metadata:
   labels:
     app.kubernetes.io/name: berth
     app.kubernetes.io/component: server
+  annotations:
+    "berth.io/replicas": "3"
 spec:
   serviceName: berth
   replicas: 3
@@ -2084,6 +2122,11 @@ spec:
               value: /var/lib/berth
             - name: BERTH_MEMBERS
               value: "name=berth-0,client=https://$(BERTH_0_SERVICE_HOST):7400,peer=https://$(BERTH_0_SERVICE_HOST):7401;name=berth-1,client=https://$(BERTH_1_SERVICE_HOST):7400,peer=https://$(BERTH_1_SERVICE_HOST):7401;name=berth-2,client=https://$(BERTH_2_SERVICE_HOST):7400,peer=https://$(BERTH_2_SERVICE_HOST):7401"
+            # The operator chooses the server that creates the cluster. The others vote once there are three.
+            - name: BERTH_BOOTSTRAP_FILE
+              value: /etc/berth-bootstrap/state
+            - name: BERTH_MIN_VOTERS
+              value: "3"
             - name: BERTH_HOSTS_FILE
               value: /etc/berth-hosts/hosts
             - name: BERTH_LISTEN_CLIENT
@@ -2111,9 +2154,9 @@ spec:
             - {name: client, containerPort: 7400}
             - {name: peer, containerPort: 7401}
             - {name: metrics, containerPort: 7402}
-          # Ready: it reaches a leader and has its vote, so that another one may be evicted. A server that waits for the others is alive.
+          # Ready: it reaches a leader and has its vote, so that another one may be evicted; or it is the second of two servers.
           readinessProbe:
-            httpGet: {host: 127.0.0.1, port: 7402, path: "/readyz?voter"}
+            httpGet: {host: 127.0.0.1, port: 7402, path: "/readyz?settled"}
             periodSeconds: 3
           resources: {"limits":{"memory":"2Gi"},"requests":{"cpu":"100m","memory":"256Mi"}}
           securityContext:
@@ -2123,9 +2166,14 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/berth}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
+            - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
             - {name: hosts, mountPath: /etc/berth-hosts, readOnly: true}
             - {name: backups, mountPath: /var/backups/berth}
       volumes:
+        - name: bootstrap
+          downwardAPI:
+            items:
+              - {path: state, fieldRef: {fieldPath: "metadata.annotations['berth.io/initial-cluster-state']"}}
         - {name: hosts, configMap: {name: berth-hosts, optional: true}}
         # The operator makes them; the pods wait until they are there.
         - name: tls
@@ -2170,6 +2218,44 @@ spec:
           requests:
             storage: "10Gi"
 ---
+# Refuses a number of replicas that would stop a member, also where Helm cannot look into the cluster. Tools apply the other objects after
+# a refusal, so it covers each workload. Scaling to zero, as a restore does, stays allowed.
+# Both objects outlive the release, as the members do.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-members.berth
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  failurePolicy: Ignore
+  paramKind: {apiVersion: v1, kind: ConfigMap}
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "berth"}
+    resourceRules:
+      - apiGroups: [apps]
+        apiVersions: [v1]
+        operations: [CREATE, UPDATE]
+        resources: [statefulsets, statefulsets/scale, daemonsets, deployments]
+        resourceNames: [berth, berth-agent, berth-operator]
+  variables:
+    - name: needed
+      expression: int(params.data.minReplicas)
+    - name: value
+      expression: object.metadata.?annotations[?'berth.io/replicas'].orValue('')
+    - name: isValueTooLow
+      expression: >-
+        variables.value != '' && int(variables.value) < variables.needed &&
+        (oldObject == null || oldObject.metadata.?annotations[?'berth.io/replicas'].orValue('') != variables.value)
+    - name: size
+      expression: "request.resource.resource == 'statefulsets' && oldObject != null ? dyn(object).spec.?replicas.orValue(0) : 0"
+    - name: isSizeTooLow
+      expression: variables.size > 0 && variables.size < variables.needed && variables.size < dyn(oldObject).spec.?replicas.orValue(0)
+  validations:
+    - expression: "!variables.isValueTooLow && !variables.isSizeTooLow"
+      message: "this number of replicas would stop a server that is a member of the Berth cluster. Keep replicas=3, which works on any number of nodes. To go to one server: (1) see `kubectl berth member list`; berth-0 must run, and if it is a learner, run `kubectl berth member promote berth-0`; (2) run `kubectl berth member remove NAME-OR-ID` for each other member, silent ones first; (3) ten seconds later, set replicas=1; (4) run `kubectl --namespace berth delete --ignore-not-found persistentvolumeclaim data-berth-1 data-berth-2`. If all servers' data are gone, delete the ConfigMap berth-members instead"
+---
 # A StatefulSet ignores disruption budgets, and restarts one server while another is down. This makes it wait.
 # Both objects outlive the release: once the last binding is deleted, an API server stops watching the parameters until it restarts.
 apiVersion: admissionregistration.k8s.io/v1
@@ -2188,6 +2274,8 @@ spec:
       matchLabels:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
+      matchExpressions:
+        - {key: berth.io/no-redundancy, operator: DoesNotExist}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:
@@ -2204,6 +2292,17 @@ spec:
   validations:
     - expression: "!variables.isRollout || !variables.isReady || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
       message: another Berth server is not ready, and restarting this one would cost the majority. The rollout continues when that server is ready; see its pod's events and log
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-members.berth
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  policyName: berth-members.berth
+  paramRef: {name: berth-members, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

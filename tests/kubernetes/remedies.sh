@@ -46,7 +46,7 @@ on cp iptables --append INPUT --in-interface eth0 --protocol tcp --dport 7400:74
 
 symptom "'replica' not allowed" install --set replica=3
 remedy "Helm refuses a value"
-install >/dev/null 2>&1
+install --set replicas=3 >/dev/null 2>&1
 
 symptom 'violates PodSecurity' own get events --field-selector reason=FailedCreate
 remedy "No pod of Berth appears"

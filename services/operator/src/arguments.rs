@@ -190,7 +190,7 @@ pub struct Chart {
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,
     /// Manage the server pods that match this label selector: publish their addresses in the ConfigMap berth-hosts and in --hosts-file,
-    /// and move a server whose node was deleted
+    /// choose the first one, add others as nodes come, and move a server whose node was deleted
     #[arg(
         long,
         env = "BERTH_SERVERS",

@@ -253,7 +253,7 @@ fn another_main_plugin_gets_v1() {
     for mode in ["network.mode=bridge", "network.mode=secondary"] {
         let rendered = rendered(&[PLAIN[0], mode, "network.dataPath=auto"]).expect("it renders");
         assert!(rendered.contains("IPAM_ONLY\n              value: \"true\""));
-        assert!(!rendered.contains("endpointslices"));
+        assert!(!rendered.contains("[endpointslices]\n    verbs: [list"));
     }
 }
 
