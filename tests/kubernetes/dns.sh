@@ -2,11 +2,11 @@
 # CoreDNS on the pod network, behind the address that the kubelets give to pods. It forwards nothing. Source it after testing.sh.
 
 add_coredns() ( # PROGRAM
-  mkdir -p "$STATE/coredns/root/bin"
-  cp "$1" "$STATE/coredns/root/bin/coredns"
+  mkdir -p "$STATE/coredns/rootfs/bin"
+  cp "$1" "$STATE/coredns/rootfs/bin/coredns"
   cd "$STATE/coredns" || exit
   printf '%s\n' '.:53 {' errors ready 'kubernetes cluster.local' '}' >root/Corefile
-  pack_image root localhost/coredns:1 '["coredns", "-conf", "/Corefile"]' >image.tar
+  pack_image rootfs localhost/coredns:1 '["coredns", "-conf", "/Corefile"]' >image.tar
   "$HARNESS/load.sh" image.tar >/dev/null
   kubectl --namespace kube-system create serviceaccount coredns
   kubectl create clusterrole coredns --verb list,watch --resource namespaces,services,endpoints,endpointslices.discovery.k8s.io

@@ -18,6 +18,7 @@ use crate::failure::within;
 use crate::subnets::NOTE;
 use crate::{Error, chain, cluster};
 
+/// Set by the operator on the ConfigMap berth-cluster: whether Berth has ENIs, for the warning of `helm uninstall`.
 const HAS_ENIS: &str = "berth.io/has-enis";
 /// People uninstall right after `cloud release`.
 const INTERVAL: Duration = Duration::from_secs(1);

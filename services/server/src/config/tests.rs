@@ -49,6 +49,7 @@ fn the_example_names_every_option_and_parses() {
         "rejoin",
         "learner",
         "initial_cluster_state",
+        "bootstrap_file",
         "print_config",
         "help",
         "version",

@@ -22,7 +22,11 @@ fn spawn(plan: &Plan, place: usize, state: &str) -> Berthd {
         "--bootstrap-file",
         &file,
     ];
-    plan.spawn(place, 3, &flags)
+    Berthd::start(
+        plan.command(place, 3)
+            .args(flags)
+            .env("BERTH_TEST_PATIENT", "1"),
+    )
 }
 
 fn start(plan: &Plan, place: usize, state: &str) -> Berthd {
@@ -52,9 +56,9 @@ async fn readiness(server: &Berthd, query: &str, code: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_voter_grows_to_three() {
     let plan = Plan::new(3);
+    let mut first = start(&plan, 2, "New\r\n");
     let mut second = spawn(&plan, 0, "");
     second.until("waiting until the bootstrap file");
-    let mut first = start(&plan, 2, "New\r\n");
     tell(&plan, 0, "existing");
     first.until("stay learners");
     second.until_ready();

@@ -12,6 +12,7 @@ use std::process::Command;
 
 /// What somebody changes who does without Helm: the subnet and the image.
 const PLAIN: [&str; 1] = ["subnets[0].cidr=10.244.0.0/16"];
+const LISTS_ENDPOINTS: &str = "[endpointslices]\n    verbs: [list";
 const VSWITCHES: &str = "cloud.vSwitches={vsw-a,vsw-b}";
 
 const HEAD: &str = "\
@@ -227,7 +228,7 @@ fn the_data_path_is_read_as_people_write_it() {
             assert!(rendered.contains(&variable), "{written}: {variable}");
         }
         for part in [
-            "endpointslices",
+            LISTS_ENDPOINTS,
             "BERTH_SERVICES\n              value: \"true\"",
         ] {
             assert!(rendered.contains(part), "{written}: {part}");
@@ -243,7 +244,7 @@ fn default_values_choose_no_data_path() {
     let plain = plain();
     assert!(plain.contains("key: BERTH_AGENT_DATA_PATH, optional: true"));
     assert!(!plain.contains("name: BERTH_AGENT_DATA_PATH"));
-    assert!(plain.contains("endpointslices") && plain.contains("FIND_CGROUP"));
+    assert!(plain.contains(LISTS_ENDPOINTS) && plain.contains("FIND_CGROUP"));
     assert!(!plain.contains("dataPath:"));
 }
 
@@ -253,7 +254,7 @@ fn another_main_plugin_gets_v1() {
     for mode in ["network.mode=bridge", "network.mode=secondary"] {
         let rendered = rendered(&[PLAIN[0], mode, "network.dataPath=auto"]).expect("it renders");
         assert!(rendered.contains("IPAM_ONLY\n              value: \"true\""));
-        assert!(!rendered.contains("[endpointslices]\n    verbs: [list"));
+        assert!(!rendered.contains(LISTS_ENDPOINTS));
     }
 }
 

@@ -15,6 +15,7 @@ use super::{annotations, context};
 use crate::kubernetes::json::{items, name, text};
 use crate::output::view::terway::{Finding, Kind};
 
+/// The label that chooses a node's pool.
 pub const POOL_LABEL: &str = "berth.io/pool";
 /// Berth's shortest, and that of Terway's reservations.
 const TTL_MIN: Duration = Duration::from_secs(300);
