@@ -5,7 +5,7 @@ add_coredns() ( # PROGRAM
   mkdir -p "$STATE/coredns/rootfs/bin"
   cp "$1" "$STATE/coredns/rootfs/bin/coredns"
   cd "$STATE/coredns" || exit
-  printf '%s\n' '.:53 {' errors ready 'kubernetes cluster.local' '}' >root/Corefile
+  printf '%s\n' '.:53 {' errors ready 'kubernetes cluster.local' '}' >rootfs/Corefile
   pack_image rootfs localhost/coredns:1 '["coredns", "-conf", "/Corefile"]' >image.tar
   "$HARNESS/load.sh" image.tar >/dev/null
   kubectl --namespace kube-system create serviceaccount coredns
