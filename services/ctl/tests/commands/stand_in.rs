@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
-use berth_proto::v1::admin_server::{Admin, AdminServer};
+use berth_proto::v1::admin_server::AdminServer;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::facts_server::{Facts, FactsServer};
 use berth_proto::v1::*;
@@ -45,7 +45,7 @@ impl StandIn {
         endpoint
     }
 
-    fn note(&self, request: &impl std::fmt::Debug) {
+    fn note(&self, request: &dyn std::fmt::Debug) {
         self.asked
             .lock()
             .expect("no panic under it")
@@ -64,23 +64,14 @@ fn refused() -> Status {
     Status::with_details(tonic::Code::AlreadyExists, refusal.message, details.into())
 }
 
-type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<Response<T>, Status>> + Send + 'a>>;
-
-/// Written as `async_trait` would, because it does not look into macros.
-macro_rules! not_scripted {
-    ($($name:ident($request:ty) -> $response:ty;)*) => { $(
-        fn $name<'a, 'b>(&'a self, request: Request<$request>) -> Answer<'b, $response>
-        where 'a: 'b, Self: 'b
-        {
-            self.note(request.get_ref());
-            Box::pin(async { Err(Status::unimplemented("the stand-in has no answer to that")) })
-        }
-    )* };
-}
+berth_testkit_core::fake_admin!(StandIn);
 
 #[tonic::async_trait]
-impl Admin for StandIn {
-    type WatchHistoryStream = Pin<Box<dyn Stream<Item = Result<EventGroup, Status>> + Send>>;
+impl FakeAdmin for StandIn {
+    fn refuse(&self, request: &dyn std::fmt::Debug) -> Status {
+        self.note(request);
+        Status::unimplemented("the stand-in has no answer to that")
+    }
 
     async fn create_v_switch(
         &self,
@@ -207,50 +198,6 @@ impl Admin for StandIn {
             differences: vec![orphan],
             ..CompareCloudResponse::default()
         }))
-    }
-
-    async fn watch_history(
-        &self,
-        _: Request<WatchHistoryRequest>,
-    ) -> Result<Response<Self::WatchHistoryStream>, Status> {
-        Err(Status::unimplemented("the stand-in has no answer to that"))
-    }
-
-    not_scripted! {
-        set_v_switch(SetVSwitchRequest) -> VSwitch;
-        delete_v_switch(DeleteVSwitchRequest) -> DeleteResponse;
-        get_v_switch(GetVSwitchRequest) -> VSwitch;
-        list_v_switches(ListVSwitchesRequest) -> ListVSwitchesResponse;
-        set_bgp_peer(SetBgpPeerRequest) -> BgpPeer;
-        delete_bgp_peer(DeleteBgpPeerRequest) -> DeleteResponse;
-        list_bgp_peers(ListBgpPeersRequest) -> ListBgpPeersResponse;
-        remove_node(RemoveNodeRequest) -> DeleteResponse;
-        get_node(GetNodeRequest) -> Node;
-        set_node_pool(SetNodePoolRequest) -> NodePool;
-        adopt_eni(AdoptEniRequest) -> Eni;
-        delete_eni(DeleteEniRequest) -> DeleteResponse;
-        release_cloud(ReleaseCloudRequest) -> ReleaseCloudResponse;
-        delete_node_pool(DeleteNodePoolRequest) -> DeleteResponse;
-        get_node_pool(GetNodePoolRequest) -> NodePool;
-        list_node_pools(ListNodePoolsRequest) -> ListNodePoolsResponse;
-        list_enis(ListEnisRequest) -> ListEnisResponse;
-        list_jobs(ListJobsRequest) -> ListJobsResponse;
-        cloud_status(CloudStatusRequest) -> CloudStatusResponse;
-        create_claim(CreateClaimRequest) -> Claim;
-        delete_claim(DeleteClaimRequest) -> DeleteResponse;
-        release_claim(ReleaseClaimRequest) -> Claim;
-        list_sessions(ListSessionsRequest) -> ListSessionsResponse;
-        get_claim(GetClaimRequest) -> Claim;
-        list_allocations(ListAllocationsRequest) -> ListAllocationsResponse;
-        release_allocations(ReleaseAllocationsRequest) -> ReleaseAllocationsResponse;
-        explain_pod(ExplainPodRequest) -> ExplainPodResponse;
-        cluster_status(ClusterStatusRequest) -> ClusterStatusResponse;
-        transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse;
-        list_members(ListMembersRequest) -> ListMembersResponse;
-        promote_member(PromoteMemberRequest) -> ChangeMemberResponse;
-        remove_member(RemoveMemberRequest) -> ChangeMemberResponse;
-        set_cluster_version(SetClusterVersionRequest) -> SetClusterVersionResponse;
-        capacity(CapacityRequest) -> CapacityResponse;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The part of the test kit that links none of Berth's code, so that xtask and the lowest crates can use it.
 
 pub mod berthd;
+mod fake_admin;
 pub mod measurement;
 pub mod polling;
 pub mod port;
