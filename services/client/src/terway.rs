@@ -1,4 +1,30 @@
-//! The keys of Terway's `eni-config` that have no equivalent in Berth. The agent and `berthctl import terway` both list them.
+//! What the keys of Terway's `eni-config` become in Berth. The agent and `berthctl import terway` both read these tables.
+
+/// (key, the flag of `berthctl pool set` that takes its values, the NodePool's field that takes its value unchanged)
+const POOL_KEYS: &[(&str, &str, Option<&str>)] = &[
+    ("max_pool_size", "--max-idle", Some("maxIdle")),
+    ("min_pool_size", "--min-idle", Some("minIdle")),
+    ("ip_warm_up_size", "--warm-up", Some("warmUp")),
+    (
+        "idle_ip_reclaim_after",
+        "--reclaim-after",
+        Some("reclaimAfter"),
+    ),
+    (
+        "idle_ip_reclaim_interval",
+        "--reclaim-every",
+        Some("reclaimEvery"),
+    ),
+    (
+        "idle_ip_reclaim_batch_size",
+        "--reclaim-batch",
+        Some("reclaimBatch"),
+    ),
+    ("security_group", "--security-group", None),
+    ("security_groups", "--security-group", None),
+    ("eni_tags", "--eni-tag", None),
+    ("eni_tag_filter", "--eni-tag", None),
+];
 
 /// (keys, why Berth has nothing for them)
 const IGNORED: &[(&str, &str)] = &[
@@ -85,4 +111,16 @@ pub fn why_ignored(key: &str) -> Option<&'static str> {
         .iter()
         .find(|(keys, _)| keys.split(' ').any(|one| one == key));
     found.map(|(_, why)| *why)
+}
+
+/// The flag of `berthctl pool set` that takes the values of a key in lower case.
+pub fn pool_flag(key: &str) -> Option<&'static str> {
+    let (_, flag, _) = POOL_KEYS.iter().find(|(known, ..)| *known == key)?;
+    Some(flag)
+}
+
+/// The NodePool's field that takes the value of a key in lower case unchanged.
+pub fn pool_field(key: &str) -> Option<&'static str> {
+    let (_, _, field) = POOL_KEYS.iter().find(|(known, ..)| *known == key)?;
+    *field
 }

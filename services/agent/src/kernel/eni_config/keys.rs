@@ -3,29 +3,13 @@
 use std::collections::BTreeSet;
 
 use berth_address::parse;
+use berth_client::terway::{pool_flag, why_ignored};
 use berth_proto::v1::{LinkOptions, PodRoute};
 use serde_json::{Map, Value};
 
-/// (key, the flag of `berthctl pool set` that takes its values)
-const POOL_FLAGS: &[(&str, &str)] = &[
-    ("max_pool_size", "--max-idle"),
-    ("min_pool_size", "--min-idle"),
-    ("ip_warm_up_size", "--warm-up"),
-    ("idle_ip_reclaim_after", "--reclaim-after"),
-    ("idle_ip_reclaim_interval", "--reclaim-every"),
-    ("idle_ip_reclaim_batch_size", "--reclaim-batch"),
-    ("security_group", "--security-group"),
-    ("security_groups", "--security-group"),
-    ("eni_tags", "--eni-tag"),
-    ("eni_tag_filter", "--eni-tag"),
-];
-
 /// The values of all keys that share this key's flag. A second `pool set` would replace the list of the first.
 pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
-    let flag = |key: &str| {
-        let is_meant = |(known, _): &&(&str, &str)| key.trim().eq_ignore_ascii_case(known);
-        POOL_FLAGS.iter().find(is_meant).map(|(_, flag)| *flag)
-    };
+    let flag = |key: &str| pool_flag(&key.trim().to_ascii_lowercase());
     let own = flag(key)?;
     let alike = keys.iter().filter(|(other, _)| flag(other) == Some(own));
     let all: BTreeSet<String> = alike.flat_map(|(_, value)| words(value)).collect();
@@ -34,7 +18,7 @@ pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
 
 /// What the key became.
 pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {
-    if let Some(why) = berth_client::terway::why_ignored(key) {
+    if let Some(why) = why_ignored(key) {
         return Ok(format!("ignored: {why}"));
     }
     if words(value).is_empty() {
@@ -105,7 +89,7 @@ fn command(key: &str, value: &Value) -> Option<String> {
             if is("ordered") { "most-free" } else { "random" }
         ),
         "enable_eni_trunking" => format!("--mode {}", if is("true") { "trunk" } else { "shared" }),
-        _ => each(POOL_FLAGS.iter().find(|(known, _)| *known == key)?.1),
+        _ => each(pool_flag(key)?),
     };
     Some(format!("berthctl pool set POOL {flags}"))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_client::terway::why_ignored;
+use berth_client::terway::{pool_field, pool_flag, why_ignored};
 use serde_json::{Value, json};
 
 use super::context::texts;
@@ -15,18 +15,8 @@ const CONFIG_LABEL: &str = "terway-config";
 const EXCLUSIVE_LABEL: &str = "k8s.aliyun.com/exclusive-mode-eni-type";
 /// Berth's pods reach it through their node by default.
 const NODE_LOCAL_DNS: &str = "169.254.20.10/32";
-/// (Terway's key, the NodePool's field that takes its value)
-const FIELDS: [(&str, &str); 6] = [
-    ("max_pool_size", "maxIdle"),
-    ("min_pool_size", "minIdle"),
-    ("ip_warm_up_size", "warmUp"),
-    ("idle_ip_reclaim_after", "reclaimAfter"),
-    ("idle_ip_reclaim_interval", "reclaimEvery"),
-    ("idle_ip_reclaim_batch_size", "reclaimBatch"),
-];
-/// They shape the pool in another way, or Berth finds their values by itself.
-const CARRIED_OVER: &str = "vswitches security_group security_groups eni_tags eni_tag_filter vswitch_selection_policy enable_eni_trunking \
-    ip_stack region_id service_cidr version cniversion name type";
+/// The keys without a [`pool_flag`] that shape the pool, or whose values Berth finds by itself.
+const CARRIED_OVER: &str = "vswitches vswitch_selection_policy enable_eni_trunking ip_stack region_id service_cidr version cniversion name type";
 
 #[derive(Debug, Default)]
 pub struct Config {
@@ -164,7 +154,7 @@ impl Config {
         }
         // Terway keeps nothing warm on an exclusive node.
         for (key, value) in entries(&self.daemon).filter(|_| !self.is_exclusive) {
-            if let Some((_, field)) = FIELDS.iter().find(|(known, _)| known == key) {
+            if let Some(field) = pool_field(key) {
                 spec[field] = value.clone();
             }
         }
@@ -237,14 +227,10 @@ fn advice(key: &str, value: &Value) -> Option<String> {
 }
 
 fn remark(key: &str) -> Option<&'static str> {
+    if pool_flag(key).is_some() || CARRIED_OVER.split(' ').any(|known| known == key) {
+        return None;
+    }
     Some(match key {
-        _ if CARRIED_OVER
-            .split(' ')
-            .chain(FIELDS.map(|(known, _)| known))
-            .any(|known| known == key) =>
-        {
-            return None;
-        }
         "extra_routes" | "mtu" => {
             "to apply it, copy eni-config into Berth's namespace, and set the Helm value agent.eniConfig"
         }
