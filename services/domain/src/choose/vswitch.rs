@@ -1,7 +1,6 @@
 //! The addresses of one vSwitch as its actor sees them: what to give out next, and where to take some back.
 
 mod family;
-mod forecast;
 
 use super::{AddressSet, Families};
 use crate::address::{AddressRange, Family, address, number};
@@ -9,7 +8,6 @@ use crate::id::{NodeId, VSwitchId};
 use crate::ledger::{Counts, Ledger};
 use crate::row::{Change, Phase, Recovery, VSwitch};
 use family::FamilyPool;
-use forecast::Forecast;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -19,7 +17,6 @@ pub struct VSwitchPool {
     vswitch: Arc<VSwitch>,
     counts: Counts,
     families: [Option<FamilyPool>; 2],
-    forecast: Forecast,
     /// A recovery is open: nothing is given out, and nothing taken back.
     recovery: Option<Arc<Recovery>>,
 }
@@ -41,12 +38,10 @@ impl VSwitchPool {
             }
         }
         let counts = ledger.vswitches.get(id)?.counts;
-        let forecast = Forecast::default();
         Some(Self {
             vswitch,
             counts,
             families,
-            forecast,
             recovery: ledger.recoveries.open().cloned(),
         })
     }
@@ -112,9 +107,9 @@ impl VSwitchPool {
     }
 
     /// Chooses and promises up to `count` sets with an address of each family: never-used ones first, then those
-    /// that are free longest. Fewer come back if there are no more. `now_ms` is any steady clock's, for the forecast.
-    pub fn take(&mut self, count: u32, families: Families, now_ms: u64) -> Vec<AddressSet> {
-        self.take_within(count, families, None, now_ms)
+    /// that are free longest. Fewer come back if there are no more.
+    pub fn take(&mut self, count: u32, families: Families) -> Vec<AddressSet> {
+        self.take_within(count, families, None)
     }
 
     /// The same, only out of `ranges` if there are any.
@@ -123,7 +118,6 @@ impl VSwitchPool {
         count: u32,
         families: Families,
         ranges: Option<&[AddressRange]>,
-        now_ms: u64,
     ) -> Vec<AddressSet> {
         let mut sets = Vec::new();
         while self.recovery.is_none()
@@ -132,7 +126,6 @@ impl VSwitchPool {
         {
             sets.push(set);
         }
-        self.forecast.took(now_ms, sets.len() as u64);
         sets
     }
 
@@ -193,15 +186,6 @@ impl VSwitchPool {
         free.saturating_sub(promised as u128)
     }
 
-    /// Complete sets that can be taken now.
-    pub fn available_sets(&self, families: Families) -> u128 {
-        families
-            .iter()
-            .map(|family| self.available(family))
-            .min()
-            .unwrap_or(0)
-    }
-
     /// Warm addresses to take back, from the node that has most, then the next; at most `count` of a family, and none of
     /// nodes that are passed over. They are not named again before they are seen elsewhere, or [`Self::keep`] is said.
     pub fn reclaim(
@@ -246,13 +230,6 @@ impl VSwitchPool {
         let pools = self.families.iter().flatten();
         let due = pools.filter_map(|pool| pool.cooling_due_within_ms(ranges));
         due.min()
-    }
-
-    /// In how many ms from `now_ms` the scarcest family is used up at the rate of the last takes; none = not in sight.
-    pub fn exhausted_in_ms(&self, now_ms: u64) -> Option<u64> {
-        let families = Families::of(&self.vswitch);
-        self.forecast
-            .exhausted_in_ms(self.available_sets(families), now_ms)
     }
 }
 

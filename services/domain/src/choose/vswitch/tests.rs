@@ -46,7 +46,7 @@ impl Seen {
     }
 
     fn take(&mut self) -> Option<IpAddr> {
-        self.pool.take(1, V4, 0).pop().map(|set| set[0])
+        self.pool.take(1, V4).pop().map(|set| set[0])
     }
 
     fn bind(&mut self, sandbox: &str, address: IpAddr) {
@@ -164,15 +164,14 @@ fn complete_sets() {
     world.vswitch = world.vswitch(create_vswitch("dual", ipv4, ipv6));
     let mut pool = VSwitchPool::new(&world.ledger, world.vswitch).expect("a pool");
     let families = Families::of(pool.vswitch());
-    assert_eq!(pool.available_sets(families), 3);
-    let sets = pool.take(5, families, 0);
+    let sets = pool.take(5, families);
     assert_eq!(sets.len(), 3);
     assert_eq!(sets[0], [ip("10.1.0.1"), ip("fd00::1")]);
     assert_eq!(
         (pool.available(Family::V4), pool.available(Family::V6)),
         (251, 0)
     );
-    assert_eq!(pool.take(1, V4, 0), [[ip("10.1.0.4")]]);
+    assert_eq!(pool.take(1, V4), [[ip("10.1.0.4")]]);
 }
 
 /// Promise: warm addresses are taken back from the node that has most, none twice, and one that stays can be asked for again.
@@ -180,7 +179,7 @@ fn complete_sets() {
 fn reclaim_from_the_richest() {
     let mut seen = Seen::new(World::new());
     let [poor, rich] = seen.world.nodes;
-    let taken: Vec<IpAddr> = seen.pool.take(7, V4, 0).concat();
+    let taken: Vec<IpAddr> = seen.pool.take(7, V4).concat();
     seen.stock(poor, &taken[..2]);
     seen.stock(rich, &taken[2..]);
     let first = seen.pool.reclaim(3, Family::V4, NOBODY);
@@ -224,7 +223,7 @@ fn reclaim_from_the_richest() {
 fn a_node_is_passed_over() {
     let mut seen = Seen::new(World::new());
     let [poor, rich] = seen.world.nodes;
-    let taken: Vec<IpAddr> = seen.pool.take(7, V4, 0).concat();
+    let taken: Vec<IpAddr> = seen.pool.take(7, V4).concat();
     seen.stock(poor, &taken[..2]);
     seen.stock(rich, &taken[2..]);
     let mut named = |passed: &[NodeId]| -> Vec<(NodeId, usize)> {
@@ -255,7 +254,7 @@ fn made_anew_it_is_the_same() {
         seen.observe();
     }
     let mut anew = VSwitchPool::new(&seen.world.ledger, seen.world.vswitch).expect("a pool");
-    assert_eq!(anew.take(300, V4, 0), seen.pool.take(300, V4, 0));
+    assert_eq!(anew.take(300, V4), seen.pool.take(300, V4));
 }
 
 /// Promise (A15): from empty to full a pool gives out every address once, then none.
@@ -264,7 +263,7 @@ fn every_address_once() {
     let mut world = World::new();
     world.vswitch = world.vswitch(create_vswitch("large", subnet("10.16.0.0/16", None), None));
     let mut pool = VSwitchPool::new(&world.ledger, world.vswitch).expect("a pool");
-    let all: BTreeSet<AddressSet> = pool.take(u32::MAX, V4, 0).into_iter().collect();
+    let all: BTreeSet<AddressSet> = pool.take(u32::MAX, V4).into_iter().collect();
     assert_eq!(all.len(), 65_534);
-    assert_eq!(pool.take(1, V4, 0), Vec::<AddressSet>::new());
+    assert_eq!(pool.take(1, V4), Vec::<AddressSet>::new());
 }

@@ -73,15 +73,12 @@ impl Deferred {
         pool: &mut VSwitchPool,
         waiting: &Waiting,
         ranges: Option<&[AddressRange]>,
-        now_ms: u64,
     ) -> Vec<Vec<IpAddr>> {
         if self.stale_peers.is_none() {
-            return pool.take_within(waiting.count, waiting.families, ranges, now_ms);
+            return pool.take_within(waiting.count, waiting.families, ranges);
         }
         let mut take = |pool: &mut VSwitchPool| loop {
-            let set = pool
-                .take_within(1, waiting.families, ranges, now_ms)
-                .pop()?;
+            let set = pool.take_within(1, waiting.families, ranges).pop()?;
             if !set.iter().any(|address| self.is_stale(address)) {
                 return Some(set);
             }
@@ -100,7 +97,6 @@ impl Deferred {
         &mut self,
         pool: &mut VSwitchPool,
         waiting: &Waiting,
-        now_ms: u64,
     ) -> Vec<Vec<IpAddr>> {
         let ranges = waiting.ranges.as_deref();
         let fits = |address: &IpAddr| {
@@ -114,7 +110,7 @@ impl Deferred {
                 pool.give_back(&oldest);
             }
         }
-        pool.take_within(waiting.count, waiting.families, ranges, now_ms)
+        pool.take_within(waiting.count, waiting.families, ranges)
     }
 
     fn is_stale(&self, address: &IpAddr) -> bool {

@@ -65,7 +65,7 @@ impl IpAllocatorState {
             waiting.refuse(Failure::Refused(recovery.refusal(|_| None)));
             return None;
         }
-        let sets = self.take(&waiting, now_ms);
+        let sets = self.take(&waiting);
         if !sets.is_empty() {
             self.grant(waiting, sets, out);
             return None;
@@ -86,7 +86,7 @@ impl IpAllocatorState {
         let is_relief_near =
             matches!(relief, Relief::Waits) && (self.expiring || !self.reclaiming.is_empty());
         if !is_relief_near && let Pool::Ready(pool, _) = &mut self.pool {
-            let sets = self.deferred.take_any(pool, &waiting, now_ms);
+            let sets = self.deferred.take_any(pool, &waiting);
             if !sets.is_empty() {
                 self.grant(waiting, sets, out);
                 return None;
@@ -101,7 +101,7 @@ impl IpAllocatorState {
         }
     }
 
-    fn take(&mut self, waiting: &Waiting, now_ms: u64) -> Vec<Vec<IpAddr>> {
+    fn take(&mut self, waiting: &Waiting) -> Vec<Vec<IpAddr>> {
         let Pool::Ready(pool, _) = &mut self.pool else {
             return Vec::new();
         };
@@ -109,14 +109,12 @@ impl IpAllocatorState {
         if ranges.is_none()
             && let Some(preferred) = self.foreign.preferred_ranges(&self.row)
         {
-            let sets = self
-                .deferred
-                .take_others(pool, waiting, Some(&preferred), now_ms);
+            let sets = self.deferred.take_others(pool, waiting, Some(&preferred));
             if !sets.is_empty() {
                 return sets;
             }
         }
-        self.deferred.take_others(pool, waiting, ranges, now_ms)
+        self.deferred.take_others(pool, waiting, ranges)
     }
 
     fn grant(&mut self, waiting: Waiting, mut sets: Vec<Vec<IpAddr>>, out: &mut Vec<Effect>) {
