@@ -44,13 +44,13 @@ const FAULTS_KEPT: usize = 20;
 /// All of this run, as the leader has them.
 pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed>, Error> {
     let mut listed = Vec::new();
-    let mut request = ListAllocationsRequest {
+    let request = ListAllocationsRequest {
         page_size: PAGE_SIZE,
         ..Default::default()
     };
-    loop {
-        let page = client.list_allocations(request.clone()).await;
-        let page = page.map_err(|source| setup::failed("list allocations", source))?;
+    let failed = |source| setup::failed("list allocations", source);
+    let mut pages = client.pages(request);
+    while let Some(page) = pages.next().await.map_err(failed)? {
         let ours = page.allocations.into_iter().filter_map(|allocation| {
             let key = allocation.attachment?;
             let is_ours = key.container_id.starts_with(run_prefix);
@@ -60,11 +60,8 @@ pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed
             })
         });
         listed.extend(ours);
-        if page.next_page_token.is_empty() {
-            return Ok(listed);
-        }
-        request.page_token = page.next_page_token;
     }
+    Ok(listed)
 }
 
 /// Compares. Pure.

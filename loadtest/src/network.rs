@@ -191,24 +191,14 @@ async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>,
 
 /// The ledger's revision, and its bound addresses.
 async fn ledger(prepared: &Prepared) -> Result<(u64, u64), Error> {
-    let mut request = berth_proto::v1::ListNodesRequest {
+    let request = berth_proto::v1::ListNodesRequest {
         page_size: 500,
         ..Default::default()
     };
-    let mut pods = 0;
-    loop {
-        let page = prepared.client.list_nodes(request.clone()).await;
-        let page = page.map_err(|source| setup::failed("list the nodes", source))?;
-        pods += page
-            .nodes
-            .iter()
-            .map(|node| u64::from(node.allocations))
-            .sum::<u64>();
-        request.page_token = page.next_page_token;
-        if request.page_token.is_empty() {
-            return Ok((page.revision, pods));
-        }
-    }
+    let nodes = prepared.client.list_all(request).await;
+    let nodes = nodes.map_err(|source| setup::failed("list the nodes", source))?;
+    let pods = nodes.items.iter().map(|node| u64::from(node.allocations));
+    Ok((nodes.revision, pods.sum()))
 }
 
 impl Report {

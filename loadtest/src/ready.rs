@@ -82,20 +82,11 @@ async fn status(
 }
 
 async fn bound(client: &Client) -> Result<(u64, u64), Error> {
-    let mut request = ListVSwitchesRequest::default();
-    let mut bound = 0;
-    loop {
-        let page = client.list_vswitches(request.clone()).await;
-        let page = page.map_err(|source| failed("list vSwitches", source))?;
-        let counts = page.vswitches.iter().flat_map(|vswitch| &vswitch.counts);
-        bound += counts
-            .filter_map(|counts| counts.bound.parse::<u64>().ok())
-            .sum::<u64>();
-        if page.next_page_token.is_empty() {
-            return Ok((bound, page.revision));
-        }
-        request.page_token = page.next_page_token;
-    }
+    let vswitches = client.list_all(ListVSwitchesRequest::default()).await;
+    let vswitches = vswitches.map_err(|source| failed("list vSwitches", source))?;
+    let counts = vswitches.items.iter().flat_map(|vswitch| &vswitch.counts);
+    let bound = counts.filter_map(|counts| counts.bound.parse::<u64>().ok());
+    Ok((bound.sum(), vswitches.revision))
 }
 
 pub(crate) fn now_ns() -> u64 {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_client::Client;
+use berth_client::{Client, PagedRequest};
 use berth_proto::v1;
 
 use super::names;
@@ -92,56 +92,35 @@ pub(crate) async fn status(
 }
 
 pub(crate) async fn vswitches(client: &Client) -> Result<Vec<v1::VSwitch>, Error> {
-    pages("subnets", async |page_token| {
-        let request = v1::ListVSwitchesRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            ..Default::default()
-        };
-        let page = client.list_vswitches(request).await?;
-        Ok((page.vswitches, page.next_page_token))
-    })
-    .await
+    let request = v1::ListVSwitchesRequest {
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    list(client, "subnets", request).await
 }
 
 pub(crate) async fn nodes(client: &Client) -> Result<Vec<v1::Node>, Error> {
-    pages("nodes", async |page_token| {
-        let request = v1::ListNodesRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            ..Default::default()
-        };
-        let page = client.list_nodes(request).await?;
-        Ok((page.nodes, page.next_page_token))
-    })
-    .await
+    let request = v1::ListNodesRequest {
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    list(client, "nodes", request).await
 }
 
 pub(crate) async fn claims(client: &Client) -> Result<Vec<v1::Claim>, Error> {
-    pages("claims", async |page_token| {
-        let request = v1::ListClaimsRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            ..Default::default()
-        };
-        let page = client.list_claims(request).await?;
-        Ok((page.claims, page.next_page_token))
-    })
-    .await
+    let request = v1::ListClaimsRequest {
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    list(client, "claims", request).await
 }
 
-async fn pages<T>(
+async fn list<R: PagedRequest>(
+    client: &Client,
     what: &str,
-    page: impl AsyncFn(String) -> Result<(Vec<T>, String), berth_client::Error>,
-) -> Result<Vec<T>, Error> {
-    let (mut all, mut token) = (Vec::new(), String::new());
-    loop {
-        let answer = page(token).await;
-        let (rows, next) = answer.map_err(|source| failed(format!("list the {what}"), source))?;
-        all.extend(rows);
-        if next.is_empty() {
-            return Ok(all);
-        }
-        token = next;
-    }
+    request: R,
+) -> Result<Vec<R::Item>, Error> {
+    let rows = client.list_all(request).await;
+    let rows = rows.map_err(|source| failed(format!("list the {what}"), source))?;
+    Ok(rows.items)
 }

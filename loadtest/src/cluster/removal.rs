@@ -77,7 +77,7 @@ pub(crate) async fn remove_node(client: &Client, name: &str) -> Result<(), Error
 }
 
 async fn release_pods(client: &Client, node: &str) -> Result<(), berth_client::Error> {
-    let mut request = v1::ListAllocationsRequest {
+    let request = v1::ListAllocationsRequest {
         node: node.to_owned(),
         page_size: PAGE_SIZE,
         ..Default::default()
@@ -94,16 +94,13 @@ async fn release_pods(client: &Client, node: &str) -> Result<(), berth_client::E
         };
         client.release(del).await.map(drop)
     };
-    loop {
-        let page = client.list_allocations(request.clone()).await?;
+    let mut pages = client.pages(request);
+    while let Some(page) = pages.next().await? {
         let rows = stream::iter(page.allocations).map(Ok);
         rows.try_for_each_concurrent(CALLS_TOGETHER, release)
             .await?;
-        if page.next_page_token.is_empty() {
-            return Ok(());
-        }
-        request.page_token = page.next_page_token;
     }
+    Ok(())
 }
 
 async fn delete_templates(

@@ -150,23 +150,13 @@ pub(super) async fn holdings(
     from_wall_ms: u64,
     until_wall_ms: u64,
 ) -> Result<Vec<String>, berth_client::Error> {
-    let mut request = v1::ListHoldingsRequest {
+    let request = v1::ListHoldingsRequest {
         address: address.to_string(),
         from_wall_ms,
         until_wall_ms,
         ..Default::default()
     };
-    let mut pods = Vec::new();
-    loop {
-        let page = client.list_holdings(request.clone()).await?;
-        pods.extend(
-            page.holdings
-                .iter()
-                .map(|holding| format!("{}/{}", holding.namespace, holding.pod)),
-        );
-        if page.next_page_token.is_empty() {
-            return Ok(pods);
-        }
-        request.page_token = page.next_page_token;
-    }
+    let holdings = client.list_all(request).await?.items;
+    let pod = |holding: &v1::Holding| format!("{}/{}", holding.namespace, holding.pod);
+    Ok(holdings.iter().map(pod).collect())
 }

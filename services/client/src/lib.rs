@@ -18,6 +18,9 @@ pub use client::{Client, SANDBOX_HEADER};
 
 mod methods;
 
+mod pages;
+pub use pages::{PagedRequest, Pages, Rows};
+
 mod encoded;
 
 mod hosts;

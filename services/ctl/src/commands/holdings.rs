@@ -94,7 +94,7 @@ impl Holdings {
             until: shown(period.until),
             ..Default::default()
         };
-        let mut pages = Pages::new(session, request.clone());
+        let mut pages = session.client().pages(request.clone());
         let mut unfiltered = 0;
         while !pages.is_read() {
             if answer.items.len() > SORTED_MAX && !listing.needs_all(session.format()) {
@@ -163,14 +163,16 @@ async fn read(
     pages: &mut Pages<'_>,
     answer: &mut holding::Holdings,
 ) -> Result<usize, Error> {
-    let page = match pages.next().await {
+    let page = match pages.next().await.map_err(Error::from) {
         Err(error) if pages::is_unknown_call(&error) => {
             return Err(Error::with_remedy(
                 "the server runs an older release, which cannot list holdings",
                 "upgrade the servers, or use `berthctl whohas --at` and `berthctl history`",
             ));
         }
-        page => page?,
+        Err(error) => return Err(error),
+        Ok(None) => return Ok(0),
+        Ok(Some(page)) => page,
     };
     let found = holding::Holdings {
         items: page.holdings,

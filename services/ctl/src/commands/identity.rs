@@ -59,19 +59,10 @@ impl Command {
 }
 
 async fn list(session: &Session, stale: bool) -> Result<Box<dyn Document>, Error> {
-    let mut list: List<v1::CallerIdentity> = List::default();
-    let mut page_token = String::new();
-    loop {
-        let request = v1::ListIdentitiesRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            stale,
-        };
-        let response = session.client().list_identities(request).await?;
-        list.extend(response.identities, response.revision);
-        page_token = response.next_page_token;
-        if page_token.is_empty() {
-            return Ok(Box::new(list));
-        }
-    }
+    let request = v1::ListIdentitiesRequest {
+        page_size: PAGE_SIZE,
+        page_token: String::new(),
+        stale,
+    };
+    Ok(Box::new(List::fetch(session.client(), request).await?))
 }

@@ -77,23 +77,12 @@ async fn overview(
 
 /// How many nodes there are, and how many allocations they have.
 async fn nodes(session: &Session, stale: bool) -> Result<(usize, u64), Error> {
-    let (mut nodes, mut allocations, mut page_token) = (0, 0, String::new());
-    loop {
-        let request = v1::ListNodesRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            stale,
-        };
-        let page = session.client().list_nodes(request).await?;
-        nodes += page.nodes.len();
-        allocations += page
-            .nodes
-            .iter()
-            .map(|node| u64::from(node.allocations))
-            .sum::<u64>();
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            return Ok((nodes, allocations));
-        }
-    }
+    let request = v1::ListNodesRequest {
+        page_size: PAGE_SIZE,
+        page_token: String::new(),
+        stale,
+    };
+    let nodes = session.client().list_all(request).await?.items;
+    let allocations = nodes.iter().map(|node| u64::from(node.allocations)).sum();
+    Ok((nodes.len(), allocations))
 }

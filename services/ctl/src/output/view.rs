@@ -45,6 +45,7 @@ pub mod verification;
 pub mod version;
 pub mod vswitch;
 
+use berth_client::{Client, Error as CallError, PagedRequest};
 use serde::Serialize;
 
 use crate::output::Document;
@@ -109,6 +110,15 @@ impl<T> List<T> {
             none: None,
             left_out: Vec::new(),
         }
+    }
+
+    /// Fetches all pages of a listing.
+    pub async fn fetch(
+        client: &Client,
+        request: impl PagedRequest<Item = T>,
+    ) -> Result<Self, CallError> {
+        let rows = client.list_all(request).await?;
+        Ok(Self::of(rows.items, rows.revision))
     }
 
     /// Adds a page.

@@ -118,20 +118,11 @@ async fn outcomes(
 }
 
 async fn claims(berth: &Client, namespace: &str) -> Result<Vec<Claim>, berth_client::Error> {
-    let (mut claims, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let request = ListClaimsRequest {
-            namespace: namespace.to_owned(),
-            page_token,
-            ..ListClaimsRequest::default()
-        };
-        let page = berth.list_claims(request).await?;
-        claims.extend(page.claims);
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            return Ok(claims);
-        }
-    }
+    let request = ListClaimsRequest {
+        namespace: namespace.to_owned(),
+        ..ListClaimsRequest::default()
+    };
+    Ok(berth.list_all(request).await?.items)
 }
 
 fn with_prefix(address: &str, cidrs: &[String; 2]) -> Option<String> {

@@ -128,19 +128,15 @@ impl PodNetworking {
     /// Berth's names for them: Terway's objects have the cloud's ids.
     async fn vswitches(&self, berth: &Client) -> Result<Vec<String>, Error> {
         let mut names = self.v_switch_options.clone();
-        let mut request = ListVSwitchesRequest::default();
-        loop {
-            let page = berth.list_vswitches(request.clone()).await?;
+        let mut pages = berth.pages(ListVSwitchesRequest::default());
+        while let Some(page) = pages.next().await? {
             for name in &mut names {
                 if let Some(row) = page.vswitches.iter().find(|row| row.cloud_id == *name) {
                     name.clone_from(&row.name);
                 }
             }
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                return Ok(names);
-            }
         }
+        Ok(names)
     }
 }
 

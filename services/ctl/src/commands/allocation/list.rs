@@ -47,15 +47,15 @@ impl List {
 /// Every allocation that matches, however many pages they take.
 pub async fn all_pages(
     session: &Session,
-    mut request: v1::ListAllocationsRequest,
+    request: v1::ListAllocationsRequest,
 ) -> Result<Page<v1::Allocation>, Error> {
     let mut page: Page<v1::Allocation> = Page::default();
-    loop {
-        let response = session.client().list_allocations(request.clone()).await?;
+    let mut pages = session.client().pages(request);
+    while let Some(response) = pages.next().await? {
         page.extend(response.allocations, response.revision);
-        request.page_token = response.next_page_token;
-        if request.page_token.is_empty() || session.listing().is_enough(page.items.len()) {
-            return Ok(page);
+        if session.listing().is_enough(page.items.len()) {
+            break;
         }
     }
+    Ok(page)
 }

@@ -26,19 +26,16 @@ pub(super) async fn look(
 
 /// Pods that have their bridge's address.
 async fn see_gateways(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListVSwitchesRequest {
+    let request = v1::ListVSwitchesRequest {
         page_size: PAGE_SIZE,
         ..Default::default()
     };
+    let mut pages = session.client().pages(request);
     // A leader that went away meanwhile is found out otherwise.
-    while let Ok(answer) = session.client().list_vswitches(request.clone()).await {
+    while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.vswitches {
             let taken = row.gateways_taken.iter();
             taken.for_each(|taken| seen.takes_gateway(&row.name, taken));
-        }
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() {
-            return;
         }
     }
 }
@@ -48,12 +45,13 @@ const SESSIONS_A_PAGE: u32 = 100;
 
 /// What nodes' agents report: addresses that differ from the ledger's, and problems of their networks.
 async fn hear_agents(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListSessionsRequest {
+    let request = v1::ListSessionsRequest {
         page_size: SESSIONS_A_PAGE,
         ..Default::default()
     };
+    let mut pages = session.client().pages(request);
     // A leader that went away meanwhile is found out otherwise.
-    while let Ok(answer) = session.client().list_sessions(request.clone()).await {
+    while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.sessions {
             let differences = row.differences.iter();
             differences.for_each(|difference| seen.differs(&row.node, difference));
@@ -69,26 +67,22 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
                 }
             }
         }
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() {
-            return;
-        }
     }
 }
 
 /// Pods that should have a static address and have a dynamic one, and annotations that mean nothing.
 async fn look_at_pods(session: &Session, seen: &mut Observations) {
-    let mut request = v1::ListAllocationsRequest {
+    let request = v1::ListAllocationsRequest {
         only_with_warnings: true,
         ..Default::default()
     };
-    while let Ok(answer) = session.client().list_allocations(request.clone()).await {
+    let mut pages = session.client().pages(request);
+    while let Ok(Some(answer)) = pages.next().await {
         // A server that does not know the question lists everything.
         let known = { answer.allocations.iter() }.take_while(|row| !row.warnings.is_empty());
         let warnings: Vec<&String> = known.flat_map(|row| &row.warnings).collect();
         warnings.iter().for_each(|warning| seen.warned(warning));
-        request.page_token = answer.next_page_token;
-        if request.page_token.is_empty() || warnings.is_empty() {
+        if warnings.is_empty() {
             return;
         }
     }

@@ -60,14 +60,6 @@ pub(super) async fn all_pages(
     session: &Session,
     mut request: v1::ListClaimsRequest,
 ) -> Result<Page<v1::Claim>, Error> {
-    let mut all = Page::default();
     request.page_size = PAGE_SIZE;
-    loop {
-        let response = session.client().list_claims(request.clone()).await?;
-        all.extend(response.claims, response.revision);
-        request.page_token = response.next_page_token;
-        if request.page_token.is_empty() {
-            return Ok(all);
-        }
-    }
+    Ok(Page::fetch(session.client(), request).await?)
 }

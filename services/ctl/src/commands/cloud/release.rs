@@ -61,20 +61,11 @@ struct Done {
 }
 
 async fn enis(session: &Session) -> Result<Vec<v1::Eni>, Error> {
-    let (mut enis, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let request = v1::ListEnisRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            ..Default::default()
-        };
-        let page = session.client().list_enis(request).await?;
-        enis.extend(page.enis);
-        page_token = page.next_page_token;
-        if page_token.is_empty() {
-            return Ok(enis);
-        }
-    }
+    let request = v1::ListEnisRequest {
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    Ok(session.client().list_all(request).await?.items)
 }
 
 fn of_kind(cloud: &v1::CompareCloudResponse, kind: &str) -> Vec<String> {

@@ -26,22 +26,12 @@ pub struct List {
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let mut page: Page<v1::Eni> = Page::default();
-        let mut page_token = String::new();
-        let node = self.node.unwrap_or_default();
-        loop {
-            let request = v1::ListEnisRequest {
-                node: node.clone(),
-                page_size: PAGE_SIZE,
-                page_token,
-                stale: self.freshness.stale,
-            };
-            let response = session.client().list_enis(request).await?;
-            page.extend(response.enis, response.revision);
-            page_token = response.next_page_token;
-            if page_token.is_empty() {
-                return Ok(Box::new(page));
-            }
-        }
+        let request = v1::ListEnisRequest {
+            node: self.node.unwrap_or_default(),
+            page_size: PAGE_SIZE,
+            page_token: String::new(),
+            stale: self.freshness.stale,
+        };
+        Ok(Box::new(Page::fetch(session.client(), request).await?))
     }
 }

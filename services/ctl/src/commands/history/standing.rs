@@ -85,7 +85,7 @@ impl<'a> Standing<'a> {
                 return standing;
             }
         }
-        standing.pages = Some(holdings::Pages::new(session, wanted));
+        standing.pages = Some(session.client().pages(wanted));
         standing
     }
 
@@ -104,11 +104,12 @@ impl<'a> Standing<'a> {
             && self
                 .deadline
                 .is_none_or(|deadline| Instant::now() < deadline)
-            && let Some(pages) = self.pages.as_mut().filter(|pages| !pages.is_read())
+            && let Some(pages) = self.pages.as_mut()
         {
             let is_first = !pages.is_begun();
-            match pages.next().await {
-                Ok(page) => {
+            match pages.next().await.map_err(Error::from) {
+                Ok(None) => break,
+                Ok(Some(page)) => {
                     // Among lost events, the holders may have been others.
                     let lost = page
                         .gaps

@@ -9,42 +9,8 @@ use crate::error::Error;
 use crate::output::view::holding::with_local_times;
 use crate::session::Session;
 
-/// One question, and how far it is answered.
-pub struct Pages<'a> {
-    session: &'a Session,
-    request: v1::ListHoldingsRequest,
-    is_begun: bool,
-}
-
-impl<'a> Pages<'a> {
-    pub fn new(session: &'a Session, request: v1::ListHoldingsRequest) -> Self {
-        Self {
-            session,
-            request,
-            is_begun: false,
-        }
-    }
-
-    pub fn is_begun(&self) -> bool {
-        self.is_begun
-    }
-
-    pub fn is_read(&self) -> bool {
-        self.is_begun && self.request.page_token.is_empty()
-    }
-
-    /// It may be empty although more follow.
-    pub async fn next(&mut self) -> Result<v1::ListHoldingsResponse, Error> {
-        let page = self
-            .session
-            .client()
-            .list_holdings(self.request.clone())
-            .await?;
-        self.request.page_token.clone_from(&page.next_page_token);
-        self.is_begun = true;
-        Ok(page)
-    }
-}
+/// A listing of holdings that is being read.
+pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
 
 /// Oldest first, then by address.
 pub fn sort(holdings: &mut [v1::Holding]) {

@@ -59,20 +59,14 @@ impl Ledger<'_> {
                 .holders
                 .extend(addresses.map(|at| (at, holder.clone())));
         };
-        let mut request = v1::ListClaimsRequest {
+        let request = v1::ListClaimsRequest {
             page_size: PAGE_SIZE,
             ..Default::default()
         };
-        loop {
-            let page = self.session.client().list_claims(request.clone()).await?;
-            for claim in page.claims {
-                let (name, uid) = (format!("claim {}", claim.name), String::new());
-                hold(&claim.addresses, Holder { name, uid });
-            }
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                break;
-            }
+        for claim in self.session.client().list_all(request).await?.items {
+            let name = format!("claim {}", claim.name);
+            let uid = String::new();
+            hold(&claim.addresses, Holder { name, uid });
         }
         let request = v1::ListAllocationsRequest {
             page_size: PAGE_SIZE,

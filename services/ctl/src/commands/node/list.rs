@@ -25,20 +25,11 @@ impl List {
     }
 
     pub async fn all(self, session: &Session) -> Result<Page<v1::Node>, Error> {
-        let mut page: Page<v1::Node> = Page::default();
-        let mut page_token = String::new();
-        loop {
-            let request = v1::ListNodesRequest {
-                page_size: PAGE_SIZE,
-                page_token,
-                stale: self.freshness.stale,
-            };
-            let response = session.client().list_nodes(request).await?;
-            page.extend(response.nodes, response.revision);
-            page_token = response.next_page_token;
-            if page_token.is_empty() {
-                return Ok(page);
-            }
-        }
+        let request = v1::ListNodesRequest {
+            page_size: PAGE_SIZE,
+            page_token: String::new(),
+            stale: self.freshness.stale,
+        };
+        Ok(Page::fetch(session.client(), request).await?)
     }
 }

@@ -135,20 +135,12 @@ fn can_confirm(state: &Rebuilt) -> bool {
 }
 
 async fn registered(client: &Client) -> Result<BTreeSet<String>, Error> {
-    let (mut names, mut page_token) = (BTreeSet::new(), String::new());
-    loop {
-        let request = v1::ListNodesRequest {
-            page_size: PAGE_SIZE,
-            page_token,
-            stale: false,
-        };
-        let response = client.list_nodes(request).await?;
-        names.extend(response.nodes.into_iter().map(|node| node.name));
-        page_token = response.next_page_token;
-        if page_token.is_empty() {
-            return Ok(names);
-        }
-    }
+    let request = v1::ListNodesRequest {
+        page_size: PAGE_SIZE,
+        ..Default::default()
+    };
+    let nodes = client.list_all(request).await?.items;
+    Ok(nodes.into_iter().map(|node| node.name).collect())
 }
 
 #[cfg(test)]

@@ -30,20 +30,11 @@ pub struct List {
 
 impl List {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        let mut page: Page<v1::Session> = Page::default();
-        let mut page_token = String::new();
-        loop {
-            let request = v1::ListSessionsRequest {
-                page_size: PAGE_SIZE,
-                page_token,
-                stale: self.freshness.stale,
-            };
-            let response = session.client().list_sessions(request).await?;
-            page.extend(response.sessions, response.revision);
-            page_token = response.next_page_token;
-            if page_token.is_empty() {
-                return Ok(Box::new(page));
-            }
-        }
+        let request = v1::ListSessionsRequest {
+            page_size: PAGE_SIZE,
+            page_token: String::new(),
+            stale: self.freshness.stale,
+        };
+        Ok(Box::new(Page::fetch(session.client(), request).await?))
     }
 }

@@ -18,23 +18,20 @@ pub(super) async fn holders(
     session: &Session,
     asked: WhoHas,
 ) -> Result<List<v1::WhoHasResponse>, Error> {
-    let mut request = v1::ListHoldersRequest {
+    let request = v1::ListHoldersRequest {
         range: asked.address,
         at_wall_ms: asked.at.map_or(0, |moment| moment.0),
         stale: asked.freshness.stale,
         page_token: String::new(),
     };
     let mut list = List::default();
-    loop {
-        let page = session.client().list_holders(request.clone()).await?;
+    let mut pages = session.client().pages(request);
+    // The first page speaks for the whole range.
+    let mut left_out = None;
+    while let Some(page) = pages.next().await? {
         list.extend(page.holders, page.revision);
-        // The first page speaks for the whole range.
-        if request.page_token.is_empty() {
-            list.left_out = page.left_out;
-        }
-        request.page_token = page.next_page_token;
-        if request.page_token.is_empty() {
-            return Ok(list);
-        }
+        left_out.get_or_insert(page.left_out);
     }
+    list.left_out = left_out.unwrap_or_default();
+    Ok(list)
 }
