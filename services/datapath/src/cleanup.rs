@@ -5,12 +5,14 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::echo::Echoes;
-use crate::error::{During, Error};
+use crate::features::echo::Echoes;
+use crate::features::{announce, egress, firewall, policy, route_export};
 use crate::kernel::nftables::{ListedRule, Nftables, Transaction, delete_tables};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
-use crate::plan::{self, POD_TABLE};
-use crate::{Overlay, ProxyFence, announce, egress, firewall, netfilter, policy, route_export};
+use crate::model::error::{During, Error};
+use crate::pods::netfilter;
+use crate::pods::plan::{self, POD_TABLE};
+use crate::{Overlay, ProxyFence};
 
 /// The chart's name for the bridge of `network.mode=bridge`.
 const BRIDGE: &str = "berth0";
@@ -122,7 +124,7 @@ pub fn remove_all() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     remove_announcements(&BTreeSet::new())?;
     route_export::retain(|_, _| false)?;
-    delete_tables([crate::speakers::id()])?;
+    delete_tables([crate::features::speakers::id()])?;
     Overlay::remove()?;
     remove_items(&mut kernel)?;
     let links = kernel.links()?;

@@ -7,7 +7,6 @@ pub mod bpf;
 pub mod changes;
 pub mod conntrack;
 pub mod foreign;
-pub mod host;
 mod item;
 mod link;
 mod link_monitor;
@@ -23,6 +22,7 @@ pub mod offloads;
 pub mod paths;
 pub mod reachability;
 pub mod sockets;
+pub mod sysctls;
 pub mod tc;
 pub mod tcp;
 pub mod tcp_sockets;
@@ -33,7 +33,7 @@ pub use item::{Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, se
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use link_monitor::{EniMonitor, LinkMonitor};
 pub use list::FAR_AWAY;
-pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
+pub use marks::{FAST_MARK, MARK, Mark, PORT_TAKEN_MARK, VIA_POD_MARK};
 pub use monitor::{ChangedLinks, LinkWatch, RoutingMonitor, subscribe};
 pub use namespace::Namespace;
 pub use wiring::Wiring;
@@ -45,7 +45,7 @@ use netlink_packet_route::RouteNetlinkMessage as Message;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use rustix::io::Errno;
 
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 use netlink::Socket;
 
 /// An rtnetlink socket in the namespace of the thread that opened it.

@@ -6,7 +6,7 @@ use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteScope, Rout
 
 use super::message::{any_route, family, ip, protocol};
 use super::{Kernel, MAIN, Message, Protocol};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Blackhole {

@@ -19,7 +19,7 @@ use rustix::process::{Resource, Rlimit, chroot, setrlimit};
 use rustix::thread::UnshareFlags;
 use tracing::{debug, info};
 
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// BPF_FS_MAGIC
 const BPF_FILE_SYSTEM: u32 = 0xcafe_4a11;

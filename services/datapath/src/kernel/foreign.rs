@@ -12,7 +12,7 @@ use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessa
 use super::message::{family, ip, protocol, read};
 use super::{Kernel, MAIN, Mark, Message, POD_TABLE, Protocol};
 use crate::Transport;
-use crate::error::Error;
+use crate::model::error::Error;
 
 pub(super) const OWN: [Protocol; 3] = [Protocol::Announce, Protocol::Overlay, Protocol::Pods];
 /// The kernel's table of the node's own addresses.

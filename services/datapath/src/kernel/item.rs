@@ -10,8 +10,8 @@ use rustix::io::Errno;
 
 use super::message::{any_route, encode};
 use super::{Kernel, Mark, Message};
-use crate::attachment::{Mac, SIDE_PREFIX};
-use crate::error::{During, Error};
+use crate::model::attachment::{Mac, SIDE_PREFIX};
+use crate::model::error::{During, Error};
 
 /// The kernel's main routing table.
 pub const MAIN: u32 = 254;
@@ -128,7 +128,7 @@ impl Kernel {
             }
             Item::Setting { ref path, value } => {
                 if path == "ipv6/conf/all/forwarding" {
-                    super::host::keep_router_advertisements(self);
+                    super::sysctls::keep_router_advertisements(self);
                 }
                 return fs::write(format!("/proc/sys/net/{path}"), value)
                     .during(format_args!("write {item}"));

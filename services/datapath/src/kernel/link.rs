@@ -12,8 +12,8 @@ use netlink_packet_route::link::{
 use rustix::io::Errno;
 
 use super::{Kernel, Message, Namespace};
-use crate::attachment::{Mac, TERWAY_PREFIX, Veth};
-use crate::error::{During, Error};
+use crate::model::attachment::{Mac, TERWAY_PREFIX, Veth};
+use crate::model::error::{During, Error};
 
 /// The node's VXLAN device.
 pub const DEVICE: &str = "vxlan.berth";

@@ -14,7 +14,7 @@ use super::Kernel;
 use super::monitor::subscribe;
 use super::netlink::HEADER_BYTES;
 use crate::Mac;
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// RTNLGRP_LINK
 const LINK_GROUP: u32 = 1;

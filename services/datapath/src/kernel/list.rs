@@ -14,7 +14,7 @@ use netlink_packet_route::rule::RuleMessage;
 use super::message::{address, family, ip, protocol, read};
 use super::netlink::HEADER_BYTES;
 use super::{Item, Kernel, MAIN, Message, decode, encode};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// Of `ifa_scope` in an address's message.
 const SCOPE_OFFSET: usize = HEADER_BYTES + 3;

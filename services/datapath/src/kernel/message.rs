@@ -15,7 +15,7 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
 use super::{Item, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector};
-use crate::attachment::{Mac, SIDE_PREFIX};
+use crate::model::attachment::{Mac, SIDE_PREFIX};
 
 pub fn family(is_ipv6: bool) -> AddressFamily {
     if is_ipv6 {

@@ -13,7 +13,7 @@ use rustix::net::{RecvFlags, recv};
 use super::foreign::LOCAL_TABLE;
 use super::netlink::{HEADER_BYTES, find, messages};
 use super::{POD_TABLE, Protocol};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// RTNLGRP_IPV4_ROUTE, RTNLGRP_IPV4_RULE, and the same for IPv6.
 const ROUTING_GROUPS: [u32; 4] = [7, 8, 11, 19];

@@ -9,7 +9,7 @@ use std::{io, thread};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::Kernel;
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 #[derive(Debug)]
 pub struct Namespace {

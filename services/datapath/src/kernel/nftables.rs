@@ -26,7 +26,7 @@ use std::sync::Arc;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::netlink::Socket;
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// A socket in the namespace of the thread that opened it. Closing it waits until the kernel has freed what was deleted.
 #[derive(Debug)]

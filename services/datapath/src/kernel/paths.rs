@@ -13,7 +13,7 @@ use netlink_packet_route::route::{
 use super::foreign::{OWN, table, unspecified};
 use super::message::{any_route, family, ip, protocol};
 use super::{Kernel, MAIN, Message};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NextHop {

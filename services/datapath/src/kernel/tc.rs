@@ -7,7 +7,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use super::Kernel;
 use super::bpf::Classifier;
 use super::netlink::{self, Attributes, find, find_text};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// Of Berth's filters. All others run first.
 pub const PRIORITY: u16 = u16::MAX;

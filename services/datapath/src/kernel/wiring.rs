@@ -6,7 +6,7 @@ use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkInfo, LinkMessage}
 use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
 
 use super::{Kernel, Message, Namespace};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 /// Tells a node's containers from those of a node or runtime that is nested in the same kernel.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,7 @@ use netlink_sys::protocols::NETLINK_XFRM;
 use rustix::io::Errno;
 
 use super::netlink::{HEADER_BYTES, Socket, find, request};
-use crate::error::{During, Error};
+use crate::model::error::{During, Error};
 
 const GET_POLICY: u16 = 0x15;
 const GET_DEFAULT: u16 = 0x28;

@@ -7,9 +7,9 @@ use tracing::debug;
 
 use super::Node;
 use crate::Error;
-use crate::attachment::{Owner, Request};
 use crate::kernel::{Item, Kernel, Link};
-use crate::plan::NodeLinks;
+use crate::model::attachment::{Owner, Request};
+use crate::pods::plan::NodeLinks;
 
 /// IFALIASZ is 256, and the kernel counts the terminator that is sent, and adds its own.
 const ALIAS_BYTES_MAX: usize = 254;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use tracing::warn;
 
 use crate::kernel::conntrack::{self, Flow, SCTP, TCP};
-use crate::masquerade::Masquerading;
+use crate::pods::masquerade::Masquerading;
 use crate::{OwnSources, Request, Transport};
 
 /// The address's next holder must not get this pod's packets.

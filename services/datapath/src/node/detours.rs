@@ -1,4 +1,4 @@
-//! Prepares pods for [the detour](crate::detour) that security groups need. It does not depend on NetworkPolicies.
+//! Prepares pods for [the detour](crate::pods::detour) that security groups need. It does not depend on NetworkPolicies.
 
 use std::thread;
 
@@ -6,7 +6,8 @@ use tracing::warn;
 
 use super::Node;
 use crate::kernel::nftables::{Nftables, Table};
-use crate::{Attachment, Error, Request, detour, netfilter};
+use crate::pods::{detour, netfilter};
+use crate::{Attachment, Error, Request};
 
 impl Node {
     /// For an ADD. The detour turns connection tracking on in a pod, so ordinary pods get it only beside one with its own groups.

@@ -2,7 +2,8 @@
 
 use super::Node;
 use crate::kernel::{Kernel, Link};
-use crate::{Attachment, Error, Mac, links};
+use crate::pods::links;
+use crate::{Attachment, Error, Mac};
 
 impl Node {
     /// The kernel returns the links of a deleted namespace a moment later, under names of its own.

@@ -8,12 +8,12 @@ use ipnet::IpNet;
 use tracing::{info, warn};
 
 use super::Node;
-use crate::attachment::{Address, Attachment, Mode};
-use crate::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Role};
+use crate::features::fast_path::limits::{Source, Traffic};
+use crate::features::fast_path::steering::tunnel::HEADERS_BYTES;
+use crate::features::fast_path::{self, Config, FastPath, Lists, OnDenied, Pod, PodMode, Role};
 use crate::kernel::{ChangedLinks, Kernel, Link};
-use crate::limits::{Source, Traffic};
-use crate::plan::NodeLinks;
-use crate::steering::tunnel::HEADERS_BYTES;
+use crate::model::attachment::{Address, Attachment, Mode};
+use crate::pods::plan::NodeLinks;
 use crate::{DEVICE, Error, PolicyMode, Problem};
 
 /// What the node knows about its fast path.
@@ -63,7 +63,10 @@ impl Node {
     pub fn fast_path_problem(&self) -> Option<Problem> {
         let State { loaded, error, .. } = &self.fast_path;
         let of_hooks = loaded.as_ref().and_then(|loaded| loaded.hooks.problem());
-        let fault = error.as_deref().or(of_hooks).map(crate::steering::fallback);
+        let fault = error
+            .as_deref()
+            .or(of_hooks)
+            .map(crate::features::fast_path::steering::fallback);
         fault.or_else(|| self.limits.problem())
     }
 

@@ -11,12 +11,13 @@ use berth_proto::v1::{PodRules, PolicyPod, UnenforcedPod};
 use tracing::warn;
 
 use super::Node;
-use crate::attachment::{Attachment, MAIN_PREFIX, Mode, Owner, Request, SIDE_PREFIX};
+use crate::features::policy::denials::Denials;
+use crate::features::policy::{self, Link, Place, Policies, sources};
 use crate::kernel::nftables::{Nftables, Table};
 use crate::kernel::{Kernel, Namespace};
-use crate::policy::denials::Denials;
-use crate::policy::{self, Link, Place, Policies, sources};
-use crate::{Error, PolicyMode, detour, links};
+use crate::model::attachment::{Attachment, MAIN_PREFIX, Mode, Owner, Request, SIDE_PREFIX};
+use crate::pods::{detour, links};
+use crate::{Error, PolicyMode};
 use filter::Filter;
 use sandbox::SandboxFilter;
 
@@ -241,7 +242,7 @@ impl Node {
         if mode == PolicyMode::Enforce && policies.exist() && is_unchecked {
             table
                 .chains
-                .push(sources::on_node(crate::netfilter::veth_names(
+                .push(sources::on_node(crate::pods::netfilter::veth_names(
                     self.requests(),
                 )));
         }

@@ -6,11 +6,11 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::fast_path::way;
-use crate::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
-use crate::foreign_rules::{Bypass, Group, RuleMonitor, Tunnel, Unproven};
+use crate::features::fast_path::foreign_rules::{Bypass, Group, RuleMonitor, Tunnel, Unproven};
+use crate::features::fast_path::limits::{Exception, Limit, Source, Traffic};
 use crate::kernel::{DEVICE, Link};
-use crate::limits::{Exception, Limit, Source, Traffic};
-use crate::plan::is_like;
+use crate::model::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
+use crate::pods::plan::is_like;
 use crate::{Error, Mode};
 
 #[derive(Debug, Default)]

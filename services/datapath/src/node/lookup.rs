@@ -1,9 +1,10 @@
 //! Finds the links that an attachment has on the node.
 
 use super::Node;
+use crate::host::uplink;
 use crate::kernel::{Kernel, Link};
-use crate::plan::NodeLinks;
-use crate::{Attachment, Error, Uplink, uplink};
+use crate::pods::plan::NodeLinks;
+use crate::{Attachment, Error, Uplink};
 
 impl Node {
     pub(super) fn links(

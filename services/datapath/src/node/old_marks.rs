@@ -4,7 +4,7 @@ use tracing::warn;
 
 use super::Node;
 use crate::kernel::{Item, Kernel, Mark, Selector, VIA_POD_MARK};
-use crate::plan::{Items, rule};
+use crate::pods::plan::{Items, rule};
 
 const OLD_MARK: Mark = Mark::with(0x40);
 

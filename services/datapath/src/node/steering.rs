@@ -4,11 +4,12 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::fast_path::way;
+use crate::features::fast_path::steering::tunnel::Tunnel;
+use crate::features::fast_path::steering::{FastTraffic, Scope, Steering};
+use crate::features::overlay;
 use crate::kernel::{DEVICE, Link};
-use crate::plan::{self, is_like};
-use crate::steering::tunnel::Tunnel;
-use crate::steering::{FastTraffic, Scope, Steering};
-use crate::{Address, Error, Mode, Source, overlay};
+use crate::pods::plan::{self, is_like};
+use crate::{Address, Error, Mode, Source};
 
 #[derive(Debug, Default)]
 pub struct State {

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::Node;
+use crate::host::uplink::is_strict;
 use crate::kernel::{Kernel, Link, set};
-use crate::settings::overlap;
-use crate::uplink::is_strict;
-use crate::{Error, Mode, NodeNetworks, Request, Uplink, plan, survey};
+use crate::model::settings::overlap;
+use crate::pods::{plan, survey};
+use crate::{Error, Mode, NodeNetworks, Request, Uplink};
 
 impl Node {
     /// Routes to other nodes' routed pods. Never for a network that the node has an address in: the route could take that network's

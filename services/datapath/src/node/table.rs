@@ -8,12 +8,11 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
-use crate::fast_path::ports;
+use crate::features::fast_path::ports;
 use crate::kernel::nftables::{Chain, Nftables, Table};
-use crate::masquerade::{self, Masquerading};
-use crate::{
-    Error, Mode, OwnSources, PodRanges, Request, detour, eni_marks, netfilter, service_source,
-};
+use crate::pods::masquerade::{self, Masquerading};
+use crate::pods::{detour, eni_marks, netfilter, service_source};
+use crate::{Error, Mode, OwnSources, PodRanges, Request};
 
 #[derive(Debug)]
 pub enum WrittenTable {

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::Node;
-use crate::attachment::{Mac, Request, TERWAY_PREFIX};
 use crate::kernel::tc::Side;
 use crate::kernel::{Item, Kernel, MAIN, Protocol, Selector};
-use crate::{Error, Uplink, survey};
+use crate::model::attachment::{Mac, Request, TERWAY_PREFIX};
+use crate::pods::survey;
+use crate::{Error, Uplink};
 
 /// The priorities of Terway's rules.
 const TO_POD: u32 = 512;

@@ -7,11 +7,12 @@ use tracing::{info, warn};
 
 use super::Node;
 use super::connections::forget_transit;
-use crate::attachment::{Attachment, Mac, Mode, Owner, Request};
-use crate::bridged::Bridges;
-use crate::kernel::{IPVS_LINK, Item, Kernel, Link, host};
-use crate::plan::{self, Items, NodeLinks};
-use crate::{Error, Outside, PodRanges, survey};
+use crate::host::bridged::Bridges;
+use crate::kernel::{IPVS_LINK, Item, Kernel, Link, sysctls};
+use crate::model::attachment::{Attachment, Mac, Mode, Owner, Request};
+use crate::pods::plan::{self, Items, NodeLinks};
+use crate::pods::survey;
+use crate::{Error, Outside, PodRanges};
 
 /// What the ledger has bound on this node, and whether each may send.
 pub type Held = BTreeMap<Owner, bool>;
@@ -45,7 +46,7 @@ impl Node {
     pub fn keep_up(&mut self, held: Option<&Held>) -> Result<(), Error> {
         let kernel = &mut Kernel::open()?;
         let links = self.plan_all(kernel)?;
-        host::enlarge_neighbour_tables(kernel);
+        sysctls::enlarge_neighbour_tables(kernel);
         self.end_lost(kernel, &links);
         self.keep_up_aliases(kernel);
         let (mut wanted, mut withdrawn) = (self.subnets.clone(), Items::new());

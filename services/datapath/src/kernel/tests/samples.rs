@@ -5,6 +5,7 @@ mod foreign_rules;
 use netlink_packet_core::NLMSG_ERROR;
 
 use super::fake::REQUESTS;
+use crate::features::policy::denials::{Counters, Denials};
 use crate::kernel::foreign::UdpProbe;
 use crate::kernel::netlink::Attributes;
 use crate::kernel::nftables::{
@@ -16,7 +17,6 @@ use crate::kernel::{
     Item, Kernel, MAIN, Mark, Namespace, Protocol, Selector, Wiring, conntrack, encode, message,
     sockets, tc, xfrm,
 };
-use crate::policy::denials::{Counters, Denials};
 use crate::tests::parse;
 use crate::{Mac, Owner, pod_links};
 

@@ -1,9 +1,9 @@
 //! One policy table in the kernel: what was written, and what its counters said.
 
 use crate::Error;
-use crate::error::During;
+use crate::features::policy::denials::{Counters, Denials};
 use crate::kernel::nftables::{Nftables, Table};
-use crate::policy::denials::{Counters, Denials};
+use crate::model::error::During;
 
 #[derive(Debug, Default)]
 pub struct Filter {

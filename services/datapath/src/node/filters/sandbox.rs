@@ -5,12 +5,13 @@ use std::thread;
 use tracing::warn;
 
 use super::filter::Filter;
-use crate::error::During;
+use crate::features::policy::denials::Denials;
+use crate::features::policy::sources::{self, Interface};
+use crate::features::policy::{self, Link, Place, Policies};
 use crate::kernel::nftables::{Nftables, Table};
-use crate::policy::denials::Denials;
-use crate::policy::sources::{self, Interface};
-use crate::policy::{self, Link, Place, Policies};
-use crate::{Attachment, Error, PolicyMode, detour};
+use crate::model::error::During;
+use crate::pods::detour;
+use crate::{Attachment, Error, PolicyMode};
 
 #[derive(Debug)]
 pub struct SandboxFilter {

@@ -1,7 +1,7 @@
 //! Valid answers for the readers of other programs' rules.
 
 use super::{POD, Sample, answer, list, nftables, sample, table};
-use crate::foreign_rules::tests::step_count;
+use crate::features::fast_path::foreign_rules::tests::step_count;
 use crate::tests::parse;
 
 pub fn all() -> Vec<Sample> {

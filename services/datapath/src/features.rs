@@ -1,0 +1,14 @@
+//! One module for each feature, with its plan, its repair, its findings and its removal.
+
+pub mod announce;
+pub mod echo;
+pub mod egress;
+pub mod fast_path;
+pub mod fence;
+pub mod firewall;
+pub mod overlay;
+pub mod own_source;
+pub mod policy;
+pub mod route_export;
+pub mod services;
+pub mod speakers;

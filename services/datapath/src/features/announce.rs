@@ -1,0 +1,144 @@
+//! Makes the node answer ARP and ND for addresses that it routes elsewhere, by the kernel's proxy entries.
+
+pub use crate::kernel::LinkMonitor;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::host::uplink;
+use crate::kernel::{Item, Kernel, Link, MAIN, Protocol};
+use crate::pods::plan::{self, Items};
+use crate::pods::survey;
+use crate::{Error, Outside, Settings, Uplink};
+
+/// A link on which the node can answer for addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Interface(Link);
+
+impl Interface {
+    /// The one on which a subnet is announced. `all`: the settings of every subnet.
+    pub fn of_subnet(
+        settings: &Settings,
+        all: &BTreeMap<IpNet, Outside>,
+        subnet: IpNet,
+    ) -> Result<Self, Error> {
+        let kernel = &mut Kernel::open()?;
+        let link = find_link(kernel, settings, all, subnet)?;
+        let is_near = |(at, own): &(u32, IpNet)| *at == link.index && survey::overlap(*own, subnet);
+        // Else the pods' answers would leave by another link.
+        if kernel.addresses()?.iter().any(is_near)
+            || link.index == Uplink::find(settings)?.link.index
+        {
+            return Ok(Self(link));
+        }
+        Err(Error::Config(format!(
+            "{subnet} is announced on interface {}, but this node has no address in that network there; bring the interface up with \
+             such an address, or keep the vSwitch's pods on other nodes with a nodeSelector",
+            link.name
+        )))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.0.name
+    }
+
+    pub fn index(&self) -> u32 {
+        self.0.index
+    }
+
+    pub fn is_up(&self) -> bool {
+        self.0.is_up
+    }
+
+    pub fn check_up(&self) -> Result<(), Error> {
+        let name = self.name();
+        match self.is_up() {
+            true => Ok(()),
+            false => Err(Error::Config(format!(
+                "interface {name}, on which pods' addresses are announced, is down; run `ip link set {name} up` on the node"
+            ))),
+        }
+    }
+}
+
+/// The named link; else one whose network overlaps the vSwitch in either family; else the uplink.
+fn find_link(
+    kernel: &mut Kernel,
+    settings: &Settings,
+    all: &BTreeMap<IpNet, Outside>,
+    subnet: IpNet,
+) -> Result<Link, Error> {
+    let (own, outside) = (kernel.addresses()?, all.get(&subnet));
+    let vswitch = outside.map_or("", |one| &one.vswitch);
+    if let Some(name) = outside.and_then(|one| one.interface.as_ref()) {
+        return uplink::named(kernel, name, &own)?.ok_or_else(|| {
+            Error::Config(format!(
+                "vSwitch {vswitch} is announced on interface {name:?}, but this node has no such interface; add it to the node, or keep \
+                 the vSwitch's pods on other nodes with a nodeSelector"
+            ))
+        });
+    }
+    let siblings = all.iter().filter(|(_, one)| one.vswitch == vswitch);
+    for cidr in std::iter::once(subnet).chain(siblings.map(|(cidr, _)| *cidr)) {
+        if let Some((index, _)) = own.iter().find(|(_, own)| survey::overlap(*own, cidr))
+            && let Some(link) = kernel.link_at(*index)?
+        {
+            return Ok(link);
+        }
+    }
+    Ok(Uplink::choose(kernel, settings, settings.uplink.as_deref())?.link)
+}
+
+/// Answers for exactly these addresses from now on, also without the agent. Returns those whose entries were missing.
+pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAddr>, Error> {
+    let mut kernel = Kernel::open_as(Protocol::Announce)?;
+    let mut items = Items::new();
+    for (address, Interface(link)) in wanted {
+        plan::proxy(&mut items, *address, link);
+    }
+    let mut present = kernel.proxies()?;
+    let mut outcome = Ok(());
+    for stale in present.difference(&items) {
+        outcome = outcome.and(kernel.remove(stale));
+    }
+    // A routed pod has the same entry on the uplink, and the kernel keeps only one.
+    present.extend(Kernel::open()?.proxies()?);
+    let mut added = BTreeSet::new();
+    for item in items.difference(&present) {
+        outcome = outcome.and(kernel.add(item));
+        if let Item::Proxy { address, .. } = item {
+            added.insert(*address);
+        }
+    }
+    outcome.map(|()| added)
+}
+
+/// The addresses that the node routes to its own pods. Such a route ends with its sandbox.
+pub fn routed_addresses() -> Result<BTreeSet<IpAddr>, Error> {
+    let routes = Kernel::open()?.routes(|_| true)?.into_iter();
+    let hosts = routes.filter_map(|route| match route {
+        Item::Route {
+            to, table: MAIN, ..
+        } if to.prefix_len() == to.max_prefix_len() => Some(to.addr()),
+        _ => None,
+    });
+    Ok(hosts.collect())
+}
+
+/// The node's global addresses, with their prefix lengths.
+pub fn node_networks() -> Result<Vec<IpNet>, Error> {
+    let all = Kernel::open()?.addresses()?.into_iter();
+    Ok(all.map(|(_, network)| network).collect())
+}
+
+/// Whether the subnet shares addresses with one of the node's networks.
+pub fn is_in_networks(subnet: IpNet, networks: &[IpNet]) -> bool {
+    networks.iter().any(|own| survey::overlap(*own, subnet))
+}
+
+/// The gateways of the node's default routes.
+pub fn routers() -> Result<Vec<IpAddr>, Error> {
+    Ok(Kernel::open()?.default_gateways())
+}

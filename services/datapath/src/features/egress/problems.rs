@@ -1,0 +1,213 @@
+//! Asks the kernel where the pods' packets really go, so that an administrator's own routing counts too.
+
+use std::collections::BTreeSet;
+
+use ipnet::IpNet;
+
+use super::Input;
+use super::host::{Host, has_gateway};
+use super::liveness::Liveness;
+use super::plan::Plan;
+use super::routers::Candidates;
+use crate::kernel::foreign::{Action, ForeignRule};
+use crate::kernel::paths::Origin;
+use crate::kernel::{FAR_AWAY, Kernel, MAIN};
+use crate::model::settings::overlap;
+use crate::pods::plan::is_like;
+use crate::{Error, Problem};
+
+const ASYMMETRIC: &str = "AsymmetricRoute";
+const SILENT: &str = "RouterSilent";
+/// The reasons of problems with which the pods may work well.
+pub const WARNINGS: [&str; 2] = [ASYMMETRIC, SILENT];
+
+/// Only for a subnet that has pods on this node.
+pub fn of_way_out(
+    kernel: &mut Kernel,
+    candidates: &Candidates<'_>,
+    plan: Option<&Plan<'_>>,
+    liveness: &Liveness,
+    host: &Host,
+) -> Option<Problem> {
+    let Candidates { subnet, inputs, .. } = candidates;
+    let vswitch = &candidates.outside.vswitch;
+    let origin = origin(kernel, *subnet, host)?;
+    let route = kernel.paths_to(FAR_AWAY[usize::from(subnet.addr().is_ipv6())], Some(origin));
+    let outputs = BTreeSet::from_iter(
+        route
+            .iter()
+            .flat_map(|route| &route.hops)
+            .map(|hop| hop.link),
+    );
+    let differs = plan.is_none() && !inputs.is_empty() && !outputs.is_subset(inputs);
+    let remedy = format!(
+        "`berthctl vswitch set {vswitch} --router ADDRESS` (on Kubernetes: `routers` in the Helm value subnets or the VSwitch object)"
+    );
+    // Many subnets name a gateway only to keep its address free.
+    if let Some(router) = candidates
+        .named
+        .filter(|router| liveness.is_silent(*router))
+        && (differs || liveness.has_answered(router) || !subnet.contains(&router.address))
+    {
+        let message = format!(
+            "router {} of vSwitch {vswitch} does not answer {} on {}, so packets from {subnet} leave by {} until it does; check the \
+             router and the link, or name another with {remedy}",
+            router.address,
+            if router.address.is_ipv6() {
+                "ND"
+            } else {
+                "ARP"
+            },
+            names(&[router.link].into(), host),
+            if plan.is_some() {
+                "the BGP peers"
+            } else {
+                "the node's default route"
+            },
+        );
+        return Some(Problem::new(SILENT, message));
+    }
+    if let Some(router) = candidates
+        .named_address()
+        .filter(|router| !subnet.contains(router))
+        && candidates.named.is_none()
+        && plan.is_none()
+        && !host.has_address_in(router.into())
+    {
+        let message = format!(
+            "router {router} of vSwitch {vswitch} is on none of this node's networks, so packets from {subnet} leave by the node's \
+             default route; connect the node to the router's network, or name another with {remedy}"
+        );
+        return Some(Problem::new(SILENT, message));
+    }
+    let is_decided = candidates
+        .neighbours()
+        .all(|one| liveness.has_answered(one) || liveness.is_silent(one));
+    if plan.is_some() || !is_decided {
+        return None;
+    }
+    if differs {
+        let message = format!(
+            "packets for {subnet} arrive on {}, but the answers leave by the default route on {}, so a router that checks sources or \
+             tracks connections drops them; name the router through which they arrive with {remedy}",
+            names(inputs, host),
+            names(&outputs, host),
+        );
+        return Some(Problem::new(ASYMMETRIC, message));
+    }
+    // Without a default route, there may be no router to name.
+    route.filter(has_gateway)?;
+    let lan = lan_answered_directly(kernel, candidates, origin, host)?;
+    let message = format!(
+        "no router is known for {subnet}, so its answers leave by the default route, and go directly to the hosts of {lan}; a router \
+         that tracks connections cuts those hosts off, so name the one through which they reach the pods with {remedy}"
+    );
+    Some(Problem::new(ASYMMETRIC, message))
+}
+
+/// A network of the incoming links whose hosts send through a router, because the subnet is no part of it.
+fn lan_answered_directly(
+    kernel: &mut Kernel,
+    candidates: &Candidates<'_>,
+    origin: Origin,
+    host: &Host,
+) -> Option<IpNet> {
+    let connected = host.routes.iter().filter(|route| {
+        is_like(route.to.addr(), origin.address)
+            && !has_gateway(route)
+            && route
+                .hops
+                .iter()
+                .any(|hop| candidates.inputs.contains(&hop.link))
+    });
+    let mut lans = connected.map(|route| route.to);
+    if lans.clone().any(|lan| overlap(lan, candidates.subnet)) {
+        return None;
+    }
+    lans.find(|&lan| {
+        // A point-to-point network has only the router.
+        let has_hosts = lan.prefix_len() + 2 < lan.max_prefix_len() && host.has_address_in(lan);
+        let other = lan
+            .hosts()
+            .skip(1)
+            .find(|at| !host.has_address_in((*at).into()));
+        let route = other
+            .filter(|_| has_hosts)
+            .and_then(|at| kernel.paths_to(at, Some(origin)));
+        route.is_some_and(|route| route.table == MAIN && !has_gateway(&route))
+    })
+}
+
+/// Rules by source whose default route also takes the packets for other pods.
+pub fn of_foreign_rules(
+    kernel: &mut Kernel,
+    input: &Input,
+    host: &Host,
+) -> Result<Vec<Problem>, Error> {
+    let mut problems = Vec::new();
+    for rule in kernel.foreign_rules()? {
+        if rule.from.prefix_len() == 0 || rule.is_inverted {
+            continue;
+        }
+        for &subnet in input.subnets.keys() {
+            if rule.from.contains(&subnet) {
+                problems.extend(of_rule(kernel, &rule, subnet, input, host));
+            } else if subnet.contains(&rule.from) {
+                problems.extend(of_rule(kernel, &rule, rule.from, input, host));
+            }
+        }
+    }
+    Ok(problems)
+}
+
+fn of_rule(
+    kernel: &mut Kernel,
+    rule: &ForeignRule,
+    from: IpNet,
+    input: &Input,
+    host: &Host,
+) -> Option<Problem> {
+    let table = match rule.action {
+        Action::Lookup(table) if table != MAIN => table,
+        _ => return None,
+    };
+    let origin = origin(kernel, from, host)?;
+    let mut is_diverted = |pod| {
+        let taken = kernel
+            .paths_to(pod, Some(origin))
+            .filter(|route| route.table == table && route.to.prefix_len() == 0);
+        taken.is_some_and(|taken| {
+            kernel
+                .paths_to(pod, None)
+                .is_some_and(|own| own.to.prefix_len() > 0 && own.hops != taken.hops)
+        })
+    };
+    let (to, _) = input.samples.iter().find(|(to, remote)| {
+        let local = host.pods_in(**to).find(|pod| *pod != origin.address);
+        is_like(to.addr(), from.addr()) && local.into_iter().chain(**remote).any(&mut is_diverted)
+    })?;
+    let message = format!(
+        "the routing rule {} leads packets from {from} to table {table}, which sends those for the pods of {to} out of the cluster (see \
+         `ip rule`); run `ip route add throw {to} table {table}` on the node, or delete the rule and name the router with `berthctl \
+         vswitch set NAME --router ADDRESS`",
+        rule.priority
+    );
+    Some(Problem::new("PodTrafficDiverted", message))
+}
+
+/// One of the node's pods in this range.
+fn origin(kernel: &mut Kernel, range: IpNet, host: &Host) -> Option<Origin> {
+    let address = host.pods_in(range).next()?;
+    let link = kernel.way_to(address)?.link;
+    Some(Origin { address, link })
+}
+
+fn names(links: &BTreeSet<u32>, host: &Host) -> String {
+    let name = |link| {
+        host.names
+            .get(link)
+            .cloned()
+            .unwrap_or_else(|| format!("link {link}"))
+    };
+    Vec::from_iter(links.iter().map(name)).join(" and ")
+}

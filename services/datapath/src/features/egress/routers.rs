@@ -1,0 +1,135 @@
+//! Chooses the routers of an announced subnet. Pure.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::host::{Host, is_link_local};
+use super::liveness::Liveness;
+use super::{BgpRouter, SessionState};
+use crate::Outside;
+use crate::kernel::reachability::Neighbour;
+use crate::pods::plan::is_like;
+
+pub type Routers = BTreeSet<Neighbour>;
+
+/// The routers that a subnet could use.
+#[derive(Debug)]
+pub struct Candidates<'a> {
+    pub subnet: IpNet,
+    pub outside: &'a Outside,
+    /// The links by which its packets arrive.
+    pub inputs: BTreeSet<u32>,
+    /// The vSwitch's router, if it can be on one of the node's links.
+    pub named: Option<Neighbour>,
+    /// The directly connected eBGP peers, of both families.
+    peers: Vec<(Neighbour, SessionState)>,
+    /// The node's default gateways on the peers' links, in the subnet's family. Each counts only if it turns out to be a peer.
+    gateways: Routers,
+}
+
+impl<'a> Candidates<'a> {
+    /// `link`: the one on which the subnet is announced by ARP and ND.
+    pub fn new(
+        subnet: IpNet,
+        outside: &'a Outside,
+        link: Option<u32>,
+        peers: &[BgpRouter],
+        host: &Host,
+    ) -> Self {
+        let mut all = Self {
+            subnet,
+            outside,
+            inputs: BTreeSet::from_iter(link),
+            named: None,
+            peers: Vec::new(),
+            gateways: Routers::new(),
+        };
+        let mut peers = peers.iter().filter(|peer| peer.carries(outside));
+        for peer in peers.clone() {
+            all.add_peer(peer, host);
+        }
+        if let Some(address) = all
+            .named_address()
+            .filter(|at| !host.has_address_in((*at).into()))
+        {
+            let own_link = if is_link_local(address) {
+                peers
+                    .find_map(|peer| host.link_of(peer.address))
+                    .or(host.uplink)
+            } else {
+                host.link_of(address)
+            };
+            all.named = link.or(own_link).map(|link| Neighbour { link, address });
+        }
+        all
+    }
+
+    fn add_peer(&mut self, peer: &BgpRouter, host: &Host) {
+        let address = peer.address;
+        if peer.session == SessionState::Established {
+            self.inputs
+                .extend(host.hops_to(address).iter().map(|hop| hop.link));
+        }
+        let Some(link) = host.link_of(address).filter(|_| peer.is_single_hop_ebgp) else {
+            return;
+        };
+        self.peers.push((Neighbour { link, address }, peer.session));
+        let like = self.subnet.addr();
+        for hop in host
+            .default_hops(like)
+            .iter()
+            .filter(|hop| hop.link == link)
+        {
+            let gateway = hop.gateway.filter(|address| is_like(*address, like));
+            self.gateways
+                .extend(gateway.map(|address| Neighbour { link, address }));
+        }
+    }
+
+    pub fn named_address(&self) -> Option<IpAddr> {
+        let mut routers = self.outside.routers.iter().copied();
+        routers.find(|router| is_like(*router, self.subnet.addr()))
+    }
+
+    /// Those whose answers matter.
+    pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
+        let peers = self.peers.iter().map(|(peer, _)| *peer);
+        peers.chain(self.named).chain(self.gateways.iter().copied())
+    }
+
+    /// Empty = the node's routes apply. `in_use`: those that the kernel has now.
+    pub fn choose(&self, liveness: &Liveness, in_use: &Routers) -> Routers {
+        if let Some(named) = self.named.filter(|named| liveness.answers(*named)) {
+            return [named].into();
+        }
+        let mut all = Routers::new();
+        let mut defaults = Routers::new();
+        for &(peer, session) in &self.peers {
+            let gateway = self
+                .gateways
+                .iter()
+                .copied()
+                .find(|gateway| liveness.is_same(peer, *gateway));
+            let router = Some(peer)
+                .filter(|peer| is_like(peer.address, self.subnet.addr()))
+                .or(gateway);
+            let Some(router) = router.filter(|router| liveness.answers(*router)) else {
+                continue;
+            };
+            // With graceful restart, packets go on arriving without a session.
+            let has_routes = match session {
+                SessionState::Established => true,
+                SessionState::Restarting => in_use.contains(&router),
+                SessionState::Down => in_use.contains(&router) && self.inputs.is_empty(),
+            };
+            if has_routes {
+                all.insert(router);
+                defaults.extend(gateway.map(|_| router));
+            }
+        }
+        // A default gateway is known to lead everywhere, while the peer beside it may only collect routes.
+        if defaults.is_empty() { all } else { defaults }
+    }
+}

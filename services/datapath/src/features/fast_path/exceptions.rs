@@ -1,0 +1,100 @@
+//! Keeps the map of `bpf/exceptions.h`: the flows that are left to other programs' netfilter rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use ipnet::IpNet;
+
+use super::layout::{BlockKey, EXCEPTIONS, FlowKey};
+use super::policy::block;
+use super::{FastPath, handover};
+use crate::Error;
+use crate::features::fast_path::limits::{Exception, Protocol};
+
+pub const EXCEPTIONS_MAX: usize = 1 << 14;
+const ANY_PORT: u64 = 0x1_0000;
+
+impl Exception {
+    fn protocol_number(self) -> u8 {
+        self.protocol.number(self.network.addr().is_ipv6())
+    }
+
+    fn encode(self) -> BlockKey {
+        block(
+            (u64::from(self.protocol_number()) << 32) | self.port.map_or(ANY_PORT, u64::from),
+            self.network,
+        )
+    }
+
+    fn decode(key: BlockKey) -> Option<Self> {
+        let is_ipv6 = key.is_ipv6 != 0;
+        let host = IpNet::from(if is_ipv6 {
+            key.address.into()
+        } else {
+            key.address.to_canonical()
+        });
+        let host_bits = block(0, host).prefix_bits.checked_sub(key.prefix_bits)?;
+        Some(Self {
+            port: u16::try_from(key.set as u32).ok(),
+            protocol: Protocol::ALL
+                .into_iter()
+                .find(|one| u64::from(one.number(is_ipv6)) == key.set >> 32)?,
+            network: IpNet::new(host.addr(), host.prefix_len().checked_sub(host_bits as u8)?)
+                .ok()?,
+        })
+    }
+
+    fn covers(self, flow: &FlowKey) -> bool {
+        flow.protocol == u32::from(self.protocol_number())
+            && self
+                .port
+                .is_none_or(|port| flow.ports.contains(&port.to_be_bytes()))
+            && flow
+                .addresses
+                .iter()
+                .any(|end| self.network.contains(&end.to_canonical()))
+    }
+}
+
+pub fn list(folder: &Path) -> Result<BTreeSet<Exception>, Error> {
+    Ok(EXCEPTIONS
+        .open(folder)?
+        .keys()
+        .take(2 * EXCEPTIONS_MAX)
+        .filter_map(Exception::decode)
+        .collect())
+}
+
+impl FastPath {
+    /// Open flows change their path too.
+    pub(super) fn write_exceptions(&mut self, wanted: &BTreeSet<Exception>) -> Result<(), Error> {
+        let written = BTreeSet::from_iter(
+            self.exceptions
+                .keys()
+                .copied()
+                .filter_map(Exception::decode),
+        );
+        let changed = Vec::from_iter(wanted.symmetric_difference(&written));
+        if changed.is_empty() {
+            return Ok(());
+        }
+        self.adoption.wait();
+        if !written.is_subset(wanted) {
+            // So that it looks at every pod's connections again.
+            self.adoption = Default::default();
+        }
+        let entries = BTreeMap::from_iter(wanted.iter().map(|one| (one.encode(), 1)));
+        let write = || {
+            self.exceptions
+                .add(&entries)
+                .and(self.exceptions.retain(&entries))
+        };
+        // Under a lifted exception there are pending flows, which would prevent an adoption.
+        handover::around(
+            &self.folder,
+            |key, _| changed.iter().any(|one| one.covers(key)),
+            write,
+        )?;
+        self.resample()
+    }
+}

@@ -1,0 +1,275 @@
+//! Which packets skip netfilter, and which of them must not. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::evaluate::{Chains, Finding, Packets, Seen, findings};
+use super::model::{BaseChain, ESTABLISHED, Field, Hook, Kind, LOCAL, NEW, UNICAST};
+use super::values::Values;
+use crate::features::fast_path::exceptions::EXCEPTIONS_MAX;
+use crate::features::fast_path::limits::{Exception, Protocol};
+use crate::model::settings::overlap;
+
+/// A finding with more of them costs all ports, or all pods.
+const PORTS_MAX: u128 = 64;
+const NETWORKS_MAX: usize = 256;
+const FIN: u8 = 1;
+const SYN: u8 = 2;
+const RST: u8 = 4;
+const ACK: u8 = 16;
+
+/// The pods of one subnet and mode. It names no pod, so that a new one needs no new proof.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Group {
+    pub subnet: IpNet,
+    /// With whom they talk on the fast path.
+    pub peers: BTreeSet<IpNet>,
+    /// A pattern of [`Values::of_links`].
+    pub veths: String,
+    /// By which their packets enter and leave the node.
+    pub links: BTreeSet<String>,
+}
+
+/// The VXLAN packets that the programs write and read themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tunnel {
+    pub device: u32,
+    pub local: IpAddr,
+    pub port: u16,
+    pub uplink: String,
+}
+
+/// What must not skip netfilter, each with its cause.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unproven {
+    pub(crate) flows: BTreeMap<Exception, String>,
+    /// Pods' veths, by name.
+    pub(crate) veths: BTreeMap<String, String>,
+    pub(crate) tunnel: Option<String>,
+}
+
+impl Unproven {
+    pub(super) fn everything(groups: &BTreeSet<Group>, cause: &str) -> Self {
+        let flows = groups
+            .iter()
+            .flat_map(|group| Exception::all_of(group.subnet));
+        Self {
+            flows: flows.map(|one| (one, cause.to_owned())).collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn check_pods(
+        &mut self,
+        group: &Group,
+        base: &BaseChain,
+        chains: &mut Chains,
+    ) -> io::Result<()> {
+        if matches!(base.hook, Hook::Input | Hook::Output) {
+            return Ok(());
+        }
+        for protocol in Protocol::ALL {
+            let stages = stages(protocol, group.subnet.addr().is_ipv6());
+            for packets in stages.iter().flat_map(|stage| group.ways(stage)) {
+                for found in findings(base, packets, chains)? {
+                    self.add(group, protocol, &found.packets, &cause(base, &found));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_tunnel(
+        &mut self,
+        tunnel: &Tunnel,
+        nodes: &[IpAddr],
+        base: &BaseChain,
+        kind: Kind,
+        chains: &mut Chains,
+    ) -> io::Result<()> {
+        if self.tunnel.is_some() || nodes.is_empty() {
+            return Ok(());
+        }
+        let own = End {
+            addresses: Values::of_networks([tunnel.local.into()]),
+            kind: LOCAL,
+            links: Values::of_links([""]),
+        };
+        let others = End {
+            addresses: Values::of_networks(nodes.iter().copied().map(IpNet::from)),
+            kind: UNICAST,
+            links: Values::of_links([&tunnel.uplink]),
+        };
+        // No answer comes to the source port, so they stay new.
+        let outer = Packets::all(Seen::None)
+            .with(Field::Protocol, Values::of([Protocol::Udp.number(false)]))
+            .with(Field::State, Values::of([NEW]))
+            .with(Field::SourcePort, Values::range(0x8000..=0xffff))
+            .with(Field::DestinationPort, Values::of([tunnel.port]));
+        let packets = match base.hook {
+            Hook::Ingress | Hook::Prerouting | Hook::Input => between(&outer, &others, &own),
+            Hook::Output | Hook::Postrouting | Hook::Egress => between(&outer, &own, &others),
+            Hook::Forward => return Ok(()),
+        };
+        self.tunnel = findings(base, packets, chains)?
+            .iter()
+            .find(|found| kind == Kind::Filter || found.effect.may_translate())
+            .map(|found| cause(base, found));
+        Ok(())
+    }
+
+    /// An exception holds for both directions, so either end's addresses cover these packets, and either end's ports.
+    fn add(&mut self, group: &Group, protocol: Protocol, packets: &Packets, cause: &str) {
+        let networks = group.narrow_end(packets);
+        if networks.is_none()
+            && let Some(veths) = group.named_veths(packets)
+        {
+            return self
+                .veths
+                .extend(veths.into_iter().map(|name| (name, cause.to_owned())));
+        }
+        let mut networks = networks.unwrap_or_else(|| vec![group.subnet]);
+        let ports = [Field::SourcePort, Field::DestinationPort].map(|field| packets.get(field));
+        let ports = ports
+            .into_iter()
+            .find(|ports| protocol != Protocol::Ping && ports.count() <= PORTS_MAX);
+        let mut ports = ports.map_or(vec![None], |ports| {
+            ports
+                .ranges()
+                .flatten()
+                .map(|port| Some(port as u16))
+                .collect()
+        });
+        // The rest of the map is for whole subnets and pods, and for the old entries during a change.
+        if self.flows.len() + networks.len() * ports.len() > EXCEPTIONS_MAX / 4 {
+            networks = vec![group.subnet];
+            ports = vec![None];
+        }
+        for network in networks {
+            for &port in &ports {
+                self.flows
+                    .entry(Exception {
+                        port,
+                        protocol,
+                        network,
+                    })
+                    .or_insert_with(|| cause.to_owned());
+            }
+        }
+    }
+
+    /// The one to report. Rules about hosts outside the cluster, such as Docker's for its containers, are not worth a report.
+    pub(crate) fn widest(&self, groups: &BTreeSet<Group>) -> Option<(&Exception, &String)> {
+        let subnets = || {
+            groups
+                .iter()
+                .flat_map(|group| group.peers.iter().chain([&group.subnet]))
+                .filter(|subnet| subnet.prefix_len() > 0)
+        };
+        let of_pods = self
+            .flows
+            .iter()
+            .filter(|(one, _)| subnets().any(|subnet| overlap(*subnet, one.network)));
+        of_pods.min_by_key(|(one, _)| (one.port.is_some(), one.protocol, one.network.prefix_len()))
+    }
+}
+
+fn cause(base: &BaseChain, found: &Finding) -> String {
+    format!(
+        "chain {} of {} may {}",
+        found.chain, base.table, found.effect
+    )
+}
+
+/// A flow's packets before its first answer, and from then on.
+fn stages(protocol: Protocol, is_ipv6: bool) -> [Packets; 2] {
+    let stage = |seen, state: u8| {
+        Packets::all(seen)
+            .with(Field::Protocol, Values::of([protocol.number(is_ipv6)]))
+            .with(Field::State, Values::of([state]))
+            .with(Field::SourcePort, Values::range(0..=0xffff))
+            .with(Field::DestinationPort, Values::range(0..=0xffff))
+    };
+    let flags = |valid: &[u8]| {
+        Values::of((0..=u8::MAX).filter(|flags| valid.contains(&(flags & (FIN | SYN | RST | ACK)))))
+    };
+    let later = stage(Seen::None, ESTABLISHED);
+    match protocol {
+        Protocol::Tcp => [
+            stage(Seen::All, NEW).with(Field::TcpFlags, flags(&[SYN])),
+            later.with(
+                Field::TcpFlags,
+                flags(&[SYN | ACK, ACK, FIN | ACK, RST, RST | ACK]),
+            ),
+        ],
+        Protocol::Udp => [stage(Seen::Samples, NEW), later],
+        Protocol::Ping => {
+            let types: [u16; 2] = if is_ipv6 { [128, 129] } else { [8, 0] };
+            [stage(Seen::Samples, NEW), later]
+                .map(|one| one.with(Field::SourcePort, Values::of(types.map(|kind| kind << 8))))
+        }
+    }
+}
+
+struct End {
+    addresses: Values,
+    kind: u8,
+    links: Values,
+}
+
+fn between(packets: &Packets, from: &End, to: &End) -> Packets {
+    packets
+        .clone()
+        .with(Field::Source, from.addresses.clone())
+        .with(Field::SourceType, Values::of([from.kind]))
+        .with(Field::InLink, from.links.clone())
+        .with(Field::Destination, to.addresses.clone())
+        .with(Field::DestinationType, Values::of([to.kind]))
+        .with(Field::OutLink, to.links.clone())
+}
+
+impl Group {
+    /// A peer may be on this node too.
+    fn ways(&self, packets: &Packets) -> [Packets; 2] {
+        let pods = End {
+            addresses: Values::of_networks([self.subnet]),
+            kind: UNICAST,
+            links: Values::of_links([&self.veths]),
+        };
+        let peers = End {
+            addresses: Values::of_networks(self.peers.iter().copied()),
+            kind: UNICAST,
+            links: Values::of_links(&self.links).union(&pods.links),
+        };
+        [
+            between(packets, &pods, &peers),
+            between(packets, &peers, &pods),
+        ]
+    }
+
+    /// The addresses of one end, if they spare some of the pods.
+    fn narrow_end(&self, packets: &Packets) -> Option<Vec<IpNet>> {
+        let pods = Values::of_networks([self.subnet]);
+        let ends = [Field::Source, Field::Destination].map(|field| packets.get(field));
+        let end = ends
+            .into_iter()
+            .filter(|end| !end.covers(&pods))
+            .min_by_key(|end| (end.intersection(&pods).count(), end.count()))?;
+        let networks = Vec::from_iter(
+            end.networks(self.subnet.addr().is_ipv6())
+                .take(NETWORKS_MAX + 1),
+        );
+        (networks.len() <= NETWORKS_MAX).then_some(networks)
+    }
+
+    fn named_veths(&self, packets: &Packets) -> Option<Vec<String>> {
+        let veths = Values::of_links([&self.veths]);
+        let ends = [Field::InLink, Field::OutLink].map(|field| packets.get(field));
+        ends.into_iter()
+            .filter(|end| veths.covers(end))
+            .find_map(Values::links)
+    }
+}

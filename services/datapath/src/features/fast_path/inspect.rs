@@ -1,0 +1,188 @@
+//! What the pinned maps say, in plain words. It needs no running agent.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use super::exceptions;
+use super::flows::{self, Flow};
+use super::layout::{self, CONFIG, PODS, PodMode, PodValue, ROUTES};
+use crate::features::policy::denials::Counters;
+use crate::kernel::bpf::read_name;
+use crate::kernel::nftables::Nftables;
+use crate::{Denials, Error};
+
+/// `enum verdict`: the metric's label, and the meaning.
+const VERDICTS: [(&str, &str); 12] = [
+    ("to_pod", "fast path: delivered to a pod"),
+    ("to_link", "fast path: sent through the uplink or an ENI"),
+    ("to_tunnel", "fast path: sent through the overlay tunnel"),
+    (
+        "ordinary_connection",
+        "ordinary path: a flow's first packet, or a flow that the node translates, changes or tracks",
+    ),
+    (
+        "ordinary_peer",
+        "ordinary path: the other end is a node, a Service address or an external host",
+    ),
+    (
+        "ordinary_pod",
+        "ordinary path: one of the two pods is not on the fast path",
+    ),
+    (
+        "ordinary_policy",
+        "ordinary path: no NetworkPolicy rule allows the packet, so nftables denies and reports it",
+    ),
+    (
+        "ordinary_fragment",
+        "ordinary path: an IP fragment, or a packet with IP options",
+    ),
+    (
+        "ordinary_size_or_hops",
+        "ordinary path: the packet exceeds the MTU, or its TTL has expired; the node replies with an ICMP error",
+    ),
+    (
+        "ordinary_protocol",
+        "ordinary path: the protocol is not TCP, UDP or ICMP echo",
+    ),
+    (
+        "dropped_policy",
+        "dropped: a reply on a connection that a NetworkPolicy no longer allows",
+    ),
+    (
+        "dropped_internal",
+        "dropped: the kernel had no memory to rewrite the packet, its pod's eBPF map entry was being updated, or NAT gave a SYN a port in use",
+    ),
+];
+
+type Pods = BTreeMap<IpAddr, PodValue>;
+
+/// How many packets had each verdict since the maps were made.
+pub fn verdicts(bpf_dir: &Path) -> Result<Vec<(&'static str, u64)>, Error> {
+    let counts = layout::VERDICTS.sums(&super::folder(bpf_dir))?;
+    Ok(VERDICTS
+        .iter()
+        .map(|(label, _)| *label)
+        .zip(counts)
+        .collect())
+}
+
+/// Pods, flows, verdicts and denials of the calling thread's network namespace.
+pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
+    let folder = super::folder(bpf_dir);
+    if !folder.exists() {
+        return Err(Error::Config(format!(
+            "DataPath V2 is not in use: {} does not exist. Start the agent with --data-path v2 (Helm value network.dataPath=v2); if that is \
+             set already, the agent's log has the cause",
+            folder.display()
+        )));
+    }
+    let pods = PODS.open(&folder)?;
+    let pods = pods.entries().map(|(key, pod)| (key.to_canonical(), pod));
+    let (pods, mut text) = (Pods::from_iter(pods), String::new());
+    if CONFIG.read(&folder)?.is_enabled == 0 {
+        text += "The fast path is paused, and all packets take the ordinary path: the agent's list of pods or of NetworkPolicies is \
+            incomplete, or the node's routing or IPsec leads pods' packets elsewhere. See `berthctl check`.\n\n";
+    }
+    let remote = ROUTES.open(&folder)?.keys().count();
+    let title = format!("Pods (the overlay has {remote} addresses on other nodes)");
+    text += &section(&title, pods.iter().map(pod_line));
+    text += &left_to_kernel(&folder)?;
+    let flows = flows::list(&folder)?;
+    text += &section(
+        "Flows on the fast path",
+        flows.iter().map(|flow| flow_line(flow, &pods)),
+    );
+    let counts = layout::VERDICTS.sums(&folder)?.into_iter().zip(VERDICTS);
+    let counted = counts.filter(|(count, _)| *count > 0);
+    text += &section(
+        "Packets (\"ordinary path\" means that the eBPF programs left them to the kernel's routing)",
+        counted.map(|(count, (_, meaning))| format!("{count:>12}  {meaning}")),
+    );
+    Ok(text
+        + &section(
+            "Recently denied by NetworkPolicies",
+            denial_lines().into_iter(),
+        ))
+}
+
+/// Empty if nothing is.
+fn left_to_kernel(folder: &Path) -> Result<String, Error> {
+    // An earlier release's agent has no such map.
+    let mut lines = Vec::from_iter(
+        exceptions::list(folder)
+            .unwrap_or_default()
+            .iter()
+            .map(ToString::to_string),
+    );
+    let config = CONFIG.read(folder)?;
+    if config.device != 0 && config.tunnel_source == [0; 4] {
+        lines.push("the overlay's VXLAN headers".into());
+    }
+    if lines.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(section(
+        "Left to the kernel, for the node's other rules and settings",
+        lines.into_iter(),
+    ))
+}
+
+fn section(title: &str, lines: impl Iterator<Item = String>) -> String {
+    let lines: String = lines.map(|line| format!("  {line}\n")).collect();
+    let lines = if lines.is_empty() { "  none\n" } else { &lines };
+    format!("{title}\n{lines}\n")
+}
+
+fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
+    let path = match pod.mode() {
+        PodMode::Overlay => "fast (overlay)",
+        PodMode::Routed => "fast (routed)",
+        PodMode::Shared => "fast (shared ENI)",
+        PodMode::Ordinary => {
+            "ordinary (the pod is new, has a bandwidth limit, has its own ENI or ipvlan interface, or its address has moved)"
+        }
+    };
+    let isolation = match (pod.ingress != 0, pod.egress != 0) {
+        (false, false) => "",
+        (true, false) => ", isolated for ingress",
+        (false, true) => ", isolated for egress",
+        (true, true) => ", isolated for ingress and egress",
+    };
+    format!("{}  {address}  {path}{isolation}", read_name(&pod.name))
+}
+
+fn flow_line(flow: &Flow, pods: &Pods) -> String {
+    let (protocol, state) = match (flow.protocol, flow.is_established) {
+        (6, true) => ("TCP", "established"),
+        (6, false) => ("TCP", "opening or closed"),
+        (17, _) => ("UDP", "active"),
+        _ => ("ping", "active"),
+    };
+    let end = |end: SocketAddr| match pods.get(&end.ip()) {
+        Some(pod) => format!("{end} ({})", read_name(&pod.name)),
+        None => end.to_string(),
+    };
+    let (client, server, seconds) = (end(flow.client), end(flow.server), flow.expires_in_seconds);
+    format!("{protocol} {client} -> {server}  {state}, expires in {seconds} s")
+}
+
+fn denial_lines() -> Vec<String> {
+    let mut denials = Denials::default();
+    // Without policies there is no table to read.
+    drop(
+        Nftables::open().map(|mut nftables| Counters::default().read(&mut nftables, &mut denials)),
+    );
+    let lines = denials.recent.iter().map(|one| {
+        let whose = if one.egress {
+            "the source's egress"
+        } else {
+            "the destination's ingress"
+        };
+        format!(
+            "{:>12}  {} {} -> {} port {}, by {whose} policies",
+            one.packets, one.protocol, one.source, one.destination, one.port
+        )
+    });
+    lines.collect()
+}

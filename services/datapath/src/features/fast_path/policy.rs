@@ -1,0 +1,204 @@
+//! The pods' NetworkPolicy rules as the maps of `bpf/policy.h`.
+
+use std::collections::BTreeMap;
+use std::hash::BuildHasher;
+use std::path::Path;
+use std::sync::Arc;
+
+use berth_policy::{Member, PeerSet};
+use berth_proto::v1::peer_rule::Peer;
+use berth_proto::v1::{PeerRule, PortRange, RuleList};
+use ipnet::IpNet;
+
+use super::layout::{BLOCKS, BlockKey, MEMBERS, MemberKey, RULES, RuleKey, RuleValue};
+use super::mirror::Mirror;
+use crate::Error;
+use crate::features::policy::{Policies, blocks_by_ports};
+use crate::kernel::bpf::{Map, mapped};
+
+const RULES_MAX: usize = 256;
+/// Of a block's key, before the address: the set and the family.
+const BLOCK_BITS: u32 = 96;
+
+/// `enum peer`
+#[derive(Clone, Copy)]
+pub(super) enum PeerKind {
+    Any,
+    Pods,
+    PodsWithPorts,
+    Blocks,
+}
+
+/// What the node's pods need. Pure.
+#[derive(Debug, Default)]
+pub struct Lists {
+    rules: BTreeMap<RuleKey, RuleValue>,
+    blocks: BTreeMap<BlockKey, u32>,
+    sets: BTreeMap<u64, Arc<PeerSet>>,
+    is_truncated: bool,
+}
+
+#[derive(Debug)]
+pub struct PolicyMaps {
+    rules: Mirror<RuleKey, RuleValue>,
+    blocks: Mirror<BlockKey, u32>,
+    members: Map<MemberKey, u32>,
+    /// What `members` has.
+    sets: BTreeMap<u64, Arc<PeerSet>>,
+    /// False if something did not fit. The maps then allow less than the policies do, never more.
+    pub is_complete: bool,
+}
+
+impl Lists {
+    /// Returns the list's id, which follows from its content: replicas share a list, and none changes while it is in use.
+    pub fn add(&mut self, policies: &Policies, list: Option<&RuleList>) -> u64 {
+        let Some(list) = list else {
+            return 0;
+        };
+        let mut rules = Vec::new();
+        for PeerRule { peer, ports } in &list.rules {
+            match peer {
+                None => rules.extend(encode(0, PeerKind::Any, ports)),
+                Some(Peer::Set(id)) => rules.extend(self.add_set(policies, *id, ports)),
+                Some(Peer::Blocks(_)) => {}
+            }
+        }
+        for (ports, cidrs) in blocks_by_ports(list) {
+            let id = policies.hasher().hash_one(&cidrs);
+            self.blocks
+                .extend(cidrs.iter().map(|cidr| (block(id, *cidr), 1)));
+            rules.extend(encode(id, PeerKind::Blocks, ports));
+        }
+        self.is_truncated |= rules.len() > RULES_MAX;
+        let id = policies.hasher().hash_one(&rules).max(1);
+        let keys = (0..RULES_MAX as u32).map(|index| RuleKey {
+            list: id,
+            index,
+            unused: 0,
+        });
+        self.rules.extend(keys.zip(rules));
+        id
+    }
+
+    fn add_set(&mut self, policies: &Policies, id: u64, ports: &[PortRange]) -> Vec<RuleValue> {
+        let Some(set) = policies.peer_set(id) else {
+            return Vec::new();
+        };
+        self.sets.insert(id, Arc::clone(set));
+        if !set.has_ports {
+            return encode(id, PeerKind::Pods, ports);
+        }
+        let any_port = |range: &PortRange| PortRange {
+            first: 0,
+            last: u16::MAX.into(),
+            ..*range
+        };
+        let ports = Vec::from_iter(ports.iter().map(any_port));
+        let mut rules = encode(id, PeerKind::PodsWithPorts, &ports);
+        rules.truncate(ports.len());
+        rules
+    }
+}
+
+/// One rule for each range. A range without a protocol matches nothing.
+pub(super) fn encode(set: u64, peer: PeerKind, ports: &[PortRange]) -> Vec<RuleValue> {
+    let rule = |protocol, first_port, last_port| RuleValue {
+        set,
+        peer: peer as u32,
+        protocol,
+        first_port,
+        last_port,
+    };
+    if ports.is_empty() {
+        return vec![rule(0, 0, 0)];
+    }
+    let known = ports.iter().filter(|range| range.protocol > 0);
+    let known = known.map(|range| rule(range.protocol.unsigned_abs(), range.first, range.last));
+    known.collect()
+}
+
+pub(super) fn block(set: u64, cidr: IpNet) -> BlockKey {
+    let is_ipv6 = cidr.addr().is_ipv6();
+    BlockKey {
+        prefix_bits: BLOCK_BITS + u32::from(cidr.prefix_len()) + if is_ipv6 { 0 } else { 96 },
+        set,
+        is_ipv6: is_ipv6.into(),
+        address: mapped(cidr.network()),
+    }
+}
+
+pub(super) fn member(set: u64, member: &Member) -> MemberKey {
+    MemberKey {
+        set,
+        address: mapped(member.address),
+        port: member.port.into(),
+        unused: 0,
+    }
+}
+
+impl PolicyMaps {
+    pub fn open(folder: &Path) -> Result<Self, Error> {
+        let members = MEMBERS.open(folder)?;
+        let mut sets = BTreeMap::<u64, Arc<PeerSet>>::new();
+        for key in members.keys() {
+            let (address, port) = (key.address.to_canonical(), key.port as u16);
+            let set = Arc::make_mut(sets.entry(key.set).or_default());
+            set.members.insert(Member { address, port });
+        }
+        Ok(Self {
+            rules: Mirror::new(RULES.open(folder)?),
+            blocks: Mirror::new(BLOCKS.open(folder)?),
+            members,
+            sets,
+            is_complete: true,
+        })
+    }
+
+    /// Brings the sets up to date, and adds new lists. Whether anything has changed. It fails only if a member cannot be removed.
+    pub fn add(&mut self, lists: &Lists) -> Result<bool, Error> {
+        self.is_complete = !lists.is_truncated;
+        let mut has_changed = false;
+        for (id, wanted) in &lists.sets {
+            if !self
+                .sets
+                .get(id)
+                .is_some_and(|set| Arc::ptr_eq(set, wanted))
+            {
+                self.write_set(*id, wanted)?;
+                has_changed = true;
+            }
+        }
+        for added in [self.blocks.add(&lists.blocks), self.rules.add(&lists.rules)] {
+            self.is_complete &= added.is_ok();
+            has_changed |= added.unwrap_or(true);
+        }
+        Ok(has_changed)
+    }
+
+    /// Removes what no pod uses any more. Whether there was something.
+    pub fn retain(&mut self, lists: &Lists) -> Result<bool, Error> {
+        let has_changed = self.rules.retain(&lists.rules)? | self.blocks.retain(&lists.blocks)?;
+        let ids = self.sets.keys().copied();
+        for id in Vec::from_iter(ids.filter(|id| !lists.sets.contains_key(id))) {
+            self.write_set(id, &Arc::default())?;
+            self.sets.remove(&id);
+        }
+        Ok(has_changed)
+    }
+
+    fn write_set(&mut self, id: u64, wanted: &Arc<PeerSet>) -> Result<(), Error> {
+        let before = self.sets.get(&id).cloned().unwrap_or_default();
+        for gone in before.members.difference(&wanted.members) {
+            self.members.remove(&member(id, gone))?;
+        }
+        let new = wanted.members.difference(&before.members);
+        let missing = new.skip_while(|one| self.members.insert(&member(id, one), &1).is_ok());
+        let mut written = Arc::clone(wanted);
+        for one in missing {
+            Arc::make_mut(&mut written).members.remove(one);
+            self.is_complete = false;
+        }
+        self.sets.insert(id, written);
+        Ok(())
+    }
+}

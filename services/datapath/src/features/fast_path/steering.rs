@@ -1,0 +1,184 @@
+//! Finds out whether the node's stack would lead pods' packets elsewhere than the fast path does, for example into an encrypted tunnel.
+//!
+//! Nothing tells whether a link encrypts, or which packets netfilter will mark. So every other link counts, and every mark that a rule asks for.
+
+mod rules;
+pub mod tunnel;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipnet::IpNet;
+
+use crate::kernel::Kernel;
+use crate::kernel::foreign::{Action, ForeignRule};
+use crate::kernel::xfrm::{self, Direction, Policy};
+use crate::model::attachment::TERWAY_PREFIX;
+use crate::model::settings::overlap;
+use crate::{Error, Limit, Problem, Traffic};
+pub use rules::Scope;
+use tunnel::Tunnel;
+
+/// Its index in every namespace.
+const LOOPBACK: u32 = 1;
+
+/// What the fast path sends out of the node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FastTraffic {
+    pub(crate) scopes: BTreeSet<Scope>,
+    /// The uplink and the ENIs.
+    pub(crate) links: BTreeSet<u32>,
+    pub(crate) tunnel: Option<Tunnel>,
+}
+
+/// What the node's routes, rules and IPsec policies mean for the fast path.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Steering {
+    pub(crate) limit: Option<Limit>,
+    /// By the pods' subnet: the smallest MTU of a route that their packets may take.
+    pub(crate) mtus: BTreeMap<IpNet, u32>,
+}
+
+impl Steering {
+    fn limit_mtu(&mut self, scope: &Scope, mtu: u32) {
+        for subnet in [scope.from, scope.to] {
+            let least = self.mtus.entry(subnet).or_insert(mtu);
+            *least = mtu.min(*least);
+        }
+    }
+}
+
+/// How a route differs from the fast path.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Detour {
+    Refusal,
+    NextHop,
+    Link(u32),
+}
+
+impl FastTraffic {
+    /// Blocks. What cannot be read counts against the fast path.
+    pub fn steering(&self) -> Steering {
+        let mut found = Steering::default();
+        found.limit = self.find(&mut found).unwrap_or_else(|error| {
+            Some(Limit {
+                traffic: Traffic::Node,
+                cause: format!("the agent {error}"),
+            })
+        });
+        found
+    }
+
+    fn find(&self, found: &mut Steering) -> Result<Option<Limit>, Error> {
+        if self.scopes.is_empty() {
+            return Ok(None);
+        }
+        let kernel = &mut Kernel::open()?;
+        let rules = kernel.foreign_rules()?;
+        let policies = xfrm::policies()?;
+        if let Some(policy) = policies.iter().find(|one| self.is_covered(kernel, one)) {
+            return Ok(Some(Limit::to_obey(Traffic::Node, &policy.to_string())));
+        }
+        for scope in &self.scopes {
+            let own = scope.own_rules();
+            for rule in scope.earlier_rules(&rules).into_iter().chain(&own) {
+                if let Some(cause) = self.of_rule(kernel, scope, rule, found)? {
+                    return Ok(Some(Limit::to_obey(Traffic::Node, &cause)));
+                }
+            }
+        }
+        let Some(tunnel) = self.tunnel else {
+            return Ok(None);
+        };
+        let limit = tunnel.limit(kernel, &rules, &policies)?;
+        // The driver fragments a redirected packet. Only one that the stack has routed teaches its sender the MTU.
+        if limit.is_some()
+            && let Some(mtu) = tunnel.inner_mtu(kernel)?
+        {
+            for scope in &self.scopes {
+                found.limit_mtu(scope, mtu);
+            }
+        }
+        Ok(limit)
+    }
+
+    fn is_covered(&self, kernel: &mut Kernel, policy: &Policy) -> bool {
+        let has_pods =
+            |scope: &Scope| overlap(scope.from, policy.from) && overlap(scope.to, policy.to);
+        policy.direction != Direction::In
+            && self.scopes.iter().any(has_pods)
+            && !is_own_address(kernel, policy.from)
+            && !is_own_address(kernel, policy.to)
+    }
+
+    /// For the pods' own packets. They have too many destinations to look each one up, so this reads the rule's table.
+    fn of_rule(
+        &self,
+        kernel: &mut Kernel,
+        scope: &Scope,
+        rule: &ForeignRule,
+        found: &mut Steering,
+    ) -> Result<Option<String>, Error> {
+        if !rule.is_inverted && is_own_address(kernel, rule.from) {
+            return Ok(None);
+        }
+        let priority = rule.priority;
+        let Action::Lookup(table) = rule.action else {
+            return Ok(Some(format!(
+                "the routing rule {priority} refuses pods' packets (see `ip rule`)"
+            )));
+        };
+        let mut others = BTreeMap::new();
+        kernel.visit_foreign_routes(table, rule.is_ipv6(), |route| {
+            if !scope.may_take(rule, &route) {
+                return;
+            }
+            if let Some(mtu) = route.mtu {
+                found.limit_mtu(scope, mtu);
+            }
+            if route.links.is_empty() {
+                others.insert(Detour::Refusal, route.to);
+            }
+            for link in &route.links {
+                let is_outside = self.links.contains(link);
+                if route.is_encapsulating || is_outside && scope.is_detour(rule, &route) {
+                    others.insert(Detour::NextHop, route.to);
+                } else if !is_outside {
+                    others.insert(Detour::Link(*link), route.to);
+                }
+            }
+        })?;
+        for (detour, to) in others {
+            let outcome = match detour {
+                Detour::Refusal => "refuses them".into(),
+                Detour::NextHop => "has its own next hop or `encap`".into(),
+                Detour::Link(index) => match kernel.link_at(index)? {
+                    Some(link) if !link.name.starts_with(TERWAY_PREFIX) && !link.is_berths() => {
+                        format!("sends them through {}", link.name)
+                    }
+                    // A pod's link, or one that has just gone.
+                    _ => continue,
+                },
+            };
+            return Ok(Some(format!(
+                "the routing rule {priority} leads pods' packets to table {table}, whose route to {to} {outcome} (see `ip rule`)"
+            )));
+        }
+        Ok(None)
+    }
+}
+
+/// The fast path is off because of a fault.
+pub fn fallback(cause: &str) -> Problem {
+    let message = format!(
+        "DataPath V2 is not in use, so pod traffic falls back to ordinary kernel routing: {cause}"
+    );
+    Problem::new("DataPathFallback", message)
+}
+
+/// The node's address may be in the pods' subnet.
+fn is_own_address(kernel: &mut Kernel, network: IpNet) -> bool {
+    network.prefix_len() == network.max_prefix_len()
+        && kernel
+            .way_to(network.addr())
+            .is_some_and(|way| way.link == LOOPBACK)
+}

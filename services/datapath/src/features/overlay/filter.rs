@@ -1,0 +1,246 @@
+//! The overlay's nftables table: it keeps forged packets out of the tunnel, and translated connections on their way. Pure.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::plan::{Plan, mac};
+use super::{DEVICE_GROUP, VNI};
+use crate::kernel::nftables::{
+    Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
+};
+use crate::kernel::{MARK, octets};
+use crate::model::cluster::{ClusterState, Peer};
+use crate::pods::links::POD_GROUP;
+use crate::pods::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
+use crate::{GATEWAY_IPV4, PodRanges, Transport};
+
+/// For IPv4 and for IPv6.
+const NODES: [&str; 2] = ["nodes4", "nodes6"];
+/// Also the addresses that the tunnel does not use.
+const NODE_ADDRESSES: [&str; 2] = ["node_addresses4", "node_addresses6"];
+const STATICS: [&str; 2] = ["statics4", "statics6"];
+const STATIC_SENDERS: [&str; 2] = ["static_senders4", "static_senders6"];
+const FENCED_SENDERS: [&str; 2] = ["fenced_senders4", "fenced_senders6"];
+const ETHERNET: u16 = 1;
+/// RTN_UNICAST
+const UNICAST: u32 = 1;
+
+pub fn id() -> TableId {
+    TableId::new(Family::Inet, "berth-overlay")
+}
+
+pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
+    let ranges = &plan.ranges;
+    let has_fences = !plan.fenced.is_empty();
+    let source = [plan.transit.exemptions(ranges), masquerades(ranges)].concat();
+    let to_port = [
+        Field::Protocol.is(&[Transport::Udp as u8]),
+        Field::DestinationPort.is(&port.to_be_bytes()),
+    ];
+    Table {
+        id: id(),
+        sets: [false, true]
+            .into_iter()
+            .flat_map(|is_ipv6| sets(state, is_ipv6))
+            .chain(ranges.sets())
+            .chain(
+                [false, true]
+                    .into_iter()
+                    .filter(|_| has_fences)
+                    .map(|is_ipv6| fenced_senders(state, is_ipv6)),
+            )
+            .collect(),
+        chains: vec![
+            // Behind DNAT, so that a Service cannot lead to the tunnel's port.
+            Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
+            Chain::regular("answer", answers()),
+            Chain::regular("to_port", strangers()),
+            Chain::regular("from_pod", from_pod(ranges, &to_port)),
+            Chain::regular("from_tunnel", from_tunnel(has_fences)),
+            Chain::regular("transit", plan.transit.prerouting(ranges)),
+            Chain::nat("postrouting", Hook::Postrouting, 110, source),
+        ],
+    }
+}
+
+fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
+    let set = |names: [&str; 2], key, keys: Vec<Vec<u8>>| Set {
+        name: names[usize::from(is_ipv6)].into(),
+        key,
+        kind: SetKind::Plain,
+        elements: Arc::new(keys.into_iter().map(Into::into).collect()),
+    };
+    let is_meant = |address: &IpAddr| address.is_ipv6() == is_ipv6;
+    let nodes = state.nodes.values().filter(|peer| peer.vxlan_port != 0);
+    let addresses = nodes
+        .clone()
+        .flat_map(|peer| peer.addresses.iter().copied());
+    let nodes = nodes.filter_map(|peer| peer.addresses.first().copied());
+    let statics = || state.statics().filter(|(address, _)| is_meant(address));
+    let senders = statics().filter_map(|(address, holder)| sender(address, holder));
+    let key = Key::Address { is_ipv6 };
+    [
+        set(NODES, key, nodes.filter(is_meant).map(octets).collect()),
+        set(
+            NODE_ADDRESSES,
+            key,
+            addresses.filter(is_meant).map(octets).collect(),
+        ),
+        set(
+            STATICS,
+            key,
+            statics().map(|(address, _)| octets(address)).collect(),
+        ),
+        set(
+            STATIC_SENDERS,
+            Key::AddressAndMac { is_ipv6 },
+            senders.collect(),
+        ),
+    ]
+}
+
+/// The key of an address that this node sends through the tunnel.
+fn sender(address: IpAddr, node: &Peer) -> Option<Vec<u8>> {
+    let mac = mac(*node.addresses.first()?);
+    Some([&octets(address)[..], &mac.0, &[0; 2]].concat())
+}
+
+/// The fenced addresses, and those of their nodes' devices, behind which kube-proxy may hide the old pod.
+fn fenced_senders(state: &ClusterState, is_ipv6: bool) -> Set {
+    let senders = state.fenced_peers().flat_map(|(_, peer)| {
+        let addresses = peer.fenced.values().flatten().chain(&peer.addresses);
+        addresses
+            .copied()
+            .chain([GATEWAY_IPV4.into()])
+            .filter(move |address| address.is_ipv6() == is_ipv6)
+            .filter_map(move |address| sender(address, peer))
+    });
+    Set {
+        name: FENCED_SENDERS[usize::from(is_ipv6)].into(),
+        key: Key::AddressAndMac { is_ipv6 },
+        kind: SetKind::Plain,
+        elements: Arc::new(senders.map(Into::into).collect()),
+    }
+}
+
+/// Every packet passes it, so it compares link groups and not names.
+fn prerouting(to_port: &[Step]) -> Vec<Rule> {
+    vec![
+        Rule::from([
+            Field::ConnectionStatus.has_any(DNAT),
+            Field::ConnectionDirection.is(&[REPLY]),
+            Step::Jump("answer".into()),
+        ]),
+        Rule::from([comes_from(POD_GROUP), Step::Goto("from_pod".into())]),
+        Rule::from([comes_from(DEVICE_GROUP), Step::Goto("from_tunnel".into())]),
+        Rule::from([to_port, &[Step::Goto("to_port".into())]].concat()),
+        Rule::from([
+            Field::ConnectionState.has_any(NEW | INVALID),
+            Step::Goto("transit".into()),
+        ]),
+    ]
+}
+
+/// A node that called a node port or a host port did so outside the tunnel, and expects the answer there. Answers to other hosts get no
+/// mark, because another program's rule may compare the whole mark.
+fn answers() -> Vec<Rule> {
+    let to_node = [false, true].map(|is_ipv6| {
+        let is_node = Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]);
+        Rule::from([Step::family(is_ipv6), is_node, Step::AddMark(MARK)])
+    });
+    to_node.into()
+}
+
+fn comes_from(group: u32) -> Step {
+    Field::InputGroup.is(&group.to_ne_bytes())
+}
+
+/// Only Berth's VNI: the host may have other VXLAN devices on this port.
+fn strangers() -> Vec<Rule> {
+    let nodes = [false, true].map(|is_ipv6| {
+        let is_node = Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
+        Rule::from([Step::family(is_ipv6), is_node, Step::Accept])
+    });
+    // Guests on a bridge may have a tunnel of their own. What crosses to another link could be masqueraded, and pass for this node's.
+    let guests = [false, true].map(|is_ipv6| {
+        Rule::from([
+            Step::family(is_ipv6),
+            !Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]),
+            Field::DestinationType.is(&UNICAST.to_ne_bytes()),
+            !Field::HasPathBack.is(&[0; 4]),
+            !Field::ConnectionStatus.has_any(DNAT),
+            Step::Accept,
+        ])
+    });
+    let others = Rule::from([
+        Field::Vni.is(&VNI.to_be_bytes()[1..]),
+        Step::Count,
+        Step::Drop,
+    ]);
+    nodes.into_iter().chain(guests).chain([others]).collect()
+}
+
+/// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
+fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
+    let drop = [Step::Count, Step::Drop];
+    // rp_filter is loose on many hosts, and IPv6 has none.
+    let forged = [&[Field::HasReversePath.is(&[0; 4])], &drop[..]].concat();
+    let tunnels = [false, true].map(|is_ipv6| {
+        let away = ranges.mismatches(is_ipv6, Field::Destination { is_ipv6 });
+        [to_port, &[Step::family(is_ipv6)], &away, &drop].concat()
+    });
+    [forged]
+        .into_iter()
+        .chain(tunnels)
+        .map(Rule::from)
+        .collect()
+}
+
+/// A node that is cut off from the servers may not know that its pod has lost a static address.
+fn from_tunnel(has_fences: bool) -> Vec<Rule> {
+    let moved = [false, true].map(|is_ipv6| {
+        let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
+        Rule::from([
+            Step::family(is_ipv6),
+            source.is_in(STATICS[at]),
+            Field::InputType.is(&ETHERNET.to_ne_bytes()),
+            !Step::lookup(vec![source, Field::EtherSource], STATIC_SENDERS[at]),
+            Step::Count,
+            Step::Drop,
+        ])
+    });
+    let fenced = [false, true].map(|is_ipv6| {
+        let sender = vec![Field::Source { is_ipv6 }, Field::EtherSource];
+        Rule::from([
+            Step::family(is_ipv6),
+            Field::InputType.is(&ETHERNET.to_ne_bytes()),
+            Step::lookup(sender, FENCED_SENDERS[usize::from(is_ipv6)]),
+            Step::Count,
+            Step::Drop,
+        ])
+    });
+    let fenced = fenced.into_iter().filter(|_| has_fences);
+    moved.into_iter().chain(fenced).collect()
+}
+
+/// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.
+fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
+    let mut rules = vec![Rule::from([comes_from(POD_GROUP), Step::Accept])];
+    for is_ipv6 in [false, true] {
+        for to_pod in ranges.matches(is_ipv6, Field::Destination { is_ipv6 }) {
+            let mut steps = vec![Step::family(is_ipv6), to_pod];
+            steps.extend(ranges.mismatches(is_ipv6, Field::Source { is_ipv6 }));
+            steps.extend([!Field::OutputName.is_named(POD_LINKS), Step::Masquerade]);
+            rules.push(steps.into());
+        }
+    }
+    // kube-proxy does not masquerade a pod that calls another node's node port, but the answer must return by that node.
+    let passing = Rule::from([
+        comes_from(DEVICE_GROUP),
+        Field::ConnectionStatus.has_any(DNAT),
+        !Field::OutputName.is_named(POD_LINKS),
+        Step::Masquerade,
+    ]);
+    rules.push(passing);
+    rules
+}

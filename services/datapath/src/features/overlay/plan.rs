@@ -1,0 +1,317 @@
+//! The routes, rules and neighbours that lead to other nodes' pods. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv6Addr};
+
+use ipnet::IpNet;
+
+use super::transit::Transit;
+use crate::host::networks::LinkKind;
+use crate::kernel::foreign::ForeignRule;
+use crate::kernel::{Item, Link, Selector, set};
+use crate::model::cluster::{ClusterState, NodeId, Peer};
+use crate::pods::plan::{
+    Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
+};
+use crate::pods::ranges;
+use crate::{
+    DEVICE, GATEWAY_IPV4, Mac, NodeNetworks, OverlaySettings, PodRanges, Settings, Uplink,
+};
+
+/// One route for each address of another node. Only pods use it.
+pub const NODE_TABLE: u32 = 97_001;
+/// Priorities of rules.
+pub const TO_PODS: u32 = 970;
+const FROM_PODS: u32 = 972;
+/// Behind any other route to the subnet, such as that of a bridge whose pods still run.
+const UNREACHABLE_METRIC: u32 = 9_900;
+
+/// How packets reach another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// In VXLAN, to the device that has this MAC.
+    Tunnel(Mac),
+    /// As they are, on the uplink.
+    Direct,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hop {
+    pub path: Path,
+    pub link: u32,
+    /// Where its packets are sent on the uplink.
+    pub node: IpAddr,
+    gateway: IpAddr,
+}
+
+/// For IPv4 and for IPv6.
+pub type Hops = [Option<Hop>; 2];
+
+/// The node as the plan needs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Host {
+    pub uplink: Uplink,
+    pub networks: NodeNetworks,
+    /// None = the kernel cannot make it.
+    pub device: Option<Link>,
+    /// See [`early_priorities`].
+    pub early_priorities: [Option<u32>; 2],
+}
+
+/// NetBird and wg-quick look up the main table before the overlay's rules, and would find only its `unreachable` route. So the rules are
+/// repeated just before theirs. For IPv4 and for IPv6.
+pub fn early_priorities(rules: &[ForeignRule]) -> [Option<u32>; 2] {
+    [false, true].map(|is_ipv6| {
+        let first = rules
+            .iter()
+            .find(|rule| rule.is_ipv6() == is_ipv6 && rule.sends_all_to_main())?;
+        first
+            .priority
+            .checked_sub(1)
+            .filter(|early| *early < FROM_PODS)
+    })
+}
+
+/// Everything but the routes to single pods, which [`Plan::route`] gives one by one.
+#[derive(Debug)]
+pub struct Plan {
+    pub subnets: Vec<IpNet>,
+    pub ranges: PodRanges,
+    pub transit: Transit,
+    pub hops: BTreeMap<NodeId, Hops>,
+    /// No route leads to these addresses on these nodes.
+    pub fenced: BTreeSet<(IpAddr, NodeId)>,
+    pub items: Items,
+}
+
+/// The MAC of a node's VXLAN device. It follows from the node's address, so nodes need not exchange it.
+pub fn mac(node: IpAddr) -> Mac {
+    match node {
+        IpAddr::V4(address) => {
+            let [a, b, c, d] = address.octets();
+            Mac([0x02, 98, a, b, c, d])
+        }
+        IpAddr::V6(address) => {
+            let [a, b, c, d, e, ..] = *blake3::hash(&address.octets()).as_bytes();
+            Mac([0x06, a, b, c, d, e])
+        }
+    }
+}
+
+/// The subnets that the overlay carries. One that has the node's own address is a mistake, unless its settings show that it is meant.
+fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<IpNet> {
+    let mut subnets = ranges::overlay_subnets(state, settings);
+    subnets.retain(|subnet| {
+        state.outside.contains_key(subnet)
+            || !uplink.addresses.iter().any(|own| subnet.contains(own))
+    });
+    subnets
+}
+
+impl Plan {
+    pub fn new(state: &ClusterState, settings: &Settings, host: &Host) -> Self {
+        let subnets = subnets(state, settings, &host.uplink);
+        let ranges = PodRanges::of(&subnets, state, settings, &host.networks);
+        let mut plan = Self {
+            transit: Transit::new(state, &ranges, host),
+            subnets,
+            ranges,
+            hops: BTreeMap::new(),
+            fenced: BTreeSet::new(),
+            items: Items::new(),
+        };
+        for (id, peer) in state.fenced_peers() {
+            let addresses = peer.fenced.values().flatten();
+            plan.fenced.extend(addresses.map(|address| (*address, id)));
+        }
+        plan.add_subnets(state, host);
+        plan.loosen_cards(state, host);
+        if let Some(device) = &host.device {
+            plan.add_device(device, &host.uplink);
+        }
+        for (id, peer) in &state.nodes {
+            if let Some(overlay) = &settings.overlay
+                && peer.name != state.own_name
+                && peer.vxlan_port == overlay.port
+            {
+                plan.add_peer((*id, peer), overlay, host);
+            }
+        }
+        plan
+    }
+
+    /// None if the address is on this node, on none, fenced, or not the overlay's.
+    pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
+        let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
+        hop.filter(|_| self.ranges.is_pod(address) && !self.fenced.contains(&(address, node)))
+    }
+
+    /// To the node that has the address now.
+    pub fn hop_of(&self, state: &ClusterState, address: IpAddr) -> Option<Hop> {
+        self.hop(address, state.location(address)?.node)
+    }
+
+    pub fn route(&self, address: IpAddr, node: NodeId) -> Option<Item> {
+        Some(self.hop(address, node)?.route(address, POD_TABLE))
+    }
+
+    fn has_family(&self, is_ipv6: bool) -> bool {
+        let mut subnets = self.subnets.iter();
+        subnets.any(|subnet| subnet.addr().is_ipv6() == is_ipv6)
+    }
+
+    fn add_subnets(&mut self, state: &ClusterState, host: &Host) {
+        let uplink = &host.uplink;
+        for &subnet in &self.subnets {
+            let is_ipv6 = subnet.addr().is_ipv6();
+            let early = host.early_priorities[usize::from(is_ipv6)].map(|early| [early; 2]);
+            let sources = self.sources(subnet, state, host);
+            for [to, from] in early.into_iter().chain([[TO_PODS, FROM_PODS]]) {
+                self.items.insert(rule(to, Selector::To(subnet), POD_TABLE));
+                self.items.extend(
+                    sources
+                        .iter()
+                        .map(|pods| rule(from, unmarked_from(*pods), NODE_TABLE)),
+                );
+            }
+            if self.ranges.exclusive.contains(&subnet) {
+                self.items.insert(Item::Unreachable {
+                    to: subnet,
+                    metric: UNREACHABLE_METRIC,
+                });
+            }
+            forwarding(&mut self.items, is_ipv6, &uplink.link);
+        }
+        if uplink.is_strict {
+            // Another node reaches a node port by the uplink, while the way back from the pod seems to be the tunnel.
+            self.items
+                .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
+        }
+    }
+
+    /// A pod that is not masqueraded calls a node's second card directly, while the way back to it is the overlay.
+    fn loosen_cards(&mut self, state: &ClusterState, host: &Host) {
+        let mut settings = self
+            .subnets
+            .iter()
+            .filter_map(|subnet| state.outside.get(subnet));
+        if settings.any(|outside| outside.is_routable()) {
+            let strict = host
+                .networks
+                .all
+                .iter()
+                .filter(|own| own.is_strict && own.kind != LinkKind::Private);
+            self.items
+                .extend(strict.map(|own| set("ipv4/conf", &own.link, "rp_filter", "2")));
+        }
+    }
+
+    /// What selects the packets of the subnet's pods. It must miss the node's own, or the tunnel's packets would enter the tunnel.
+    fn sources(&self, subnet: IpNet, state: &ClusterState, host: &Host) -> Vec<IpNet> {
+        let has_node = host.networks.addresses().any(|own| subnet.contains(&own));
+        if !has_node || self.ranges.exclusive.contains(&subnet) {
+            return vec![subnet];
+        }
+        let pods = self.ranges.pods.iter().copied();
+        let local = pods.filter(|pod| subnet.contains(pod) && state.is_local(*pod) == Some(true));
+        local.map(IpNet::from).collect()
+    }
+
+    fn add_device(&mut self, device: &Link, uplink: &Uplink) {
+        let link = device.index;
+        let is_ipv6_outside = uplink.addresses.first().is_some_and(IpAddr::is_ipv6);
+        if is_ipv6_outside || self.has_family(true) {
+            enable_ipv6(&mut self.items, device);
+        }
+        // The node's own packets enter the tunnel with its address, and other nodes' probes ask for the gateway's.
+        let own = uplink.addresses.iter().copied();
+        let own: Vec<IpAddr> = own.filter(|ip| self.has_family(ip.is_ipv6())).collect();
+        for address in own.into_iter().chain([GATEWAY_IPV4.into()]) {
+            self.items.insert(Item::Address { link, address });
+        }
+        self.items.insert(Item::Up { link });
+        self.items
+            .insert(set("ipv4/conf", DEVICE, "forwarding", "1"));
+    }
+
+    fn add_peer(&mut self, (id, peer): (NodeId, &Peer), overlay: &OverlaySettings, host: &Host) {
+        let Some(&own) = host.uplink.addresses.first() else {
+            return;
+        };
+        // A replaced machine may have left its address to this one.
+        if peer
+            .addresses
+            .iter()
+            .any(|ip| host.uplink.addresses.contains(ip))
+        {
+            return;
+        }
+        let outer = peer
+            .addresses
+            .first()
+            .copied()
+            .filter(|ip| is_like(*ip, own));
+        let may_be_direct = overlay.direct_routes && !host.uplink.link.lacks_arp;
+        let hops = [false, true].map(|is_ipv6| {
+            let inner = peer
+                .addresses
+                .iter()
+                .copied()
+                .find(|ip| ip.is_ipv6() == is_ipv6);
+            let near = inner.filter(|ip| may_be_direct && host.uplink.is_on_link(*ip));
+            match near {
+                _ if !self.has_family(is_ipv6) => None,
+                Some(gateway) => Some(Hop {
+                    path: Path::Direct,
+                    link: host.uplink.link.index,
+                    node: gateway,
+                    gateway,
+                }),
+                None => Some(self.add_tunnel(host.device.as_ref()?.index, outer?, is_ipv6, inner)),
+            }
+        });
+        self.hops.insert(id, hops);
+    }
+
+    /// `inner`: the node's address in the pods' family.
+    fn add_tunnel(&mut self, link: u32, node: IpAddr, is_ipv6: bool, inner: Option<IpAddr>) -> Hop {
+        let mac = mac(node);
+        // Only a key for the neighbour entry. IPv4 routes can have an IPv6 gateway.
+        let gateway = match node.is_ipv4() && !is_ipv6 {
+            true => node,
+            false => link_local(mac),
+        };
+        let (path, address) = (Path::Tunnel(mac), gateway);
+        let hop = Hop {
+            path,
+            link,
+            node,
+            gateway,
+        };
+        self.items.insert(Item::Fdb { link, mac, node });
+        self.items.insert(Item::Neighbour { link, address, mac });
+        // The nodes' network may drop a pod's address, so pods answer other nodes through the tunnel.
+        self.items
+            .extend(inner.map(|inner| hop.route(inner, NODE_TABLE)));
+        hop
+    }
+}
+
+impl Hop {
+    fn route(self, to: IpAddr, table: u32) -> Item {
+        Item::Route {
+            via: Some(self.gateway),
+            to: to.into(),
+            link: self.link,
+            table,
+            metric: METRIC,
+        }
+    }
+}
+
+fn link_local(Mac([a, b, c, d, e, f]): Mac) -> IpAddr {
+    Ipv6Addr::from([0xfe, 0x80, 0, 0, 0, 0, 0, 0, 0, 0, a, b, c, d, e, f]).into()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,224 @@
+//! Keeps a pod's address towards outside hosts where its vSwitch says so, and records the connections that lose it anyway. Pure.
+
+mod watch;
+
+pub use watch::SourceWatch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::kernel::nftables::{Chain, Field, Hook, Key, Rule, Set, SetKind, Step, Table};
+use crate::pods::netfilter::POD_LINKS;
+use crate::pods::plan::is_like;
+use crate::pods::service_source::KUBE_PROXY_MARK;
+use crate::{Announce, DEVICE, Mode, Outside, PodRanges, Request};
+
+/// The first NAT chain that translates decides. The kernel allows only -199 before this, which is left for the administrator's exceptions.
+pub const PRIORITY: i32 = -198;
+/// Only conntrack's confirmation comes later.
+const LAST_PRIORITY: i32 = i32::MAX - 1;
+/// A bit of a connection's status, which only its first packet lacks.
+const CONFIRMED: u32 = 8;
+/// The sets of connections that have left with another source, for IPv4 and for IPv6.
+const TRANSLATED: [&str; 2] = ["translated4", "translated6"];
+
+/// The node's pods that outside hosts should see under their own addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnSources {
+    scopes: BTreeMap<Scope, BTreeSet<IpAddr>>,
+    /// Connections to pods are left to `service_source`.
+    peers: PodRanges,
+}
+
+/// The connections from a subnet's pods to some destinations.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Scope {
+    subnet: IpNet,
+    ground: Ground,
+    vswitch: String,
+    destinations: Vec<IpNet>,
+}
+
+/// Why they keep their source. The first that applies counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Ground {
+    Announced,
+    Exempt,
+    /// `masquerade: false` alone is also how a site leaves masquerading to ip-masq-agent, so only kube-proxy is overruled.
+    NotMasqueraded,
+}
+
+impl Scope {
+    fn all_of(subnet: IpNet, settings: &Outside) -> Vec<Self> {
+        let scope = |ground, destinations| Self {
+            subnet,
+            ground,
+            vswitch: settings.vswitch.clone(),
+            destinations,
+        };
+        let anywhere = vec![IpNet::new_assert(subnet.addr(), 0).trunc()];
+        let is_masqueraded = settings.masquerades(true);
+        if !is_masqueraded && settings.announce != Announce::None {
+            return vec![scope(Ground::Announced, anywhere)];
+        }
+        let mut exempt = settings.exempt.clone();
+        exempt.retain(|to| is_like(to.addr(), subnet.addr()));
+        let mut all = Vec::new();
+        if !exempt.is_empty() {
+            all.push(scope(Ground::Exempt, exempt));
+        }
+        if !is_masqueraded {
+            all.push(scope(Ground::NotMasqueraded, anywhere));
+        }
+        all
+    }
+
+    fn is_enforced(&self) -> bool {
+        self.ground != Ground::NotMasqueraded
+    }
+
+    /// One list of matches for each destination.
+    fn matches(&self) -> impl Iterator<Item = Vec<Step>> {
+        let is_ipv6 = self.subnet.addr().is_ipv6();
+        self.destinations.iter().map(move |to| {
+            let from = Field::OriginalSource { is_ipv6 }.is_within(self.subnet);
+            let mut steps = vec![Step::family(is_ipv6), from];
+            steps.extend((to.prefix_len() > 0).then(|| Step::destination(*to)));
+            steps
+        })
+    }
+}
+
+impl OwnSources {
+    pub(crate) fn new(
+        requests: &[&Request],
+        outside: &BTreeMap<IpNet, Outside>,
+        peers: &PodRanges,
+    ) -> Self {
+        let forwarded = requests
+            .iter()
+            .filter(|one| matches!(one.mode, Mode::Routed | Mode::Overlay));
+        let addresses = forwarded.flat_map(|one| &one.addresses);
+        let mut sources = Self::default();
+        for (subnet, settings) in outside {
+            let inside = addresses
+                .clone()
+                .filter(|own| own.address.trunc() == *subnet);
+            let pods = BTreeSet::from_iter(inside.map(|own| own.address.addr()));
+            if !pods.is_empty() {
+                let scopes = Scope::all_of(*subnet, settings).into_iter();
+                sources
+                    .scopes
+                    .extend(scopes.map(|scope| (scope, pods.clone())));
+            }
+        }
+        if !sources.scopes.is_empty() {
+            sources.peers = peers.clone();
+            addresses.for_each(|own| sources.peers.add_pod(own.address));
+        }
+        sources
+    }
+
+    /// Whether Berth overrules other programs' NAT for a new connection between these two.
+    pub(crate) fn enforces(&self, pod: IpAddr, to: IpAddr) -> bool {
+        self.scope_of(pod, to).is_some_and(Scope::is_enforced)
+    }
+
+    /// Whether it may enforce something for a running pod that `earlier` did not.
+    pub(crate) fn enforces_more_than(&self, earlier: &Self) -> bool {
+        let mut scopes = self.scopes.keys();
+        scopes.any(|scope| scope.is_enforced() && !earlier.scopes.contains_key(scope))
+    }
+
+    /// For each family that has such pods, whether it is IPv6.
+    pub(crate) fn families(&self) -> BTreeSet<bool> {
+        self.scopes
+            .keys()
+            .map(|one| one.subnet.addr().is_ipv6())
+            .collect()
+    }
+
+    fn scope_of(&self, pod: IpAddr, to: IpAddr) -> Option<&Scope> {
+        let (scope, _) = self.scopes.iter().find(|(scope, pods)| {
+            pods.contains(&pod) && scope.destinations.iter().any(|cidr| cidr.contains(&to))
+        })?;
+        (!self.peers.is_pod(to)).then_some(scope)
+    }
+
+    /// The table needs the sets of the peers. No rule names a pod, so a subnet's second pod changes no chain.
+    pub(crate) fn add_to(&self, table: &mut Table) {
+        if self.scopes.is_empty() {
+            return;
+        }
+        table.chains.extend([self.keep(), self.record()]);
+        table
+            .sets
+            .extend(self.families().into_iter().map(|is_ipv6| Set {
+                name: TRANSLATED[usize::from(is_ipv6)].into(),
+                key: Key::FlowAndLink { is_ipv6 },
+                kind: SetKind::Recent,
+                elements: Default::default(),
+            }));
+    }
+
+    /// Ends a chain for all but packets from this node's pods to outside hosts. Hairpins and node ports need their masquerading.
+    fn skip_others(&self) -> Vec<Rule> {
+        let links = [
+            !Field::InputName.is_named(POD_LINKS),
+            Field::OutputName.is_named(POD_LINKS),
+            Field::OutputName.is_named(DEVICE),
+        ];
+        let mut rules = Vec::from(links.map(|is| Rule::from([is, Step::Accept])));
+        for is_ipv6 in self.families() {
+            for to_pod in self.peers.matches(is_ipv6, Field::Destination { is_ipv6 }) {
+                rules.push(Rule::from([Step::family(is_ipv6), to_pod, Step::Accept]));
+            }
+        }
+        rules
+    }
+
+    /// At this hook IPVS too has chosen its backend.
+    fn keep(&self) -> Chain {
+        let mut rules = self.skip_others();
+        for scope in self.scopes.keys() {
+            let is_ipv6 = scope.subnet.addr().is_ipv6();
+            for mut steps in scope.matches() {
+                steps.push(Step::RemoveMark(KUBE_PROXY_MARK));
+                steps.extend(scope.is_enforced().then_some(Step::KeepSource { is_ipv6 }));
+                rules.push(steps.into());
+            }
+        }
+        Chain::nat("own_source", Hook::Postrouting, PRIORITY, rules)
+    }
+
+    fn record(&self) -> Chain {
+        let is_later = Field::ConnectionStatus.has_any(CONFIRMED);
+        let mut rules = vec![Rule::from([is_later, Step::Accept])];
+        rules.extend(self.skip_others());
+        for scope in self.scopes.keys() {
+            let is_ipv6 = scope.subnet.addr().is_ipv6();
+            let mut is_kept = self
+                .peers
+                .matches_in(scope.subnet, Field::Source { is_ipv6 });
+            is_kept.push(Step::Accept);
+            rules.push(is_kept.into());
+            let key = [
+                Field::OriginalSource { is_ipv6 },
+                Field::Destination { is_ipv6 },
+                Field::Protocol,
+                Field::DestinationPort,
+                Field::OutputName,
+            ];
+            for mut steps in scope.matches() {
+                steps.push(Step::Record(
+                    key.into(),
+                    TRANSLATED[usize::from(is_ipv6)].into(),
+                ));
+                rules.push(steps.into());
+            }
+        }
+        Chain::filter("translated", Hook::Postrouting, LAST_PRIORITY, rules)
+    }
+}

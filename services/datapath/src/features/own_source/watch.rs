@@ -1,0 +1,209 @@
+//! Reports the rules that take a pod's own address from its packets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use super::{Ground, OwnSources, PRIORITY, Scope, TRANSLATED};
+use crate::Problem;
+use crate::features::fast_path::foreign_rules::translators::{
+    self, ALLOW_COMMENT, Call, Translator,
+};
+use crate::kernel::nftables::Nftables;
+use crate::pods::netfilter;
+
+/// As a multiple of the time that it took to read the rules.
+const PAUSE: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// For a sighting whose rule is not certain. A crashing pod tries only every five minutes.
+const REMEMBERED_FOR: Duration = Duration::from_secs(360);
+/// For one that no rule explains. Most likely the rule was removed just after the packet.
+const UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
+
+/// Watches the calling thread's network namespace.
+#[derive(Debug, Default)]
+pub struct SourceWatch {
+    /// The kernel's records at the last round, with their packets.
+    records: BTreeSet<(Vec<u8>, u64)>,
+    seen: BTreeMap<Scope, Sighting>,
+    /// From the rules alone: no record shows untracked packets, or what happens at a link's egress.
+    foreseen: BTreeMap<Scope, Translator>,
+    rules_due: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Sighting {
+    /// The first one, so that the message stays the same.
+    call: Call,
+    suspects: Vec<Translator>,
+    last_at: Instant,
+}
+
+impl SourceWatch {
+    /// One round. Blocks.
+    pub fn check(&mut self, sources: &OwnSources) -> Vec<Problem> {
+        self.seen.retain(|scope, seen| {
+            sources.scope_of(seen.call.pod, seen.call.to) == Some(scope) && !seen.has_expired()
+        });
+        self.foreseen
+            .retain(|scope, _| sources.scopes.contains_key(scope));
+        if sources.scopes.is_empty() {
+            return Vec::new();
+        }
+        for outcome in [self.read_rules(sources), self.read_records(sources)] {
+            // A table may vanish while it is read.
+            if let Err(reason) = outcome {
+                debug!(%reason, "cannot check whether the node translates the pods' addresses; retrying");
+            }
+        }
+        sources
+            .scopes
+            .keys()
+            .filter_map(|scope| self.problem(scope))
+            .collect()
+    }
+
+    fn read_rules(&mut self, sources: &OwnSources) -> io::Result<()> {
+        let begun = Instant::now();
+        if self.rules_due.is_some_and(|due| begun < due) {
+            return Ok(());
+        }
+        self.seen.retain(|scope, seen| {
+            suspects(scope, &seen.call).map_or(true, |now| now == seen.suspects)
+        });
+        let outcome = self.foresee(sources);
+        self.rules_due = Some(begun + PAUSE_MAX.min(begun.elapsed() * PAUSE));
+        outcome
+    }
+
+    fn foresee(&mut self, sources: &OwnSources) -> io::Result<()> {
+        let mut foreseen = BTreeMap::new();
+        for (scope, pods) in &sources.scopes {
+            if scope.ground == Ground::Announced {
+                let rules = translators::of_pods(pods, &sources.peers, PRIORITY)?;
+                let worst = rules.into_iter().min_by_key(|rule| rule.is_allowed);
+                foreseen.extend(worst.map(|rule| (scope.clone(), rule)));
+            }
+        }
+        self.foreseen = foreseen;
+        Ok(())
+    }
+
+    fn read_records(&mut self, sources: &OwnSources) -> io::Result<()> {
+        let mut nftables = Nftables::open().map_err(io::Error::other)?;
+        let mut records = BTreeSet::new();
+        for is_ipv6 in sources.families() {
+            let set = TRANSLATED[usize::from(is_ipv6)];
+            records.extend(nftables.counted_elements(&netfilter::id(), set)?);
+        }
+        let fresh = records.difference(&self.records);
+        for call in fresh.filter_map(|(key, _)| decode::<16>(key).or_else(|| decode::<4>(key))) {
+            let Some(scope) = sources.scope_of(call.pod, call.to) else {
+                continue;
+            };
+            let last_at = Instant::now();
+            self.seen
+                .entry(scope.clone())
+                .and_modify(|seen| seen.last_at = last_at)
+                .or_insert_with(|| Sighting {
+                    suspects: suspects(scope, &call).unwrap_or_default(),
+                    call,
+                    last_at,
+                });
+        }
+        self.records = records;
+        Ok(())
+    }
+
+    /// A fault goes before a note, and then what was seen before what was read.
+    fn problem(&self, scope: &Scope) -> Option<Problem> {
+        let seen = self.seen.get(scope).map(|seen| {
+            let Call { pod, to, .. } = seen.call;
+            let evidence = format!(
+                "a connection from {pod} to {to} left this node with another source, set by"
+            );
+            describe(scope, &evidence, &seen.suspects)
+        });
+        let foreseen = self.foreseen.get(scope).map(|rule| {
+            describe(
+                scope,
+                "their source is changed by",
+                std::slice::from_ref(rule),
+            )
+        });
+        let both = seen.into_iter().chain(foreseen);
+        both.min_by_key(|one| one.reason == Problem::TRANSLATED_AS_ALLOWED)
+    }
+}
+
+impl Sighting {
+    fn has_expired(&self) -> bool {
+        match self.suspects.first() {
+            Some(rule) => !rule.is_certain && self.last_at.elapsed() > REMEMBERED_FOR,
+            None => self.last_at.elapsed() > UNEXPLAINED_FOR,
+        }
+    }
+}
+
+fn suspects(scope: &Scope, call: &Call) -> io::Result<Vec<Translator>> {
+    translators::of_call(
+        call,
+        if scope.is_enforced() {
+            PRIORITY
+        } else {
+            i32::MAX
+        },
+    )
+}
+
+/// The servers find the subnet among the message's words.
+fn describe(scope: &Scope, evidence: &str, rules: &[Translator]) -> Problem {
+    let Scope {
+        subnet, vswitch, ..
+    } = scope;
+    let mut places = Vec::from_iter(rules.iter().map(|rule| rule.place.as_str()));
+    if places.is_empty() {
+        places.push(
+            "a rule that Berth cannot find; see `nft list ruleset` and `iptables-legacy-save`",
+        );
+    }
+    let (reason, remedy) = if !scope.is_enforced() {
+        let remedy = "If that is not wanted, remove the rule, or add the destinations to the vSwitch's exempt ones";
+        (Problem::TRANSLATED_AS_ALLOWED, remedy.to_owned())
+    } else if !rules.is_empty() && rules.iter().all(|rule| rule.is_allowed) {
+        let remedy = "Its comment allows that; remove the rule if it is no longer wanted";
+        (Problem::TRANSLATED_AS_ALLOWED, remedy.to_owned())
+    } else {
+        let remedy = format!(
+            "Berth cannot overrule it. Exclude the subnet from the rule, or give it the comment {ALLOW_COMMENT} if it is wanted"
+        );
+        ("SourceTranslated", remedy)
+    };
+    let message = format!(
+        "pods in {subnet} of vSwitch {vswitch} lose their address towards outside hosts: {evidence} {}. {remedy}",
+        places.join(" or ")
+    );
+    Problem::new(reason, message)
+}
+
+/// Each field of a key is padded to four bytes. None for the other family's.
+fn decode<const N: usize>(key: &[u8]) -> Option<Call>
+where
+    IpAddr: From<[u8; N]>,
+{
+    let (pod, rest) = key.split_first_chunk::<N>()?;
+    let (to, rest) = rest.split_first_chunk::<N>()?;
+    let (&[protocol, _, _, _, high, low, _, _], link) = rest.split_first_chunk::<8>()?;
+    Some(Call {
+        pod: IpAddr::from(*pod),
+        to: IpAddr::from(*to),
+        protocol,
+        port: u16::from_be_bytes([high, low]),
+        link: String::from_utf8_lossy(link)
+            .trim_end_matches('\0')
+            .to_owned(),
+    })
+}

@@ -1,0 +1,63 @@
+//! The frontends' slots in the kernel, several to an entry of the map.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use super::layout::{
+    BACKEND_PAGES, BackendPage, BackendValue, PAGE_SLOTS, SlotKey, UNPAGED_BACKENDS,
+};
+use crate::kernel::bpf::Map;
+use crate::model::error::{During, Error};
+
+const EMPTY: BackendPage = BackendPage {
+    slots: [BackendValue::UNUSED; PAGE_SLOTS],
+};
+
+#[derive(Debug)]
+pub struct Backends(Map<SlotKey, BackendPage>);
+
+impl Backends {
+    pub fn open(folder: &Path) -> Result<Self, Error> {
+        BACKEND_PAGES.open(folder).map(Self)
+    }
+
+    /// Copies an older release's map. That lives on without its pin until its programs are replaced.
+    pub fn take_over(folder: &Path) -> Result<(), Error> {
+        let pin = folder.join(UNPAGED_BACKENDS.name);
+        if !pin.exists() {
+            return Ok(());
+        }
+        let (old, mut new) = (UNPAGED_BACKENDS.open(folder)?, Self::open(folder)?);
+        for (key, value) in old.entries() {
+            new.set(key, value.backend())?;
+        }
+        fs::remove_file(&pin).during(format_args!("remove {}", pin.display()))
+    }
+
+    pub fn set(&mut self, key: SlotKey, backend: Option<SocketAddr>) -> Result<(), Error> {
+        let place = key.number % PAGE_SLOTS as u32;
+        let first = SlotKey {
+            number: key.number - place,
+            ..key
+        };
+        let mut page = self.0.get(&first).unwrap_or(EMPTY);
+        page.slots[place as usize] =
+            backend.map_or(BackendValue::UNUSED, |one| BackendValue::new(key, one));
+        match page == EMPTY {
+            true => self.0.remove(&first),
+            false => self.0.insert(&first, &page),
+        }
+    }
+
+    /// The first slot of each page.
+    pub fn pages(&self) -> impl Iterator<Item = SlotKey> {
+        self.0.keys()
+    }
+
+    /// The slots of one page, with their numbers.
+    pub fn slots(&self, first: SlotKey) -> impl Iterator<Item = (u32, Option<SocketAddr>)> {
+        let page = self.0.get(&first).unwrap_or(EMPTY);
+        (first.number..).zip(page.slots.map(|slot| slot.backend()))
+    }
+}

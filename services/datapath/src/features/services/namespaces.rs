@@ -1,0 +1,148 @@
+//! Which network namespaces have their Services translated. The programs know a namespace by its cookie, which the kernel never uses again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use rustix::net::sockopt::socket_cookie;
+
+use super::layout::{Cookie, NO_FALLBACK, PROBE, Probe};
+use super::maps::Maps;
+use crate::kernel::bpf;
+use crate::model::error::{During, Error};
+use crate::{Attachment, Namespace, Owner};
+
+/// The name of the node's own namespace.
+const NODE: &str = "the node";
+
+#[derive(Debug)]
+pub struct Namespaces {
+    folder: PathBuf,
+    node_cookie: Cookie,
+    no_fallback: bpf::Map<Cookie, u32>,
+    /// The pods that do not opt out, with their cookies. An owner may come back with another namespace, so the ADD's time is in the key.
+    pods: BTreeMap<(Owner, u64), (Attachment, Cookie)>,
+}
+
+impl Namespaces {
+    /// In the node's namespace, once the programs are attached.
+    pub fn new(folder: &Path) -> Result<Self, Error> {
+        Ok(Self {
+            folder: folder.to_owned(),
+            node_cookie: cookie(folder)?,
+            no_fallback: NO_FALLBACK.open(folder)?,
+            pods: BTreeMap::new(),
+        })
+    }
+
+    /// Makes the map list the node and those of these pods that it lists already, or that may join.
+    /// One pod's failure does not concern the others.
+    pub fn set<'a>(
+        &mut self,
+        maps: &mut Maps,
+        pods: impl Iterator<Item = &'a Attachment>,
+        may_join: impl Fn(&Attachment) -> bool,
+    ) -> Result<(), Error> {
+        let (mut known, mut outcome) = (std::mem::take(&mut self.pods), Ok(()));
+        for pod in pods {
+            let key = (pod.request.owner.clone(), pod.request.invoked_at_ms);
+            if let Some(entry) = known.remove(&key) {
+                self.pods.insert(key, entry);
+            } else if let Some(namespace) = pod.namespace() {
+                let found = namespace.run(|| cookie(&self.folder));
+                match found.during("enter the pod's network namespace").flatten() {
+                    Ok(cookie) => drop(self.pods.insert(key, (pod.clone(), cookie))),
+                    Err(error) => outcome = Err(error),
+                }
+            }
+        }
+        self.write_no_fallback()
+            .and(self.write(maps, may_join))
+            .and(outcome)
+    }
+
+    fn write_no_fallback(&mut self) -> Result<(), Error> {
+        let pods = self
+            .pods
+            .values()
+            .filter(|(pod, _)| !reaches_kube_proxy(pod));
+        let wanted = BTreeSet::from_iter(pods.map(|(_, cookie)| *cookie));
+        let present = BTreeSet::from_iter(self.no_fallback.keys());
+        present
+            .difference(&wanted)
+            .try_for_each(|cookie| self.no_fallback.remove(cookie))?;
+        wanted
+            .difference(&present)
+            .try_for_each(|cookie| self.no_fallback.insert(cookie, &1))
+    }
+
+    /// An entry that stays is not written again, because a program could miss it meanwhile.
+    fn write(&self, maps: &mut Maps, may_join: impl Fn(&Attachment) -> bool) -> Result<(), Error> {
+        let present = BTreeSet::from_iter(maps.namespaces.keys());
+        let pods = self
+            .pods
+            .values()
+            .filter(|(pod, cookie)| present.contains(cookie) || may_join(pod));
+        let mut missing =
+            BTreeMap::from_iter(pods.map(|(pod, cookie)| (*cookie, &*pod.request.pod)));
+        missing.insert(self.node_cookie, NODE);
+        for cookie in present {
+            if missing.remove(&cookie).is_none() {
+                maps.namespaces.remove(&cookie)?;
+            }
+        }
+        let mut missing = missing.into_iter();
+        missing.try_for_each(|(cookie, name)| maps.namespaces.insert(&cookie, &bpf::name(name)))
+    }
+
+    /// Those whose packets all pass the node. The others reach a backend by another link, and with another address, than a Service.
+    pub fn veth_pods(&self) -> impl Iterator<Item = (Cookie, &Attachment)> {
+        let pods = self.pods.values().map(|(pod, cookie)| (*cookie, pod));
+        pods.filter(|(_, pod)| pod.request.mode.direct().is_none())
+    }
+
+    /// Call it in the node's namespace.
+    pub fn by_cookie(&self, cookie: Cookie) -> Option<Namespace> {
+        if cookie == self.node_cookie {
+            return Namespace::current().ok();
+        }
+        let (pod, _) = self.pods.values().find(|(_, own)| *own == cookie)?;
+        pod.namespace()
+    }
+
+    pub fn pods(&self) -> Vec<Attachment> {
+        self.pods.values().map(|(pod, _)| pod.clone()).collect()
+    }
+}
+
+/// A pod that sends by an ENI itself passes the node only for the CIDRs that it routes there.
+pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
+    let mut routes = pod.request.routes.iter();
+    pod.request.mode.direct().is_none()
+        || routes.any(|route| route.via_node && route.to.addr() != crate::NODE_LOCAL_DNS)
+}
+
+/// The node's, then those of the pods that still have one.
+pub fn open(pods: &[Attachment]) -> impl Iterator<Item = Namespace> {
+    let pods = pods.iter().filter_map(Attachment::namespace);
+    Namespace::current().into_iter().chain(pods)
+}
+
+/// Of the calling thread's namespace. No safe call reads SO_NETNS_COOKIE, so the program on `connect` tells it. No packet is sent.
+fn cookie(folder: &Path) -> Result<Cookie, Error> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).during("open a socket")?;
+    let probe = Probe {
+        socket: socket_cookie(&socket).during("read a socket's cookie")?,
+        namespace: 0,
+    };
+    PROBE.write(folder, probe)?;
+    // The program runs before the kernel looks for a route.
+    drop(socket.connect((Ipv4Addr::LOCALHOST, 0)));
+    match PROBE.read(folder)?.namespace {
+        0 => Err(Error::Config(
+            "berth-agent runs outside the cgroup that --cgroup names, or cgroup v1 hides its sockets (before Linux 5.15); set the Helm \
+             value network.cgroup to one that contains all of the node's pods and processes".into(),
+        )),
+        cookie => Ok(cookie),
+    }
+}

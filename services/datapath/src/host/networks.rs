@@ -1,0 +1,125 @@
+//! Reads the networks that the node itself is attached to.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::host::bridged::Bridges;
+use crate::host::uplink::is_strict;
+use crate::kernel::{IPVS_LINK, Kernel, Link};
+use crate::{Error, Mac};
+
+/// The node's own networks, on all links.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeNetworks {
+    pub(crate) all: Vec<Network>,
+    /// The gateways of the default routes.
+    pub(crate) routers: Vec<IpAddr>,
+    /// By which other nodes know this one on its LANs.
+    pub macs: Vec<Mac>,
+    /// Those that lead to other machines.
+    pub(crate) bridges: Bridges,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Network {
+    /// The node's address, with the network's prefix length.
+    pub address: IpNet,
+    pub link: String,
+    pub kind: LinkKind,
+    /// The link's reverse-path filter is strict.
+    pub is_strict: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkKind {
+    /// A default route leaves by it.
+    Default,
+    /// Another network card, or a bond, VLAN or bridge on one.
+    Card,
+    /// A bridge of containers or virtual machines, a VPN, or the loopback. Other nodes cannot reach its hosts.
+    Private,
+}
+
+impl NodeNetworks {
+    /// In the calling thread's namespace.
+    pub fn read() -> Result<Self, Error> {
+        Self::list(&mut Kernel::open()?)
+    }
+
+    pub(crate) fn list(kernel: &mut Kernel) -> Result<Self, Error> {
+        let (links, defaults) = (kernel.links()?, kernel.default_ways());
+        let network = |(index, address)| {
+            let link = links.iter().find(|link| link.index == index);
+            let link = link.filter(|link| !link.is_berths() && link.name != IPVS_LINK)?;
+            let kind = match defaults.iter().any(|way| way.link == index) {
+                true => LinkKind::Default,
+                false if is_card(link, &links) => LinkKind::Card,
+                false => LinkKind::Private,
+            };
+            let link = link.name.clone();
+            Some(Network {
+                is_strict: is_strict(&link),
+                address,
+                link,
+                kind,
+            })
+        };
+        let all = Vec::from_iter(kernel.addresses()?.into_iter().filter_map(network));
+        let leads_out = |link: &&Link| {
+            link.is_bridge
+                && (is_card(link, &links) || defaults.iter().any(|way| way.link == link.index))
+        };
+        Ok(Self {
+            bridges: Bridges::among(links.iter().filter(leads_out)),
+            macs: macs(&all, &links),
+            all,
+            routers: defaults.iter().filter_map(|way| way.gateway).collect(),
+        })
+    }
+
+    /// The link whose network holds the subnet. A private one with exactly this subnet is the bridge of the node's earlier plugin.
+    pub fn link_of(&self, subnet: IpNet) -> Option<&str> {
+        let holders = self.all.iter().filter(|own| {
+            own.address.contains(&subnet)
+                && (own.kind != LinkKind::Private || own.address.trunc() != subnet)
+        });
+        let narrowest = holders.max_by_key(|own| own.address.prefix_len());
+        narrowest.map(|own| own.link.as_str())
+    }
+
+    /// The networks that the node shares with other machines. Those of the default routes come first.
+    pub fn lans(&self) -> Vec<IpNet> {
+        let shared = self.all.iter().filter(|own| {
+            own.kind != LinkKind::Private && own.address.prefix_len() < own.address.max_prefix_len()
+        });
+        let ranked = shared.map(|own| (own.kind != LinkKind::Default, own.address.trunc()));
+        BTreeSet::from_iter(ranked)
+            .into_iter()
+            .map(|(_, lan)| lan)
+            .collect()
+    }
+
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.all.iter().map(|own| own.address.addr())
+    }
+}
+
+/// Of the cards with an address, and of bonded ones, which may send under their own. Pods' links and ENIs have no address, so their
+/// coming and going changes nothing.
+fn macs(networks: &[Network], links: &[Link]) -> Vec<Mac> {
+    let is_on_lan = |link: &&Link| {
+        let is_its = |own: &Network| own.kind != LinkKind::Private && own.link == link.name;
+        networks.iter().any(is_its) || link.is_physical && link.controller.is_some()
+    };
+    let mut macs = BTreeSet::from_iter(links.iter().filter(is_on_lan).map(|link| link.mac));
+    macs.remove(&Mac::default());
+    macs.into_iter().collect()
+}
+
+/// A node in a container has veths for cards.
+fn is_card(link: &Link, all: &[Link]) -> bool {
+    let is_port = |port: &Link| port.is_physical && port.controller == Some(link.index);
+    !link.is_loopback && (link.is_physical || !link.is_stacked || all.iter().any(is_port))
+}

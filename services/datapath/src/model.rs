@@ -1,0 +1,9 @@
+//! The values that all layers share. Pure.
+
+pub mod attachment;
+pub mod cluster;
+pub mod encoded;
+pub mod error;
+pub mod outside;
+pub mod records;
+pub mod settings;

@@ -1,0 +1,11 @@
+//! What every pod needs: its links, routes and rules, and the nftables table `inet berth`.
+
+pub mod detour;
+pub mod eni_marks;
+pub mod links;
+pub mod masquerade;
+pub mod netfilter;
+pub mod plan;
+pub mod ranges;
+pub mod service_source;
+pub mod survey;

@@ -1,0 +1,203 @@
+//! Makes the links of an attachment, configures the pod's side, and takes them away again.
+
+use rustix::io::Errno;
+
+use crate::Error;
+use crate::kernel::{Item, Kernel, Link, Namespace, Stacked};
+use crate::model::attachment::{Attachment, LinkState, Mode};
+use crate::model::error::During;
+use crate::pods::plan::{self, Items};
+
+/// The link group of the veths of the overlay's pods.
+pub const POD_GROUP: u32 = 98;
+
+impl Attachment {
+    /// None = it is no longer at its path.
+    pub(crate) fn namespace(&self) -> Option<Namespace> {
+        Namespace::at(&self.request.netns)
+            .ok()
+            .filter(|found| found.inode == self.netns_inode)
+    }
+
+    /// A process keeps it alive without its path, and with it a link that has the pod's address. While the side link exists, no other
+    /// namespace has its inode.
+    fn leaked_namespace(&self, node: &mut Kernel) -> Option<Namespace> {
+        self.request.mode.direct()?;
+        node.link(&self.request.veth()?.node_name).ok()??;
+        let processes = std::fs::read_dir("/proc").ok()?.flatten();
+        let mut all =
+            processes.filter_map(|process| Namespace::at(process.path().join("ns/net")).ok());
+        all.find(|found| found.inode == self.netns_inode)
+    }
+
+    /// A name that is free on the node and in the pod.
+    fn passing_name(&self) -> String {
+        self.request.owner.node_mac().name("bmove")
+    }
+}
+
+pub fn make(
+    node: &mut Kernel,
+    attachment: &Attachment,
+    eni: Option<&Link>,
+    pod: &Namespace,
+) -> Result<(), Error> {
+    let name = attachment.passing_name();
+    match (attachment.request.mode, eni) {
+        (Mode::Exclusive(_), Some(eni)) => node.move_link(eni, pod, &name)?,
+        (Mode::Ipvlan(_), Some(eni)) => stack(node, Stacked::Ipvlan, &name, eni, pod)?,
+        (Mode::Trunk { vlan, .. }, Some(eni)) => stack(node, Stacked::Vlan(vlan), &name, eni, pod)?,
+        _ => {}
+    }
+    let is_overlay = attachment.request.mode == Mode::Overlay;
+    let group = if is_overlay { POD_GROUP } else { 0 };
+    match attachment.request.veth() {
+        Some(veth) => node.add_veth(&veth, (attachment.mtu, group), pod),
+        None => Ok(()),
+    }
+}
+
+fn stack(
+    node: &mut Kernel,
+    stacked: Stacked,
+    name: &str,
+    eni: &Link,
+    pod: &Namespace,
+) -> Result<(), Error> {
+    let lacks = match stacked {
+        Stacked::Ipvlan => {
+            "the node's kernel does not support ipvlan; run `modprobe ipvlan` on the node, or turn acceleration off with `berthctl pool set \
+             POOL --acceleration=false` (on Kubernetes: the NodePool's spec.acceleration)"
+        }
+        Stacked::Vlan(..) => {
+            "the node's kernel does not support VLAN interfaces, which pods on a trunk ENI need; run `modprobe 8021q` on the node"
+        }
+    };
+    node.add_stacked(stacked, name, eni, pod)
+        .map_err(|error| match error.is(Errno::OPNOTSUPP) {
+            true => Error::Config(lacks.into()),
+            false => error,
+        })
+}
+
+pub fn configure(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
+    name_interface(pod, attachment)?;
+    let items = wanted(pod, attachment)?;
+    items.iter().try_for_each(|item| pod.add(item))?;
+    // A veth's end that comes up second can send at once, although older kernels may say so only a second later.
+    let has_only_veth = attachment.request.mode.direct().is_none();
+    let may_be_late = |item: &&Item| !(has_only_veth && matches!(item, Item::Up { .. }));
+    pod.wait_until_active(items.iter().filter(may_be_late));
+    Ok(())
+}
+
+/// What the pod should have on the links that it has now.
+pub fn wanted(pod: &mut Kernel, attachment: &Attachment) -> Result<Items, Error> {
+    let mut find = |name: &str| {
+        pod.link(name)?
+            .ok_or_else(|| Error::Broken(vec![format!("the pod lacks the interface {name}")]))
+    };
+    let own = find(&attachment.request.interface())?;
+    let veth = attachment
+        .request
+        .veth()
+        .map(|veth| find(&veth.pod_name))
+        .transpose()?;
+    Ok(plan::in_pod(attachment, &own, veth.as_ref()))
+}
+
+/// CHECK: what the pod needs and lacks. Later plugins may have moved its routes to another table, or replaced its default route.
+pub fn lacking(pod: &mut Kernel, attachment: &Attachment) -> Result<Vec<Item>, Error> {
+    let (present, has_default) = (pod.items()?, pod.has_default_routes());
+    let destination = |item: &Item| match *item {
+        Item::Route { to, link, .. } => Some((to, link)),
+        _ => None,
+    };
+    let routes: Vec<_> = present.iter().filter_map(destination).collect();
+    let is_lacking = |item: &Item| match *item {
+        Item::Route {
+            via: Some(_),
+            to,
+            link,
+            ..
+        } => {
+            !(routes.contains(&(to, link))
+                || to.prefix_len() == 0 && has_default[usize::from(to.addr().is_ipv6())])
+        }
+        Item::Route { .. } | Item::Neighbour { .. } | Item::Setting { .. } => false,
+        _ => !present.contains(item),
+    };
+    Ok(wanted(pod, attachment)?
+        .into_iter()
+        .filter(is_lacking)
+        .collect())
+}
+
+/// Works on whatever is left of it.
+pub fn unmake(node: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
+    if let Some(pod) = attachment
+        .namespace()
+        .or_else(|| attachment.leaked_namespace(node))
+    {
+        let home = Namespace::current().during("open the node's network namespace")?;
+        pod.inside(|pod| leave(pod, attachment, &home))?;
+    }
+    let veth = attachment
+        .request
+        .veth()
+        .map(|veth| node.link(&veth.node_name))
+        .transpose()?;
+    veth.flatten()
+        .map_or(Ok(()), |link| node.delete_link(&link))
+}
+
+fn leave(pod: &mut Kernel, attachment: &Attachment, home: &Namespace) -> Result<(), Error> {
+    let request = &attachment.request;
+    // Rules do not go with their link.
+    let items = wanted(pod, attachment).unwrap_or_default();
+    items
+        .iter()
+        .filter(|item| matches!(item, Item::Rule { .. }))
+        .try_for_each(|rule| pod.remove(rule))?;
+    let passing = attachment.passing_name();
+    let is_named = |link: &Link| [&passing, &request.interface()].contains(&&link.name);
+    let is_it = |link: &Link| match request.mode {
+        Mode::Routed | Mode::Overlay | Mode::Shared(_) => false,
+        // All ipvlan and VLAN links of one ENI have its MAC.
+        Mode::Ipvlan(_) => link.is_stacked && is_named(link),
+        Mode::Exclusive(mac) => link.is_eni(mac),
+        Mode::Trunk { member, .. } => link.mac == member || link.is_stacked && is_named(link),
+    };
+    match (pod.links()?.into_iter().find(is_it), request.mode) {
+        (Some(link), Mode::Exclusive(_)) => pod.move_link(&link, home, &passing),
+        (Some(link), _) => pod.delete_link(&link),
+        (None, _) => Ok(()),
+    }
+}
+
+/// Gives an ENI that is back on the node its old name and state.
+pub fn restore(node: &mut Kernel, eni: &Link, before: &LinkState) -> Result<(), Error> {
+    // The kernel gives a free name to the next ENI that is attached. Then this one gets the next free one.
+    let is_taken = node
+        .link(&before.name)?
+        .is_some_and(|other| other.index != eni.index);
+    node.set_up(eni.index, false)?;
+    node.rename(
+        eni,
+        if is_taken { "eth%d" } else { &before.name },
+        before.mtu,
+    )?;
+    node.set_up(eni.index, before.is_up)
+}
+
+/// In the pod. A link that was moved there has a passing name at first.
+pub fn name_interface(pod: &mut Kernel, attachment: &Attachment) -> Result<(), Error> {
+    let Some(link) = pod.link(&attachment.passing_name())? else {
+        return Ok(());
+    };
+    // A VLAN comes up with its trunk, and before Linux 6.2 only a link that is down can be renamed.
+    if link.is_up {
+        pod.set_up(link.index, false)?;
+    }
+    pod.rename(&link, &attachment.request.interface(), attachment.mtu)
+}

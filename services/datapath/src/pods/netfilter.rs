@@ -1,0 +1,271 @@
+//! The nftables table of the node's pods: masquerading, host ports, and marks that keep translated connections on a way that works. Pure.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use ipnet::{IpNet, Ipv4Net};
+
+use crate::host::bridged::Bridges;
+use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
+use crate::kernel::{FAST_MARK, MARK};
+use crate::model::attachment::{HostPort, Mode, Request};
+use crate::pods::masquerade::Masquerading;
+use crate::pods::plan::is_like;
+
+/// The chain that has one rule for each host port and address of a pod.
+pub const HOST_PORTS: &str = "host_ports";
+pub const POD_LINKS: &str = "berth*";
+pub const SIDE_LINKS: &str = "bside*";
+const TERWAY_LINKS: &str = "cali*";
+/// Bits of a connection's status.
+pub const SNAT: u32 = 0x10;
+pub const DNAT: u32 = 0x20;
+/// Bits of a connection's state.
+pub const INVALID: u32 = 1;
+pub const ESTABLISHED: u32 = 2;
+pub const NEW: u32 = 8;
+/// A packet's direction in its connection.
+pub const REPLY: u8 = 1;
+/// kube-proxy (0x4000) and portmap (0x2000) mark the first packet of a connection that they will masquerade.
+const TO_BE_MASQUERADED: u32 = 0x6000;
+/// RTN_LOCAL
+pub const LOCAL: u32 = 2;
+const LOOPBACK: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8));
+
+/// Subnets of routed pods, each with the name of its uplink.
+pub type OnLink = BTreeSet<(String, IpNet)>;
+
+pub fn id() -> TableId {
+    TableId::new(Family::Inet, "berth")
+}
+
+/// Without chains if these pods need none.
+/// `port_addresses`: those that have host ports, beside the loopback; none = all local ones.
+pub fn table(
+    requests: &[&Request],
+    masquerading: &Masquerading,
+    on_link: &OnLink,
+    bridges: &Bridges,
+    port_addresses: Option<&BTreeSet<IpAddr>>,
+) -> Table {
+    let ports = host_ports(requests);
+    let mut raw = if_routed(bridges, on_link.iter().map(transit).collect());
+    let mut source = masquerading.jumps(POD_LINKS);
+    let (mut to_ports, mut ipvs) = (Vec::new(), Vec::new());
+    if !ports.is_empty() {
+        raw.extend(loopback_guards());
+        source.extend(hairpins(requests));
+        to_ports = to_host_ports(port_addresses);
+    }
+    if requests.iter().any(|one| one.mode.direct().is_some()) {
+        // Else the answer would bypass the node, and nobody would translate it back.
+        for is_translated in [
+            Field::ConnectionStatus.has_any(DNAT),
+            Field::Mark.has_any(MARK),
+        ] {
+            source.extend([Field::InputName, Field::OutputName].map(|side| {
+                Rule::from([
+                    side.is_named(SIDE_LINKS),
+                    is_translated.clone(),
+                    Step::Masquerade,
+                ])
+            }));
+        }
+        // IPVS sets no status. Its packets are those that pass the output hook with a foreign source.
+        ipvs.push(Rule::from([
+            Field::ConnectionState.has_any(NEW),
+            !Field::SourceType.is(&LOCAL.to_ne_bytes()),
+            Step::AddMark(MARK),
+        ]));
+    }
+    let mut chains = vec![
+        Chain::filter("raw", Hook::Prerouting, -300, raw),
+        Chain::filter("by_node", Hook::Prerouting, -90, marks(requests)),
+        // Behind NAT, which routes these packets again, so the mark does not change their way.
+        Chain::filter("ipvs", Hook::Output, -90, ipvs),
+        // Behind kube-proxy's Services.
+        Chain::nat("arriving", Hook::Prerouting, -99, to_ports.clone()),
+        Chain::nat("own", Hook::Output, -99, to_ports),
+        Chain::nat("source", Hook::Postrouting, 110, source),
+        masquerading.chain(),
+        Chain::regular(HOST_PORTS, ports),
+    ];
+    chains.retain(|chain| !chain.rules.is_empty());
+    let (id, sets) = (id(), Vec::new());
+    Table { id, sets, chains }
+}
+
+/// The node has not seen the other packets of a fast flow, so kube-proxy would drop this one as INVALID.
+pub fn fast_flows() -> Chain {
+    let rule = Rule::from([Field::Mark.has_any(FAST_MARK), Step::NoTrack]);
+    Chain::filter("fast_flows", Hook::Prerouting, -300, vec![rule])
+}
+
+/// Whether the pod cannot work without the table.
+pub fn is_needed_by(request: &Request) -> bool {
+    request.masquerade
+        || !table(
+            &[request],
+            &Masquerading::default(),
+            &OnLink::new(),
+            &Bridges::default(),
+            None,
+        )
+        .chains
+        .is_empty()
+}
+
+/// A firewall for the guests on a bridge needs their connections tracked.
+fn if_routed(bridges: &Bridges, rules: Vec<Rule>) -> Vec<Rule> {
+    if rules.is_empty() {
+        return rules;
+    }
+    bridges.skip().chain(rules).collect()
+}
+
+/// A router may send all pods' packets to one node. That node never sees the answers, so kube-proxy would drop the rest as INVALID.
+fn transit((uplink, subnet): &(String, IpNet)) -> Rule {
+    Rule::from([
+        Field::InputName.is_named(uplink),
+        Step::family(subnet.addr().is_ipv6()),
+        Step::destination(*subnet),
+        Field::RouteOutputName.is_named(uplink),
+        Step::NoTrack,
+    ])
+}
+
+/// The same for subnets in the node's own network, where a load balancer's address must stay tracked. Behind conntrack, `notrack` affects
+/// only invalid packets.
+pub fn lan_transit(subnets: &OnLink, bridges: &Bridges) -> Option<Chain> {
+    let rule = |(link, subnet): &(String, IpNet)| {
+        Rule::from([
+            Field::InputName.is_named(link),
+            Field::OutputName.is_named(link),
+            Step::family(subnet.addr().is_ipv6()),
+            Step::destination(*subnet),
+            Step::NoTrack,
+        ])
+    };
+    let rules = if_routed(bridges, subnets.iter().map(rule).collect());
+    (!rules.is_empty()).then(|| Chain::filter("lan_transit", Hook::Forward, -200, rules))
+}
+
+/// These packets will leave with the node's address, which only the node's own ENI may send. The chain runs behind DNAT.
+fn marks(requests: &[&Request]) -> Vec<Rule> {
+    if !requests
+        .iter()
+        .any(|one| matches!(one.mode, Mode::Shared(_)))
+    {
+        return Vec::new();
+    }
+    let mark = |condition| Rule::from([condition, Step::AddMark(MARK)]);
+    let links = veth_names(requests.iter().copied());
+    let from_pod = links.iter().map(|links| Field::InputName.is_named(links));
+    // First, because IPVS has not translated the packet yet.
+    let early = from_pod.clone().map(|from_pod| {
+        Rule::from([
+            Field::Mark.has_any(TO_BE_MASQUERADED),
+            from_pod,
+            Step::AddMark(MARK),
+        ])
+    });
+    let from_others = Vec::from_iter(from_pod.map(|step| !step).chain([Step::Accept]));
+    let translated = [
+        Rule::from([!Field::ConnectionStatus.has_any(SNAT | DNAT), Step::Accept]),
+        mark(Field::InputName.is_named(SIDE_LINKS)),
+        Rule::from(from_others),
+        mark(Field::ConnectionDirection.is(&[REPLY])),
+        mark(Field::ConnectionStatus.has_any(SNAT)),
+    ];
+    early.chain(translated).collect()
+}
+
+/// Patterns for the veths that carry all packets of these pods. Calico has Terway's names, so those count only where one is adopted.
+pub fn veth_names<'a>(mut requests: impl Iterator<Item = &'a Request>) -> &'static [&'static str] {
+    match requests.any(|one| one.adopted_veth.is_some()) {
+        true => &[POD_LINKS, TERWAY_LINKS],
+        false => &[POD_LINKS],
+    }
+}
+
+fn to_host_ports(addresses: Option<&BTreeSet<IpAddr>>) -> Vec<Rule> {
+    let jump = || Step::Jump(HOST_PORTS.into());
+    let Some(addresses) = addresses else {
+        let is_local = Field::DestinationType.is(&LOCAL.to_ne_bytes());
+        return vec![Rule::from([is_local, jump()])];
+    };
+    let all = addresses.iter().copied().map(IpNet::from).chain([LOOPBACK]);
+    all.map(|to| {
+        Rule::from([
+            Step::family(to.addr().is_ipv6()),
+            Step::destination(to),
+            jump(),
+        ])
+    })
+    .collect()
+}
+
+/// The newest sandbox first, because an older one with the same port is on its way out.
+fn host_ports(requests: &[&Request]) -> Vec<Rule> {
+    let mut requests = requests.to_vec();
+    requests.sort_by_key(|one| std::cmp::Reverse(one.invoked_at_ms));
+    let mut rules = Vec::new();
+    for request in requests {
+        for port in &request.host_ports {
+            let fits = |pod: &_| port.host_address.is_none_or(|host| is_like(host, *pod));
+            let targets = request.ips().filter(fits);
+            rules.extend(targets.map(|pod| host_port(port, (pod, port.pod_port).into())));
+        }
+    }
+    rules
+}
+
+fn host_port(port: &HostPort, pod: SocketAddr) -> Rule {
+    let mut steps = vec![Step::family(pod.is_ipv6())];
+    match port.host_address.filter(|host| !host.is_unspecified()) {
+        Some(host) => steps.push(Step::destination(host.into())),
+        // IPv6 cannot route a packet from ::1 to another link.
+        None if pod.is_ipv6() => {
+            steps.push(!Step::destination(IpNet::V6(Ipv6Addr::LOCALHOST.into())))
+        }
+        None => {}
+    }
+    steps.extend([
+        Field::Protocol.is(&[port.transport as u8]),
+        Field::DestinationPort.is(&port.host_port.to_be_bytes()),
+        Step::Dnat(pod),
+    ]);
+    steps.into()
+}
+
+/// A pod cannot answer its own address through the node, nor 127.0.0.1.
+fn hairpins(requests: &[&Request]) -> Vec<Rule> {
+    let pods = requests.iter().filter(|one| !one.host_ports.is_empty());
+    let rules = pods.flat_map(|one| one.ips()).flat_map(|pod| {
+        let sources = [Some(pod.into()), pod.is_ipv4().then_some(LOOPBACK)];
+        sources.into_iter().flatten().map(move |source| {
+            let to_pod = Step::destination(pod.into());
+            Rule::from([
+                Step::family(pod.is_ipv6()),
+                Step::source(source),
+                to_pod,
+                Step::Masquerade,
+            ])
+        })
+    });
+    rules.collect()
+}
+
+/// A host port on 127.0.0.1 needs `route_localnet` on the pod's link, which would also let the pod reach the node's loopback.
+fn loopback_guards() -> impl Iterator<Item = Rule> {
+    [POD_LINKS, SIDE_LINKS].into_iter().flat_map(|links| {
+        [Step::source, Step::destination].map(|side| {
+            Rule::from([
+                Field::InputName.is_named(links),
+                Step::family(false),
+                side(LOOPBACK),
+                Step::Drop,
+            ])
+        })
+    })
+}

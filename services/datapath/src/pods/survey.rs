@@ -1,0 +1,194 @@
+//! Checks a request against the node and the pod before anything is changed.
+
+use ipnet::IpNet;
+use rustix::io::Errno;
+
+use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, Namespace};
+use crate::model::attachment::{Attachment, LinkState, Mode, Request};
+use crate::model::error::During;
+use crate::model::settings;
+use crate::{DEVICE, Error, Settings, Uplink};
+
+/// The pod's namespace, in which none of these names is in use.
+pub fn sandbox(path: &str, names: &[&str]) -> Result<Namespace, Error> {
+    let refused = |why: &str| Error::Sandbox(format!("CNI_NETNS is {path:?}, which {why}"));
+    let namespace = Namespace::at(path).map_err(|error| {
+        refused(&format!(
+            "berth-agent cannot open ({error}); the container runtime's network namespace mounts must be visible to the agent"
+        ))
+    })?;
+    if namespace.inode
+        == Namespace::current()
+            .during("open the node's network namespace")?
+            .inode
+    {
+        return Err(refused(
+            "is the node's own network namespace; it must be the pod's",
+        ));
+    }
+    let links = match namespace.inside(Kernel::links) {
+        Err(error) if error.is(Errno::INVAL) => {
+            return Err(refused(
+                "is not a network namespace; it must be the path of the pod's network namespace",
+            ));
+        }
+        links => links?,
+    };
+    match links
+        .iter()
+        .find(|link| names.contains(&link.name.as_str()))
+    {
+        Some(link) => Err(Error::Sandbox(format!(
+            "the pod already has an interface named {}; give this network a different interface name (CNI_IFNAME)",
+            link.name
+        ))),
+        None => Ok(namespace),
+    }
+}
+
+/// What an overlay pod needs of the agent's settings.
+pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error> {
+    let (name, refuse) = (&request.network, |why| Err(Error::Config(why)));
+    let is_carried =
+        |one: &crate::Address| settings.carries(one.address.trunc(), std::slice::from_ref(name));
+    if settings.overlay.is_none() {
+        refuse(
+            "the CNI configuration sets mode \"overlay\", but berth-agent runs without an overlay; start it with --overlay vxlan (Helm \
+             value network.mode=overlay)"
+                .into(),
+        )
+    } else if !request.addresses.iter().all(is_carried) {
+        refuse(format!(
+            "the overlay is not enabled for network {name:?}; start all agents with --overlay-network {name}"
+        ))
+    } else if request.uplink != settings.uplink {
+        refuse("the uplink in the CNI configuration differs from the agent's --uplink, which the overlay uses; set both to the same interface".into())
+    } else {
+        Ok(())
+    }
+}
+
+pub fn accept(
+    request: Request,
+    (uplink, eni): (Uplink, Option<&Link>),
+    pod: &Namespace,
+) -> Result<Attachment, Error> {
+    let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
+    Ok(Attachment {
+        mtu: mtu(&request, largest_mtu(&request, &uplink, eni))?,
+        netns_inode: pod.inode,
+        node_addresses: uplink.addresses,
+        before: moves.map(|eni| LinkState {
+            name: eni.name.clone(),
+            is_up: eni.is_up,
+            mtu: eni.mtu,
+        }),
+        ended_at_ms: None,
+        starts_closed: false,
+        uplink: uplink.link.name,
+        request,
+    })
+}
+
+/// With the name of the link that sets the limit. Further ENIs come with 1,500 bytes, and are raised to the node's MTU.
+fn largest_mtu<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>) -> (&'a str, u32) {
+    match eni {
+        Some(eni) => (&eni.name, eni.mtu.max(uplink.link.mtu.min(eni.max_mtu))),
+        None if request.mode == Mode::Overlay => (
+            DEVICE,
+            uplink.overlay_mtu(request.ips().any(|ip| ip.is_ipv6())),
+        ),
+        None => (uplink.name(), uplink.link.mtu),
+    }
+}
+
+fn mtu(request: &Request, (link, largest): (&str, u32)) -> Result<u32, Error> {
+    let mtu = request.mtu.unwrap_or(largest);
+    if mtu > largest {
+        return Err(Error::Config(format!(
+            "the configured mtu is {mtu}, but {link} supports at most {largest}; lower or remove mtu in the CNI configuration (Helm value \
+             network.mtu)"
+        )));
+    }
+    if mtu < IPV6_MTU_MIN && request.ips().any(|address| address.is_ipv6()) {
+        let remedy = if largest < IPV6_MTU_MIN {
+            "raise the MTU of the node's uplink, or give pods a subnet without IPv6"
+        } else {
+            "raise mtu in the CNI configuration (Helm value network.mtu)"
+        };
+        return Err(Error::Config(format!(
+            "the pod's MTU is {mtu}, but IPv6 needs at least {IPV6_MTU_MIN}; {remedy}"
+        )));
+    }
+    Ok(mtu)
+}
+
+/// `may_share`: the subnet may lie inside a network of the node.
+pub fn check_subnets(
+    kernel: &mut Kernel,
+    request: &Request,
+    uplink: &Link,
+    may_share: bool,
+) -> Result<(), Error> {
+    let networks = kernel.addresses()?;
+    for address in &request.addresses {
+        let (ip, subnet) = (address.address.addr(), address.address.trunc());
+        if networks.iter().any(|(_, own)| own.addr() == ip) {
+            return Err(Error::Config(format!(
+                "the pod was assigned {ip}, which is the node's own address; exclude it with `berthctl vswitch set NAME --add-exclude {ip}` \
+                 (on Kubernetes: in the Helm value subnets or the VSwitch object)"
+            )));
+        }
+        if let Some(route) = request
+            .routes
+            .iter()
+            .find(|route| route.via_node && route.to.contains(&ip))
+        {
+            return Err(Error::Config(format!(
+                "the pods' subnet {subnet} overlaps {}, which is listed in node_cidrs of the CNI configuration; change one of them",
+                route.to
+            )));
+        }
+        let mut is_meant = |link: u32, own: IpNet| match request.mode {
+            _ if may_share && own.contains(&subnet) => true,
+            Mode::Routed => request.uplink.is_some() && link == uplink.index,
+            // The bridge of the node's earlier plugin, during a move to the overlay.
+            Mode::Overlay => {
+                let found = kernel.link_at(link).ok().flatten();
+                link != uplink.index
+                    && own.trunc() == subnet
+                    && found.is_some_and(|link| link.is_bridge)
+            }
+            // Nodes and pods may share a vSwitch.
+            _ => own.trunc() == subnet,
+        };
+        if let Some((link, own)) = networks
+            .iter()
+            .find(|(link, own)| overlap(*own, subnet) && !is_meant(*link, *own))
+        {
+            let link = kernel.link_at(*link)?.unwrap_or_default().name;
+            let or = match request.mode {
+                Mode::Routed => {
+                    format!(
+                        ", or set \"uplink\": {link:?} in the CNI configuration if pods should share that network"
+                    )
+                }
+                Mode::Overlay if own.contains(&subnet) => {
+                    ", or run `berthctl vswitch set NAME --announce link` if pods should share that network (on Kubernetes: set \
+                     `announce: link` in the Helm value subnets or the VSwitch object)".into()
+                }
+                _ => String::new(),
+            };
+            return Err(Error::Config(format!(
+                "the pods' subnet {subnet} overlaps the node's network {} on {link}; give pods another subnet{or}",
+                own.trunc()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// A single address is no network.
+pub fn overlap(own: IpNet, subnet: IpNet) -> bool {
+    own.prefix_len() < own.max_prefix_len() && settings::overlap(own, subnet)
+}
