@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use crate::features::echo::Echoes;
 use crate::features::{announce, egress, firewall, policy, route_export};
-use crate::kernel::nftables::{ListedRule, Nftables, Transaction, delete_tables};
+use crate::kernel::nftables::{ListedRule, ManagedTable, Nftables, Transaction};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::model::error::{During, Error};
 use crate::pods::netfilter;
@@ -103,7 +103,7 @@ fn close_host_ports(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
 
 /// From now on the node answers ARP and ND for its static addresses without a lease.
 pub fn lift_proxy_fence() -> Result<(), Error> {
-    delete_tables(ProxyFence::tables())
+    ManagedTable::remove(ProxyFence::tables())
 }
 
 /// Removes the routes to `--pod-cidr` of an earlier run, where Berth now only assigns addresses.
@@ -114,7 +114,7 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
         .iter()
         .any(|link| link.is_berths() || link.is_adopted());
     if !has_pods && remove_items(&mut kernel)? {
-        delete_tables([netfilter::id(), firewall::input::id()])?;
+        ManagedTable::remove([netfilter::id(), firewall::input::id()])?;
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ pub fn remove_all() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     remove_announcements(&BTreeSet::new())?;
     route_export::retain(|_, _| false)?;
-    delete_tables([crate::features::speakers::id()])?;
+    ManagedTable::remove([crate::features::speakers::id()])?;
     Overlay::remove()?;
     remove_items(&mut kernel)?;
     let links = kernel.links()?;
@@ -141,7 +141,7 @@ pub fn remove_all() -> Result<(), Error> {
     }
     lift_proxy_fence()?;
     Echoes::remove()?;
-    delete_tables([netfilter::id(), policy::id(), firewall::input::id()])
+    ManagedTable::remove([netfilter::id(), policy::id(), firewall::input::id()])
 }
 
 /// Whether there were any.

@@ -34,7 +34,7 @@ use tracing::warn;
 
 use crate::features::fast_path::limits::Limits;
 use crate::host::bridged::Bridges;
-use crate::kernel::nftables::Nftables;
+use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, setting};
 use crate::model::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::model::error::During;
@@ -44,7 +44,6 @@ use crate::pods::{links, netfilter, survey};
 use crate::{Error, Outside, OwnSources, Settings, Uplink};
 use connections::{forget_connections, forget_transit, forget_udp_flows};
 use filters::Filters;
-use table::WrittenTable;
 
 /// An exclusive ENI that is not back by then was detached in the cloud.
 const RETURNS_WITHIN_MS: u64 = 3_600_000;
@@ -83,9 +82,7 @@ pub struct Node {
     enis: BTreeMap<Mac, u32>,
     /// A pod runs whose record was lost. It may need anything that pods share.
     has_unrecorded: bool,
-    table: WrittenTable,
-    /// Kept open, because closing it waits for the kernel.
-    nftables: Option<Nftables>,
+    table: ManagedTable,
     steering: steering::State,
     foreign_rules: foreign_rules::State,
     limits: Limits,
@@ -126,8 +123,7 @@ impl Node {
             withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
             has_unrecorded: false,
-            table: WrittenTable::Unknown,
-            nftables: None,
+            table: ManagedTable::default(),
             limits: Limits::default(),
             filters: Filters::default(),
             fast_path: fast_path::State::default(),
@@ -324,7 +320,7 @@ impl Node {
         let mut found: Vec<String> = in_pod
             .chain(on_node.into_iter().map(lacks("node")))
             .collect();
-        if self.needs_table(&attachment.request) && !self.table.is_intact() {
+        if self.needs_table(&attachment.request) && !self.table.verify() {
             found.push(format!(
                 "the node lacks the nftables table {}",
                 netfilter::id()

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::kernel::nftables::{Nftables, Table, delete_tables};
+use crate::kernel::nftables::ManagedTable;
 use crate::kernel::paths::Origin;
 use crate::kernel::{FAR_AWAY, Kernel};
 use crate::model::error::{During, Error};
@@ -35,10 +35,9 @@ pub struct Hops {
 
 /// Makes echo requests, and keeps their answers from the pods.
 pub struct Echoes {
-    nftables: Nftables,
     /// Random, so that other nodes' answers and the pods' own pings pass.
     token: [u8; 8],
-    table: Table,
+    table: ManagedTable,
 }
 
 /// The sequence numbers of the last seconds' answers.
@@ -94,28 +93,21 @@ impl Hops {
 impl Echoes {
     /// Replaces the table of an earlier run.
     pub fn open() -> Result<Self, Error> {
-        let token = RandomState::new().hash_one(0).to_ne_bytes();
-        let table = table::table(token);
-        let mut nftables = Nftables::open()?;
-        nftables.write(None, &table)?;
-        Ok(Self {
-            nftables,
-            token,
-            table,
-        })
+        let mut echoes = Self {
+            token: RandomState::new().hash_one(0).to_ne_bytes(),
+            table: ManagedTable::default(),
+        };
+        echoes.repair().map(|()| echoes)
     }
 
     /// Deletes the table, if there is one.
     pub fn remove() -> Result<(), Error> {
-        delete_tables([id()])
+        ManagedTable::remove([id()])
     }
 
     /// Writes the table again if another program has flushed it.
     pub fn repair(&mut self) -> Result<(), Error> {
-        if self.nftables.is_intact(&self.table) {
-            return Ok(());
-        }
-        self.nftables.write(None, &self.table)
+        self.table.repair(table::table(self.token))
     }
 
     /// A whole IP packet.
@@ -131,7 +123,7 @@ impl Echoes {
     }
 
     fn sequences(&mut self, set: &str) -> Result<BTreeSet<u16>, Error> {
-        let keys = self.nftables.element_keys(&id(), set);
+        let keys = self.table.socket()?.element_keys(&id(), set);
         let keys = keys.during("read the answers to the node's pings")?;
         let numbers = keys.iter().filter_map(|key| key.first_chunk().copied());
         Ok(numbers.map(u16::from_be_bytes).collect())

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use crate::features::announce::Interface;
 use crate::host::uplink::is_strict;
-use crate::kernel::nftables::{Nftables, Table, delete_tables};
+use crate::kernel::nftables::ManagedTable;
 use crate::kernel::reachability::Neighbour;
 use crate::kernel::{Kernel, Protocol, set};
 use crate::{Announce, Error, Problem, Settings};
@@ -39,7 +39,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub struct SourceRoutes {
     liveness: Liveness,
-    marks: Option<Table>,
+    marks: ManagedTable,
     /// All on which it has looked for a router. A link that is down has none, but must still be watched.
     links: BTreeSet<u32>,
     follows_pods: bool,
@@ -84,7 +84,7 @@ impl SourceRoutes {
             }
         }
         loosen_filters(kernel, &plans, &host)?;
-        self.write_marks(marks::table(&plans, &host))?;
+        self.marks.repair(marks::table(&plans, &host))?;
         present.write(kernel, &plans)?;
         let mut found = Vec::new();
         for one in &all {
@@ -161,22 +161,6 @@ impl SourceRoutes {
                 !entry.is_confirmed()
             });
         }
-    }
-
-    fn write_marks(&mut self, wanted: Table) -> Result<(), Error> {
-        let is_written = self.marks.as_ref() == Some(&wanted);
-        if wanted.chains.is_empty() {
-            if !is_written {
-                delete_tables([marks::id()])?;
-            }
-        } else {
-            let mut nftables = Nftables::open()?;
-            if !is_written || !nftables.is_intact(&wanted) {
-                nftables.write(None, &wanted)?;
-            }
-        }
-        self.marks = Some(wanted);
-        Ok(())
     }
 }
 

@@ -16,10 +16,9 @@ use ipnet::IpNet;
 use rustix::io::Errno;
 
 use crate::host::uplink::is_strict;
-use crate::kernel::nftables::{Nftables, Table, Transaction};
+use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
 use crate::model::cluster::{Changes, ClusterState, NodeId, Problem};
-use crate::model::error::During;
 use crate::pods::plan::{Items, POD_TABLE};
 use crate::{Error, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
@@ -34,12 +33,11 @@ const DEVICE_GROUP: u32 = 97;
 pub struct Overlay {
     settings: Settings,
     kernel: Kernel,
-    nftables: Nftables,
     /// What the kernel has, as far as this run knows. None = compare everything.
     applied: Option<(Host, Plan)>,
-    table: Option<Table>,
-    /// False if an earlier run wrote the table, whose sets may then have other elements.
-    has_written_table: bool,
+    table: ManagedTable,
+    /// The kernel has an earlier run's table, which may know more nodes than the state that this run has loaded.
+    keeps_earlier_table: bool,
     /// Why there is no device.
     device_problem: Option<Problem>,
     /// DataPath V2's copy of the routes.
@@ -52,10 +50,9 @@ impl Overlay {
         Ok(Self {
             settings,
             kernel: Kernel::open_as(Protocol::Overlay)?,
-            nftables: Nftables::open()?,
             applied: None,
-            table: None,
-            has_written_table: false,
+            table: ManagedTable::default(),
+            keeps_earlier_table: false,
             device_problem: None,
             fast_routes: None,
         })
@@ -113,7 +110,7 @@ impl Overlay {
 
     /// A quick look: whether the links are as they were, and the table, the rules and one route on each link are there.
     pub fn seems_intact(&mut self, state: &ClusterState) -> Result<bool, Error> {
-        let (Some((host, plan)), Some(table)) = (&self.applied, &self.table) else {
+        let Some((host, plan)) = &self.applied else {
             return Ok(false);
         };
         let present = self.kernel.small_items()?;
@@ -125,8 +122,8 @@ impl Overlay {
             )
         };
         let mut small = plan.items.iter().filter(|item| !is_large(item));
-        let count = self.nftables.rule_count(&table.id);
-        let is_table_intact = count == table.rule_count() || count > 0 && !self.has_written_table;
+        let is_table_intact = self.table.verify()
+            || self.keeps_earlier_table && self.table.socket()?.rule_count(&filter::id()) > 0;
         let name = self.settings.uplink.as_deref();
         // A link that goes down, however briefly, loses all its routes.
         let samples = state.locations().filter_map(|(address, at)| {
@@ -165,6 +162,7 @@ impl Overlay {
             early_priorities,
         };
         let plan = Plan::new(state, &self.settings, &host);
+        self.table.verify();
         // First, because the device accepts packets as soon as it is up.
         self.write_table(state, &plan, is_current)?;
         let mut present = self.present(&host)?;
@@ -224,11 +222,7 @@ impl Overlay {
             .rev()
             .try_for_each(|item| remove(&mut kernel, item))?;
         device.map_or(Ok(()), |device| kernel.delete_link(&device))?;
-        let mut deletion = Transaction::default();
-        deletion.delete_table(&filter::id());
-        deletion.delete_table(&crate::features::firewall::input::id());
-        let deleted = Nftables::open()?.commit(deletion);
-        deleted.during("delete the overlay's nftables table")?;
+        ManagedTable::remove([filter::id(), crate::features::firewall::input::id()])?;
         Ok(true)
     }
 
@@ -258,11 +252,7 @@ impl Overlay {
 
     /// Whether this run has written the table that drops fenced addresses, and the kernel still has it.
     pub fn has_table(&mut self) -> bool {
-        let table = self
-            .table
-            .as_ref()
-            .filter(|_| self.has_written_table && self.applied.is_some());
-        table.is_some_and(|table| self.nftables.rule_count(&table.id) == table.rule_count())
+        self.applied.is_some() && self.table.verify()
     }
 
     pub fn device_problem(&self) -> Option<&Problem> {
@@ -336,17 +326,12 @@ impl Overlay {
             .overlay
             .as_ref()
             .map_or(0, |overlay| overlay.port);
-        let wanted = filter::table(state, plan, port);
-        let count = self.nftables.rule_count(&wanted.id);
-        let is_known = std::mem::take(&mut self.has_written_table) && count == wanted.rule_count();
-        // An earlier run's table may know more nodes than the state that it saved.
-        if is_current || count == 0 {
-            let written = self.table.take().filter(|_| is_known);
-            self.nftables.write(written.as_ref(), &wanted)?;
-            self.has_written_table = true;
+        self.keeps_earlier_table =
+            !is_current && self.table.socket()?.rule_count(&filter::id()) > 0;
+        if self.keeps_earlier_table {
+            return Ok(());
         }
-        self.table = Some(wanted);
-        Ok(())
+        self.table.write(filter::table(state, plan, port))
     }
 
     /// One failure does not keep the other nodes from being reached.

@@ -11,10 +11,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::kernel::nftables::{Element, Nftables, Table};
+use crate::kernel::nftables::{Element, ManagedTable, Table};
 use crate::kernel::tcp::Ends;
 use crate::kernel::tcp_sockets::{self, ESTABLISHED, LISTEN, Port, SYN_SENT, TcpSocket};
-use crate::model::error::{During, Error};
+use crate::model::error::Error;
 use table::Seen;
 
 /// The SO_PRIORITY of Berth's own sessions. Unlike a mark, it changes no route. Its low bits mean "interactive" to a queue.
@@ -34,9 +34,7 @@ pub struct Peering {
 pub struct SpeakerWatch {
     /// By the peer's name.
     peerings: BTreeMap<String, Peering>,
-    nftables: Option<Nftables>,
-    /// Without its elements. None = the kernel's table is unknown.
-    written: Option<Table>,
+    table: ManagedTable,
     /// The keys of each set as last read, for when another program flushes the ruleset.
     keys: BTreeMap<String, Vec<Vec<u8>>>,
     listeners: Vec<TcpSocket>,
@@ -116,7 +114,7 @@ impl SpeakerWatch {
     }
 
     fn has(&mut self, seen: Seen, peering: Peering) -> bool {
-        if self.written.is_none() {
+        if self.table.written().is_none() {
             return false;
         }
         let keys = self.read(&seen.name(peering.local.is_ipv6()));
@@ -127,7 +125,7 @@ impl SpeakerWatch {
 
     fn read(&mut self, set: &str) -> &[Vec<u8>] {
         let known = self.keys.entry(set.to_owned()).or_default();
-        if let Some(nftables) = &mut self.nftables
+        if let Ok(nftables) = self.table.socket()
             && let Ok(keys) = nftables.element_keys(&id(), set)
         {
             *known = keys;
@@ -149,21 +147,18 @@ impl SpeakerWatch {
 
     fn write(&mut self) -> Result<(), Error> {
         let wanted = table::table(self.peerings.values());
-        let written = self.written.take();
-        let nftables = self.nftables()?;
-        let is_current = if wanted.chains.is_empty() {
-            !nftables
-                .has_table(&wanted.id)
-                .during("list the nftables tables")?
-        } else {
-            written.as_ref() == Some(&wanted) && nftables.is_intact(&wanted)
-        };
-        if !is_current {
-            let filled = self.with_elements(wanted.clone());
-            self.nftables()?.write(None, &filled)?;
+        // The rules fill the sets, so only the chains are compared.
+        if self.table.verify()
+            && self
+                .table
+                .written()
+                .is_some_and(|it| it.chains == wanted.chains)
+        {
+            return Ok(());
         }
-        self.written = Some(wanted);
-        Ok(())
+        let filled = self.with_elements(wanted);
+        self.table.forget();
+        self.table.write(filled)
     }
 
     /// What the old table had, and the sessions that began while no rule watched them.
@@ -183,11 +178,5 @@ impl SpeakerWatch {
             set.elements = Arc::new(keys.map(Element::from).collect());
         }
         table
-    }
-
-    /// It stays open, because closing it can take milliseconds.
-    fn nftables(&mut self) -> Result<&mut Nftables, Error> {
-        let socket = self.nftables.take().map_or_else(Nftables::open, Ok)?;
-        Ok(self.nftables.insert(socket))
     }
 }

@@ -6,6 +6,7 @@
 mod field;
 mod foreign;
 mod listing;
+mod managed;
 mod rule;
 mod set;
 mod summary;
@@ -15,6 +16,7 @@ pub mod update;
 pub use field::Field;
 pub use foreign::{ForeignChain, IpSet, ListedElement, foreign_table};
 pub use listing::{BaseChain, ListedRule};
+pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, Set, SetKind, link_key};
 pub use summary::Summary;
@@ -149,33 +151,8 @@ impl Nftables {
         self.0.send_batch(&transaction.encode(false))
     }
 
-    /// Makes the kernel's table equal to `wanted`, in one transaction. `written` is what the kernel has, if that is known.
-    pub fn write(&mut self, written: Option<&Table>, wanted: &Table) -> Result<(), Error> {
-        // The changes fail if another program has touched the table.
-        if let Some(changes) = written.and_then(|written| update::between(written, wanted))
-            && (changes.is_empty() || self.commit(changes).is_ok())
-        {
-            return Ok(());
-        }
-        let mut whole = Transaction::default();
-        whole.replace_table(wanted);
-        self.commit(whole)
-            .during(format_args!("write the nftables table {}", wanted.id))
-    }
-
     /// Shows whether a table was flushed, which leaves its chains.
     pub fn rule_count(&mut self, table: &TableId) -> usize {
         self.rules(table, None).map_or(0, |rules| rules.len())
     }
-}
-
-/// Those that exist.
-pub fn delete_tables(tables: impl IntoIterator<Item = TableId>) -> Result<(), Error> {
-    let mut nftables = Nftables::open()?;
-    for id in tables {
-        if nftables.has_table(&id).during("list the nftables tables")? {
-            nftables.write(None, &Table::empty(id))?;
-        }
-    }
-    Ok(())
 }

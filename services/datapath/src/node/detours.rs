@@ -5,7 +5,7 @@ use std::thread;
 use tracing::warn;
 
 use super::Node;
-use crate::kernel::nftables::{Nftables, Table};
+use crate::kernel::nftables::{ManagedTable, Nftables, Table};
 use crate::pods::{detour, netfilter};
 use crate::{Attachment, Error, Request};
 
@@ -48,9 +48,9 @@ fn prepare(pod: &Attachment) -> Result<Option<Nftables>, Error> {
         ..Table::empty(netfilter::id())
     };
     namespace.inside(|_| {
-        let mut nftables = Nftables::open()?;
-        nftables.write(None, &table)?;
+        let mut owner = ManagedTable::default();
+        owner.write(table)?;
         detour::enable_forwarding(&Vec::from_iter(request.ips()))?;
-        Ok(Some(nftables))
+        Ok(owner.close())
     })
 }

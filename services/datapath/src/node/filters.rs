@@ -28,8 +28,6 @@ pub struct Filters {
     bound: Option<Vec<(Owner, PolicyPod)>>,
     /// Those of them whose link a DEL has removed. They stay bound until the servers have answered it.
     detached: BTreeSet<Owner>,
-    /// Kept open, because closing it waits for the kernel. One in a pod would keep the pod's namespace alive.
-    nftables: Option<Nftables>,
     node: Filter,
     /// The isolated pods whose table the last upkeep did not find as it was written.
     unfiltered: Vec<PolicyPod>,
@@ -93,11 +91,9 @@ impl Node {
         if self.has_unrecorded && !self.is_used() {
             self.plan_all(&mut Kernel::open()?)?;
         }
-        if let Some(nftables) = &mut self.filters.nftables {
-            self.filters.node.forget_if_changed(nftables);
-        }
+        self.filters.node.table.verify();
         for pod in self.filters.pods.values_mut() {
-            pod.forget_if_changed()?;
+            pod.verify()?;
         }
         self.filters.unfiltered = self.find_unfiltered();
         self.write_filters()
@@ -106,9 +102,7 @@ impl Node {
     /// What was denied since the last call.
     pub fn take_denials(&mut self) -> Result<Denials, Error> {
         let mut denials = Denials::default();
-        if let Some(nftables) = &mut self.filters.nftables {
-            self.filters.node.read(nftables, &mut denials)?;
-        }
+        self.filters.node.read(&mut denials)?;
         for pod in self.filters.pods.values_mut() {
             pod.read(&mut denials)?;
         }
@@ -216,7 +210,7 @@ impl Node {
         // The pods first: the node may send only those on the detour that are ready for it.
         let in_pods = self.write_in_pods(Some(mode), only);
         let wanted = self.node_table(mode);
-        self.filters.write_on_node(wanted).and(in_pods)
+        self.filters.node.write(wanted).and(in_pods)
     }
 
     fn remove_filters(&mut self) -> Result<(), Error> {
@@ -225,7 +219,7 @@ impl Node {
         }
         self.write_in_pods(None, None)?;
         self.forget_closed_starts()?;
-        self.filters.write_on_node(Table::empty(policy::id()))
+        self.filters.node.write(Table::empty(policy::id()))
     }
 
     fn node_table(&self, mode: PolicyMode) -> Table {
@@ -303,15 +297,5 @@ impl Node {
         }
         pods.retain(|id, _| mode.is_some() && sandboxes.contains_key(id.as_str()));
         outcome
-    }
-}
-
-impl Filters {
-    fn write_on_node(&mut self, wanted: Table) -> Result<(), Error> {
-        let nftables = match &mut self.nftables {
-            Some(open) => open,
-            closed => closed.insert(Nftables::open()?),
-        };
-        self.node.write(nftables, wanted)
     }
 }

@@ -9,27 +9,10 @@ use ipnet::IpNet;
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::features::fast_path::ports;
-use crate::kernel::nftables::{Chain, Nftables, Table};
+use crate::kernel::nftables::{Chain, Table};
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::{detour, eni_marks, netfilter, service_source};
 use crate::{Error, Mode, OwnSources, PodRanges, Request};
-
-#[derive(Debug)]
-pub enum WrittenTable {
-    /// An earlier run or release may have written it.
-    Unknown,
-    Known(Table),
-}
-
-impl WrittenTable {
-    pub fn is_intact(&self) -> bool {
-        let Self::Known(table) = self else {
-            return false;
-        };
-        Nftables::open()
-            .is_ok_and(|mut nftables| nftables.rule_count(&table.id) == table.rule_count())
-    }
-}
 
 impl Node {
     /// Most pods change nothing, or one element of a map.
@@ -61,21 +44,15 @@ impl Node {
             let veths = netfilter::veth_names(requests.iter().copied());
             wanted.chains.push(ports::reused_entries(veths));
         }
-        let is_written = matches!(&self.table, WrittenTable::Known(table) if *table == wanted);
         // A pod without a record may need any of the rules.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
-        let was_unknown = matches!(self.table, WrittenTable::Unknown);
-        if !is_written && !must_stay {
-            let known = match &self.table {
-                WrittenTable::Known(table) if table.chains == wanted.chains => Some(table),
-                _ => None,
-            };
-            let nftables = match &mut self.nftables {
-                Some(open) => open,
-                closed => closed.insert(Nftables::open()?),
-            };
-            nftables.write(known, &wanted)?;
-            self.table = WrittenTable::Known(wanted);
+        let was_unknown = self.table.written().is_none();
+        if !must_stay {
+            // Other chains replace the whole table, which also empties the records of translated connections.
+            if self.table.written().map(|known| &known.chains) != Some(&wanted.chains) {
+                self.table.forget();
+            }
+            self.table.write(wanted)?;
         }
         self.follow_own_sources(own_sources, was_unknown);
         self.follow_settings(peers);
@@ -177,11 +154,9 @@ impl Node {
         masqueraded
     }
 
-    /// The same, also if another program has flushed it.
+    /// Writes the table, also if another program has flushed it.
     pub(super) fn restore_table(&mut self) -> Result<(), Error> {
-        if !self.table.is_intact() {
-            self.table = WrittenTable::Unknown;
-        }
+        self.table.verify();
         self.write_table()
     }
 

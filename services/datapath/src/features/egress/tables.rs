@@ -9,7 +9,7 @@ use super::marks;
 use super::plan::Plan;
 use super::routers::Routers;
 use crate::Error;
-use crate::kernel::nftables::delete_tables;
+use crate::kernel::nftables::ManagedTable;
 use crate::kernel::paths::Paths;
 use crate::kernel::reachability::Neighbour;
 use crate::kernel::{Item, Kernel, Protocol, SOURCE_TABLES, Selector};
@@ -150,5 +150,5 @@ pub fn retain(pods: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let is_used = |route: &&Paths| wanted.rules.iter().any(|rule| rule.table == route.table);
     wanted.routes = present.routes.iter().filter(is_used).cloned().collect();
     present.change_to(kernel, &wanted)?;
-    delete_tables(wanted.rules.is_empty().then(marks::id))
+    ManagedTable::remove(wanted.rules.is_empty().then(marks::id))
 }

@@ -11,7 +11,8 @@ use ipnet::IpNet;
 
 use super::suspects::Suspect;
 use crate::kernel::nftables::{
-    Chain, Family, Field, Hook, Key, Nftables, Rule, Set, SetKind, Step, Table, TableId,
+    Chain, Family, Field, Hook, Key, ManagedTable, Nftables, Rule, Set, SetKind, Step, Table,
+    TableId,
 };
 use crate::kernel::{IPVS_LINK, Kernel, listeners};
 use crate::model::error::{During, Error};
@@ -29,8 +30,8 @@ const UDP: u8 = Transport::Udp as u8;
 
 #[derive(Debug, Default)]
 pub struct Input {
-    /// None = an earlier run may have left the table.
-    written: Option<(Table, Vec<Suspect>)>,
+    table: ManagedTable,
+    suspects: Vec<Suspect>,
     /// By the firewall's priority.
     dropped: BTreeMap<(i32, Call), Drops>,
 }
@@ -68,11 +69,7 @@ impl Input {
             true => Vec::new(),
             false => Kernel::open()?.addresses()?,
         };
-        self.write(
-            nftables,
-            table(&priorities, subnets, shared, &own),
-            &suspects,
-        )?;
+        self.write(table(&priorities, subnets, shared, &own), &suspects)?;
         self.dropped.retain(|_, drops| {
             drops.idle_rounds += 1;
             drops.idle_rounds < REMEMBERED_ROUNDS
@@ -95,22 +92,14 @@ impl Input {
     }
 
     /// After a change of the firewall, earlier drops say nothing.
-    fn write(
-        &mut self,
-        nftables: &mut Nftables,
-        table: Table,
-        suspects: &[Suspect],
-    ) -> Result<(), Error> {
-        let (count, wanted) = (nftables.rule_count(&table.id), (table, suspects.to_vec()));
-        if self.written.as_ref() != Some(&wanted) || count != wanted.0.rule_count() {
+    fn write(&mut self, table: Table, suspects: &[Suspect]) -> Result<(), Error> {
+        self.table.verify();
+        if self.table.written() != Some(&table) || self.suspects != suspects {
             self.dropped.clear();
-            // Deleting a table makes the kernel wait, even if there was none.
-            if count + wanted.0.rule_count() > 0 {
-                nftables.write(None, &wanted.0)?;
-            }
-            self.written = Some(wanted);
+            self.table.forget();
+            self.suspects = suspects.to_vec();
         }
-        Ok(())
+        self.table.write(table)
     }
 
     fn read(

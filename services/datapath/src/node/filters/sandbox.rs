@@ -83,58 +83,58 @@ impl SandboxFilter {
             return Ok(());
         }
         let forwarded = Vec::from_iter(first.into_iter().flat_map(|one| one.request.ips()));
-        let socket = self.inside(|this, nftables| {
-            this.rules.write(nftables, rules)?;
-            this.write_sources(nftables, sources);
+        let sockets = self.inside(|this| {
+            this.rules.write(rules)?;
+            this.write_sources(sources);
             detour::enable_forwarding(&forwarded)?;
             this.detour_link = detour_link;
             Ok(())
         })?;
-        // Closing it waits for the kernel to free what was deleted, and the next pod need not.
-        drop(thread::Builder::new().spawn(move || drop(socket)));
+        // Closing them waits for the kernel to free what was deleted, and the next pod need not.
+        drop(thread::Builder::new().spawn(move || drop(sockets)));
         Ok(())
     }
 
     /// Their hook came with Linux 5.16. Without it the pod still has its rules.
-    fn write_sources(&mut self, nftables: &mut Nftables, sources: Table) {
-        if let Err(reason) = self.sources.write(nftables, sources.clone()) {
+    fn write_sources(&mut self, sources: Table) {
+        if let Err(reason) = self.sources.write(sources.clone()) {
             warn!(%reason, pod = self.attachment.request.pod, "cannot install the pod's anti-spoofing rules, so with NET_RAW it can bypass \
                 its NetworkPolicies; drop that capability, or use Linux 5.16 or newer");
             self.refused = Some(sources);
         }
     }
 
-    pub fn forget_if_changed(&mut self) -> Result<(), Error> {
-        self.inside(|this, nftables| {
-            this.rules.forget_if_changed(nftables);
-            this.sources.forget_if_changed(nftables);
+    /// After another program's change, the next write replaces the table.
+    pub fn verify(&mut self) -> Result<(), Error> {
+        let verified = self.inside(|this| {
+            this.rules.table.verify();
+            this.sources.table.verify();
             Ok(())
-        })
-        .map(drop)
+        });
+        verified.map(drop)
     }
 
     pub fn read(&mut self, into: &mut Denials) -> Result<(), Error> {
-        match self.rules.has_rules() {
-            true => self
-                .inside(|this, nftables| this.rules.read(nftables, into))
-                .map(drop),
-            false => Ok(()),
+        if self.rules.has_rules() {
+            self.inside(|this| this.rules.read(into))?;
         }
+        Ok(())
     }
 
-    /// Returns the socket that it has used; none for a sandbox that is gone.
+    /// Returns the sockets that the work has used. It skips a sandbox that is gone.
     fn inside(
         &mut self,
-        work: impl FnOnce(&mut Self, &mut Nftables) -> Result<(), Error> + Send,
-    ) -> Result<Option<Nftables>, Error> {
-        let Some(namespace) = self.attachment.namespace() else {
-            return Ok(None);
-        };
-        let done = namespace.run(|| {
-            let mut nftables = Nftables::open()?;
-            work(self, &mut nftables).map(|()| Some(nftables))
-        });
-        done.during("enter the pod's network namespace")?
+        work: impl FnOnce(&mut Self) -> Result<(), Error> + Send,
+    ) -> Result<[Option<Nftables>; 2], Error> {
+        let done = self
+            .attachment
+            .namespace()
+            .map(|pod| pod.run(|| work(self)));
+        let sockets = [self.rules.table.close(), self.sources.table.close()];
+        if let Some(done) = done {
+            done.during("enter the pod's network namespace")??;
+        }
+        Ok(sockets)
     }
 }
 
