@@ -17,7 +17,7 @@ use crate::arguments::{Arguments, CleanUp, Stage};
 use crate::journal::{FileError, at};
 use crate::pods::Pods;
 use crate::pods::sandbox::{Sandbox, inside};
-use crate::{clock, state_dir};
+use crate::{clock, features, state_dir};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const INSTALLED_AGAIN: &str = "Nothing is removed, because Berth is installed on this node again.";
@@ -148,7 +148,7 @@ impl Cleaner<'_> {
                 "Pods that still use Berth on this node: {count}. They keep their network; run this command again when they have ended."
             ));
         }
-        cleanup::remove_all()?;
+        features::remove_all()?;
         files::remove_conflist(self.options)?;
         files::remove_plugin(self.options)?;
         // A later installation has nothing to recover.

@@ -12,10 +12,10 @@ use std::sync::{MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 use std::time::Duration;
 
 use berth_address::parse;
-use berth_datapath::{ClusterSubnets, Error, NodeNetworks, Overlay, PodRanges, Problem, Settings};
+use berth_datapath::{ClusterSubnets, Error, Host, Overlay, PodRanges, Problem, Settings};
 use berth_proto::v1::{NetworkProblem, NodeEndpoint};
 use ipnet::IpNet;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::kernel::links::Links;
@@ -28,6 +28,7 @@ const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Follows the cluster's state, and keeps the routes to other nodes current.
 pub struct Cluster {
+    host: &'static Host,
     pub settings: Settings,
     /// Only a thread that holds `routes` writes it.
     mirror: RwLock<Mirror>,
@@ -43,18 +44,20 @@ pub struct Cluster {
     lacks_tunnel: AtomicBool,
     changed: watch::Sender<()>,
     /// An ADD waits for the stream.
-    is_demanded: Notify,
-    pub check_now: Notify,
+    is_demanded: watch::Sender<bool>,
+    /// Signals new subnets, for which the peers and the firewall must be checked.
+    pub check_now: watch::Sender<()>,
     /// None until the first check is over.
     pub report: watch::Sender<Option<Report>>,
+    /// The findings of all features, as the servers get them.
+    pub problems: watch::Sender<Vec<Problem>>,
 }
 
-/// The result of the last health check.
+/// The result of the last check of the peers.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
     /// None = the node has no uplink, or carries no packets itself.
     pub endpoint: Option<NodeEndpoint>,
-    pub problems: Vec<Problem>,
     /// Routed subnets whose pods are all behind a router.
     pub off_link: BTreeSet<IpNet>,
 }
@@ -62,6 +65,7 @@ pub struct Report {
 impl Cluster {
     /// With the state that an earlier run saved. It changes nothing in the kernel.
     pub fn open(
+        host: &'static Host,
         state_dir: &Path,
         socket: &Path,
         node: &str,
@@ -69,13 +73,14 @@ impl Cluster {
     ) -> Result<Self, Error> {
         let file = state_dir.join("cluster");
         let overlay = settings.overlay.as_ref();
-        let overlay = overlay.map(|_| Overlay::open(settings.clone()));
+        let overlay = overlay.map(|_| Overlay::open(host, settings.clone()));
         let mut routes = Routes::default();
         routes.overlay = overlay.transpose()?;
         let mirror = Mirror::load(&file, node);
         // The first repair reads them again.
-        routes.networks = NodeNetworks::read().unwrap_or_default();
+        routes.networks = host.networks().unwrap_or_default();
         Ok(Self {
+            host,
             ranges: Mutex::new(PodRanges::new(&mirror.state, &settings, &routes.networks)),
             routes: Mutex::new(routes),
             mirror: RwLock::new(mirror),
@@ -85,8 +90,9 @@ impl Cluster {
             applied: watch::Sender::default(),
             lacks_tunnel: AtomicBool::new(false),
             changed: watch::Sender::default(),
-            is_demanded: Notify::new(),
-            check_now: Notify::new(),
+            is_demanded: watch::Sender::new(false),
+            check_now: watch::Sender::default(),
+            problems: watch::Sender::default(),
             report: watch::Sender::default(),
         })
     }
@@ -109,16 +115,23 @@ impl Cluster {
             !mirror.bgp_peers.is_empty() || !mirror.state.outside.is_empty()
         };
         if !self.is_needed() && !has_saved {
+            let mut is_demanded = self.is_demanded.subscribe();
             tokio::select! {
                 () = links.wait_for_routed_pod() => {}
-                () = self.is_demanded.notified() => {}
+                _ = is_demanded.wait_for(|is_demanded| *is_demanded) => {}
             }
         }
     }
 
+    /// Waits for the first check of the peers, which says which routed subnets are behind a router.
+    pub async fn wait_for_report(&self) {
+        // The sender lives as long as the agent.
+        drop(self.report.subscribe().wait_for(Option::is_some).await);
+    }
+
     /// Starts the stream if the node does not follow it yet, and waits until the mirror meets the condition. False after `limit`.
     pub async fn wait_for(&self, limit: Duration, is_met: impl Fn(&Mirror) -> bool) -> bool {
-        self.is_demanded.notify_one();
+        self.is_demanded.send_replace(true);
         let mut changed = self.changed();
         let met = changed.wait_for(|()| is_met(&self.mirror()));
         timeout(limit, met).await.is_ok()
@@ -198,7 +211,12 @@ impl Cluster {
         };
         (
             report.endpoint,
-            report.problems.into_iter().map(on_wire).collect(),
+            self.problems
+                .borrow()
+                .iter()
+                .cloned()
+                .map(on_wire)
+                .collect(),
         )
     }
 

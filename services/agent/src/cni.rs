@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, info_span};
 
-use crate::announce::Announcer;
+use crate::features::announce::Announcer;
 use crate::kernel::Kernel;
 use crate::metrics::{Metrics, Outcome};
 use crate::pods::Pods;

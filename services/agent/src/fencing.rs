@@ -121,9 +121,13 @@ impl Fencing {
     /// Whether each suspect answers ARP through the tunnel. The health check often suspects a node before the leader does.
     fn probe(&self) -> HashMap<String, bool> {
         let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
-        if let Some(report) = &*self.cluster.report.borrow() {
-            suspects.extend(report.problems.iter().filter_map(|one| one.peer.clone()));
-        }
+        suspects.extend(
+            self.cluster
+                .problems
+                .borrow()
+                .iter()
+                .filter_map(|one| one.peer.clone()),
+        );
         if suspects.is_empty() {
             return HashMap::new();
         }

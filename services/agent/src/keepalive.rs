@@ -19,9 +19,10 @@ use tokio::time::sleep;
 use tonic::Code;
 use tracing::{info, warn};
 
-use crate::announce::Announcer;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
+use crate::features::announce::Announcer;
+use crate::features::upkeep;
 use crate::fencing::Fencing;
 use crate::kernel::Kernel;
 use crate::kernel::fence::Fences;
@@ -33,7 +34,6 @@ use crate::session::outbox::Pending;
 use crate::session::state::{Grant, News, Right, State, Step};
 use crate::session::warm_pool::List;
 use crate::session::{RenewalRequests, Session};
-use crate::upkeep;
 use recovery::Recovery;
 
 /// For one renewal or opening: less than between two renewals, more than an election.
@@ -54,6 +54,7 @@ pub struct Keepalive {
     pub scanner: &'static Scanner,
     pub announcer: &'static Announcer,
     pub recovery: &'static Recovery,
+    pub parts: &'static crate::features::Parts,
     pub fencing: &'static Fencing,
 }
 
@@ -159,7 +160,7 @@ impl Keepalive {
             lost.remove(&key.owner());
         }
         if !lost.is_empty() && self.cluster.settings.overlay.is_some() {
-            upkeep::round(&self.kernel.links, self.cluster, self.session, self.pods).await;
+            upkeep::round(self.parts).await;
         }
     }
 

@@ -2,16 +2,13 @@
 
 pub mod dad;
 pub mod eni_config;
-pub mod fast_path;
 pub mod fence;
-mod foreign_rules;
 pub mod links;
 pub mod neighbour;
-pub mod steering;
 
 use std::io;
 
-use berth_datapath::{Node, Settings};
+use berth_datapath::{Host, Node, Settings};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
@@ -36,6 +33,7 @@ pub struct Kernel {
 impl Kernel {
     /// Takes over the links that an earlier run recorded, and its DataPath V2.
     pub fn open(
+        host: &'static Host,
         arguments: &Arguments,
         settings: Settings,
         config: EniConfig,
@@ -45,7 +43,13 @@ impl Kernel {
             info!("eni-config: {line}");
         }
         let found = pods.attachments().links().cloned().collect();
-        let mut node = Node::open(pods.link_records(), found, pods.has_made_links(), settings)?;
+        let mut node = Node::open(
+            host,
+            pods.link_records(),
+            found,
+            pods.has_made_links(),
+            settings,
+        )?;
         node.upgrade_rules();
         node.start_fast_path(&arguments.bpf_dir);
         Ok(Self {

@@ -25,23 +25,20 @@ mod cni;
 mod metrics;
 
 // Tasks that combine several parts.
-mod announce;
 mod delivery;
-mod egress;
 mod fencing;
-mod health;
 mod keepalive;
 mod scan;
 mod terway;
-mod upkeep;
+
+// What the agent keeps in the kernel, and the runner that paces it.
+mod features;
+mod runner;
 
 // The parts.
-mod bgp;
 mod cluster;
 mod kernel;
 mod pods;
-mod policy;
-mod services;
 mod session;
 mod watch;
 

@@ -18,9 +18,10 @@ use berth_telemetry::{
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use crate::bgp;
 use crate::clock::boot_time_ms;
-use crate::health::{Health, is_note};
+use crate::features::Parts;
+use crate::features::bgp;
+use crate::features::health::is_note;
 use crate::mutex::Mutex;
 use crate::session::state::Right;
 use crate::watch::Resource;
@@ -161,35 +162,35 @@ impl Metrics {
         self.denied.with(&["egress"]).add(denials.egress_packets);
     }
 
-    fn text(&self, health: Health) -> String {
-        let is_open = health.session.state.borrow().right(boot_time_ms()) != Right::None;
+    fn text(&self, parts: &'static Parts) -> String {
+        let is_open = parts.session.state.borrow().right(boot_time_ms()) != Right::None;
         self.session.set(f64::from(is_open));
-        self.warm.set(health.session.warm_pool.len() as f64);
-        self.waiting.set(health.session.outbox.len() as f64);
-        let left = health.session.client.certificates();
+        self.warm.set(parts.session.warm_pool.len() as f64);
+        self.waiting.set(parts.session.outbox.len() as f64);
+        let left = parts.session.client.certificates();
         let left = left.and_then(|all| all.current().time_left());
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));
-        let problems = health.cluster.for_renewal().1.into_iter();
+        let problems = parts.cluster.for_renewal().1.into_iter();
         let faults = problems.filter(|one| one.reason != Problem::PAUSED && !is_note(&one.reason));
         let faults = faults.filter(|one| !egress::WARNINGS.contains(&one.reason.as_str()));
         self.problems.set(faults.count() as f64);
         self.policy_errors
-            .set(f64::from(health.policy.error().is_some()));
+            .set(f64::from(parts.policy.error().is_some()));
         for resource in Resource::ALL {
-            if let Some(age_ms) = health.streams.of(resource).age_ms() {
+            if let Some(age_ms) = parts.streams.of(resource).age_ms() {
                 self.ages.with(&[resource.label()]).set(age_ms as f64 / 1e3);
             }
         }
-        self.read_fast_path(health);
-        self.read_bgp(health);
+        self.read_fast_path(parts);
+        self.read_bgp(parts);
         self.registry.encode()
     }
 
-    fn read_bgp(&self, health: Health) {
+    fn read_bgp(&self, parts: &'static Parts) {
         self.bgp_up.clear();
         self.bgp_prefixes.clear();
-        for session in health.bgp.sessions().borrow().iter() {
+        for session in parts.bgp.sessions().borrow().iter() {
             let peer = [session.peer.as_str()];
             self.bgp_up
                 .with(&peer)
@@ -198,19 +199,19 @@ impl Metrics {
         }
     }
 
-    fn read_fast_path(&self, health: Health) {
-        let links = health.links.summary();
+    fn read_fast_path(&self, parts: &'static Parts) {
+        let links = parts.links.summary();
         let is_used = links.has_fast_path && links.fast_path_problem.is_none();
         self.datapath_v2.set(f64::from(is_used));
         let is_paused = links
             .fast_path_problem
             .iter()
-            .any(|one| health.is_auto || one.reason == Problem::PAUSED);
+            .any(|one| parts.is_auto || one.reason == Problem::PAUSED);
         self.datapath_v2_paused.set(f64::from(is_paused));
         for (map, count) in berth_datapath::take_refused_entries() {
             self.map_errors.with(&[map]).add(count);
         }
-        let bpf_dir = health.cluster.settings.bpf_dir.as_ref();
+        let bpf_dir = parts.cluster.settings.bpf_dir.as_ref();
         let counts = bpf_dir.and_then(|bpf_dir| berth_datapath::verdicts(bpf_dir).ok());
         let mut last = self.verdicts.lock();
         for (verdict, count) in counts.into_iter().flatten() {
@@ -225,13 +226,13 @@ impl Metrics {
 /// Answers on this address, for ever; over TLS if there are `certificates`. A port that somebody else has is no reason to leave pods without addresses.
 pub async fn serve(
     metrics: &'static Metrics,
-    health: Health,
+    parts: &'static Parts,
     address: SocketAddr,
     certificates: Option<Certificates>,
 ) {
     let mut said = String::new();
     loop {
-        match serve_once(metrics, health, address, certificates.as_ref()).await {
+        match serve_once(metrics, parts, address, certificates.as_ref()).await {
             Err(reason) if reason.to_string() != said => {
                 warn!(%address, %reason, "cannot serve /metrics; retrying");
                 said = reason.to_string();
@@ -245,14 +246,14 @@ pub async fn serve(
 /// Returns only if it cannot begin.
 async fn serve_once(
     metrics: &'static Metrics,
-    health: Health,
+    parts: &'static Parts,
     address: SocketAddr,
     certificates: Option<&Certificates>,
 ) -> Result<(), Failure> {
     let listener = Listener::bind(address, Port::Http).await?;
     let address = listener.address;
     info!(%address, tls = certificates.is_some(), "answers /metrics");
-    let scrape = async move || ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.text(health));
+    let scrape = async move || ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics.text(parts));
     let router = Router::new().route("/metrics", get(scrape));
     answer(listener, router, certificates).await
 }

@@ -5,38 +5,42 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use berth_client::{Certificates, Client, Options, TlsFiles};
+use berth_datapath::Host;
 use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_telemetry::{Format, Guard};
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::Server;
 use tracing::{info, warn};
 
-use crate::announce::{self, Announcer};
 use crate::arguments::{Arguments, Command, DataPath, LogFormat};
-use crate::bgp::Bgp;
+use crate::cluster::Cluster;
 use crate::cluster::stream::RouteHandler;
-use crate::cluster::{Cluster, routes};
 use crate::cni::spool::Spool;
 use crate::cni::{PodNetwork, Service, socket};
-use crate::egress::Egress;
+use crate::features::announce::{self, Announcer};
+use crate::features::bgp::Bgp;
+use crate::features::health::limits;
+use crate::features::policy::{self, Policy};
+use crate::features::services::Services;
+use crate::features::services::stream::ServiceHandler;
+use crate::features::{self, Parts, fast_path};
 use crate::fencing::Fencing;
-use crate::health::{Health, limits};
 use crate::journal::{FileError, at};
 use crate::keepalive::Keepalive;
 use crate::keepalive::recovery::{LastReport, Recovery};
 use crate::kernel::eni_config::EniConfig;
-use crate::kernel::{Kernel, dad, fast_path, steering};
+use crate::kernel::{Kernel, dad};
 use crate::metrics::{self, Metrics};
 use crate::pods::Pods;
-use crate::policy::{self, Policy};
+use crate::runner::Findings;
 use crate::scan::Scanner;
-use crate::services::stream::ServiceHandler;
-use crate::services::{self, Services};
 use crate::session::{Identity, RenewalRequests, Session};
 use crate::terway::Takeover;
 use crate::watch::{self, Streams};
-use crate::{cleanup, delivery, state_dir, upkeep};
+use crate::{cleanup, delivery, state_dir};
 
+/// The pool wakes its threads in turn, so with a longer time the reconcilers' rounds would keep all of them alive.
+const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
 
@@ -82,6 +86,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     // One thread serves; what blocks runs beside it.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
+        .thread_keep_alive(IDLE_THREADS_END_AFTER)
         .build()?;
     let outcome = runtime.block_on(serve(arguments));
     runtime.shutdown_background();
@@ -123,7 +128,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (agent, asked) = Agent::open(arguments)?;
     // Before a DEL writes the pods' table, which needs the saved settings for masquerading.
-    let saved = agent.cluster.subnets();
+    let saved = agent.parts.cluster.subnets();
     agent
         .kernel
         .links
@@ -132,26 +137,26 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
             Ok(())
         })
         .await?;
-    policy::restore(agent.policy).await;
+    policy::restore(agent.parts.policy).await;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let listener = socket::listen(&arguments.socket)
         .await
         .map_err(at(&arguments.socket))?;
     let spool = Spool {
-        session: agent.session,
-        pods: agent.pods,
+        session: agent.parts.session,
+        pods: agent.parts.pods,
         kernel: agent.kernel,
     };
     spool.begin(&arguments.state_dir, &arguments.socket).await;
     // The very first call can begin a recovery.
     agent.scanner.update_emptiness();
-    info!(socket = %arguments.socket.display(), node = agent.session.identity.node, "ready");
+    info!(socket = %arguments.socket.display(), node = agent.parts.session.identity.node, "ready");
     let certificates = agent.spawn_streams(arguments)?;
     let mut hangup = signal(SignalKind::hangup())?;
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(certificates, hangups));
-    agent.spawn_reporters(arguments);
+    agent.spawn_features(arguments);
     agent.spawn_tasks(arguments, asked);
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     let serving = Server::builder()
@@ -169,12 +174,12 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     info!("stopping; running pods keep running, and the session resumes at the next start");
     stop.send_replace(true);
     let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
-    if let Err(reason) = agent.session.warm_pool.close() {
+    if let Err(reason) = agent.parts.session.warm_pool.close() {
         warn!(%reason, "cannot save the list of warm addresses; after a restart, some are unusable until the agent reaches the servers. \
             Check the disk that holds --state-dir");
     }
-    agent.pods.flush_or_warn();
-    agent.announcer.stop().await;
+    agent.parts.pods.flush_or_warn();
+    agent.parts.announcer.stop().await;
     match drained {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),
@@ -183,16 +188,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
 
 /// All parts. Only this file knows them all; it hands each task those that it uses.
 struct Agent {
-    session: &'static Session,
-    pods: &'static Pods,
+    parts: &'static Parts,
     kernel: &'static Kernel,
-    cluster: &'static Cluster,
-    bgp: &'static Bgp,
-    announcer: &'static Announcer,
-    policy: &'static Policy,
-    egress: &'static Egress,
-    services: &'static Services,
-    streams: &'static Streams,
     scanner: &'static Scanner,
     metrics: &'static Metrics,
 }
@@ -205,6 +202,7 @@ fn leak<T>(part: T) -> &'static T {
 impl Agent {
     fn open(arguments: &Arguments) -> Result<(Self, RenewalRequests), Error> {
         let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
+        let host = leak(Host::open()?);
         let identity = Identity::of_this_node(arguments)?;
         let (session, asked) = Session::open(state_dir, identity, client(arguments)?)?;
         let (session, streams) = (leak(session), leak(Streams::default()));
@@ -212,7 +210,7 @@ impl Agent {
         let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
         let pods = leak(pods.map_err(at(state_dir))?);
         pods.update(|attachments| session.outbox.replay(boot_id, attachments));
-        let cluster = Cluster::open(state_dir, &arguments.socket, node, settings.clone())
+        let cluster = Cluster::open(host, state_dir, &arguments.socket, node, settings.clone())
             .map(leak)
             .map_err(io::Error::other)?;
         let bgp = leak(Bgp::open(
@@ -220,14 +218,15 @@ impl Agent {
             settings.clone(),
             arguments.bgp_route_table,
         )?);
-        let services = Services::open(&settings, arguments, node, streams);
+        let services = Services::open(host, &settings, arguments, node, streams);
         let (mode, config) = (settings.policy, eni_config(arguments)?);
-        let kernel = leak(Kernel::open(arguments, settings, config, pods)?);
+        let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
         let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
-        let agent = Self {
+        let parts = Parts {
+            host,
             session,
             pods,
-            kernel,
+            links: &kernel.links,
             cluster,
             bgp,
             announcer: leak(Announcer::new(announce::Parts {
@@ -239,9 +238,16 @@ impl Agent {
                 bgp,
             })),
             policy: leak(policy),
-            egress: leak(Egress::default()),
             services: leak(services),
             streams,
+            findings: Findings::default(),
+            state_dir: state_dir.clone(),
+            is_auto: arguments.data_path == DataPath::Auto,
+            probes_announced: arguments.probe_announced,
+        };
+        let agent = Self {
+            parts: leak(parts),
+            kernel,
             scanner: leak(Scanner::new(pods, session)),
             metrics: leak(Metrics::new()),
         };
@@ -250,31 +256,32 @@ impl Agent {
 
     fn cni(&self) -> Service {
         Service {
-            session: self.session,
-            pods: self.pods,
+            session: self.parts.session,
+            pods: self.parts.pods,
             kernel: self.kernel,
             scanner: self.scanner,
-            announcer: self.announcer,
+            announcer: self.parts.announcer,
             metrics: self.metrics,
             network: PodNetwork {
-                cluster: self.cluster,
-                policy: self.policy,
-                services: self.services,
+                cluster: self.parts.cluster,
+                policy: self.parts.policy,
+                services: self.parts.services,
             },
         }
     }
 
     /// Follows routes, policies and Services. Returns the certificates of all clients, for their renewal.
     fn spawn_streams(&self, arguments: &Arguments) -> Result<Vec<Certificates>, Error> {
-        let (session, streams, links) = (self.session, self.streams, &self.kernel.links);
-        let (cluster, policy, services) = (self.cluster, self.policy, self.services);
+        let (session, streams, links) =
+            (self.parts.session, self.parts.streams, &self.kernel.links);
+        let (cluster, policy, services) =
+            (self.parts.cluster, self.parts.policy, self.parts.services);
         let mut certificates = Vec::from_iter(session.client.certificates());
         let mut connect =
             || client(arguments).inspect(|new| certificates.extend(new.certificates()));
         let (handler, client) = (RouteHandler { cluster, links }, connect()?);
         tokio::spawn(async move {
             cluster.wait_until_needed(links).await;
-            tokio::spawn(routes::run(cluster));
             watch::run(handler, client, session, streams).await;
         });
         if let Some(mode) = policy.mode {
@@ -284,41 +291,33 @@ impl Agent {
             tokio::spawn(policy::report::run(policy, session, count, mode));
         }
         if services.is_on() {
-            services::spawn(services, links, cluster);
             let handler = ServiceHandler { services, links };
             tokio::spawn(watch::run(handler, connect()?, session, streams));
         }
-        tokio::spawn(policy::upkeep::run(policy));
         Ok(certificates)
     }
 
-    /// Serves the metrics, and checks the network's health.
-    fn spawn_reporters(&self, arguments: &Arguments) {
-        let health = Health {
-            state_dir: leak(arguments.state_dir.clone()).as_path(),
-            is_auto: arguments.data_path == DataPath::Auto,
-            bgp: self.bgp,
-            announcer: self.announcer,
-            cluster: self.cluster,
-            egress: self.egress,
-            links: &self.kernel.links,
-            policy: self.policy,
-            services: self.services,
-            streams: self.streams,
-            session: self.session,
-        };
+    /// Runs the host's monitor and all reconcilers, and serves the metrics.
+    fn spawn_features(&self, arguments: &Arguments) {
+        let parts = self.parts;
+        std::thread::spawn(|| {
+            if let Err(reason) = parts.host.monitor.run() {
+                warn!(%reason, "cannot wait for the kernel's notifications, so the agent needs some seconds to notice other programs' \
+                    changes; restart berth-agent");
+            }
+        });
+        tokio::spawn(features::run(parts));
         if let Some(address) = arguments.listen {
-            let tls = self.session.client.certificates();
+            let tls = self.parts.session.client.certificates();
             let tls = tls.filter(|_| !arguments.is_clear());
-            tokio::spawn(metrics::serve(self.metrics, health, address, tls));
+            tokio::spawn(metrics::serve(self.metrics, parts, address, tls));
         }
-        tokio::spawn(health.run());
     }
 
     /// Keeps the session, and looks after the node's pods.
     fn spawn_tasks(&self, arguments: &Arguments, asked: RenewalRequests) {
-        let (session, pods, kernel) = (self.session, self.pods, self.kernel);
-        let (cluster, scanner) = (self.cluster, self.scanner);
+        let (session, pods, kernel) = (self.parts.session, self.parts.pods, self.kernel);
+        let (cluster, scanner) = (self.parts.cluster, self.scanner);
         let recovery = leak(Recovery {
             session,
             pods,
@@ -329,32 +328,24 @@ impl Agent {
         let fencing = leak(Fencing::new(pods, kernel, cluster));
         tokio::spawn(fencing.run(session));
         let keepalive = Keepalive {
+            parts: self.parts,
             fencing,
             session,
             pods,
             kernel,
             cluster,
             scanner,
-            announcer: self.announcer,
+            announcer: self.parts.announcer,
             recovery,
         };
         let root = arguments.terway_root.clone();
-        let mut takeover = Takeover::new(root, session, pods, &kernel.links, self.policy);
+        let mut takeover = Takeover::new(root, session, pods, &kernel.links, self.parts.policy);
         tokio::spawn(async move {
             takeover.wait_for_import().await;
             tokio::join!(keepalive.run(asked), takeover.run())
         });
         tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
-        tokio::spawn(upkeep::run(&kernel.links, cluster, session, pods));
-        tokio::spawn(upkeep::dhcp::run(&kernel.links, session, pods));
-        tokio::spawn(self.announcer.run());
-        tokio::spawn(self.announcer.keep_reported());
-        tokio::spawn(self.announcer.keep_probing(arguments.probe_announced));
-        tokio::spawn(self.bgp.export(&cluster.check_now));
-        tokio::spawn(self.egress.run(cluster, &kernel.links, self.bgp));
-        fast_path::hook_soon(&kernel.links);
-        steering::spawn(&kernel.links, &cluster.check_now);
-        tokio::spawn(fast_path::watch_links(&kernel.links, &cluster.check_now));
+        tokio::spawn(self.parts.announcer.keep_reported());
         tokio::spawn(dad::run(&kernel.dad, session));
         tokio::spawn(scanner.run(&kernel.links));
     }

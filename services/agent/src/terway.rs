@@ -17,12 +17,12 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
-use crate::kernel::fast_path;
+use crate::features::fast_path;
+use crate::features::policy::{self, Policy};
 use crate::kernel::links::Links;
 use crate::kernel::links::options::Asked;
 use crate::pods::Pods;
 use crate::pods::record::{Allocation, Key};
-use crate::policy::{self, Policy};
 use crate::session::Session;
 use crate::session::state::State;
 use sandboxes::{Found, Pod};

@@ -1,18 +1,17 @@
-//! Removes Berth from a node on which no agent runs. It goes by what the kernel has, because the last agent's settings are not known.
+//! Removes the pods' network from a node on which no agent runs. It goes by what the kernel has, because the last agent's settings are not known.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::features::echo::Echoes;
-use crate::features::{announce, egress, firewall, policy, route_export};
+use crate::ProxyFence;
+use crate::features::{announce, egress, firewall, route_export};
 use crate::kernel::nftables::{ListedRule, ManagedTable, Nftables, Transaction};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::model::error::{During, Error};
 use crate::pods::netfilter;
 use crate::pods::plan::{self, POD_TABLE};
-use crate::{Overlay, ProxyFence};
 
 /// The chart's name for the bridge of `network.mode=bridge`.
 const BRIDGE: &str = "berth0";
@@ -40,19 +39,12 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
             overlay_pods.push(to);
         }
     }
-    remove_announcements(&announce::routed_addresses()?)?;
+    let routed = announce::routed_addresses()?;
+    egress::retain(&routed)?;
+    announce::retain(&routed)?;
     route_export::retain(|_, to| !ended.iter().any(|address| to == IpNet::from(*address)))?;
     narrow_rules(&overlay_pods)?;
     close_host_ports(ended)
-}
-
-/// The node stops answering ARP and ND, and routing by source, for all but these addresses.
-fn remove_announcements(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
-    egress::retain(kept)?;
-    let mut kernel = Kernel::open_as(Protocol::Announce)?;
-    let mut entries = kernel.proxies()?;
-    entries.retain(|entry| !kept.iter().any(|address| entry.is_for(*address)));
-    entries.iter().try_for_each(|entry| kernel.remove(entry))
 }
 
 /// Only these pods go on reaching other nodes through the tunnel.
@@ -114,18 +106,14 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
         .iter()
         .any(|link| link.is_berths() || link.is_adopted());
     if !has_pods && remove_items(&mut kernel)? {
-        ManagedTable::remove([netfilter::id(), firewall::input::id()])?;
+        ManagedTable::remove([netfilter::id(), firewall::id()])?;
     }
     Ok(())
 }
 
-/// All but DataPath V2, which has [its own way](crate::remove_fast_path). Sysctls stay, because others may rely on them by now.
-pub fn remove_all() -> Result<(), Error> {
+/// Removes the pods' routes, rules and tables. Each other feature has its own removal. Sysctls stay, because others may rely on them by now.
+pub fn remove_pods() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
-    remove_announcements(&BTreeSet::new())?;
-    route_export::retain(|_, _| false)?;
-    ManagedTable::remove([crate::features::speakers::id()])?;
-    Overlay::remove()?;
     remove_items(&mut kernel)?;
     let links = kernel.links()?;
     let has_ports = |bridge: &Link| {
@@ -140,8 +128,7 @@ pub fn remove_all() -> Result<(), Error> {
         kernel.delete_link(bridge)?;
     }
     lift_proxy_fence()?;
-    Echoes::remove()?;
-    ManagedTable::remove([netfilter::id(), policy::id(), firewall::input::id()])
+    ManagedTable::remove([netfilter::id()])
 }
 
 /// Whether there were any.

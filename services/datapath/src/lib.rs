@@ -17,22 +17,25 @@ mod node;
 
 pub mod cleanup;
 
-pub use features::fast_path::foreign_rules::{Bypass, RuleMonitor, Unproven};
+pub use features::fast_path::foreign_rules::{Bypass, Prover, Unproven};
 pub use features::fast_path::limits::{Limit, Source, Traffic};
 pub use features::fast_path::steering::{FastTraffic, Steering};
 pub use features::fast_path::{
     HOOK_PODS_AFTER, describe as describe_fast_path, remove as remove_fast_path, verdicts,
 };
 pub use features::fence::{Fence, ProxyFence, Side};
-pub use features::firewall::Firewall;
 pub use features::overlay::{Overlay, Path};
 pub use features::own_source::{OwnSources, SourceWatch};
 pub use features::policy::denials::Denials;
-pub use features::{announce, echo, egress, route_export, services, speakers};
+pub use features::policy::remove as remove_policies;
+pub use features::{announce, echo, egress, firewall, route_export, services, speakers};
+pub use host::Host;
+pub use host::monitor::Topic;
 pub use host::networks::NodeNetworks;
+pub use host::pace::Pace;
 pub use host::uplink::Uplink;
 pub use kernel::bpf::take_refused_entries;
-pub use kernel::{ChangedLinks, DEVICE, EniMonitor, LinkWatch, Namespace, RoutingMonitor, Wiring};
+pub use kernel::{ChangedLinks, DEVICE, HostChanges, Namespace, Wiring};
 pub use model::attachment::{
     Address, Attachment, HostPort, Mac, Mode, Owner, Request, Route, Transport,
 };

@@ -41,7 +41,7 @@ use crate::model::error::During;
 use crate::model::records::Records;
 use crate::pods::plan::{self, Items, NodeLinks};
 use crate::pods::{links, netfilter, survey};
-use crate::{Error, Outside, OwnSources, Settings, Uplink};
+use crate::{Error, Host, Outside, OwnSources, Settings, Uplink};
 use connections::{forget_connections, forget_transit, forget_udp_flows};
 use filters::Filters;
 
@@ -51,6 +51,7 @@ const RETURNS_WITHIN_MS: u64 = 3_600_000;
 /// The data path of the calling thread's network namespace.
 #[derive(Debug)]
 pub struct Node {
+    host: &'static Host,
     settings: Settings,
     records: Box<dyn Records>,
     has_made_links: bool,
@@ -93,12 +94,14 @@ pub struct Node {
 impl Node {
     /// `found`: what an earlier run recorded in this boot. It changes nothing in the kernel.
     pub fn open(
+        host: &'static Host,
         records: Box<dyn Records>,
         found: Vec<Attachment>,
         has_made_links: bool,
         settings: Settings,
     ) -> io::Result<Self> {
         let mut node = Self {
+            host,
             settings,
             records,
             has_made_links,
@@ -185,7 +188,7 @@ impl Node {
         if !self.is_used() {
             self.plan_all(kernel)?;
         }
-        let may_share = self.join_lan(kernel, &mut request)?;
+        let may_share = self.join_lan(&mut request)?;
         self.make_way(kernel, &request)?;
         let find = |mac| self.eni(kernel, mac)?.ok_or(Error::EniMissing(mac));
         let eni = request.mode.eni().map(find).transpose()?;

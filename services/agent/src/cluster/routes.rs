@@ -1,19 +1,16 @@
 //! Passes the cluster's state to the kernel: each update at once, and everything again from time to time.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use berth_datapath::{Changes, ClusterState, Error, NodeNetworks, Overlay, PodRanges};
 use berth_proto::v1::NetworkUpdate;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::Cluster;
 use crate::kernel::links::Links;
 
-const REPAIR_EVERY: Duration = Duration::from_secs(5);
 /// A round compares about so many routes on average, so a large cluster is compared and saved less often.
 const ADDRESSES_PER_ROUND: usize = 5_000;
 
@@ -22,7 +19,7 @@ const ADDRESSES_PER_ROUND: usize = 5_000;
 pub struct Routes {
     pub overlay: Option<Overlay>,
     /// As of the last repair, or the last change of a node or subnet.
-    pub networks: NodeNetworks,
+    pub networks: Arc<NodeNetworks>,
     /// Why a change did not reach the kernel. It stays until a repair succeeds.
     pub error: Option<String>,
     /// A lookup has missed a route, so the next repair compares all.
@@ -46,13 +43,13 @@ impl Routes {
         if let Some(subnets) = overlay.subnets()
             && cluster.applied.send_replace(subnets.clone()) != subnets
         {
-            cluster.check_now.notify_one();
+            cluster.check_now.send_replace(());
         }
     }
 
     /// After a failure the last ones stay.
-    fn read_networks(&mut self) {
-        if let Ok(networks) = NodeNetworks::read() {
+    fn read_networks(&mut self, cluster: &Cluster) {
+        if let Ok(networks) = cluster.host.networks() {
             self.networks = networks;
         }
     }
@@ -64,7 +61,7 @@ impl Routes {
         // The health check finds out which routed subnets are behind a router.
         let is_alike = old.subnets().eq(new.subnets()) && old.unused().eq(new.unused());
         if !is_alike && cluster.settings.overlay.is_none() {
-            cluster.check_now.notify_one();
+            cluster.check_now.send_replace(());
         }
         old != new
     }
@@ -114,7 +111,7 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     });
     let is_new_topology = changes.everything || changes.topology;
     if is_new_topology {
-        routes.read_networks();
+        routes.read_networks(cluster);
     }
     let is_shared = |address: &IpAddr| cluster.ranges.lock().is_shared(*address);
     let ranges_changed = (is_new_topology || changes.addresses.iter().any(is_shared))
@@ -158,20 +155,11 @@ pub fn dropped(cluster: &Cluster) -> Vec<u64> {
     if is_in_force { fenced } else { Vec::new() }
 }
 
-/// Restores what another program has removed, follows the node's address, and saves the state. For ever.
-pub async fn run(cluster: &'static Cluster) {
-    for round in 0usize.. {
-        if let Err(panic) = spawn_blocking(move || repair(cluster, round)).await {
-            warn!(%panic, "cannot check the routes to other nodes; retrying. This is a bug in Berth; please report it");
-        }
-        sleep(REPAIR_EVERY).await;
-    }
-}
-
-fn repair(cluster: &Cluster, round: usize) {
+/// Restores what another program has removed, follows the node's address, and saves the state. Blocks.
+pub fn repair(cluster: &Cluster, round: usize) {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
-    routes.read_networks();
+    routes.read_networks(cluster);
     routes.update_ranges(cluster, &mirror.state);
     // Without any state, whatever the kernel has is the best that there is.
     if mirror.revision == 0 {
@@ -188,18 +176,5 @@ fn repair(cluster: &Cluster, round: usize) {
     drop(mirror);
     if is_due {
         routes.save(cluster);
-    }
-}
-
-/// For an agent that has no overlay any more: the old routes would lead packets astray. Blocks.
-pub fn remove_overlay() {
-    match Overlay::remove() {
-        Ok(false) => {}
-        Ok(true) => {
-            info!("the overlay is off; removed the VXLAN device and routes of an earlier run")
-        }
-        Err(reason) => {
-            warn!(%reason, "the overlay is off, but the agent cannot remove the VXLAN device and routes of an earlier run; reboot the node")
-        }
     }
 }

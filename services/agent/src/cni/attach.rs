@@ -14,13 +14,14 @@ use tracing::{info, warn};
 use super::call::Call;
 use super::{allocate, outside, release};
 use crate::cluster::Cluster;
+use crate::features::fast_path;
+use crate::features::policy::{self, Policy};
+use crate::features::services::{self, Services};
 use crate::kernel::links::migration;
 use crate::kernel::links::options::{self, Asked};
-use crate::kernel::{fast_path, neighbour};
+use crate::kernel::neighbour;
 use crate::pods::record::{Key, assigned};
-use crate::policy::{self, Policy};
 use crate::refusal::{of_link, refusal};
-use crate::services::{self, Services};
 
 /// Between two looks for an ENI that the cloud has attached.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

@@ -3,8 +3,8 @@
 use berth_client::Client;
 use tokio::time::Instant;
 
-use crate::announce::Announcer;
 use crate::cluster::Cluster;
+use crate::features::announce::Announcer;
 use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::scan::Scanner;

@@ -7,21 +7,18 @@ mod shaping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use berth_datapath::{Error, Mac, Mode, Node, OwnSources, Owner, Problem, Request};
 use berth_proto::v1::{LinkOptions, MissingEni, NodeEnis};
 use ipnet::IpNet;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use tracing::warn;
 
 use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 use crate::pods::record::Key;
 
-pub const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 /// By then the servers have compared with the cloud, and given the ENI up.
 const MISSING_FOR_MS: u64 = 900_000;
 /// See sessions.proto.
@@ -34,7 +31,8 @@ pub struct Links {
     pub defaults: LinkOptions,
     /// As of the last change, for those who must not wait for the node's lock.
     summary: watch::Sender<Summary>,
-    keep_up_now: Notify,
+    /// Starts the next round of the upkeep early.
+    pub upkeep_requests: watch::Sender<()>,
     pub arrivals: migration::Arrivals,
     /// As of the last upkeep: the addresses whose packets miss their pods, with the pods' names.
     pub unrouted: watch::Sender<Vec<(IpAddr, String)>>,
@@ -59,6 +57,8 @@ pub struct Summary {
     /// The largest of the routed and overlay pods.
     pub mtu: Option<u32>,
     pub has_fast_path: bool,
+    /// Pods stay on the ordinary path until the firewall's rules have been read for them.
+    pub needs_proof: bool,
     pub fast_path_problem: Option<Problem>,
 }
 
@@ -83,6 +83,7 @@ impl Summary {
             has_overlay_pods: node.requests().any(|one| one.mode == Mode::Overlay),
             mtu: by_uplink.map(|one| one.mtu).max(),
             has_fast_path: node.has_fast_path(),
+            needs_proof: node.needs_proof(),
             fast_path_problem: node.fast_path_problem(),
         }
     }
@@ -110,7 +111,7 @@ impl Links {
     pub fn new(node: Node, defaults: LinkOptions) -> Self {
         Self {
             summary: watch::Sender::new(Summary::of(&node)),
-            keep_up_now: Notify::new(),
+            upkeep_requests: watch::Sender::default(),
             arrivals: migration::Arrivals::default(),
             node: Arc::new(tokio::sync::Mutex::new(node)),
             defaults,
@@ -141,6 +142,19 @@ impl Links {
         })
     }
 
+    /// The same as [`Self::with`], on a thread that may block.
+    pub fn change<T>(&self, work: impl FnOnce(&mut Node) -> T) -> T {
+        let mut node = self.node.blocking_lock();
+        let done = work(&mut node);
+        self.summary.send_replace(Summary::of(&node));
+        done
+    }
+
+    /// Reads the node, on a thread that may block.
+    pub fn read<T>(&self, read: impl FnOnce(&Node) -> T) -> T {
+        read(&self.node.blocking_lock())
+    }
+
     pub fn summary(&self) -> Summary {
         self.summary.borrow().clone()
     }
@@ -155,13 +169,8 @@ impl Links {
         drop(summary.wait_for(|links| links.mtu.is_some()).await);
     }
 
-    /// Starts the next round of the upkeep early.
     pub fn keep_up_now(&self) {
-        self.keep_up_now.notify_one();
-    }
-
-    pub async fn upkeep_is_due(&self) {
-        drop(timeout(UPKEEP_EVERY, self.keep_up_now.notified()).await);
+        self.upkeep_requests.send_replace(());
     }
 
     /// None = another plugin has made the link.

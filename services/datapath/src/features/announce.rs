@@ -1,7 +1,5 @@
 //! Makes the node answer ARP and ND for addresses that it routes elsewhere, by the kernel's proxy entries.
 
-pub use crate::kernel::LinkMonitor;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -136,6 +134,14 @@ pub fn node_networks() -> Result<Vec<IpNet>, Error> {
 /// Whether the subnet shares addresses with one of the node's networks.
 pub fn is_in_networks(subnet: IpNet, networks: &[IpNet]) -> bool {
     networks.iter().any(|own| survey::overlap(*own, subnet))
+}
+
+/// The node stops answering ARP and ND for all but these addresses.
+pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
+    let mut kernel = Kernel::open_as(Protocol::Announce)?;
+    let mut entries = kernel.proxies()?;
+    entries.retain(|entry| !kept.iter().any(|address| entry.is_for(*address)));
+    entries.iter().try_for_each(|entry| kernel.remove(entry))
 }
 
 /// The gateways of the node's default routes.

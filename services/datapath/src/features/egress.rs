@@ -1,12 +1,12 @@
 //! Routes by source: packets from an announced address leave by the router through which it is reached.
 
-mod host;
 mod input;
 mod liveness;
 mod marks;
 mod plan;
 mod problems;
 mod routers;
+mod routing;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,14 +17,14 @@ use crate::features::announce::Interface;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::reachability::Neighbour;
-use crate::kernel::{Kernel, Protocol, set};
-use crate::{Announce, Error, Problem, Settings};
-use host::Host;
+use crate::kernel::{ChangedLinks, Kernel, Protocol, set};
+use crate::{Announce, Error, Host, Problem, Settings};
 pub use input::{BgpRouter, Input, SessionState};
 use liveness::Liveness;
 use plan::Plan;
 pub use problems::WARNINGS;
 use routers::Candidates;
+use routing::Routing;
 use tables::Tables;
 pub(crate) use tables::retain;
 
@@ -47,19 +47,24 @@ pub struct SourceRoutes {
 
 impl SourceRoutes {
     /// One round. Returns what an administrator should know. Blocks.
-    pub fn reconcile(&mut self, settings: &Settings, input: &Input) -> Result<Vec<Problem>, Error> {
+    pub fn reconcile(
+        &mut self,
+        host: &Host,
+        settings: &Settings,
+        input: &Input,
+    ) -> Result<Vec<Problem>, Error> {
         if input.subnets.is_empty() {
             *self = Self::default();
-            return retain(&BTreeSet::new()).map(|()| Vec::new());
+            return remove().map(|()| Vec::new());
         }
         let kernel = &mut Kernel::open_as(Protocol::Announce)?;
-        let host = Host::read(kernel, settings)?;
+        let routing = Routing::read(host, kernel, settings)?;
         let present = Tables::read(kernel)?;
         let is_pod_network = settings.overlay.is_some() || !settings.pod_cidrs.is_empty();
         self.follows_pods = !is_pod_network;
         let mut all = Vec::new();
         for (&subnet, outside) in &input.subnets {
-            if !is_pod_network && host.pods_in(subnet).next().is_none() {
+            if !is_pod_network && routing.pods_in(subnet).next().is_none() {
                 continue;
             }
             let link = if outside.announce == Announce::Link {
@@ -72,19 +77,25 @@ impl SourceRoutes {
             } else {
                 None
             };
-            all.push(Candidates::new(subnet, outside, link, &input.peers, &host));
+            all.push(Candidates::new(
+                subnet,
+                outside,
+                link,
+                &input.peers,
+                &routing,
+            ));
         }
-        self.ask_routers(kernel, &all, &host, &present);
+        self.ask_routers(kernel, &all, &routing, &present);
         let mut plans = Vec::new();
         for one in &all {
             let routers = one.choose(&self.liveness, &present.routers(one.subnet));
             if !routers.is_empty() {
-                self.follows_pods |= host.has_address_in(one.subnet);
-                plans.push(Plan::new(one.subnet, one.outside, routers, input, &host));
+                self.follows_pods |= routing.has_address_in(one.subnet);
+                plans.push(Plan::new(one.subnet, one.outside, routers, input, &routing));
             }
         }
-        loosen_filters(kernel, &plans, &host)?;
-        self.marks.repair(marks::table(&plans, &host))?;
+        loosen_filters(kernel, &plans, &routing)?;
+        self.marks.repair(marks::table(&plans, &routing))?;
         present.write(kernel, &plans)?;
         let mut found = Vec::new();
         for one in &all {
@@ -94,10 +105,10 @@ impl SourceRoutes {
                 one,
                 plan,
                 &self.liveness,
-                &host,
+                &routing,
             ));
         }
-        found.extend(problems::of_foreign_rules(kernel, input, &host)?);
+        found.extend(problems::of_foreign_rules(host, kernel, input, &routing)?);
         Ok(found)
     }
 
@@ -115,16 +126,16 @@ impl SourceRoutes {
         self.follows_pods
     }
 
-    /// A change of one of these needs a round, because routes go with their link.
-    pub fn links(&self) -> &BTreeSet<u32> {
-        &self.links
+    /// Whether a change of these links needs a round, because routes go with their link.
+    pub fn uses_any(&self, changed: &ChangedLinks) -> bool {
+        self.links.iter().any(|link| changed.contains(*link))
     }
 
     fn ask_routers(
         &mut self,
         kernel: &mut Kernel,
         all: &[Candidates<'_>],
-        host: &Host,
+        routing: &Routing,
         present: &Tables,
     ) {
         let now = Instant::now();
@@ -132,7 +143,7 @@ impl SourceRoutes {
         for one in all {
             for router in one.neighbours() {
                 *carries_pods.entry(router).or_default() |=
-                    host.pods_in(one.subnet).next().is_some();
+                    routing.pods_in(one.subnet).next().is_some();
             }
         }
         let in_use = all.iter().flat_map(|one| present.routers(one.subnet));
@@ -164,13 +175,18 @@ impl SourceRoutes {
     }
 }
 
+/// Removes all routes by source.
+pub fn remove() -> Result<(), Error> {
+    retain(&BTreeSet::new())
+}
+
 /// A call to a node port enters by one link, while the way back from the pod seems to be another.
-fn loosen_filters(kernel: &mut Kernel, plans: &[Plan<'_>], host: &Host) -> Result<(), Error> {
+fn loosen_filters(kernel: &mut Kernel, plans: &[Plan<'_>], routing: &Routing) -> Result<(), Error> {
     for plan in plans
         .iter()
         .filter(|plan| plan.subnet.addr().is_ipv4() && plan.lans.len() > 1)
     {
-        for link in plan.lans.iter().filter_map(|link| host.names.get(link)) {
+        for link in plan.lans.iter().filter_map(|link| routing.names.get(link)) {
             if is_strict(link) {
                 kernel.add(&set("ipv4/conf", link, "rp_filter", "2"))?;
             }

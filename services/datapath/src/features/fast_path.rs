@@ -168,19 +168,26 @@ impl FastPath {
         known.is_some_and(|pod| pod.link == link && pod.mode() != PodMode::Ordinary)
     }
 
-    /// If it fails, all packets take the ordinary path: an outdated map could allow too much.
+    /// Whether the programs write VXLAN headers themselves now.
+    pub fn writes_tunnel(&self) -> bool {
+        CONFIG
+            .read(&self.folder)
+            .is_ok_and(|config| config.tunnel_source != [0; 4])
+    }
+
+    /// Without `exceptions` the last ones stay. If it fails, all packets take the ordinary path: an outdated map could allow too much.
     pub fn write(
         &mut self,
         mut config: Config,
         pods: &BTreeMap<IpAddr, Pod>,
         lists: &Lists,
-        exceptions: &BTreeSet<Exception>,
+        exceptions: Option<&BTreeSet<Exception>>,
     ) -> Result<(), Error> {
         let slowed = pods.iter().filter(|(address, pod)| {
             pod.mode == PodMode::Ordinary && self.is_fast(**address, pod.link)
         });
         let slowed = BTreeSet::from_iter(slowed.map(|(_, pod)| pod.link));
-        let excepted = self.write_exceptions(exceptions);
+        let excepted = exceptions.map_or(Ok(()), |wanted| self.write_exceptions(wanted));
         let written = excepted.and(self.hand_over(&slowed, |own| own.write_maps(pods, lists)));
         if written.as_ref().is_ok_and(|has_changed| *has_changed) || written.is_err() {
             self.config = None;

@@ -20,9 +20,9 @@ use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
 use crate::model::cluster::{Changes, ClusterState, NodeId, Problem};
 use crate::pods::plan::{Items, POD_TABLE};
-use crate::{Error, NodeNetworks, Settings, Uplink};
+use crate::{Error, Host, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
-use plan::{Host, Plan};
+use plan::{Plan, Underlay};
 
 const VNI: u32 = 98;
 /// The device's link group.
@@ -31,10 +31,11 @@ const DEVICE_GROUP: u32 = 97;
 /// The overlay of the calling thread's network namespace.
 #[derive(Debug)]
 pub struct Overlay {
+    host: &'static Host,
     settings: Settings,
     kernel: Kernel,
     /// What the kernel has, as far as this run knows. None = compare everything.
-    applied: Option<(Host, Plan)>,
+    applied: Option<(Underlay, Plan)>,
     table: ManagedTable,
     /// The kernel has an earlier run's table, which may know more nodes than the state that this run has loaded.
     keeps_earlier_table: bool,
@@ -46,8 +47,9 @@ pub struct Overlay {
 
 impl Overlay {
     /// It changes nothing in the kernel yet.
-    pub fn open(settings: Settings) -> Result<Self, Error> {
+    pub fn open(host: &'static Host, settings: Settings) -> Result<Self, Error> {
         Ok(Self {
+            host,
             settings,
             kernel: Kernel::open_as(Protocol::Overlay)?,
             applied: None,
@@ -60,7 +62,7 @@ impl Overlay {
 
     /// Brings the kernel to a state that the servers have just confirmed, and touches only what has changed.
     pub fn apply(&mut self, state: &ClusterState, changes: &Changes) -> Result<(), Error> {
-        let Some((host, mut plan)) = self.applied.take().filter(|_| !changes.everything) else {
+        let Some((underlay, mut plan)) = self.applied.take().filter(|_| !changes.everything) else {
             return self.reconcile(state, true);
         };
         let mut moved = changes.addresses.clone();
@@ -69,7 +71,7 @@ impl Overlay {
         let is_outdated =
             changes.topology || moved.iter().any(|address| plan.ranges.is_shared(*address));
         if is_outdated {
-            let new = Plan::new(state, &self.settings, &host);
+            let new = Plan::new(state, &self.settings, &underlay);
             if new.subnets != plan.subnets {
                 return self.reconcile(state, true);
             }
@@ -104,13 +106,13 @@ impl Overlay {
             }
         }
         self.remove_all(&obsolete)?;
-        self.applied = Some((host, plan));
+        self.applied = Some((underlay, plan));
         Ok(())
     }
 
     /// A quick look: whether the links are as they were, and the table, the rules and one route on each link are there.
     pub fn seems_intact(&mut self, state: &ClusterState) -> Result<bool, Error> {
-        let Some((host, plan)) = &self.applied else {
+        let Some((underlay, plan)) = &self.applied else {
             return Ok(false);
         };
         let present = self.kernel.small_items()?;
@@ -140,10 +142,10 @@ impl Overlay {
         Ok(has_routes
             && small.all(|item| item.is_among(&present))
             && is_table_intact
-            && plan::early_priorities(&self.kernel.foreign_rules()?) == host.early_priorities
-            && NodeNetworks::list(&mut self.kernel)? == host.networks
-            && self.kernel.link(DEVICE)? == host.device
-            && Uplink::choose(&mut self.kernel, &self.settings, name)? == host.uplink)
+            && plan::early_priorities(&self.host.routing_rules()?) == underlay.early_priorities
+            && *self.host.networks()? == underlay.networks
+            && self.kernel.link(DEVICE)? == underlay.device
+            && Uplink::choose(&mut self.kernel, &self.settings, name)? == underlay.uplink)
     }
 
     /// Compares everything with the kernel. Unless the state `is_current`, the kernel may know better, so it only fills gaps.
@@ -154,18 +156,18 @@ impl Overlay {
         let subnets = crate::pods::ranges::overlay_subnets(state, &self.settings);
         let may_have_ipv6 = !is_current || subnets.iter().any(|subnet| subnet.addr().is_ipv6());
         let device = self.device(&uplink, uplink.device_mtu(may_have_ipv6))?;
-        let early_priorities = plan::early_priorities(&self.kernel.foreign_rules()?);
-        let mut host = Host {
-            networks: NodeNetworks::list(&mut self.kernel)?,
+        let early_priorities = plan::early_priorities(&self.host.routing_rules()?);
+        let mut underlay = Underlay {
+            networks: NodeNetworks::clone(&*self.host.networks()?),
             uplink,
             device,
             early_priorities,
         };
-        let plan = Plan::new(state, &self.settings, &host);
+        let plan = Plan::new(state, &self.settings, &underlay);
         self.table.verify();
         // First, because the device accepts packets as soon as it is up.
         self.write_table(state, &plan, is_current)?;
-        let mut present = self.present(&host)?;
+        let mut present = self.present(&underlay)?;
         let (routed, other_routes) = self.read_routes(state, &plan, is_current)?;
         present.extend(other_routes);
         let unrouted = state
@@ -182,10 +184,10 @@ impl Overlay {
         let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
         present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
         outcome = outcome.and(self.remove_all(&present));
-        outcome = outcome.and(self.write_fast_routes(state, &plan, &host.uplink, is_current));
+        outcome = outcome.and(self.write_fast_routes(state, &plan, &underlay.uplink, is_current));
         // Also after a failure: the rest of the overlay works, and the next repair tries again.
-        host.device = self.kernel.link(DEVICE)?;
-        self.applied = Some((host, plan));
+        underlay.device = self.kernel.link(DEVICE)?;
+        self.applied = Some((underlay, plan));
         outcome
     }
 
@@ -222,7 +224,7 @@ impl Overlay {
             .rev()
             .try_for_each(|item| remove(&mut kernel, item))?;
         device.map_or(Ok(()), |device| kernel.delete_link(&device))?;
-        ManagedTable::remove([filter::id(), crate::features::firewall::input::id()])?;
+        ManagedTable::remove([filter::id(), crate::features::firewall::id()])?;
         Ok(true)
     }
 
@@ -244,8 +246,8 @@ impl Overlay {
     pub fn lacks_tunnel(&self) -> bool {
         let is_direct =
             |hops: &plan::Hops| hops.iter().flatten().any(|hop| hop.path == Path::Direct);
-        self.applied.as_ref().is_some_and(|(host, plan)| {
-            host.device.as_ref().is_none_or(|device| !device.is_up)
+        self.applied.as_ref().is_some_and(|(underlay, plan)| {
+            underlay.device.as_ref().is_none_or(|device| !device.is_up)
                 && !plan.hops.values().all(is_direct)
         })
     }
@@ -298,8 +300,8 @@ impl Overlay {
     }
 
     /// Only what belongs to the overlay, and no routes.
-    fn present(&mut self, host: &Host) -> Result<Items, Error> {
-        let device = host.device.as_ref().map(|device| device.index);
+    fn present(&mut self, underlay: &Underlay) -> Result<Items, Error> {
+        let device = underlay.device.as_ref().map(|device| device.index);
         let mut present = self.kernel.small_items()?;
         present.retain(|item| match *item {
             Item::Address {

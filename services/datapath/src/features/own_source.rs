@@ -1,5 +1,6 @@
 //! Keeps a pod's address towards outside hosts where its vSwitch says so, and records the connections that lose it anyway. Pure.
 
+mod translators;
 mod watch;
 
 pub use watch::SourceWatch;

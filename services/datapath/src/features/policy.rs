@@ -17,8 +17,8 @@ use berth_policy::{NodeState, PeerSet};
 use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{PodRules, PolicyPod, RuleList};
 
-use crate::kernel::nftables::Set;
-use crate::{Attachment, PolicyMode};
+use crate::kernel::nftables::{ManagedTable, Set};
+use crate::{Attachment, Error, PolicyMode};
 
 /// Seen from the pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -224,6 +224,11 @@ impl Policies {
             egress && settings.egress_namespaces.contains(&pod.namespace),
         )
     }
+}
+
+/// Deletes the node's table. Those inside pods go with their pods.
+pub fn remove() -> Result<(), Error> {
+    ManagedTable::remove([id()])
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ mod verdict;
 
 pub use cgroup::Cgroup;
 pub use describe::{describe, is_in_use};
-pub use kube_proxy::Detector;
+pub use diversions::Diversions;
+pub use kube_proxy::has_kube_proxy;
 pub use resets::Resets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,10 +37,9 @@ use berth_proto::v1::ServiceUpdate;
 
 use crate::kernel::{bpf, sockets};
 use crate::model::error::{During, Error};
-use crate::{Attachment, Problem};
+use crate::{Attachment, Host, Problem};
 use catalog::Catalog;
 use cluster_ips::ClusterIps;
-use diversions::Diversions;
 use layout::{Expiry, UDP_CONNECTIONS};
 use maps::Maps;
 use namespaces::Namespaces;
@@ -56,8 +56,7 @@ const FALLBACK: &str = "DataPathFallback";
 pub struct Services {
     folder: PathBuf,
     state: Mutex<State>,
-    detector: Mutex<Detector>,
-    diversions: Mutex<Diversions>,
+    host: &'static Host,
     plain_pods: PlainPods,
     /// What the map of that name holds.
     expiry: Mutex<Expiry>,
@@ -108,10 +107,15 @@ struct State {
 impl Services {
     /// Replaces the programs of an earlier run, and keeps its entries. After an error kube-proxy has all Services, because nobody
     /// would update those entries.
-    pub fn open(bpf_dir: &Path, cgroup: Cgroup<'_>, node: &str) -> Result<Self, Problem> {
+    pub fn open(
+        host: &'static Host,
+        bpf_dir: &Path,
+        cgroup: Cgroup<'_>,
+        node: &str,
+    ) -> Result<Self, Problem> {
         let folder = bpf_dir.join(FOLDER);
         let open = || {
-            let opened = Self::attach(&folder, cgroup, node);
+            let opened = Self::attach(host, &folder, cgroup, node);
             if opened.is_err() && bpf::is_on_bpf_file_system(&folder) {
                 drop(fs::remove_dir_all(&folder));
             }
@@ -131,9 +135,13 @@ impl Services {
         })
     }
 
-    fn attach(folder: &Path, cgroup: Cgroup<'_>, node: &str) -> Result<Self, Error> {
-        let mut detector = Detector::default();
-        let found = detector.has_kube_proxy();
+    fn attach(
+        host: &'static Host,
+        folder: &Path,
+        cgroup: Cgroup<'_>,
+        node: &str,
+    ) -> Result<Self, Error> {
+        let found = has_kube_proxy(host);
         let has_kube_proxy = found.unwrap_or_else(|_| Expiry::load(folder).has_kube_proxy != 0);
         let cgroup = cgroup.resolve()?;
         let link = hooks::attach(folder, &cgroup, has_kube_proxy)?;
@@ -142,9 +150,8 @@ impl Services {
         Ok(Self {
             folder: folder.to_owned(),
             state: Mutex::new(state),
-            detector: Mutex::new(detector),
-            diversions: Mutex::default(),
-            plain_pods: PlainPods::open(folder)?,
+            host,
+            plain_pods: PlainPods::open(host, folder)?,
             expiry: Mutex::new(Expiry::load(folder)),
             can_reset_tcp: sockets::has_tcp_listener(0).is_ok(),
             _unpinned_link: link,
@@ -152,20 +159,16 @@ impl Services {
     }
 
     /// Leaves to kube-proxy the addresses that are local to the node, or that another program's rules name.
-    pub fn find_diversions(&self) -> Result<(), Error> {
-        let mut diversions = self
-            .diversions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        match self.has_kube_proxy() {
-            true => diversions.update(&self.folder),
-            false => Ok(()),
+    pub fn find_diversions(&self, diversions: &mut Diversions) -> Result<(), Error> {
+        if !self.has_kube_proxy() {
+            return Ok(());
         }
+        diversions.update(self.host, &self.folder)
     }
 
-    /// Waits up to a second for pods that get rules or routes of their own, and leaves them to kube-proxy.
-    pub fn watch_pods(&self) -> Result<(), Error> {
-        self.plain_pods.watch()
+    /// Leaves to kube-proxy the pods that have got rules or routes of their own. The monitor has heard of those in `notified`.
+    pub fn check_pods(&self, notified: &BTreeSet<u64>) -> Result<(), Error> {
+        self.plain_pods.check(notified)
     }
 
     /// Updates up to a `synced` one. The first call must bring a snapshot.

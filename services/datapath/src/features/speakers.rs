@@ -4,7 +4,6 @@ mod source;
 mod table;
 
 pub use source::source_address;
-pub(crate) use table::id;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +14,7 @@ use crate::kernel::nftables::{Element, ManagedTable, Table};
 use crate::kernel::tcp::Ends;
 use crate::kernel::tcp_sockets::{self, ESTABLISHED, LISTEN, Port, SYN_SENT, TcpSocket};
 use crate::model::error::Error;
-use table::Seen;
+use table::{Seen, id};
 
 /// The SO_PRIORITY of Berth's own sessions. Unlike a mark, it changes no route. Its low bits mean "interactive" to a queue.
 pub const OWN_PRIORITY: u32 = 0xbe57_0006;
@@ -40,6 +39,11 @@ pub struct SpeakerWatch {
     listeners: Vec<TcpSocket>,
     refreshed_at: Option<Instant>,
     has_failed: bool,
+}
+
+/// Deletes the table.
+pub fn remove() -> Result<(), Error> {
+    ManagedTable::remove([id()])
 }
 
 impl Peering {

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use crate::host::bridged::Bridges;
 use crate::host::uplink::is_strict;
 use crate::kernel::{IPVS_LINK, Kernel, Link};
-use crate::{Error, Mac};
+use crate::{Error, Host, Mac};
 
 /// The node's own networks, on all links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,13 +43,9 @@ pub enum LinkKind {
 }
 
 impl NodeNetworks {
-    /// In the calling thread's namespace.
-    pub fn read() -> Result<Self, Error> {
-        Self::list(&mut Kernel::open()?)
-    }
-
-    pub(crate) fn list(kernel: &mut Kernel) -> Result<Self, Error> {
-        let (links, defaults) = (kernel.links()?, kernel.default_ways());
+    pub(super) fn read(host: &Host) -> Result<Self, Error> {
+        let links = host.links()?;
+        let defaults = Kernel::open()?.default_ways();
         let network = |(index, address)| {
             let link = links.iter().find(|link| link.index == index);
             let link = link.filter(|link| !link.is_berths() && link.name != IPVS_LINK)?;
@@ -66,7 +62,7 @@ impl NodeNetworks {
                 kind,
             })
         };
-        let all = Vec::from_iter(kernel.addresses()?.into_iter().filter_map(network));
+        let all = Vec::from_iter(host.addresses()?.iter().copied().filter_map(network));
         let leads_out = |link: &&Link| {
             link.is_bridge
                 && (is_card(link, &links) || defaults.iter().any(|way| way.link == link.index))

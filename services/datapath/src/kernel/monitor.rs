@@ -1,166 +1,216 @@
-//! Waits for changes of links, routes, routing rules and IPsec policies.
+//! The kernel's notifications of changes: the sockets that receive them, and what each means.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::{Duration, Instant};
 
 use netlink_sys::Socket;
-use netlink_sys::protocols::{NETLINK_ROUTE, NETLINK_XFRM};
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM};
 use rustix::io::Errno;
+use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use rustix::net::{RecvFlags, recv};
 
 use super::foreign::LOCAL_TABLE;
-use super::netlink::{HEADER_BYTES, find, messages};
+use super::netlink::{HEADER_BYTES, find, find_text, messages, netfilter_body};
+use super::nftables::{ForeignChain, TableId, foreign_table};
 use super::{POD_TABLE, Protocol};
-use crate::model::error::{During, Error};
 
-/// RTNLGRP_IPV4_ROUTE, RTNLGRP_IPV4_RULE, and the same for IPv6.
-const ROUTING_GROUPS: [u32; 4] = [7, 8, 11, 19];
-/// XFRMNLGRP_POLICY
-const POLICY_GROUP: u32 = 4;
-/// RTM_NEWROUTE and RTM_DELROUTE
+/// RTM_NEWLINK and RTM_DELLINK, and the same for addresses, routes and forwarding settings.
+const LINK_MESSAGES: [u16; 2] = [16, 17];
+const ADDRESS_MESSAGES: [u16; 2] = [20, 21];
 const ROUTE_MESSAGES: [u16; 2] = [24, 25];
-const RTA_TABLE: u16 = 15;
-/// RTNLGRP_LINK, RTNLGRP_TC, RTNLGRP_IPV4_NETCONF and RTNLGRP_IPV6_NETCONF
-const LINK_GROUPS: [u32; 4] = [1, 4, 24, 25];
-/// RTM_NEWNETCONF and RTM_DELNETCONF
 const NETCONF_MESSAGES: [u16; 2] = [80, 81];
+const RTA_TABLE: u16 = 15;
 const NETCONFA_IFINDEX: u16 = 1;
 /// In place of an index: the settings "all", or filters that links share.
 const ALL_LINKS: u32 = u32::MAX;
-/// More than a socket holds, so only a flood is cut short.
-const READS_MAX: usize = 1_024;
+/// After an overflow of nftables' queue, all chains are listed again.
+const RULES_QUEUE_BYTES: usize = 2 << 20;
+/// More than a queue holds, so only a flood is cut short.
+const READS_MAX: usize = 8_192;
 
-/// For the network namespace of the thread that opened it. The default hears nothing.
+/// Each has a socket of its own, so that a flood of routes or rules loses no news of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Source {
+    Links,
+    Routing,
+    Ipsec,
+    Nftables,
+}
+
+/// Links by their indexes. The default has none.
+#[derive(Clone, Debug, Default)]
+pub struct ChangedLinks(BTreeSet<u32>);
+
+/// The details of some notifications.
+#[derive(Clone, Debug, Default)]
+pub struct HostChanges {
+    /// The links that have come, gone or changed.
+    pub links: ChangedLinks,
+    /// Those, and the links whose addresses have changed.
+    pub addresses: ChangedLinks,
+    /// Those of `links`, and the links whose qdiscs, filters or forwarding settings have changed.
+    pub settings: ChangedLinks,
+    /// The watched pods whose routes or rules have changed.
+    pub namespaces: BTreeSet<u64>,
+}
+
+/// Tells which of nftables' notifications matter. Those about kube-proxy's chains for Services never do.
 #[derive(Debug, Default)]
-pub struct RoutingMonitor(Vec<(isize, Socket)>);
+pub struct RuleFilter {
+    /// The base chains as last listed, and those that were announced since.
+    pub bases: Vec<ForeignChain>,
+    /// It grows with each change of a table or a base chain.
+    pub bases_version: u64,
+    /// The chains and sets whose changes somebody waits for.
+    pub watched: BTreeMap<TableId, BTreeSet<String>>,
+}
 
-impl RoutingMonitor {
-    pub fn open() -> Result<Self, Error> {
-        let mut sockets = Vec::new();
-        for (protocol, groups) in [
-            (NETLINK_ROUTE, &ROUTING_GROUPS[..]),
-            (NETLINK_XFRM, &[POLICY_GROUP][..]),
-        ] {
-            match subscribe(protocol, groups).during("subscribe to routing changes") {
-                // The kernel has no IPsec.
-                Err(error) if error.is(Errno::PROTONOSUPPORT) => {}
-                socket => sockets.push((protocol, socket?)),
-            }
+impl Source {
+    /// Subscribes in the calling thread's namespace.
+    pub fn subscribe(self) -> io::Result<Socket> {
+        let (protocol, groups): (_, &[u32]) = match self {
+            // RTNLGRP_LINK, RTNLGRP_TC, and both families' IFADDR and NETCONF
+            Self::Links => (NETLINK_ROUTE, &[1, 4, 5, 9, 24, 25]),
+            // Both families' RTNLGRP ROUTE and RULE. A new address brings a local route.
+            Self::Routing => (NETLINK_ROUTE, &[7, 8, 11, 19]),
+            // XFRMNLGRP_POLICY
+            Self::Ipsec => (NETLINK_XFRM, &[4]),
+            // NFNLGRP_NFTABLES
+            Self::Nftables => (NETLINK_NETFILTER, &[7]),
+        };
+        let mut socket = Socket::new(protocol)?;
+        socket.bind_auto()?;
+        for group in groups {
+            socket.add_membership(*group)?;
         }
-        Ok(Self(sockets))
-    }
-
-    /// Blocks until something has changed since the last call, or for `limit`.
-    pub fn wait(&self, limit: Duration) {
-        let begun = Instant::now();
-        while let Some(left) = limit.checked_sub(begun.elapsed()) {
-            let mut all = Vec::from_iter(
-                self.0
-                    .iter()
-                    .map(|(_, one)| PollFd::new(one, PollFlags::IN)),
-            );
-            let has_failed = poll(&mut all, Timespec::try_from(left).ok().as_ref()).is_err();
-            if has_failed
-                || self
-                    .0
-                    .iter()
-                    .any(|(protocol, socket)| drain(*protocol, socket))
-            {
-                return;
-            }
+        if self == Self::Nftables {
+            // A node in a user namespace may not, and makes do with the default.
+            set_socket_recv_buffer_size_force(&socket, RULES_QUEUE_BYTES).ok();
         }
+        Ok(socket)
     }
 }
 
-/// The kernel's notifications of changed links, qdiscs, filters and forwarding settings.
-#[derive(Debug)]
-pub struct LinkWatch(Socket);
+/// Hands each waiting message to `read`, and None for those that were lost or cut. Returns false if they keep coming.
+pub fn drain(socket: &Socket, mut read: impl FnMut(Option<&[u8]>)) -> bool {
+    let mut buffer = [0u8; 16_384];
+    for _ in 0..READS_MAX {
+        match recv(socket, &mut buffer[..], RecvFlags::DONTWAIT) {
+            Err(Errno::AGAIN) => return true,
+            Ok((length, _)) if length < buffer.len() => {
+                messages(&buffer[..length]).map(Some).for_each(&mut read)
+            }
+            _ => read(None),
+        }
+    }
+    false
+}
 
-/// The default has none.
-#[derive(Debug, Default)]
-pub struct ChangedLinks(BTreeSet<u32>);
+fn kind(message: &[u8]) -> u16 {
+    u16::from_ne_bytes([message[4], message[5]])
+}
 
 impl ChangedLinks {
     pub(crate) fn all() -> Self {
         Self([ALL_LINKS].into())
     }
 
-    pub(crate) fn contains(&self, link: u32) -> bool {
+    pub fn contains(&self, link: u32) -> bool {
         self.0.contains(&link) || self.0.contains(&ALL_LINKS)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// None if any link may have changed.
+    pub(crate) fn indexes(&self) -> Option<&BTreeSet<u32>> {
+        (!self.0.contains(&ALL_LINKS)).then_some(&self.0)
     }
 }
 
-impl LinkWatch {
-    pub fn open() -> io::Result<Self> {
-        subscribe(NETLINK_ROUTE, &LINK_GROUPS).map(Self)
+impl HostChanges {
+    pub fn merge(&mut self, other: &Self) {
+        self.links.0.extend(&other.links.0);
+        self.addresses.0.extend(&other.addresses.0);
+        self.settings.0.extend(&other.settings.0);
+        self.namespaces.extend(&other.namespaces);
     }
 
-    /// Blocks until something has changed since the last call.
-    pub fn wait(&self) -> io::Result<ChangedLinks> {
-        let mut changed = BTreeSet::new();
-        let mut flags = RecvFlags::empty();
-        // A notification begins with its link.
-        let mut start = [0u8; 64];
-        for _ in 0..READS_MAX {
-            let link = match recv(&self.0, &mut start[..], flags) {
-                Ok((length, _)) => link_of(&start[..length]),
-                Err(Errno::NOBUFS | Errno::INTR) => None,
-                Err(Errno::AGAIN) => break,
-                Err(error) => return Err(error.into()),
-            };
-            changed.insert(link.unwrap_or(ALL_LINKS));
-            flags = RecvFlags::DONTWAIT;
+    /// Takes a message of [`Source::Links`]. A lost one may have been about any link.
+    pub(crate) fn note_link(&mut self, message: Option<&[u8]>) {
+        let link = message.and_then(link_of).unwrap_or(ALL_LINKS);
+        let kind = message.map_or(LINK_MESSAGES[0], kind);
+        if LINK_MESSAGES.contains(&kind) {
+            self.links.0.insert(link);
         }
-        Ok(ChangedLinks(changed))
+        if LINK_MESSAGES.contains(&kind) || ADDRESS_MESSAGES.contains(&kind) {
+            self.addresses.0.insert(link);
+        }
+        if !ADDRESS_MESSAGES.contains(&kind) {
+            self.settings.0.insert(link);
+        }
     }
 }
 
 fn link_of(message: &[u8]) -> Option<u32> {
     let mut index = message.get(HEADER_BYTES + 4..)?;
-    if NETCONF_MESSAGES.contains(&u16::from_ne_bytes([message[4], message[5]])) {
+    if NETCONF_MESSAGES.contains(&kind(message)) {
         index = find(index, &[NETCONFA_IFINDEX])?;
     }
     index.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-pub fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<Socket> {
-    let mut socket = Socket::new(protocol)?;
-    socket.bind_auto()?;
-    groups
-        .iter()
-        .try_for_each(|group| socket.add_membership(*group))?;
-    Ok(socket)
-}
-
-/// Whether there was a change that matters. A lost or cut message may have been one.
-fn drain(protocol: isize, socket: &Socket) -> bool {
-    let (mut buffer, mut has_changed) = ([0u8; 4096], false);
-    for _ in 0..READS_MAX {
-        has_changed |= match recv(socket, &mut buffer[..], RecvFlags::DONTWAIT) {
-            Err(Errno::AGAIN) => break,
-            Ok((length, _)) if protocol == NETLINK_ROUTE && length < buffer.len() => {
-                !messages(&buffer[..length]).all(is_pods_route)
-            }
-            _ => true,
-        };
-    }
-    has_changed
-}
-
-/// These come and go with every pod of the cluster. The overlay's route to a new node does matter.
-fn is_pods_route(message: &[u8]) -> bool {
+/// Pods' routes come and go with every pod of the cluster. The overlay's route to a new node does matter.
+pub fn is_pods_route(message: &[u8]) -> bool {
     let Some((header, attributes)) = message[HEADER_BYTES..].split_first_chunk::<12>() else {
         return false;
     };
     let table = find(attributes, &[RTA_TABLE])
         .and_then(|bytes| bytes.try_into().ok())
         .map(u32::from_ne_bytes);
-    ROUTE_MESSAGES.contains(&u16::from_ne_bytes([message[4], message[5]]))
+    ROUTE_MESSAGES.contains(&kind(message))
         && (header[5] == Protocol::Pods as u8
             || header[5] == Protocol::Announce as u8
             || header[5] == Protocol::Export as u8
             || header[5] == Protocol::Overlay as u8 && table == Some(POD_TABLE)
             || table == Some(LOCAL_TABLE))
+}
+
+impl RuleFilter {
+    /// Whether a message of [`Source::Nftables`] matters. A lost one may have been about a base chain.
+    pub fn matters(&mut self, message: Option<&[u8]>) -> bool {
+        let Some(message) = message else {
+            self.bases_version += 1;
+            return true;
+        };
+        self.read(message) == Some(true)
+    }
+
+    fn read(&mut self, message: &[u8]) -> Option<bool> {
+        let (family, body) = netfilter_body(message)?;
+        let table = foreign_table(family, body)?;
+        let changes_bases = match kind(message) & 0xff {
+            // NFT_MSG_NEWTABLE, DELTABLE and DESTROYTABLE
+            0 | 2 | 26 => true,
+            // NFT_MSG_NEWCHAIN, which may repeat what is there
+            3 => {
+                let new = ForeignChain::of(family, body).filter(|new| !self.bases.contains(new))?;
+                self.bases
+                    .retain(|known| known.table != table || known.name != new.name);
+                self.bases.push(new);
+                true
+            }
+            // NFT_MSG_DELCHAIN and DESTROYCHAIN
+            5 | 27 => {
+                let name = find_text(body, &[3])?;
+                let mut bases = self.bases.iter();
+                bases.any(|known| known.table == table && known.name == name)
+            }
+            // A rule names its chain there, and an element its set.
+            _ => return Some(self.watched.get(&table)?.contains(find_text(body, &[2])?)),
+        };
+        self.bases_version += u64::from(changes_bases);
+        Some(changes_bases)
+    }
 }

@@ -9,20 +9,19 @@ mod listing;
 mod managed;
 mod rule;
 mod set;
-mod summary;
 mod transaction;
 pub mod update;
 
 pub use field::Field;
 pub use foreign::{ForeignChain, IpSet, ListedElement, foreign_table};
-pub use listing::{BaseChain, ListedRule};
+pub use listing::ListedRule;
 pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, Set, SetKind, link_key};
-pub use summary::Summary;
 pub use transaction::Transaction;
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -78,6 +77,14 @@ pub enum Hook {
 }
 
 impl Family {
+    pub fn of(address: IpAddr) -> Self {
+        if address.is_ipv6() {
+            Self::Ip6
+        } else {
+            Self::Ip
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Inet => "inet",

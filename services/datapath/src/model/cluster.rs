@@ -132,7 +132,7 @@ impl ClusterState {
         inside.map(|(address, _)| *address)
     }
 
-    pub(crate) fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub fn node_addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.nodes
             .values()
             .flat_map(|peer| &peer.addresses)

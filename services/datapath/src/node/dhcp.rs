@@ -23,9 +23,9 @@ impl Node {
         }
         let kernel = &mut Kernel::open()?;
         let mut outcome = Ok(());
-        for link in kernel.links()? {
+        for link in self.host.links()?.iter() {
             if !link.is_stacked && macs.contains(&link.mac) {
-                outcome = outcome.and(self.clear_eni(kernel, &link));
+                outcome = outcome.and(self.clear_eni(kernel, link));
             }
         }
         outcome

@@ -84,19 +84,14 @@ impl Node {
         self.write_fast_path()
     }
 
-    /// Obeys what was just set on these links. Whether the node has something else to report now.
-    pub fn observe_links(&mut self, changed: &ChangedLinks) -> Result<bool, Error> {
-        let before = self.fast_path_problem();
-        if self
-            .fast_path
-            .loaded
-            .iter()
-            .any(|loaded| loaded.hooks.observes_any(changed))
-        {
-            let hooked = self.hook(&mut Kernel::open()?, changed);
-            self.write_fast_path().and(hooked)?;
+    /// Obeys what was just set on these links.
+    pub fn observe_links(&mut self, changed: &ChangedLinks) -> Result<(), Error> {
+        let mut loaded = self.fast_path.loaded.iter();
+        if !loaded.any(|loaded| loaded.hooks.observes_any(changed)) {
+            return Ok(());
         }
-        Ok(self.fast_path_problem() != before)
+        let hooked = self.hook(&mut Kernel::open()?, changed);
+        self.write_fast_path().and(hooked)
     }
 
     pub(super) fn keep_up_fast_path(&mut self, kernel: &mut Kernel) -> Result<(), Error> {
@@ -182,7 +177,15 @@ impl Node {
         let exceptions = self.obey_foreign_rules(self.fast_path.device.clone());
         let (mut pods, mut lists) = (BTreeMap::new(), Lists::default());
         for one in self.attachments() {
-            let pod = self.fast_pod(&mut loaded, one, &mut lists);
+            let mut pod = self.fast_pod(&mut loaded, one, &mut lists);
+            if exceptions.is_none()
+                && !one
+                    .request
+                    .ips()
+                    .all(|address| loaded.is_fast(address, pod.link))
+            {
+                pod.mode = PodMode::Ordinary;
+            }
             for address in &one.request.addresses {
                 let mtu = self.fast_mtu(&loaded, one, address.address);
                 pods.insert(
@@ -194,7 +197,11 @@ impl Node {
                 );
             }
         }
-        let written = loaded.write(self.fast_config(), &pods, &lists, &exceptions);
+        let mut config = self.fast_config();
+        if exceptions.is_none() && !loaded.writes_tunnel() {
+            config.tunnel_source = None;
+        }
+        let written = loaded.write(config, &pods, &lists, exceptions.as_ref());
         loaded.adopt(self.addresses.iter().map(|(_, own)| own.addr()));
         self.fast_path.loaded = Some(loaded);
         self.fast_path.error = written.as_ref().err().map(Error::to_string);

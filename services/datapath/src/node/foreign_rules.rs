@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::fast_path::way;
-use crate::features::fast_path::foreign_rules::{Bypass, Group, RuleMonitor, Tunnel, Unproven};
+use crate::features::fast_path::foreign_rules::{Bypass, Group, Tunnel, Unproven};
 use crate::features::fast_path::limits::{Exception, Limit, Source, Traffic};
 use crate::kernel::{DEVICE, Link};
 use crate::model::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
@@ -15,40 +15,54 @@ use crate::{Error, Mode};
 
 #[derive(Debug, Default)]
 pub struct State {
+    /// What the next proof must cover.
+    wanted: Bypass,
     /// What `unproven` was found for.
-    bypass: Bypass,
+    proven: Bypass,
     unproven: Unproven,
 }
 
 impl Node {
     /// A copy, so that reading many rules holds up no ADD.
     pub fn bypass(&self) -> Bypass {
-        self.foreign_rules.bypass.clone()
+        self.foreign_rules.wanted.clone()
     }
 
-    /// Takes the result of [`Bypass::unproven`], unless the node has a newer one. Whether that changes anything.
-    pub fn set_unproven(&mut self, bypass: &Bypass, unproven: Unproven) -> Result<bool, Error> {
-        if self.foreign_rules.bypass != *bypass || self.foreign_rules.unproven == unproven {
-            return Ok(false);
+    /// Whether pods wait for a proof, as the first one of a subnet or of an ENI does.
+    pub fn needs_proof(&self) -> bool {
+        self.foreign_rules.wanted != self.foreign_rules.proven
+    }
+
+    /// Takes the result of a proof, unless the node needs a wider one by now.
+    pub fn set_unproven(&mut self, bypass: Bypass, unproven: Unproven) -> Result<(), Error> {
+        let state = &mut self.foreign_rules;
+        if state.wanted != bypass || state.proven == bypass && state.unproven == unproven {
+            return Ok(());
         }
-        self.foreign_rules.unproven = unproven;
-        self.write_fast_path().map(|()| true)
+        state.proven = bypass;
+        state.unproven = unproven;
+        self.write_fast_path()
     }
 
-    /// Sets the limits, and returns the exceptions. It reads the rules only for the first pod of a subnet or of an ENI.
-    pub(super) fn obey_foreign_rules(&mut self, device: Option<Link>) -> BTreeSet<Exception> {
+    /// Sets the limits, and returns the exceptions. None = the last proof does not cover all pods, so nothing may become faster.
+    pub(super) fn obey_foreign_rules(
+        &mut self,
+        device: Option<Link>,
+    ) -> Option<BTreeSet<Exception>> {
         let bypass = self.current_bypass(device.as_ref());
-        if !self.foreign_rules.bypass.covers(&bypass) {
-            let unproven = bypass.unproven(&mut RuleMonitor::default());
-            self.foreign_rules = State { bypass, unproven };
+        if !self.foreign_rules.proven.covers(&bypass) {
+            self.foreign_rules.wanted = bypass;
+            return None;
         }
-        let State { bypass, unproven } = &self.foreign_rules;
+        let State {
+            proven, unproven, ..
+        } = &self.foreign_rules;
         let veths = self.links.values().flat_map(|links| &links.veth);
         let limits = veths
             .filter_map(|veth| Some((Traffic::Link(veth.index), unproven.veths.get(&veth.name)?)))
             .chain(
                 unproven
-                    .widest(&bypass.groups)
+                    .widest(&proven.groups)
                     .map(|(one, cause)| (Traffic::Flows(*one), cause)),
             )
             .chain(unproven.tunnel.iter().map(|cause| (Traffic::Tunnel, cause)));
@@ -58,7 +72,7 @@ impl Node {
                 .map(|(traffic, cause)| Limit::to_obey(traffic, cause))
                 .collect(),
         );
-        unproven.flows.keys().copied().collect()
+        Some(unproven.flows.keys().copied().collect())
     }
 
     fn current_bypass(&self, device: Option<&Link>) -> Bypass {

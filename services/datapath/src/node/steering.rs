@@ -24,13 +24,13 @@ impl Node {
         self.steering.traffic.clone()
     }
 
-    /// Takes the result of [`FastTraffic::steering`], unless the node has a newer one. Whether that changes anything.
-    pub fn set_steering(&mut self, traffic: &FastTraffic, found: Steering) -> Result<bool, Error> {
+    /// Takes the result of [`FastTraffic::steering`], unless the node has a newer one.
+    pub fn set_steering(&mut self, traffic: &FastTraffic, found: Steering) -> Result<(), Error> {
         if self.steering.traffic != *traffic || self.steering.found == found {
-            return Ok(false);
+            return Ok(());
         }
         self.note_steering(found);
-        self.write_fast_path().map(|()| true)
+        self.write_fast_path()
     }
 
     fn note_steering(&mut self, found: Steering) {

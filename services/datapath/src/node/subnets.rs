@@ -7,7 +7,7 @@ use crate::host::uplink::is_strict;
 use crate::kernel::{Kernel, Link, set};
 use crate::model::settings::overlap;
 use crate::pods::{plan, survey};
-use crate::{Error, Mode, NodeNetworks, Request, Uplink};
+use crate::{Error, Mode, Request, Uplink};
 
 impl Node {
     /// Routes to other nodes' routed pods. Never for a network that the node has an address in: the route could take that network's
@@ -61,11 +61,7 @@ impl Node {
 
     /// Refuses the address of a node or router, and puts a routed pod on the link whose network holds its subnet. Returns whether the pod
     /// may be in a network of the node: settings on its vSwitch show that this is meant.
-    pub(super) fn join_lan(
-        &self,
-        kernel: &mut Kernel,
-        request: &mut Request,
-    ) -> Result<bool, Error> {
+    pub(super) fn join_lan(&self, request: &mut Request) -> Result<bool, Error> {
         let subnets = Vec::from_iter(request.addresses.iter().map(|own| own.address.trunc()));
         let Some(outside) = subnets
             .iter()
@@ -85,7 +81,7 @@ impl Node {
             )));
         }
         if request.mode == Mode::Routed {
-            let networks = NodeNetworks::list(kernel)?;
+            let networks = self.host.networks()?;
             if let Some(link) = subnets.iter().find_map(|subnet| networks.link_of(*subnet)) {
                 request.uplink = Some(link.to_owned());
             }

@@ -1,6 +1,7 @@
 //! Restores what another program removed, and removes what Berth left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ipnet::IpNet;
 use tracing::{info, warn};
@@ -103,11 +104,11 @@ impl Node {
     }
 
     /// Plans for the links that the node has now, and returns them.
-    pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Vec<Link>, Error> {
-        let links = kernel.links()?;
+    pub(super) fn plan_all(&mut self, kernel: &mut Kernel) -> Result<Arc<Vec<Link>>, Error> {
+        let links = self.host.links()?;
         let (mut planned, mut found, mut uplinks) =
             (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let addresses = kernel.addresses()?;
+        let addresses = self.host.addresses()?.to_vec();
         let (mut subnets, has_ipv6) = (BTreeSet::new(), super::has_ipv6());
         for one in self.attachments() {
             let request = &one.request;
@@ -133,8 +134,9 @@ impl Node {
         }
         (self.planned, self.on_link) = (planned, subnets);
         (self.links, self.addresses) = (found, addresses);
-        self.foreign_marks = kernel
-            .foreign_rules()?
+        self.foreign_marks = self
+            .host
+            .routing_rules()?
             .iter()
             .map(|rule| rule.mark)
             .collect();

@@ -124,7 +124,7 @@ fn the_folder_of_0_3_0_opens() {
     assert!(outbox.concern(&Key::of_container("queued"), 0));
     let mirror = crate::cluster::mirror::Mirror::load(&folder.path().join("cluster"), "worker-1");
     assert!(mirror.is_announced([10, 88, 0, 50].into()));
-    let policies = crate::policy::load(&folder.path().join("policies"));
+    let policies = crate::features::policy::load(&folder.path().join("policies"));
     assert!(policies.is_some_and(|state| state.has_policies()));
 }
 
@@ -168,7 +168,7 @@ fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     assert_eq!(outside.masquerade, Some(true));
     assert_eq!(outside.announce, berth_datapath::Announce::Bgp);
     assert_eq!(mirror.bgp_peers[0].name, "tor");
-    let policies = crate::policy::load(&folder.path().join("policies"));
+    let policies = crate::features::policy::load(&folder.path().join("policies"));
     assert!(policies.is_some_and(|state| state.has_policies()));
     mirror
 }

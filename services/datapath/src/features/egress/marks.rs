@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::host::Host;
 use super::plan::Plan;
+use super::routing::Routing;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::{DEVICE, MARK};
 use crate::pods::netfilter::{DNAT, NEW, POD_LINKS, REPLY, SNAT};
@@ -17,7 +17,7 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-egress")
 }
 
-pub fn table(plans: &[Plan<'_>], host: &Host) -> Table {
+pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
     let mut table = Table::empty(id());
     if plans.is_empty() {
         return table;
@@ -47,7 +47,7 @@ pub fn table(plans: &[Plan<'_>], host: &Host) -> Table {
         let to = |steps: &[Step]| rule(Step::destination(subnet), steps);
         prerouting.push(from(&[is_from_pod.clone(), goto(FROM_POD)]));
         prerouting.push(to(&[!is_from_pod.clone(), goto(TO_POD)]));
-        for own in masquerading_addresses(plan, host) {
+        for own in masquerading_addresses(plan, routing) {
             let is_hidden = Field::ReplyDestination { is_ipv6 }.is_within(own.into());
             from_pod.push(from(&[has(SNAT), is_hidden.clone(), goto(MASQUERADED)]));
             to_pod.push(to(&[is_reply.clone(), is_hidden, Step::AddMark(MARK)]));
@@ -83,14 +83,14 @@ pub fn table(plans: &[Plan<'_>], host: &Host) -> Table {
 }
 
 /// The node's addresses whose connections the mark keeps on their link. The kernel ends a masqueraded connection that changes its link.
-fn masquerading_addresses(plan: &Plan<'_>, host: &Host) -> Vec<IpAddr> {
+fn masquerading_addresses(plan: &Plan<'_>, routing: &Routing) -> Vec<IpAddr> {
     let like = plan.subnet.addr();
-    let defaults = host.default_hops(like);
+    let defaults = routing.default_hops(like);
     let stays = |link: u32| {
         plan.routers.iter().all(|router| router.link != link)
             || !defaults.is_empty() && defaults.iter().all(|hop| hop.link == link)
     };
-    let all = host
+    let all = routing
         .addresses
         .iter()
         .filter(|(link, own)| is_like(*own, like) && plan.lans.contains(link) && stays(*link));

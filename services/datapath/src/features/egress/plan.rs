@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use ipnet::{IpNet, Ipv4Net};
 
 use super::Input;
-use super::host::{Host, has_gateway, is_link_local};
 use super::routers::Routers;
+use super::routing::{Routing, has_gateway, is_link_local};
 use crate::kernel::paths::{NextHop, NextHops, Paths};
 use crate::kernel::reachability::Neighbour;
 use crate::model::settings::overlap;
@@ -36,13 +36,18 @@ impl<'a> Plan<'a> {
         outside: &'a Outside,
         routers: Routers,
         input: &Input,
-        host: &Host,
+        routing: &Routing,
     ) -> Self {
-        let mut lans = BTreeSet::from_iter(host.uplink);
+        let mut lans = BTreeSet::from_iter(routing.uplink);
         lans.extend(routers.iter().map(|router| router.link));
-        lans.extend(host.default_hops(subnet.addr()).iter().map(|hop| hop.link));
-        let sources = if host.has_address_in(subnet) {
-            host.pods_in(subnet).map(IpNet::from).collect()
+        lans.extend(
+            routing
+                .default_hops(subnet.addr())
+                .iter()
+                .map(|hop| hop.link),
+        );
+        let sources = if routing.has_address_in(subnet) {
+            routing.pods_in(subnet).map(IpNet::from).collect()
         } else {
             vec![subnet]
         };
@@ -54,16 +59,16 @@ impl<'a> Plan<'a> {
             sources,
             routes: BTreeMap::new(),
         };
-        plan.add_routes(input, host);
+        plan.add_routes(input, routing);
         plan
     }
 
-    fn add_routes(&mut self, input: &Input, host: &Host) {
+    fn add_routes(&mut self, input: &Input, routing: &Routing) {
         let like = self.subnet.addr();
         let through_routers = NextHops::from_iter(self.routers.iter().map(next_hop));
         self.routes
             .insert(IpNet::new_assert(like, 0).trunc(), through_routers.clone());
-        for route in host
+        for route in routing
             .routes
             .iter()
             .filter(|route| is_like(route.to.addr(), like))
@@ -78,7 +83,7 @@ impl<'a> Plan<'a> {
             }
         }
         // A floating address, such as kube-vip's. Its node answers past the router, which would see only one direction.
-        for &(address, mac) in &host.neighbours {
+        for &(address, mac) in &routing.neighbours {
             if input.node_macs.contains(&mac) && is_like(address, like) && !is_link_local(address) {
                 self.routes.insert(address.into(), NextHops::new());
             }

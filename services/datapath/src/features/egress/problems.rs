@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use ipnet::IpNet;
 
 use super::Input;
-use super::host::{Host, has_gateway};
 use super::liveness::Liveness;
 use super::plan::Plan;
 use super::routers::Candidates;
+use super::routing::{Routing, has_gateway};
 use crate::kernel::foreign::{Action, ForeignRule};
 use crate::kernel::paths::Origin;
 use crate::kernel::{FAR_AWAY, Kernel, MAIN};
 use crate::model::settings::overlap;
 use crate::pods::plan::is_like;
-use crate::{Error, Problem};
+use crate::{Error, Host, Problem};
 
 const ASYMMETRIC: &str = "AsymmetricRoute";
 const SILENT: &str = "RouterSilent";
@@ -27,11 +27,11 @@ pub fn of_way_out(
     candidates: &Candidates<'_>,
     plan: Option<&Plan<'_>>,
     liveness: &Liveness,
-    host: &Host,
+    routing: &Routing,
 ) -> Option<Problem> {
     let Candidates { subnet, inputs, .. } = candidates;
     let vswitch = &candidates.outside.vswitch;
-    let origin = origin(kernel, *subnet, host)?;
+    let origin = origin(kernel, *subnet, routing)?;
     let route = kernel.paths_to(FAR_AWAY[usize::from(subnet.addr().is_ipv6())], Some(origin));
     let outputs = BTreeSet::from_iter(
         route
@@ -58,7 +58,7 @@ pub fn of_way_out(
             } else {
                 "ARP"
             },
-            names(&[router.link].into(), host),
+            names(&[router.link].into(), routing),
             if plan.is_some() {
                 "the BGP peers"
             } else {
@@ -72,7 +72,7 @@ pub fn of_way_out(
         .filter(|router| !subnet.contains(router))
         && candidates.named.is_none()
         && plan.is_none()
-        && !host.has_address_in(router.into())
+        && !routing.has_address_in(router.into())
     {
         let message = format!(
             "router {router} of vSwitch {vswitch} is on none of this node's networks, so packets from {subnet} leave by the node's \
@@ -90,14 +90,14 @@ pub fn of_way_out(
         let message = format!(
             "packets for {subnet} arrive on {}, but the answers leave by the default route on {}, so a router that checks sources or \
              tracks connections drops them; name the router through which they arrive with {remedy}",
-            names(inputs, host),
-            names(&outputs, host),
+            names(inputs, routing),
+            names(&outputs, routing),
         );
         return Some(Problem::new(ASYMMETRIC, message));
     }
     // Without a default route, there may be no router to name.
     route.filter(has_gateway)?;
-    let lan = lan_answered_directly(kernel, candidates, origin, host)?;
+    let lan = lan_answered_directly(kernel, candidates, origin, routing)?;
     let message = format!(
         "no router is known for {subnet}, so its answers leave by the default route, and go directly to the hosts of {lan}; a router \
          that tracks connections cuts those hosts off, so name the one through which they reach the pods with {remedy}"
@@ -110,9 +110,9 @@ fn lan_answered_directly(
     kernel: &mut Kernel,
     candidates: &Candidates<'_>,
     origin: Origin,
-    host: &Host,
+    routing: &Routing,
 ) -> Option<IpNet> {
-    let connected = host.routes.iter().filter(|route| {
+    let connected = routing.routes.iter().filter(|route| {
         is_like(route.to.addr(), origin.address)
             && !has_gateway(route)
             && route
@@ -126,11 +126,11 @@ fn lan_answered_directly(
     }
     lans.find(|&lan| {
         // A point-to-point network has only the router.
-        let has_hosts = lan.prefix_len() + 2 < lan.max_prefix_len() && host.has_address_in(lan);
+        let has_hosts = lan.prefix_len() + 2 < lan.max_prefix_len() && routing.has_address_in(lan);
         let other = lan
             .hosts()
             .skip(1)
-            .find(|at| !host.has_address_in((*at).into()));
+            .find(|at| !routing.has_address_in((*at).into()));
         let route = other
             .filter(|_| has_hosts)
             .and_then(|at| kernel.paths_to(at, Some(origin)));
@@ -140,20 +140,21 @@ fn lan_answered_directly(
 
 /// Rules by source whose default route also takes the packets for other pods.
 pub fn of_foreign_rules(
+    host: &Host,
     kernel: &mut Kernel,
     input: &Input,
-    host: &Host,
+    routing: &Routing,
 ) -> Result<Vec<Problem>, Error> {
     let mut problems = Vec::new();
-    for rule in kernel.foreign_rules()? {
+    for rule in host.routing_rules()?.iter() {
         if rule.from.prefix_len() == 0 || rule.is_inverted {
             continue;
         }
         for &subnet in input.subnets.keys() {
             if rule.from.contains(&subnet) {
-                problems.extend(of_rule(kernel, &rule, subnet, input, host));
+                problems.extend(of_rule(kernel, rule, subnet, input, routing));
             } else if subnet.contains(&rule.from) {
-                problems.extend(of_rule(kernel, &rule, rule.from, input, host));
+                problems.extend(of_rule(kernel, rule, rule.from, input, routing));
             }
         }
     }
@@ -165,13 +166,13 @@ fn of_rule(
     rule: &ForeignRule,
     from: IpNet,
     input: &Input,
-    host: &Host,
+    routing: &Routing,
 ) -> Option<Problem> {
     let table = match rule.action {
         Action::Lookup(table) if table != MAIN => table,
         _ => return None,
     };
-    let origin = origin(kernel, from, host)?;
+    let origin = origin(kernel, from, routing)?;
     let mut is_diverted = |pod| {
         let taken = kernel
             .paths_to(pod, Some(origin))
@@ -183,7 +184,7 @@ fn of_rule(
         })
     };
     let (to, _) = input.samples.iter().find(|(to, remote)| {
-        let local = host.pods_in(**to).find(|pod| *pod != origin.address);
+        let local = routing.pods_in(**to).find(|pod| *pod != origin.address);
         is_like(to.addr(), from.addr()) && local.into_iter().chain(**remote).any(&mut is_diverted)
     })?;
     let message = format!(
@@ -196,15 +197,16 @@ fn of_rule(
 }
 
 /// One of the node's pods in this range.
-fn origin(kernel: &mut Kernel, range: IpNet, host: &Host) -> Option<Origin> {
-    let address = host.pods_in(range).next()?;
+fn origin(kernel: &mut Kernel, range: IpNet, routing: &Routing) -> Option<Origin> {
+    let address = routing.pods_in(range).next()?;
     let link = kernel.way_to(address)?.link;
     Some(Origin { address, link })
 }
 
-fn names(links: &BTreeSet<u32>, host: &Host) -> String {
+fn names(links: &BTreeSet<u32>, routing: &Routing) -> String {
     let name = |link| {
-        host.names
+        routing
+            .names
             .get(link)
             .cloned()
             .unwrap_or_else(|| format!("link {link}"))

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::host::{Host, is_link_local};
 use super::liveness::Liveness;
+use super::routing::{Routing, is_link_local};
 use super::{BgpRouter, SessionState};
 use crate::Outside;
 use crate::kernel::reachability::Neighbour;
@@ -36,7 +36,7 @@ impl<'a> Candidates<'a> {
         outside: &'a Outside,
         link: Option<u32>,
         peers: &[BgpRouter],
-        host: &Host,
+        routing: &Routing,
     ) -> Self {
         let mut all = Self {
             subnet,
@@ -48,36 +48,36 @@ impl<'a> Candidates<'a> {
         };
         let mut peers = peers.iter().filter(|peer| peer.carries(outside));
         for peer in peers.clone() {
-            all.add_peer(peer, host);
+            all.add_peer(peer, routing);
         }
         if let Some(address) = all
             .named_address()
-            .filter(|at| !host.has_address_in((*at).into()))
+            .filter(|at| !routing.has_address_in((*at).into()))
         {
             let own_link = if is_link_local(address) {
                 peers
-                    .find_map(|peer| host.link_of(peer.address))
-                    .or(host.uplink)
+                    .find_map(|peer| routing.link_of(peer.address))
+                    .or(routing.uplink)
             } else {
-                host.link_of(address)
+                routing.link_of(address)
             };
             all.named = link.or(own_link).map(|link| Neighbour { link, address });
         }
         all
     }
 
-    fn add_peer(&mut self, peer: &BgpRouter, host: &Host) {
+    fn add_peer(&mut self, peer: &BgpRouter, routing: &Routing) {
         let address = peer.address;
         if peer.session == SessionState::Established {
             self.inputs
-                .extend(host.hops_to(address).iter().map(|hop| hop.link));
+                .extend(routing.hops_to(address).iter().map(|hop| hop.link));
         }
-        let Some(link) = host.link_of(address).filter(|_| peer.is_single_hop_ebgp) else {
+        let Some(link) = routing.link_of(address).filter(|_| peer.is_single_hop_ebgp) else {
             return;
         };
         self.peers.push((Neighbour { link, address }, peer.session));
         let like = self.subnet.addr();
-        for hop in host
+        for hop in routing
             .default_hops(like)
             .iter()
             .filter(|hop| hop.link == link)

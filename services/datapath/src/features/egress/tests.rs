@@ -24,7 +24,7 @@ fn parse<T: FromStr<Err: Debug>>(text: &str) -> T {
     text.parse().unwrap()
 }
 
-fn host() -> Host {
+fn routing() -> Routing {
     let hop = |link, gateway: &str| NextHop {
         link,
         gateway: gateway.parse().ok(),
@@ -37,7 +37,7 @@ fn host() -> Host {
         ("10.2.0.0/16", Some(hop(DMZ, SECOND))),
         ("10.3.0.0/16", None),
     ];
-    Host {
+    Routing {
         routes: routes
             .map(|(to, hop)| Paths {
                 table: MAIN,
@@ -49,14 +49,14 @@ fn host() -> Host {
         uplink: Some(LAN),
         addresses: vec![(LAN, parse("192.168.50.11")), (DMZ, parse("198.51.100.11"))],
         pods: [parse("198.51.100.130")].into(),
-        ..Host::default()
+        ..Routing::default()
     }
 }
 
 fn router(address: &str) -> Neighbour {
     let address = parse(address);
     Neighbour {
-        link: host().link_of(address).unwrap_or(LAN),
+        link: routing().link_of(address).unwrap_or(LAN),
         address,
     }
 }
@@ -81,7 +81,7 @@ fn chosen(subnet: &str, named: &str, peers: &[BgpRouter], in_use: &[&str]) -> Ro
         routers: Vec::from_iter(named.parse().ok()),
         ..Outside::default()
     };
-    let candidates = Candidates::new(parse(subnet), &outside, None, peers, &host());
+    let candidates = Candidates::new(parse(subnet), &outside, None, peers, &routing());
     let mut liveness = Liveness::default();
     for one in candidates.neighbours() {
         let last = one.address.to_string().into_bytes().pop().unwrap();
@@ -180,7 +180,15 @@ fn only_outside_hosts_are_behind_the_router() {
         cluster: ["10.88.0.0/16", "192.168.50.12/32"].map(parse).into(),
         ..Input::default()
     };
-    let plan = |subnet| Plan::new(parse(subnet), &outside, routers(&[FIRST]), &input, &host());
+    let plan = |subnet| {
+        Plan::new(
+            parse(subnet),
+            &outside,
+            routers(&[FIRST]),
+            &input,
+            &routing(),
+        )
+    };
     let routes = plan("198.51.100.128/28").routes;
     let takes_router = |to| {
         let all = routes

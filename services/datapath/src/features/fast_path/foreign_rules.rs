@@ -1,36 +1,22 @@
 //! Proves that other programs' netfilter rules would accept the fast path's packets unchanged, and names those for which it cannot.
 
-mod evaluate;
-mod expressions;
-mod extensions;
-mod legacy;
-mod model;
-mod monitor;
 mod proof;
-mod registers;
-pub mod translators;
-mod values;
 
-pub use monitor::RuleMonitor;
 pub use proof::{Group, Tunnel, Unproven};
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::IpAddr;
-use std::rc::Rc;
-use std::time::{Duration, Instant};
 
-use crate::features::firewall::{has_legacy_table, run_legacy};
-use crate::kernel::nftables::{Family, ForeignChain, IpSet, ListedElement, Nftables, TableId};
+use crate::host::rules::model::{BaseChain, Table};
+use crate::host::rules::{Depth, FAMILIES, RuleReader};
+use crate::kernel::nftables::Family;
 use crate::kernel::{Item, Kernel};
-use legacy::Listing;
-use model::{BaseChain, Hook, Kind, Rule, Table};
+use crate::{Host, Pace};
 
-/// As a multiple of the time that it took to read the NAT chains.
-const NAT_PAUSE: u32 = 100;
-const NAT_PAUSE_MAX: Duration = Duration::from_secs(300);
-const CONNTRACK_PRIORITY: i32 = -200;
+const FILTER_TABLES: [&str; 4] = ["raw", "mangle", "filter", "security"];
+const FAILURES_MAX: u32 = 3;
 
 /// What the fast path carries past netfilter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,37 +25,104 @@ pub struct Bypass {
     pub(crate) tunnel: Option<Tunnel>,
 }
 
-/// What rules refer to.
-trait Lookups {
-    fn set(&mut self, table: &TableId, name: &str) -> Option<Vec<ListedElement>>;
-    fn ip_set_name(&mut self, index: u16) -> Option<String>;
-    fn ip_set(&mut self, name: &str) -> Option<IpSet>;
-    fn link_name(&mut self, index: u32) -> Option<String>;
+/// Repeats the proof, and remembers what it needs of the last one.
+#[derive(Debug, Default)]
+pub struct Prover {
+    filter: LastProof,
+    nat: LastProof,
+    nat_pace: Pace,
+    /// The hash of the rules that the last proof has read.
+    digest: Option<u64>,
+    has_changed: bool,
 }
 
-impl Bypass {
-    /// Reads the rules of the calling thread's network namespace, and tells the monitor which matter. Blocks.
-    pub fn unproven(&self, monitor: &mut RuleMonitor) -> Unproven {
-        if self.groups.is_empty() {
+/// It stands in while the rules cannot be read, as when another program holds the lock of iptables-legacy.
+#[derive(Debug, Default)]
+struct LastProof {
+    proof: Option<(Bypass, Unproven)>,
+    failures: u32,
+}
+
+impl Prover {
+    /// Reads the host's rules, and has its monitor watch those that matter. Blocks.
+    pub fn unproven(&mut self, host: &Host, bypass: &Bypass) -> Unproven {
+        if bypass.groups.is_empty() {
             return Unproven::default();
         }
         // A set may vanish while its rule is read.
         let filtered = self
-            .read(Kind::Filter, monitor)
-            .or_else(|_| self.read(Kind::Filter, monitor));
+            .filtered(host, bypass)
+            .or_else(|_| self.filtered(host, bypass));
         let cause = |error| format!("the node's netfilter rules cannot be checked ({error})");
-        let mut unproven = monitor
-            .filter
-            .update(self, filtered)
-            .unwrap_or_else(|error| Unproven::everything(&self.groups, &cause(error)));
-        if self.tunnel.is_some() && unproven.tunnel.is_none() {
-            unproven.tunnel = self
-                .translated(monitor)
-                .map_or_else(|error| Some(cause(error)), |found| found.tunnel);
+        let filtered = self.filter.update(bypass, filtered);
+        let mut unproven =
+            filtered.unwrap_or_else(|error| Unproven::everything(&bypass.groups, &cause(error)));
+        if bypass.tunnel.is_some() && unproven.tunnel.is_none() {
+            let translated = self.translated(host, bypass);
+            unproven.tunnel =
+                translated.map_or_else(|error| Some(cause(error)), |found| found.tunnel);
         }
         unproven
     }
 
+    /// Whether the rules that were read have changed since the last call. To write the same ones again is no change.
+    pub fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    fn filtered(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
+        host.unwatch_rules();
+        let mut unproven = Unproven::default();
+        let mut digest = DefaultHasher::new();
+        for family in FAMILIES {
+            let has_family =
+                |group: &&Group| group.subnet.addr().is_ipv6() == (family == Family::Ip6);
+            let part = Bypass {
+                groups: bypass.groups.iter().filter(has_family).cloned().collect(),
+                tunnel: bypass.tunnel.clone().filter(|_| family == Family::Ip),
+            };
+            if part != Bypass::default() {
+                let mut reader = host.rules(family, Depth::Watched)?;
+                let mut bases = reader.nftables_chains()?;
+                bases.retain(|base| !base.is_nat);
+                bases.extend(reader.legacy_chains(&FILTER_TABLES)?);
+                part.check(&bases, &mut reader, &mut unproven)?
+                    .hash(&mut digest);
+            }
+        }
+        let digest = digest.finish();
+        self.has_changed |= self
+            .digest
+            .replace(digest)
+            .is_some_and(|known| known != digest);
+        Ok(unproven)
+    }
+
+    /// NAT chains matter only for the tunnel, because the pods' first packets show what happens to theirs. They have a rule for each
+    /// Service and change all the time, so they are only polled.
+    fn translated(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
+        if let Some(known) = self.nat.get(bypass).filter(|_| !self.nat_pace.is_due()) {
+            return Ok(known);
+        }
+        let read = self.nat_pace.run(|| {
+            let mut reader = host.rules(Family::Ip, Depth::Sets)?;
+            let mut bases = reader.nftables_chains()?;
+            bases.retain(|base| base.is_nat);
+            bases.extend(reader.legacy_chains(&["nat"])?);
+            let tunnel = Bypass {
+                tunnel: bypass.tunnel.clone(),
+                ..Bypass::default()
+            };
+            let mut unproven = Unproven::default();
+            tunnel
+                .check(&bases, &mut reader, &mut unproven)
+                .map(|_| unproven)
+        });
+        self.nat.update(bypass, read)
+    }
+}
+
+impl Bypass {
     /// Whether a proof for this holds for `other` too.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let has = |group: &Group| {
@@ -83,211 +136,69 @@ impl Bypass {
         other.groups.iter().all(has) && (other.tunnel.is_none() || other.tunnel == self.tunnel)
     }
 
-    /// NAT chains have a rule for each Service and change all the time, so they are only polled.
-    fn translated(&self, monitor: &mut RuleMonitor) -> io::Result<Unproven> {
-        let begun = Instant::now();
-        if monitor.nat_due.is_some_and(|due| begun < due)
-            && let Some(known) = monitor.nat.get(self)
-        {
-            return Ok(known);
-        }
-        let read = self.read(Kind::Nat, monitor);
-        monitor.nat_due = Some(begun + NAT_PAUSE_MAX.min(begun.elapsed() * NAT_PAUSE));
-        monitor.nat.update(self, read)
-    }
-
-    fn read(&self, kind: Kind, monitor: &mut RuleMonitor) -> io::Result<Unproven> {
-        if kind == Kind::Filter {
-            monitor.begin();
-        }
-        let mut nftables = Nftables::open().map_err(io::Error::other)?;
-        let mut chains = monitor.base_chains(&mut nftables)?;
-        chains.retain(|chain| chain.is_nat == (kind == Kind::Nat));
-        let mut reader = Reader {
-            nftables,
-            kernel: Kernel::open().map_err(io::Error::other)?,
-            monitor,
-            kind,
-            error: None,
-        };
-        let mut unproven = Unproven::default();
-        for family in [Family::Ip, Family::Ip6] {
-            self.check_family(family, &chains, &mut reader, &mut unproven)?;
-        }
-        reader.error.map_or(Ok(unproven), Err)
-    }
-
-    fn check_family(
+    /// Leads its packets through these chains. Returns a hash of the rules that they have reached.
+    fn check(
         &self,
-        family: Family,
-        chains: &[ForeignChain],
-        reader: &mut Reader,
+        bases: &[BaseChain],
+        reader: &mut RuleReader,
         unproven: &mut Unproven,
-    ) -> io::Result<()> {
-        let is_ipv6 = family == Family::Ip6;
-        let kind = reader.kind;
-        let groups = Vec::from_iter(
-            self.groups
-                .iter()
-                .filter(|group| kind == Kind::Filter && group.subnet.addr().is_ipv6() == is_ipv6),
-        );
-        let tunnel = self.tunnel.as_ref().filter(|_| !is_ipv6);
-        if groups.is_empty() && tunnel.is_none() {
-            return Ok(());
-        }
-        let nodes = tunnel
-            .map(|tunnel| reader.nodes(tunnel))
+    ) -> io::Result<u64> {
+        let nodes = self
+            .tunnel
+            .as_ref()
+            .map(nodes)
             .transpose()?
             .unwrap_or_default();
-        let legacy = legacy_tables(family, kind)?;
-        let bases = chains.iter().filter_map(|chain| base_chain(chain, family));
         let mut digest = DefaultHasher::new();
-        let bases =
-            Vec::from_iter(bases.chain(legacy.values().flat_map(|table| table.bases.clone())));
-        bases
-            .iter()
-            .for_each(|base| base.has_drop_policy.hash(&mut digest));
-        let mut known = BTreeMap::<(Table, String), Rc<[Rule]>>::new();
+        Vec::from_iter(bases.iter().map(|base| base.has_drop_policy)).hash(&mut digest);
+        let mut hashed = BTreeSet::new();
         let mut rules = |table: &Table, name: &str| {
-            let key = (table.clone(), name.to_owned());
-            if let Some(rules) = known.get(&key) {
-                return Ok(rules.clone());
+            let rules = reader.chain(table, name)?.rules;
+            if hashed.insert((table.clone(), name.to_owned())) {
+                rules.hash(&mut digest);
             }
-            let rules = match table {
-                Table::Nftables(id) => reader.rules(id, name, is_ipv6)?,
-                Table::Legacy(id) => legacy[id].rules(name, reader),
-            };
-            rules.hash(&mut digest);
-            Ok(known.entry(key).or_insert(rules.into()).clone())
+            Ok(rules)
         };
         for base in bases {
-            for group in &groups {
-                unproven.check_pods(group, &base, &mut rules)?;
+            for group in &self.groups {
+                unproven.check_pods(group, base, &mut rules)?;
             }
-            if let Some(tunnel) = tunnel {
-                unproven.check_tunnel(tunnel, &nodes, &base, kind, &mut rules)?;
+            if let Some(tunnel) = &self.tunnel {
+                unproven.check_tunnel(tunnel, &nodes, base, &mut rules)?;
             }
         }
-        if kind == Kind::Filter {
-            reader.monitor.note_digest(family, digest.finish());
-        }
-        Ok(())
+        Ok(digest.finish())
     }
 }
 
-fn legacy_tables(family: Family, kind: Kind) -> io::Result<BTreeMap<TableId, Listing>> {
-    let mut tables = BTreeMap::new();
-    let names: &[&str] = match kind {
-        Kind::Filter => &["raw", "mangle", "filter", "security"],
-        Kind::Nat => &["nat"],
+impl LastProof {
+    fn get(&self, bypass: &Bypass) -> Option<Unproven> {
+        let (known, unproven) = self.proof.as_ref()?;
+        (known == bypass && self.failures <= FAILURES_MAX).then(|| unproven.clone())
+    }
+
+    fn update(&mut self, bypass: &Bypass, read: io::Result<Unproven>) -> io::Result<Unproven> {
+        self.failures += 1;
+        if let Ok(unproven) = &read {
+            self.proof = Some((bypass.clone(), unproven.clone()));
+            self.failures = 0;
+        }
+        read.or_else(|error| self.get(bypass).ok_or(error))
+    }
+}
+
+/// The addresses of the tunnel's other ends.
+fn nodes(tunnel: &Tunnel) -> io::Result<Vec<IpAddr>> {
+    let entries = Kernel::open().and_then(|mut kernel| kernel.neighbours(tunnel.device));
+    let node = |entry| match entry {
+        Item::Fdb { node, .. } => Some(node),
+        _ => None,
     };
-    for name in names.iter().filter(|name| has_legacy_table(family, name)) {
-        let arguments = format!("--table {name} --list-rules");
-        let failure = || {
-            io::Error::other(format!(
-                "`{}tables-legacy {arguments}` fails or is not installed",
-                family.name()
-            ))
-        };
-        let text = run_legacy(family, &arguments).ok_or_else(failure)?;
-        let id = TableId::new(family, name);
-        tables.insert(id.clone(), Listing::new(&id, &text));
-    }
-    Ok(tables)
-}
-
-/// None if it sees no packets of this family.
-fn base_chain(chain: &ForeignChain, family: Family) -> Option<BaseChain> {
-    let hooks: &[Hook] = match chain.table.family {
-        Family::Netdev => &[Hook::Ingress, Hook::Egress],
-        other if other != family && other != Family::Inet => return None,
-        _ => &[
-            Hook::Prerouting,
-            Hook::Input,
-            Hook::Forward,
-            Hook::Output,
-            Hook::Postrouting,
-            Hook::Ingress,
-        ],
-    };
-    let hook = *hooks.get(chain.hook as usize)?;
-    Some(BaseChain {
-        table: Table::Nftables(chain.table.clone()),
-        name: chain.name.clone(),
-        hook,
-        links: chain.links.clone(),
-        is_before_conntrack: hook == Hook::Ingress
-            || matches!(hook, Hook::Prerouting | Hook::Output)
-                && chain.priority <= CONNTRACK_PRIORITY,
-        has_drop_policy: chain.has_drop_policy,
-    })
-}
-
-struct Reader<'a> {
-    nftables: Nftables,
-    kernel: Kernel,
-    monitor: &'a mut RuleMonitor,
-    kind: Kind,
-    /// Of a lookup. It voids the proof.
-    error: Option<io::Error>,
-}
-
-impl Reader<'_> {
-    fn watch(&mut self, table: &TableId, name: &str) {
-        if self.kind == Kind::Filter {
-            self.monitor.watch(table, name);
-        }
-    }
-
-    fn rules(&mut self, table: &TableId, chain: &str, is_ipv6: bool) -> io::Result<Vec<Rule>> {
-        self.watch(table, chain);
-        let listed = self.nftables.rules(table, Some(chain))?;
-        Ok(listed
-            .iter()
-            .flat_map(|rule| expressions::translate(rule, table, is_ipv6, self))
-            .collect())
-    }
-
-    fn nodes(&mut self, tunnel: &Tunnel) -> io::Result<Vec<IpAddr>> {
-        let entries = self
-            .kernel
-            .neighbours(tunnel.device)
-            .map_err(io::Error::other)?;
-        let node = |entry| match entry {
-            Item::Fdb { node, .. } => Some(node),
-            _ => None,
-        };
-        Ok(entries.into_iter().filter_map(node).collect())
-    }
-}
-
-impl Lookups for Reader<'_> {
-    fn set(&mut self, table: &TableId, name: &str) -> Option<Vec<ListedElement>> {
-        self.watch(table, name);
-        self.nftables
-            .elements(table, name)
-            .map_err(|error| self.error = Some(error))
-            .ok()
-    }
-
-    fn ip_set_name(&mut self, index: u16) -> Option<String> {
-        self.nftables.ip_set_name(index)
-    }
-
-    fn ip_set(&mut self, name: &str) -> Option<IpSet> {
-        self.nftables.ip_set(name)
-    }
-
-    fn link_name(&mut self, index: u32) -> Option<String> {
-        if index == 0 {
-            return Some(String::new());
-        }
-        let link = self
-            .kernel
-            .link_at(index)
-            .map_err(|error| self.error = Some(io::Error::other(error)));
-        Some(link.ok()??.name)
-    }
+    Ok(entries
+        .map_err(io::Error::other)?
+        .into_iter()
+        .filter_map(node)
+        .collect())
 }
 
 #[cfg(test)]

@@ -1,22 +1,41 @@
-//! Other programs' input chains that can drop a pod's packet, and the command that opens each.
+//! Other programs' chains that can drop a pod's packet, which of them is to blame for a drop, and the command that opens it.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::{NAME, has_legacy_table, names, of_family, run_legacy};
-use crate::kernel::nftables::{BaseChain, Family, ListedRule, Nftables, Summary, TableId};
+use super::drops::{Call, Direction};
+use crate::Host;
+use crate::host::networks::LinkKind;
+use crate::host::rules::evaluate::{Packets, Seen, findings};
+use crate::host::rules::model::{
+    BaseChain, ESTABLISHED, Effect, Field, Hook, NEW, Rule, Step, Table, UNICAST, Verdict,
+};
+use crate::host::rules::values::Values;
+use crate::host::rules::{Depth, RuleReader};
+use crate::kernel::nftables::Family;
+use crate::kernel::{DEVICE, FAR_AWAY};
+use crate::model::attachment::MAIN_PREFIX;
 
 /// Kubernetes and policy engines refuse packets in these chains, and mean to.
 const NO_FIREWALLS: [&str; 2] = ["KUBE-", "cali-"];
+/// No rule is written for this port.
+pub const UNASSIGNED_PORT: u16 = 4;
+const SYN: u8 = 0x02;
+const ACK: u8 = 0x10;
+const REFUSAL: Step = Step::Verdict(Verdict::Drop);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspect {
     pub chain: BaseChain,
-    /// Rules refuse these subnets by name, so the administrator has decided what their pods may reach.
-    pub refused: Vec<IpNet>,
-    is_legacy: bool,
+    /// The subnets of its family.
+    subnets: Vec<IpNet>,
+    /// Rules refuse these subnets by name, so the administrator has decided what their pods may do.
+    refused: Vec<IpNet>,
+    /// Some rule names these subnets as the source, so the administrator has decided which outside hosts their pods may call.
+    named: Vec<IpNet>,
     is_ufw: bool,
     /// It shows that the firewall has changed.
     rule_count: usize,
@@ -25,126 +44,194 @@ pub struct Suspect {
 impl Suspect {
     /// None if neither the chain nor one that it leads to refuses anything.
     pub fn of(
-        nftables: &mut Nftables,
-        chain: &BaseChain,
+        reader: &mut RuleReader,
+        chain: BaseChain,
         subnets: &[IpNet],
     ) -> io::Result<Option<Self>> {
-        let (table, mut refused) = (&chain.table, of_family(subnets, chain.table.family));
-        if refused.is_empty() || table.name.starts_with(NAME) || table.name == "kube-proxy" {
+        if chain.table.id().name == "kube-proxy" {
             return Ok(None);
         }
-        let (mut due, mut seen, mut rules) =
-            (vec![chain.name.clone()], BTreeSet::new(), Vec::new());
+        let mut due = vec![chain.name.clone()];
+        let mut seen = BTreeSet::new();
+        let mut rules = Vec::new();
         while let Some(name) = due.pop() {
             if is_firewall(&name) && seen.insert(name.clone()) {
-                let listed = nftables.rules(table, Some(&name))?;
+                let listed = reader.chain(&chain.table, &name)?.rules;
                 due.extend(
                     listed
                         .iter()
-                        .filter_map(ListedRule::next_chain)
+                        .flatten()
+                        .filter_map(Step::next_chain)
                         .map(str::to_owned),
                 );
-                rules.extend(listed);
+                rules.extend_from_slice(&listed);
             }
         }
-        let rule_count = rules.len();
-        rules.retain(ListedRule::may_refuse);
-        refused.retain(|subnet| rules.iter().any(|rule| names(rule, *subnet)));
-        Ok((chain.has_drop_policy || !rules.is_empty()).then(|| Self {
-            chain: chain.clone(),
-            refused,
-            is_legacy: false,
-            is_ufw: seen.iter().any(|name| name.starts_with("ufw")),
-            rule_count,
-        }))
-    }
-
-    /// Wherever iptables-legacy has its table: it is read too rarely to wait for a refusal to show there.
-    pub fn legacy(family: Family, subnets: &[IpNet]) -> Option<Self> {
-        let mut refused = of_family(subnets, family);
-        if refused.is_empty() || !has_legacy_table(family, "filter") {
-            return None;
-        }
-        let listed = run_legacy(family, "--list-rules").unwrap_or_default();
-        let is_meant = |rule: &&str| is_firewall(rule) && !rule.starts_with("FORWARD ");
-        let rules = listed
-            .lines()
-            .filter_map(|line| line.strip_prefix("-A "))
-            .filter(is_meant);
-        let refusals = rules
-            .clone()
-            .filter(|rule| rule.contains("-j DROP") || rule.contains("-j REJECT"));
-        refused.retain(|subnet| {
+        let refusals = Vec::from_iter(rules.iter().filter(|rule| rule.contains(&REFUSAL)));
+        let is_refused = |subnet: &IpNet| {
+            let sides = [Field::Source, Field::Destination];
             refusals
-                .clone()
-                .any(|rule| rule.contains(&format!("-s {subnet} ")))
-        });
-        Some(Self {
-            chain: BaseChain {
-                table: TableId::new(family, "filter"),
-                name: "INPUT".into(),
-                is_input: true,
-                priority: 0,
-                has_drop_policy: listed.contains("-P INPUT DROP"),
-            },
-            refused,
-            is_legacy: true,
-            is_ufw: listed.contains("-A INPUT -j ufw"),
-            rule_count: rules.count(),
-        })
-    }
-
-    /// It reads a legacy table again, so ask only after a drop. A table that cannot be read stays a suspect.
-    pub fn may_refuse(&self) -> bool {
-        !self.is_legacy
-            || run_legacy(self.chain.table.family, "--list-rules")
-                .is_none_or(|listed| refuses_input(&listed))
-    }
-
-    pub fn is_legacy_of(&self, family: Family) -> bool {
-        self.is_legacy && self.chain.table.family == family
-    }
-
-    pub fn sees(&self, subnet: IpNet) -> bool {
-        !of_family(&[subnet], self.chain.table.family).is_empty()
+                .iter()
+                .any(|rule| sides.iter().any(|side| names(rule, *side, *subnet)))
+        };
+        let is_named =
+            |subnet: &IpNet| rules.iter().any(|rule| names(rule, Field::Source, *subnet));
+        Ok(
+            (chain.has_drop_policy || !refusals.is_empty()).then(|| Self {
+                chain,
+                subnets: subnets.to_vec(),
+                refused: subnets.iter().copied().filter(is_refused).collect(),
+                named: subnets.iter().copied().filter(is_named).collect(),
+                is_ufw: seen.iter().any(|name| name.starts_with("ufw")),
+                rule_count: rules.len(),
+            }),
+        )
     }
 
     pub fn place(&self) -> String {
         let BaseChain { table, name, .. } = &self.chain;
-        match self.is_legacy {
-            true => format!("chain {name} of {}tables-legacy", table.family.name()),
-            false => format!("chain {name} of the nftables table {table}"),
+        match table {
+            Table::Legacy(id) => format!("chain {name} of {}tables-legacy", id.family.name()),
+            Table::Nftables(_) => format!("chain {name} of {table}"),
         }
     }
 
+    /// The command that admits the subnet.
     pub fn remedy(&self, subnet: IpNet) -> String {
         let BaseChain { table, name, .. } = &self.chain;
-        let ip = if subnet.addr().is_ipv6() { "ip6" } else { "ip" };
-        let variant = if self.is_legacy { "-legacy" } else { "" };
-        match (table.name.as_str(), name.as_str()) {
-            _ if self.is_ufw => format!("ufw prepend allow from {subnet}"),
-            ("firewalld", _) => format!(
-                "firewall-cmd --permanent --zone=trusted --add-source={subnet}; firewall-cmd --reload"
+        let id = table.id();
+        let ip = Family::of(subnet.addr()).name();
+        let variant = if matches!(table, Table::Legacy(_)) {
+            "-legacy"
+        } else {
+            ""
+        };
+        let iptables = |side| format!("{ip}tables{variant} -I {name} {side} {subnet} -j ACCEPT");
+        let nft = |side| format!("insert rule {id} {name} {ip} {side} {subnet} accept");
+        match self.chain.hook {
+            _ if id.name == "firewalld" => firewalld_remedy(subnet),
+            Hook::Input if self.is_ufw => format!("ufw prepend allow from {subnet}"),
+            Hook::Input if is_iptables(&self.chain) => iptables("-s"),
+            Hook::Input => format!("nft {}", nft("saddr")),
+            _ if self.is_ufw => format!(
+                "ufw route prepend allow from {subnet}; ufw route prepend allow to {subnet}"
             ),
-            ("filter", "INPUT") if table.family != Family::Inet => {
-                format!("{ip}tables{variant} -I INPUT -s {subnet} -j ACCEPT")
-            }
-            _ => format!("nft insert rule {table} {name} {ip} saddr {subnet} accept"),
+            _ if is_iptables(&self.chain) => format!("{}; {}", iptables("-s"), iptables("-d")),
+            _ => format!("nft '{}; {}'", nft("saddr"), nft("daddr")),
         }
     }
 }
 
-/// Whether INPUT, or a firewall's chain that it leads to, refuses anything.
-fn refuses_input(listed: &str) -> bool {
-    let (mut due, mut seen) = (vec!["INPUT".to_owned()], BTreeSet::new());
-    while let Some(name) = due.pop() {
-        let prefix = format!("-A {name} ");
-        if is_firewall(&name) && seen.insert(name) {
-            let rules = listed.lines().filter(|line| line.starts_with(&prefix));
-            due.extend(rules.filter_map(|rule| Summary::of_line(rule).jump));
-        }
+/// The suspects that have dropped a call, unless they were meant to. `usual` is a call of its kind that no particular rule matches.
+pub fn blame<'a>(
+    host: &Host,
+    suspects: &'a [Suspect],
+    usual: &Call,
+    subnet: IpNet,
+) -> io::Result<Vec<&'a Suspect>> {
+    let mut culprits = Vec::from_iter(suspects.iter().filter(|one| {
+        one.chain.hook == usual.direction.hook()
+            && one.chain.priority == usual.priority
+            && one.subnets.contains(&subnet)
+    }));
+    let is_to_outside = usual.direction == Direction::FromPod && FAR_AWAY.contains(&usual.server);
+    let is_meant = |one: &&Suspect| {
+        one.refused.contains(&subnet) || is_to_outside && one.named.contains(&subnet)
+    };
+    if culprits.iter().any(is_meant) {
+        return Ok(Vec::new());
     }
-    listed.contains("-P INPUT DROP") || seen.contains("DROP") || seen.contains("REJECT")
+    if usual.direction == Direction::ToNode {
+        return Ok(culprits);
+    }
+    // Policy engines and rules for single pods or ports drop forwarded packets at the same place.
+    let packets = packets(host, usual)?;
+    let mut reader = host.rules(Family::of(subnet.addr()), Depth::Sets)?;
+    reader.readable_legacy_chains("filter")?;
+    let mut rules = |table: &Table, name: &str| {
+        if !is_firewall(name) {
+            return Ok([].into());
+        }
+        let listed = reader.chain(table, name)?.rules;
+        let is_doubtful = |rule: &&Rule| {
+            let mut conditions = rule.iter().take_while(|step| **step != REFUSAL);
+            rule.contains(&REFUSAL)
+                && conditions.any(|step| matches!(step, Step::PerFlow | Step::PerPacket))
+        };
+        Ok(listed
+            .iter()
+            .filter(|rule| !is_doubtful(rule))
+            .cloned()
+            .collect())
+    };
+    let mut guilty = Vec::new();
+    for one in culprits.drain(..) {
+        let found = findings(&one.chain, packets.clone(), &mut rules)?;
+        guilty.extend(
+            found
+                .iter()
+                .any(|it| it.effect == Effect::Drop)
+                .then_some(one),
+        );
+    }
+    Ok(guilty)
+}
+
+/// The call's first packet or its answer, between any of the links that carry pods' packets.
+fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
+    let networks = host.networks().map_err(io::Error::other)?;
+    let cards = networks
+        .all
+        .iter()
+        .filter(|one| one.kind != LinkKind::Private);
+    let own = [format!("{MAIN_PREFIX}+"), DEVICE.to_owned()];
+    let links = Values::of_links(cards.map(|one| &one.link).chain(&own));
+    let single = |address: IpAddr| Values::of_networks([address.into()]);
+    let all = Packets::all(Seen::None)
+        .with(Field::SourceType, Values::of([UNICAST]))
+        .with(Field::DestinationType, Values::of([UNICAST]))
+        .with(Field::InLink, links.clone())
+        .with(Field::OutLink, links)
+        .with(Field::Protocol, Values::of([call.protocol]))
+        .with(Field::SourcePort, Values::of([call.port]))
+        .with(Field::DestinationPort, Values::of([call.port]));
+    Ok(if call.direction == Direction::Answer {
+        all.with(Field::Source, single(call.server))
+            .with(Field::Destination, single(call.client))
+            .with(Field::TcpFlags, Values::of([SYN | ACK]))
+            .with(Field::State, Values::of([ESTABLISHED]))
+    } else {
+        all.with(Field::Source, single(call.client))
+            .with(Field::Destination, single(call.server))
+            .with(Field::TcpFlags, Values::of([SYN]))
+            .with(Field::State, Values::of([NEW]))
+    })
+}
+
+/// The zone admits packets from pods. Nodes call pods with their own addresses, and only a policy can admit those in every mode.
+fn firewalld_remedy(subnet: IpNet) -> String {
+    let family = if subnet.addr().is_ipv6() {
+        "ipv6"
+    } else {
+        "ipv4"
+    };
+    format!(
+        "firewall-cmd --permanent --zone=trusted --add-source={subnet}; firewall-cmd --permanent --new-policy=berth; \
+         firewall-cmd --permanent --policy=berth --add-ingress-zone=ANY --add-egress-zone=ANY \
+         --add-rich-rule='rule family={family} destination address={subnet} accept'; firewall-cmd --reload"
+    )
+}
+
+/// Whether the chain is one of the table `filter` of iptables-nft or iptables-legacy.
+pub fn is_iptables(chain: &BaseChain) -> bool {
+    let id = chain.table.id();
+    id.family != Family::Inet
+        && id.name == "filter"
+        && ["INPUT", "FORWARD"].contains(&chain.name.as_str())
+}
+
+fn names(rule: &Rule, side: Field, subnet: IpNet) -> bool {
+    rule.contains(&Step::Is(side, Values::of_networks([subnet])))
 }
 
 fn is_firewall(chain: &str) -> bool {

@@ -49,7 +49,7 @@ pub type Hops = [Option<Hop>; 2];
 
 /// The node as the plan needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Host {
+pub struct Underlay {
     pub uplink: Uplink,
     pub networks: NodeNetworks,
     /// None = the kernel cannot make it.
@@ -109,11 +109,11 @@ fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<Ip
 }
 
 impl Plan {
-    pub fn new(state: &ClusterState, settings: &Settings, host: &Host) -> Self {
-        let subnets = subnets(state, settings, &host.uplink);
-        let ranges = PodRanges::of(&subnets, state, settings, &host.networks);
+    pub fn new(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Self {
+        let subnets = subnets(state, settings, &underlay.uplink);
+        let ranges = PodRanges::of(&subnets, state, settings, &underlay.networks);
         let mut plan = Self {
-            transit: Transit::new(state, &ranges, host),
+            transit: Transit::new(state, &ranges, underlay),
             subnets,
             ranges,
             hops: BTreeMap::new(),
@@ -124,17 +124,17 @@ impl Plan {
             let addresses = peer.fenced.values().flatten();
             plan.fenced.extend(addresses.map(|address| (*address, id)));
         }
-        plan.add_subnets(state, host);
-        plan.loosen_cards(state, host);
-        if let Some(device) = &host.device {
-            plan.add_device(device, &host.uplink);
+        plan.add_subnets(state, underlay);
+        plan.loosen_cards(state, underlay);
+        if let Some(device) = &underlay.device {
+            plan.add_device(device, &underlay.uplink);
         }
         for (id, peer) in &state.nodes {
             if let Some(overlay) = &settings.overlay
                 && peer.name != state.own_name
                 && peer.vxlan_port == overlay.port
             {
-                plan.add_peer((*id, peer), overlay, host);
+                plan.add_peer((*id, peer), overlay, underlay);
             }
         }
         plan
@@ -160,12 +160,12 @@ impl Plan {
         subnets.any(|subnet| subnet.addr().is_ipv6() == is_ipv6)
     }
 
-    fn add_subnets(&mut self, state: &ClusterState, host: &Host) {
-        let uplink = &host.uplink;
+    fn add_subnets(&mut self, state: &ClusterState, underlay: &Underlay) {
+        let uplink = &underlay.uplink;
         for &subnet in &self.subnets {
             let is_ipv6 = subnet.addr().is_ipv6();
-            let early = host.early_priorities[usize::from(is_ipv6)].map(|early| [early; 2]);
-            let sources = self.sources(subnet, state, host);
+            let early = underlay.early_priorities[usize::from(is_ipv6)].map(|early| [early; 2]);
+            let sources = self.sources(subnet, state, underlay);
             for [to, from] in early.into_iter().chain([[TO_PODS, FROM_PODS]]) {
                 self.items.insert(rule(to, Selector::To(subnet), POD_TABLE));
                 self.items.extend(
@@ -190,13 +190,13 @@ impl Plan {
     }
 
     /// A pod that is not masqueraded calls a node's second card directly, while the way back to it is the overlay.
-    fn loosen_cards(&mut self, state: &ClusterState, host: &Host) {
+    fn loosen_cards(&mut self, state: &ClusterState, underlay: &Underlay) {
         let mut settings = self
             .subnets
             .iter()
             .filter_map(|subnet| state.outside.get(subnet));
         if settings.any(|outside| outside.is_routable()) {
-            let strict = host
+            let strict = underlay
                 .networks
                 .all
                 .iter()
@@ -207,8 +207,11 @@ impl Plan {
     }
 
     /// What selects the packets of the subnet's pods. It must miss the node's own, or the tunnel's packets would enter the tunnel.
-    fn sources(&self, subnet: IpNet, state: &ClusterState, host: &Host) -> Vec<IpNet> {
-        let has_node = host.networks.addresses().any(|own| subnet.contains(&own));
+    fn sources(&self, subnet: IpNet, state: &ClusterState, underlay: &Underlay) -> Vec<IpNet> {
+        let has_node = underlay
+            .networks
+            .addresses()
+            .any(|own| subnet.contains(&own));
         if !has_node || self.ranges.exclusive.contains(&subnet) {
             return vec![subnet];
         }
@@ -234,15 +237,20 @@ impl Plan {
             .insert(set("ipv4/conf", DEVICE, "forwarding", "1"));
     }
 
-    fn add_peer(&mut self, (id, peer): (NodeId, &Peer), overlay: &OverlaySettings, host: &Host) {
-        let Some(&own) = host.uplink.addresses.first() else {
+    fn add_peer(
+        &mut self,
+        (id, peer): (NodeId, &Peer),
+        overlay: &OverlaySettings,
+        underlay: &Underlay,
+    ) {
+        let Some(&own) = underlay.uplink.addresses.first() else {
             return;
         };
         // A replaced machine may have left its address to this one.
         if peer
             .addresses
             .iter()
-            .any(|ip| host.uplink.addresses.contains(ip))
+            .any(|ip| underlay.uplink.addresses.contains(ip))
         {
             return;
         }
@@ -251,23 +259,25 @@ impl Plan {
             .first()
             .copied()
             .filter(|ip| is_like(*ip, own));
-        let may_be_direct = overlay.direct_routes && !host.uplink.link.lacks_arp;
+        let may_be_direct = overlay.direct_routes && !underlay.uplink.link.lacks_arp;
         let hops = [false, true].map(|is_ipv6| {
             let inner = peer
                 .addresses
                 .iter()
                 .copied()
                 .find(|ip| ip.is_ipv6() == is_ipv6);
-            let near = inner.filter(|ip| may_be_direct && host.uplink.is_on_link(*ip));
+            let near = inner.filter(|ip| may_be_direct && underlay.uplink.is_on_link(*ip));
             match near {
                 _ if !self.has_family(is_ipv6) => None,
                 Some(gateway) => Some(Hop {
                     path: Path::Direct,
-                    link: host.uplink.link.index,
+                    link: underlay.uplink.link.index,
                     node: gateway,
                     gateway,
                 }),
-                None => Some(self.add_tunnel(host.device.as_ref()?.index, outer?, is_ipv6, inner)),
+                None => {
+                    Some(self.add_tunnel(underlay.device.as_ref()?.index, outer?, is_ipv6, inner))
+                }
             }
         });
         self.hops.insert(id, hops);

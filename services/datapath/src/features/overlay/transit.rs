@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 
-use super::plan::Host;
+use super::plan::Underlay;
 use crate::host::bridged::Bridges;
 use crate::host::networks::LinkKind;
 use crate::kernel::nftables::{Field, Rule, Step};
@@ -21,27 +21,27 @@ pub struct Transit {
 }
 
 impl Transit {
-    pub fn new(state: &ClusterState, ranges: &PodRanges, host: &Host) -> Self {
+    pub fn new(state: &ClusterState, ranges: &PodRanges, underlay: &Underlay) -> Self {
         let links = |subnet: IpNet| {
             let settings = state.outside.get(&subnet);
             let is_routable = settings.is_some_and(Outside::is_routable);
-            let networks = host.networks.all.iter();
+            let networks = underlay.networks.all.iter();
             let common = networks.filter(|own| {
                 own.kind == LinkKind::Default || own.kind == LinkKind::Card && is_routable
             });
             let names = common
                 .map(|own| own.link.as_str())
-                .chain([host.uplink.name()])
-                .chain(host.networks.link_of(subnet))
+                .chain([underlay.uplink.name()])
+                .chain(underlay.networks.link_of(subnet))
                 .chain(settings.and_then(|it| it.interface.as_deref()));
             (subnet, names.map(str::to_owned).collect())
         };
         let shared = ranges.shared.iter().copied();
         Self {
             links: ranges.subnets().map(links).collect(),
-            bridges: host.networks.bridges.clone(),
+            bridges: underlay.networks.bridges.clone(),
             remote: shared
-                .filter(|subnet| host.networks.link_of(*subnet).is_none())
+                .filter(|subnet| underlay.networks.link_of(*subnet).is_none())
                 .collect(),
         }
     }

@@ -7,17 +7,12 @@ use std::time::{Duration, Instant};
 
 use tracing::debug;
 
+use super::translators::{self, ALLOW_COMMENT, Call, Translator};
 use super::{Ground, OwnSources, PRIORITY, Scope, TRANSLATED};
-use crate::Problem;
-use crate::features::fast_path::foreign_rules::translators::{
-    self, ALLOW_COMMENT, Call, Translator,
-};
 use crate::kernel::nftables::Nftables;
 use crate::pods::netfilter;
+use crate::{Host, Problem};
 
-/// As a multiple of the time that it took to read the rules.
-const PAUSE: u32 = 100;
-const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// For a sighting whose rule is not certain. A crashing pod tries only every five minutes.
 const REMEMBERED_FOR: Duration = Duration::from_secs(360);
 /// For one that no rule explains. Most likely the rule was removed just after the packet.
@@ -31,7 +26,6 @@ pub struct SourceWatch {
     seen: BTreeMap<Scope, Sighting>,
     /// From the rules alone: no record shows untracked packets, or what happens at a link's egress.
     foreseen: BTreeMap<Scope, Translator>,
-    rules_due: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -44,7 +38,7 @@ struct Sighting {
 
 impl SourceWatch {
     /// One round. Blocks.
-    pub fn check(&mut self, sources: &OwnSources) -> Vec<Problem> {
+    pub fn check(&mut self, host: &Host, sources: &OwnSources) -> Vec<Problem> {
         self.seen.retain(|scope, seen| {
             sources.scope_of(seen.call.pod, seen.call.to) == Some(scope) && !seen.has_expired()
         });
@@ -53,7 +47,10 @@ impl SourceWatch {
         if sources.scopes.is_empty() {
             return Vec::new();
         }
-        for outcome in [self.read_rules(sources), self.read_records(sources)] {
+        for outcome in [
+            self.read_rules(host, sources),
+            self.read_records(host, sources),
+        ] {
             // A table may vanish while it is read.
             if let Err(reason) = outcome {
                 debug!(%reason, "cannot check whether the node translates the pods' addresses; retrying");
@@ -66,24 +63,14 @@ impl SourceWatch {
             .collect()
     }
 
-    fn read_rules(&mut self, sources: &OwnSources) -> io::Result<()> {
-        let begun = Instant::now();
-        if self.rules_due.is_some_and(|due| begun < due) {
-            return Ok(());
-        }
+    fn read_rules(&mut self, host: &Host, sources: &OwnSources) -> io::Result<()> {
         self.seen.retain(|scope, seen| {
-            suspects(scope, &seen.call).map_or(true, |now| now == seen.suspects)
+            suspects(host, scope, &seen.call).map_or(true, |now| now == seen.suspects)
         });
-        let outcome = self.foresee(sources);
-        self.rules_due = Some(begun + PAUSE_MAX.min(begun.elapsed() * PAUSE));
-        outcome
-    }
-
-    fn foresee(&mut self, sources: &OwnSources) -> io::Result<()> {
         let mut foreseen = BTreeMap::new();
         for (scope, pods) in &sources.scopes {
             if scope.ground == Ground::Announced {
-                let rules = translators::of_pods(pods, &sources.peers, PRIORITY)?;
+                let rules = translators::of_pods(host, pods, &sources.peers, PRIORITY)?;
                 let worst = rules.into_iter().min_by_key(|rule| rule.is_allowed);
                 foreseen.extend(worst.map(|rule| (scope.clone(), rule)));
             }
@@ -92,7 +79,7 @@ impl SourceWatch {
         Ok(())
     }
 
-    fn read_records(&mut self, sources: &OwnSources) -> io::Result<()> {
+    fn read_records(&mut self, host: &Host, sources: &OwnSources) -> io::Result<()> {
         let mut nftables = Nftables::open().map_err(io::Error::other)?;
         let mut records = BTreeSet::new();
         for is_ipv6 in sources.families() {
@@ -109,7 +96,7 @@ impl SourceWatch {
                 .entry(scope.clone())
                 .and_modify(|seen| seen.last_at = last_at)
                 .or_insert_with(|| Sighting {
-                    suspects: suspects(scope, &call).unwrap_or_default(),
+                    suspects: suspects(host, scope, &call).unwrap_or_default(),
                     call,
                     last_at,
                 });
@@ -148,15 +135,13 @@ impl Sighting {
     }
 }
 
-fn suspects(scope: &Scope, call: &Call) -> io::Result<Vec<Translator>> {
-    translators::of_call(
-        call,
-        if scope.is_enforced() {
-            PRIORITY
-        } else {
-            i32::MAX
-        },
-    )
+fn suspects(host: &Host, scope: &Scope, call: &Call) -> io::Result<Vec<Translator>> {
+    let last_priority = if scope.is_enforced() {
+        PRIORITY
+    } else {
+        i32::MAX
+    };
+    translators::of_call(host, call, last_priority)
 }
 
 /// The servers find the subnet among the message's words.

@@ -21,8 +21,7 @@ impl Services {
 
     /// Tells the programs whether the node has kube-proxy. Returns whether the translation has expired.
     pub fn find_kube_proxy(&self) -> Result<bool, Error> {
-        let mut detector = self.detector.lock().unwrap_or_else(PoisonError::into_inner);
-        let has_kube_proxy = detector.has_kube_proxy()?;
+        let has_kube_proxy = super::has_kube_proxy(self.host)?;
         let mut expiry = self.expiry();
         expiry.has_kube_proxy = has_kube_proxy.into();
         EXPIRY.write(&self.folder, *expiry)?;

@@ -1,9 +1,11 @@
 //! Finds kube-proxy by what it has put into the kernel, in any of its modes, or by its port.
 
-use std::time::{Duration, Instant};
+use std::io;
 
-use crate::features::firewall::{has_legacy_table, run_legacy};
-use crate::kernel::nftables::{Family, Nftables, TableId};
+use crate::Host;
+use crate::host::rules::model::{Step, Table};
+use crate::host::rules::{Depth, FAMILIES, RuleReader};
+use crate::kernel::nftables::{Nftables, TableId};
 use crate::kernel::{IPVS_LINK, Kernel, listeners, sockets};
 use crate::model::error::{During, Error};
 
@@ -11,48 +13,15 @@ pub const NFTABLES_TABLE: &str = "kube-proxy";
 const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
 /// It shows a running kube-proxy before its first sync, and after a flush of its rules. Replacements serve its health port too.
 const METRICS_PORT: u16 = 10249;
-pub const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
-/// A run of iptables-legacy copies the whole table, which is large if kube-proxy uses it.
-const LEGACY_FOUND_FOR: Duration = Duration::from_secs(60);
-const LEGACY_MISSING_FOR: Duration = Duration::from_secs(5);
+const STEP: &str = "look for kube-proxy's rules";
 
-/// Looks at the calling thread's network namespace.
-#[derive(Debug, Default)]
-pub struct Detector {
-    is_in_legacy: bool,
-    next_legacy_run: Option<Instant>,
-}
-
-impl Detector {
-    /// Whether kube-proxy runs, or has left its rules. It blocks.
-    pub fn has_kube_proxy(&mut self) -> Result<bool, Error> {
-        Ok(is_in_nftables()?
-            || Kernel::open()?.link(IPVS_LINK)?.is_some()
-            || self.check_legacy()
-            || has_metrics_port())
-    }
-
-    fn check_legacy(&mut self) -> bool {
-        let mut families = FAMILIES.to_vec();
-        families.retain(|family| has_legacy_table(*family, "nat"));
-        if families.is_empty() {
-            return false;
-        }
-        if self.next_legacy_run.is_none_or(|at| at <= Instant::now()) {
-            // A run fails while kube-proxy holds the lock.
-            let before = self.is_in_legacy;
-            self.is_in_legacy = families
-                .into_iter()
-                .any(|family| is_in_legacy(family).unwrap_or(before));
-            let pause = if self.is_in_legacy {
-                LEGACY_FOUND_FOR
-            } else {
-                LEGACY_MISSING_FOR
-            };
-            self.next_legacy_run = Some(Instant::now() + pause);
-        }
-        self.is_in_legacy
-    }
+/// Whether kube-proxy runs, or has left its rules. It blocks.
+pub fn has_kube_proxy(host: &Host) -> Result<bool, Error> {
+    let tables = Nftables::open()?.foreign_tables().during(STEP)?;
+    Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE)
+        || Kernel::open()?.link(IPVS_LINK)?.is_some()
+        || has_metrics_port()
+        || is_in_iptables(host).during(STEP)?)
 }
 
 fn has_metrics_port() -> bool {
@@ -60,25 +29,23 @@ fn has_metrics_port() -> bool {
         .unwrap_or_else(|_| listeners::tcp().iter().any(|at| at.port() == METRICS_PORT))
 }
 
-/// In mode nftables, or through iptables-nft.
-fn is_in_nftables() -> Result<bool, Error> {
-    const STEP: &str = "look for kube-proxy's rules";
-    let mut nftables = Nftables::open()?;
+fn is_in_iptables(host: &Host) -> io::Result<bool> {
     for family in FAMILIES {
-        let output = nftables
-            .rules(&TableId::new(family, "nat"), Some("OUTPUT"))
-            .during(STEP)?;
-        if output.iter().any(|rule| rule.mentions(IPTABLES_CHAIN))
-            || nftables
-                .has_table(&TableId::new(family, NFTABLES_TABLE))
-                .during(STEP)?
-        {
+        let mut reader = host.rules(family, Depth::Chains)?;
+        let nat = TableId::new(family, "nat");
+        if has_jump(&mut reader, &Table::Nftables(nat.clone()))? {
+            return Ok(true);
+        }
+        reader.readable_legacy_chains("nat")?;
+        if has_jump(&mut reader, &Table::Legacy(nat))? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn is_in_legacy(family: Family) -> Option<bool> {
-    Some(run_legacy(family, "--table nat --list-rules OUTPUT")?.contains(IPTABLES_CHAIN))
+fn has_jump(reader: &mut RuleReader, nat: &Table) -> io::Result<bool> {
+    let output = reader.chain(nat, "OUTPUT")?.rules;
+    let mut jumps = output.iter().flatten().filter_map(Step::next_chain);
+    Ok(jumps.any(|chain| chain == IPTABLES_CHAIN))
 }

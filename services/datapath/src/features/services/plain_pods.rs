@@ -1,7 +1,7 @@
 //! The pods whose network is still as Berth made it. Beside kube-proxy only they are translated, because a pod's own rules and routes
 //! expect the Service's address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,11 +11,11 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tracing::info;
 
 use super::layout::{Cookie, PLAIN_PODS, PodAddresses};
-use crate::Attachment;
-use crate::kernel::changes::{Changes, Subscription};
+use crate::host::monitor::NamespaceWatch;
 use crate::kernel::nftables::Nftables;
 use crate::kernel::{Kernel, bpf};
 use crate::model::error::{During, Error};
+use crate::{Attachment, Host};
 
 /// For what sends no notification: iptables-legacy outside the cgroup, and the end of a namespace.
 const SWEEP_EVERY: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(3);
 /// It has a lock of its own, so that a large update of Services does not delay it.
 #[derive(Debug)]
 pub struct PlainPods {
-    changes: Changes,
+    host: &'static Host,
     state: Mutex<State>,
 }
 
@@ -31,18 +31,18 @@ pub struct PlainPods {
 struct State {
     map: bpf::Map<Cookie, PodAddresses>,
     /// None = it was changed. It does not return, so a mesh that rewrites its rules is not bypassed meanwhile.
-    pods: BTreeMap<Cookie, Option<(Attachment, Subscription)>>,
+    pods: BTreeMap<Cookie, Option<(Attachment, NamespaceWatch)>>,
     swept_at: Instant,
 }
 
 impl PlainPods {
-    pub fn open(folder: &Path) -> Result<Self, Error> {
+    pub fn open(host: &'static Host, folder: &Path) -> Result<Self, Error> {
         // Each pod takes two descriptors, and the soft limit may be 1,024.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
         setrlimit(Resource::Nofile, limit).ok();
         Ok(Self {
-            changes: Changes::open().during("create an epoll instance")?,
+            host,
             state: Mutex::new(State {
                 map: PLAIN_PODS.open(folder)?,
                 pods: BTreeMap::new(),
@@ -72,8 +72,9 @@ impl PlainPods {
         let (subscription, addition) = namespace.inside(|kernel| {
             // First, so that no change falls between the two.
             let subscription = self
-                .changes
-                .subscribe(cookie)
+                .host
+                .monitor
+                .watch_namespace(cookie)
                 .during("watch the pod's network")?;
             Ok((subscription, find_addition(kernel, pod)?))
         })?;
@@ -90,9 +91,8 @@ impl PlainPods {
         Ok(())
     }
 
-    /// Waits up to a second, and removes the pods that have changed.
-    pub fn watch(&self) -> Result<(), Error> {
-        let notified = self.changes.wait().during("wait for changes in pods")?;
+    /// Removes the pods that have changed. The monitor has heard of those in `notified`.
+    pub fn check(&self, notified: &BTreeSet<Cookie>) -> Result<(), Error> {
         let State {
             map,
             pods,

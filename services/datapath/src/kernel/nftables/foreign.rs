@@ -90,7 +90,8 @@ impl ForeignChain {
 }
 
 impl Nftables {
-    pub fn active_foreign_tables(&mut self) -> io::Result<Vec<TableId>> {
+    /// Without the dormant ones.
+    pub fn foreign_tables(&mut self) -> io::Result<Vec<TableId>> {
         self.list(GET_TABLE, 0, Attributes::new(), |family, table| {
             foreign_table(family, table)
                 .filter(|_| find_number(table, &[2]).unwrap_or(0) & DORMANT == 0)

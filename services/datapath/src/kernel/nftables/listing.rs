@@ -6,7 +6,7 @@ use netlink_packet_core::NLM_F_DUMP;
 
 use super::rule::data;
 use super::transaction::SUBSYSTEM;
-use super::{Family, Nftables, Set, SetKind, Summary, Table, TableId};
+use super::{Nftables, Set, SetKind, Table, TableId};
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
 };
@@ -15,26 +15,13 @@ pub(super) const GET_TABLE: u16 = 1;
 pub(super) const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
 pub(super) const GET_ELEMENTS: u16 = 13;
-const INPUT_HOOK: [u8; 4] = 1u32.to_be_bytes();
-const FORWARD_HOOK: [u8; 4] = 2u32.to_be_bytes();
 pub(super) const DORMANT: u32 = 1;
 /// The kernel's time to list a set grows with the square of its size.
 const COUNTED_MAX: usize = 1_024;
-const DROP: [u8; 4] = [0; 4];
-
-/// A chain that sees forwarded packets, or those for the node itself.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BaseChain {
-    pub table: TableId,
-    pub name: String,
-    pub is_input: bool,
-    pub priority: i32,
-    pub has_drop_policy: bool,
-}
 
 /// One rule, still encoded.
 #[derive(Debug)]
-pub struct ListedRule(Vec<u8>);
+pub struct ListedRule(pub Vec<u8>);
 
 impl Nftables {
     pub(super) fn list<T>(
@@ -52,38 +39,6 @@ impl Nftables {
 
     pub fn has_table(&mut self, table: &TableId) -> io::Result<bool> {
         Ok(self.table(table)?.is_some())
-    }
-
-    /// Other programs' tables that see IP packets.
-    pub fn foreign_tables(&mut self) -> io::Result<Vec<TableId>> {
-        self.list(GET_TABLE, 0, Attributes::new(), |family, table| {
-            let mut families = [Family::Inet, Family::Ip, Family::Ip6, Family::Netdev].into_iter();
-            let name = find_text(table, &[1]).filter(|name| !name.starts_with("berth"))?;
-            Some(TableId::new(
-                families.find(|known| *known as u8 == family)?,
-                name,
-            ))
-        })
-    }
-
-    /// Each with its table and its hook's number. The kernel lists chains only for a whole family.
-    pub fn hooked_chains(&mut self, family: Family) -> io::Result<Vec<(TableId, String, u32)>> {
-        self.list(GET_CHAIN, family as u8, Attributes::new(), |_, chain| {
-            let hook = u32::from_be_bytes(*find(chain, &[4, 1])?.first_chunk()?);
-            let table = TableId::new(family, find_text(chain, &[1])?);
-            Some((table, find_text(chain, &[3])?.to_owned(), hook))
-        })
-    }
-
-    /// The chains that a verdict map jumps or goes to.
-    pub fn chains_of_map(&mut self, table: &TableId, map: &str) -> io::Result<Vec<String>> {
-        let filter = Attributes::new().text(1, &table.name).text(2, map);
-        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            let chains = attributes(find(list, &[3])?)
-                .filter_map(|(_, element)| find_text(element, &[2, 2, 2]));
-            Some(Vec::from_iter(chains.map(str::to_owned)))
-        });
-        Ok(lists?.concat())
     }
 
     /// Its attributes.
@@ -160,27 +115,6 @@ impl Nftables {
         });
         Ok(lists?.concat())
     }
-
-    /// Of all tables, and how many chains there are in all.
-    pub fn base_chains(&mut self) -> io::Result<(Vec<BaseChain>, usize)> {
-        let mut count = 0;
-        let found = self.list(GET_CHAIN, 0, Attributes::new(), |family, chain| {
-            count += 1;
-            let mut families = [Family::Inet, Family::Ip, Family::Ip6].into_iter();
-            let family = families.find(|known| *known as u8 == family)?;
-            let hook =
-                find(chain, &[4, 1]).filter(|hook| *hook == FORWARD_HOOK || *hook == INPUT_HOOK)?;
-            let priority = find(chain, &[4, 2]).and_then(|bytes| bytes.try_into().ok());
-            Some(BaseChain {
-                table: TableId::new(family, find_text(chain, &[1])?),
-                name: find_text(chain, &[3])?.to_owned(),
-                is_input: hook == INPUT_HOOK,
-                priority: priority.map_or(0, i32::from_be_bytes),
-                has_drop_policy: find(chain, &[5]) == Some(&DROP),
-            })
-        })?;
-        Ok((found, count))
-    }
 }
 
 fn packets(expression: &[u8]) -> Option<u64> {
@@ -196,18 +130,6 @@ impl ListedRule {
         attributes(find(&self.0, &[4])?).find_map(|(_, expression)| packets(expression))
     }
 
-    pub fn summary(&self) -> Summary {
-        Summary::of_expressions(find(&self.0, &[4]).unwrap_or_default())
-    }
-
-    /// Of the connection's original destination.
-    pub fn original(&self, family: Family) -> Summary {
-        Summary::original_of_expressions(
-            find(&self.0, &[4]).unwrap_or_default(),
-            family == Family::Ip6,
-        )
-    }
-
     pub fn handle(&self) -> Option<u64> {
         Some(u64::from_be_bytes(find(&self.0, &[3])?.try_into().ok()?))
     }
@@ -215,17 +137,6 @@ impl ListedRule {
     /// Whether a name, a comment or any other part of the rule has this text.
     pub fn mentions(&self, text: &str) -> bool {
         self.contains(text.as_bytes())
-    }
-
-    /// Whether it compares an address with these bytes. `nft` loads only the whole bytes of a prefix if it can.
-    pub fn has_address(&self, bytes: &[u8]) -> bool {
-        let loads = |offset| {
-            Attributes::new()
-                .number(3, offset)
-                .number(4, bytes.len() as u32)
-        };
-        let offsets = [8, 12, 16, 24].map(loads);
-        self.has_constant(bytes) && offsets.iter().any(|load| self.contains(&load.0))
     }
 
     /// Whether it compares with these bytes, or translates to them.
@@ -239,43 +150,5 @@ impl ListedRule {
 
     pub fn expressions(&self) -> impl Iterator<Item = &[u8]> {
         attributes(find(&self.0, &[4]).unwrap_or_default()).map(|(_, expression)| expression)
-    }
-
-    /// Whether it drops or rejects every packet that reaches it.
-    pub fn refuses_all(&self) -> bool {
-        let matters = |one: &&[u8]| !matches!(find_text(one, &[1]), Some("counter" | "log"));
-        self.expressions().find(matters).is_some_and(refuses)
-    }
-
-    /// Whether it drops or rejects some packets, or leaves the verdict to a map.
-    pub fn may_refuse(&self) -> bool {
-        self.expressions().any(refuses) || self.verdict_map().is_some()
-    }
-
-    /// The name of the map that gives its verdict.
-    pub fn verdict_map(&self) -> Option<&str> {
-        let lookup = self.expressions().find(|one| {
-            find_text(one, &[1]) == Some("lookup") && find(one, &[2, 3]) == Some(&[0; 4])
-        });
-        find_text(lookup?, &[2, 1])
-    }
-
-    /// The chain that it jumps or goes to.
-    pub fn next_chain(&self) -> Option<&str> {
-        let last = self
-            .expressions()
-            .last()
-            .filter(|one| find_text(one, &[1]) == Some("immediate"));
-        find_text(last?, &[2, 2, 2, 2])
-    }
-}
-
-fn refuses(expression: &[u8]) -> bool {
-    match find_text(expression, &[1]) {
-        Some("reject") => true,
-        // iptables' own extension.
-        Some("target") => find_text(expression, &[2, 1]) == Some("REJECT"),
-        Some("immediate") => find(expression, &[2, 2, 2, 1]) == Some(&DROP),
-        _ => false,
     }
 }

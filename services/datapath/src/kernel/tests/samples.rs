@@ -281,7 +281,13 @@ fn tables() -> Vec<Sample> {
     );
     vec![
         sample(&answer(0xa03, &[1], chain), || {
-            Some(nftables().base_chains().ok()?.0.pop()?.has_drop_policy)
+            Some(
+                nftables()
+                    .foreign_base_chains()
+                    .ok()?
+                    .pop()?
+                    .has_drop_policy,
+            )
         }),
         sample(&all, || nftables().has_table(&table()).ok()),
         sample(&all, || {
@@ -312,20 +318,16 @@ fn rules() -> Vec<Sample> {
         "immediate",
         list().nested(2, list().nested(2, list().number(1, 0))),
     ));
-    let reject = rule(expression("target", list().text(1, "REJECT")));
-    let refuses = || {
+    let has_handle = || {
         let rule = nftables().rules(&table(), None).ok()?.pop()?;
-        let is_named = rule.mentions("berth") || rule.has_address(&POD);
-        let is_last = rule.may_refuse() && rule.next_chain().is_none();
-        Some(is_last && rule.refuses_all() && rule.handle().is_some() && !is_named)
+        Some(rule.handle().is_some() && !rule.mentions("berth"))
     };
     let element = list()
         .nested(1, list().bytes(1, &[6; 40]))
         .nested(7, counter());
     let elements = answer(0xa0c, &[1], list().nested(3, list().nested(1, element)));
     vec![
-        sample(&drop, refuses),
-        sample(&reject, refuses),
+        sample(&drop, has_handle),
         sample(&[drop, elements].concat(), || {
             let mut denials = Denials::default();
             // The node adds up the tables of all its pods.
@@ -342,45 +344,11 @@ fn rules() -> Vec<Sample> {
 fn additions() -> Vec<Sample> {
     let route = [[2, 32, 0, 0], [255, 3, 254, 2], [0; 4]].map(u32::from_ne_bytes);
     let route = answer(24, &route, list().bytes(1, &POD));
-    let chain = list()
-        .text(1, "mesh")
-        .text(3, "early")
-        .nested(4, list().number(1, 0));
-    let steps = [
-        ("payload", list().number(2, 1).number(3, 16).number(4, 4)),
-        ("bitwise", list().nested(4, list().bytes(1, &[255; 4]))),
-        ("cmp", list().number(2, 0).nested(3, list().bytes(1, &POD))),
-        (
-            "match",
-            list().text(1, "addrtype").number(2, 1).bytes(3, &[0; 8]),
-        ),
-    ];
-    let steps = steps.into_iter().fold(list(), |all, (name, data)| {
-        all.nested(1, list().text(1, name).nested(2, data))
-    });
     vec![
         sample(&route, || {
             Some(kernel().local_networks(None).ok()?.pop()? == parse("10.88.0.7/32"))
         }),
         sample(&route, || kernel().has_foreign_routing().ok()),
-        sample(&answer(0xa03, &[1], chain), || {
-            let table = nftables().foreign_tables().ok()?.pop()?;
-            Some(
-                nftables().hooked_chains(table.family).ok()?
-                    == [(table.clone(), "early".into(), 0)],
-            )
-        }),
-        sample(&answer(0xa06, &[1], list().nested(4, steps)), || {
-            Some(
-                nftables()
-                    .rules(&table(), None)
-                    .ok()?
-                    .pop()?
-                    .summary()
-                    .network?
-                    == parse("10.88.0.7/32"),
-            )
-        }),
     ]
 }
 

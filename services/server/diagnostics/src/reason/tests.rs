@@ -108,7 +108,7 @@ fn the_table_has_the_words_of_other_crates() {
     const KINDS: [&str; 3] = ["Node", "Pod", "NetworkPolicy"];
     for (source, before) in [
         ("agent/src", "Problem::new(\""),
-        ("agent/src/health/diagnose.rs", "  \""),
+        ("agent/src/features/peers/diagnose.rs", "  \""),
         ("datapath/src", "Problem::new(\""),
         ("server/facts/src/audit/findings.rs", "=> \""),
         ("server/leader/src/scheduling/troubles.rs", "\""),

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::evaluate::{Chains, Finding, Packets, Seen, findings};
-use super::model::{BaseChain, ESTABLISHED, Field, Hook, Kind, LOCAL, NEW, UNICAST};
-use super::values::Values;
 use crate::features::fast_path::exceptions::EXCEPTIONS_MAX;
 use crate::features::fast_path::limits::{Exception, Protocol};
+use crate::host::rules::evaluate::{Chains, Finding, Packets, Seen, findings};
+use crate::host::rules::model::{BaseChain, ESTABLISHED, Field, Hook, LOCAL, NEW, UNICAST};
+use crate::host::rules::values::Values;
 use crate::model::settings::overlap;
 
 /// A finding with more of them costs all ports, or all pods.
@@ -87,7 +87,6 @@ impl Unproven {
         tunnel: &Tunnel,
         nodes: &[IpAddr],
         base: &BaseChain,
-        kind: Kind,
         chains: &mut Chains,
     ) -> io::Result<()> {
         if self.tunnel.is_some() || nodes.is_empty() {
@@ -116,7 +115,7 @@ impl Unproven {
         };
         self.tunnel = findings(base, packets, chains)?
             .iter()
-            .find(|found| kind == Kind::Filter || found.effect.may_translate())
+            .find(|found| !base.is_nat || found.effect.may_translate())
             .map(|found| cause(base, found));
         Ok(())
     }

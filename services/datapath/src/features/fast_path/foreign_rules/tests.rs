@@ -2,8 +2,11 @@
 
 use proptest::prelude::*;
 
-use super::values::Values;
 use super::*;
+use crate::host::rules::legacy::Listing;
+use crate::host::rules::values::Values;
+use crate::host::rules::{Lookups, expressions};
+use crate::kernel::nftables::{IpSet, ListedElement, Nftables, TableId};
 use crate::tests::parse;
 
 const ALL_TCP: &str = "TCP packets of 10.88.0.0/16";
@@ -11,7 +14,7 @@ const ALL_UDP: &str = "UDP packets of 10.88.0.0/16";
 const ALL_PINGS: &str = "pings of 10.88.0.0/16";
 
 /// An ipset's name is its one network.
-struct Sets;
+pub struct Sets;
 
 impl Lookups for Sets {
     fn set(&mut self, table: &TableId, name: &str) -> Option<Vec<ListedElement>> {
@@ -72,13 +75,7 @@ fn unproven(rules: &str) -> io::Result<Vec<String>> {
     let mut found = Unproven::default();
     for base in &listing.bases {
         found.check_pods(&group, base, &mut chains)?;
-        found.check_tunnel(
-            &tunnel,
-            &[parse("192.0.2.2")],
-            base,
-            Kind::Filter,
-            &mut chains,
-        )?;
+        found.check_tunnel(&tunnel, &[parse("192.0.2.2")], base, &mut chains)?;
     }
     let flows = found.flows.keys().map(ToString::to_string);
     Ok(flows
@@ -170,7 +167,7 @@ fn first_packets_are_not_always_enough() {
 /// Promise: a proof outlasts a few failed reads, but no more.
 #[test]
 fn a_busy_lock_is_waited_out() {
-    let mut last = monitor::LastProof::default();
+    let mut last = LastProof::default();
     let bypass = Bypass::default();
     let busy = || Err(io::Error::other("busy"));
     assert!(last.update(&bypass, busy()).is_err());

@@ -40,7 +40,7 @@ fn cluster() -> ClusterState {
     state
 }
 
-fn host() -> Host {
+fn underlay() -> Underlay {
     let link = |index, name: &str| Link {
         index,
         name: name.into(),
@@ -52,7 +52,7 @@ fn host() -> Host {
         kind: LinkKind::Default,
         is_strict: false,
     };
-    Host {
+    Underlay {
         networks: NodeNetworks {
             macs: Vec::new(),
             bridges: Default::default(),
@@ -70,7 +70,7 @@ fn host() -> Host {
     }
 }
 
-fn plan(state: &ClusterState, host: &Host, direct_routes: bool) -> Plan {
+fn plan(state: &ClusterState, underlay: &Underlay, direct_routes: bool) -> Plan {
     let overlay = OverlaySettings {
         direct_routes,
         port: 4789,
@@ -80,7 +80,7 @@ fn plan(state: &ClusterState, host: &Host, direct_routes: bool) -> Plan {
         overlay: Some(overlay),
         ..Settings::default()
     };
-    Plan::new(state, &settings, host)
+    Plan::new(state, &settings, underlay)
 }
 
 /// The link and the gateway of the route to an address on a node.
@@ -94,7 +94,7 @@ fn hop(plan: &Plan, address: &str, node: NodeId) -> Option<(u32, IpAddr)> {
 /// Promise: only addresses of the overlay's own networks on other nodes get a route, and each gateway leads to its node.
 #[test]
 fn remote_addresses_go_through_the_tunnel() {
-    let plan = plan(&cluster(), &host(), false);
+    let plan = plan(&cluster(), &underlay(), false);
     for address in ["10.88.0.7", "fd00:88::7"] {
         assert_eq!(hop(&plan, address, 1), None);
         let (link, address) = hop(&plan, address, 3).expect("a route");
@@ -111,8 +111,8 @@ fn remote_addresses_go_through_the_tunnel() {
 /// Promise: direct routes are used only for nodes on the same link, and need no VXLAN in the kernel.
 #[test]
 fn direct_routes_stay_on_the_link() {
-    let mut host = host();
-    let with_device = plan(&cluster(), &host, true);
+    let mut underlay = underlay();
+    let with_device = plan(&cluster(), &underlay, true);
     assert_eq!(
         hop(&with_device, "fd00:88::7", 2),
         Some((2, ip("2001:db8::2")))
@@ -121,8 +121,8 @@ fn direct_routes_stay_on_the_link() {
         hop(&with_device, "10.88.0.7", 3),
         Some((3, ip("198.51.100.3")))
     );
-    host.device = None;
-    let without = plan(&cluster(), &host, true);
+    underlay.device = None;
+    let without = plan(&cluster(), &underlay, true);
     assert_eq!(hop(&without, "10.88.0.7", 2), Some((2, ip("192.0.2.2"))));
     assert_eq!(hop(&without, "10.88.0.7", 3), None);
 }
@@ -130,9 +130,9 @@ fn direct_routes_stay_on_the_link() {
 /// Promise: a VPN's link cannot carry direct routes, so nodes in its network get the tunnel.
 #[test]
 fn an_uplink_without_arp_gets_the_tunnel() {
-    let mut host = host();
-    host.uplink.link.lacks_arp = true;
-    let plan = plan(&cluster(), &host, true);
+    let mut underlay = underlay();
+    underlay.uplink.link.lacks_arp = true;
+    let plan = plan(&cluster(), &underlay, true);
     assert_eq!(hop(&plan, "10.88.0.7", 2), Some((3, ip("192.0.2.2"))));
 }
 
@@ -142,7 +142,7 @@ fn unusable_peers_and_subnets_are_left_out() {
     let changed = |change: fn(&mut Peer)| {
         let mut state = cluster();
         change(state.nodes.get_mut(&2).expect("it is there"));
-        hop(&plan(&state, &host(), false), "10.88.0.7", 2)
+        hop(&plan(&state, &underlay(), false), "10.88.0.7", 2)
     };
     assert!(changed(|_| {}).is_some());
     assert_eq!(changed(|peer| peer.vxlan_port = 0), None);
@@ -152,7 +152,7 @@ fn unusable_peers_and_subnets_are_left_out() {
     state
         .subnets
         .insert(net("192.0.2.0/24"), vec!["pods".into()]);
-    assert_eq!(plan(&state, &host(), false).subnets.len(), 2);
+    assert_eq!(plan(&state, &underlay(), false).subnets.len(), 2);
 }
 
 /// Promise: a static address is accepted only from the MAC of the node that has it now.
@@ -161,7 +161,7 @@ fn a_static_address_is_tied_to_its_node() {
     let mut state = cluster();
     let mut senders = |location| {
         state.locate(ip("10.88.0.7"), location);
-        let table = filter::table(&state, &plan(&state, &host(), false), 4789);
+        let table = filter::table(&state, &plan(&state, &underlay(), false), 4789);
         let mut sets = table.sets.into_iter();
         let set = sets.find(|set| set.name == "static_senders4");
         Vec::from_iter(set.expect("it is there").elements.iter().cloned())
@@ -199,7 +199,7 @@ fn the_filter_is_golden() {
                 }),
             );
         }
-        filter::table(&state, &plan(&state, &host(), false), 4789)
+        filter::table(&state, &plan(&state, &underlay(), false), 4789)
     });
     assert_golden("overlay", &nft::table(&before));
     let changes = update::between(&before, &after).expect("no replacement");
@@ -228,7 +228,7 @@ fn other_hosts_ranges_stay_reachable() {
         let (mut state, to) = (cluster(), net(subnet));
         state.subnets.insert(to, vec!["pods".into()]);
         state.outside.extend(outside.map(|outside| (to, outside)));
-        let (plan, metric) = (plan(&state, &host(), false), UNREACHABLE_METRIC);
+        let (plan, metric) = (plan(&state, &underlay(), false), UNREACHABLE_METRIC);
         assert_eq!(
             plan.items.contains(&Item::Unreachable { to, metric }),
             is_refused,
@@ -251,7 +251,7 @@ fn the_api_server_stays_reachable() {
             }),
             ..Settings::default()
         };
-        let ranges = PodRanges::of(&[subnet], &cluster(), &settings, &host().networks);
+        let ranges = PodRanges::of(&[subnet], &cluster(), &settings, &underlay().networks);
         assert_eq!(ranges.exclusive.contains(&subnet), api_service_ip.is_none());
     }
 }
@@ -272,24 +272,27 @@ fn nodes_and_routers_are_never_pods() {
             }),
         );
     }
-    let plan = plan(&state, &host(), false);
+    let plan = plan(&state, &underlay(), false);
     let routed = ["192.0.2.2", "192.0.2.254", "192.0.2.8"].map(|to| hop(&plan, to, 3).is_some());
     assert_eq!(routed, [false, false, true]);
-    assert_eq!(plan.sources(lan, &state, &host()), [net("192.0.2.7/32")]);
+    assert_eq!(
+        plan.sources(lan, &state, &underlay()),
+        [net("192.0.2.7/32")]
+    );
 }
 
 /// Promise: a second card's reverse-path filter becomes loose for pods that show their own addresses, and not before (control).
 #[test]
 fn a_second_card_accepts_unmasqueraded_pods() {
-    let (mut state, mut host) = (cluster(), host());
-    host.networks.all.push(Network {
+    let (mut state, mut underlay) = (cluster(), underlay());
+    underlay.networks.all.push(Network {
         address: net("172.20.0.1/24"),
         link: "eth1".into(),
         kind: LinkKind::Card,
         is_strict: true,
     });
     let loose = set("ipv4/conf", "eth1", "rp_filter", "2");
-    assert!(!plan(&state, &host, false).items.contains(&loose));
+    assert!(!plan(&state, &underlay, false).items.contains(&loose));
     state.outside.insert(net("10.88.0.0/16"), on_the_link());
-    assert!(plan(&state, &host, false).items.contains(&loose));
+    assert!(plan(&state, &underlay, false).items.contains(&loose));
 }

@@ -1,4 +1,15 @@
 use super::*;
+use crate::features::fast_path::foreign_rules::tests::Sets;
+use crate::host::rules::legacy::Listing;
+use crate::kernel::nftables::TableId;
+
+fn in_listing(listed: &str, chain: &str) -> io::Result<Vec<Destination>> {
+    let table = TableId::new(Family::Ip, "mangle");
+    let listing = Listing::new(&table, &format!("-P {chain} ACCEPT\n{listed}"));
+    follow(&listing.bases[0], false, &mut |_, name| {
+        Ok(listing.rules(name, &mut Sets).into())
+    })
+}
 
 /// Promise: rules count by what they match, also behind a jump. Those of kube-proxy and of host ports do not.
 #[test]
@@ -10,7 +21,7 @@ fn only_foreign_rules_divert() {
 -A KUBE-SERVICES -d 10.96.0.1/32 -j DNAT --to-destination 10.0.0.1
 -A DOCKER -j DNAT --to-destination 172.17.0.2
 -A PROXY ! -d 10.0.0.0/24 -j REDIRECT"#;
-    let found = in_listing(listed, Hook::Prerouting);
+    let found = in_listing(listed, "PREROUTING");
     let found = Vec::from_iter(found.expect("listed").iter().map(ToString::to_string));
     assert_eq!(found, ["10.96.0.10/32", "any address port 80"]);
 }
@@ -19,24 +30,20 @@ fn only_foreign_rules_divert() {
 #[test]
 fn rules_count_by_their_hook() {
     for (hook, rule, expected) in [
+        ("PREROUTING", "-m set --match-set closed dst", "any address"),
+        ("PREROUTING", "-m set --match-set banned src", ""),
+        ("PREROUTING", "! -d 10.88.0.0/16", "any address"),
+        ("PREROUTING", "-p tcp --dport 80", "any address port 80"),
+        ("PREROUTING", "-p udp --dports 53,123", ""),
+        ("INPUT", "-d 10.96.0.0/16", "10.96.0.0/16"),
+        ("FORWARD", "-d 10.96.0.0/16", ""),
         (
-            Hook::Prerouting,
-            "-m set --match-set closed dst",
-            "any address",
-        ),
-        (Hook::Prerouting, "-m set --match-set banned src", ""),
-        (Hook::Prerouting, "! -d 10.88.0.0/16", "any address"),
-        (Hook::Prerouting, "-p tcp --dport 80", "any address port 80"),
-        (Hook::Prerouting, "-p udp --dports 53,123", ""),
-        (Hook::Input, "-d 10.96.0.0/16", "10.96.0.0/16"),
-        (Hook::Forward, "-d 10.96.0.0/16", ""),
-        (
-            Hook::Forward,
+            "FORWARD",
             "--dport 8080 --ctorigdst 10.96.0.7",
             "10.96.0.7/32",
         ),
     ] {
-        let listed = format!("-A {} {rule} -j DROP", hook.iptables_chain());
+        let listed = format!("-A {hook} {rule} -j DROP");
         let found = in_listing(&listed, hook).expect("listed");
         assert_eq!(
             String::from_iter(found.iter().map(ToString::to_string)),

@@ -58,10 +58,7 @@ pub fn all() -> Vec<Sample> {
     vec![
         sample(&answer(0xa03, &[5], chain), || {
             let chain = nftables().foreign_base_chains().ok()?.pop()?;
-            Some(
-                chain.links == ["eth0"]
-                    && nftables().active_foreign_tables().ok()? == [chain.table],
-            )
+            Some(chain.links == ["eth0"] && nftables().foreign_tables().ok()? == [chain.table])
         }),
         sample(&set, || {
             Some(nftables().elements(&table(), "pods").ok()?.pop()?.last == [10, 88, 255, 255])

@@ -1,0 +1,170 @@
+//! Tells hosts outside the cluster which addresses are on this node. `plan` decides; `link` and the BGP speaker carry it out.
+
+mod defence;
+mod defender;
+mod link;
+mod plan;
+mod probe;
+mod report;
+mod round;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use berth_datapath::echo::Echoes;
+use berth_datapath::{Error, Problem, Topic, announce};
+use berth_proto::v1::{AddressProbe, OutsideReport};
+use ipnet::IpNet;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use super::Feature;
+use crate::clock::boot_time_ms;
+use crate::cluster::Cluster;
+use crate::features::bgp::Bgp;
+use crate::kernel::Kernel;
+use crate::mutex::Mutex;
+use crate::pods::Pods;
+use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::session::Session;
+use crate::watch::Streams;
+use defender::Defender;
+use probe::Prober;
+use round::Rounds;
+
+pub(super) const FEATURE: Feature = Feature {
+    reconcilers: |parts| {
+        let announcer = parts.announcer;
+        let prober = Prober::new(announcer, parts.probes_announced);
+        vec![
+            Box::new(Announcements {
+                announcer,
+                due_ms: None,
+            }),
+            Box::new(prober),
+        ]
+    },
+    remove: || announce::retain(&BTreeSet::new()).and(Echoes::remove()),
+};
+
+/// Follows the ledger, the pods, the session and the node's links.
+struct Announcements {
+    announcer: &'static Announcer,
+    /// When the next round is due. None = the node has no announced subnet, and waits only for the stream.
+    due_ms: Option<u64>,
+}
+
+/// The parts that a round reads and changes.
+#[derive(Clone, Copy)]
+pub struct Parts {
+    pub session: &'static Session,
+    pub pods: &'static Pods,
+    pub kernel: &'static Kernel,
+    pub cluster: &'static Cluster,
+    pub streams: &'static Streams,
+    pub bgp: &'static Bgp,
+}
+
+pub struct Announcer {
+    parts: Parts,
+    rounds: Mutex<Rounds>,
+    defender: Defender,
+    status: watch::Sender<Status>,
+    probes: watch::Sender<Vec<AddressProbe>>,
+    /// What the last renewal carried.
+    reported: Mutex<OutsideReport>,
+}
+
+/// The result of the last round.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Status {
+    /// The running pods' addresses in announced subnets.
+    announced: BTreeSet<IpAddr>,
+    on_link: Vec<IpAddr>,
+    bgp_prefixes: Vec<IpNet>,
+    problems: BTreeSet<Problem>,
+}
+
+impl Announcer {
+    /// It changes nothing yet, so what an earlier run announced stands.
+    pub fn new(parts: Parts) -> Self {
+        let defender = Defender::new(parts);
+        Self {
+            parts,
+            rounds: Mutex::new(Rounds::new(parts, defender.clone())),
+            defender,
+            status: watch::Sender::default(),
+            probes: watch::Sender::default(),
+            reported: Mutex::default(),
+        }
+    }
+
+    /// Returns when the announcements reflect an ADD or a DEL of these addresses.
+    pub async fn refresh(&'static self, addresses: &[IpAddr]) {
+        let cluster = self.parts.cluster;
+        if addresses
+            .iter()
+            .any(|at| cluster.mirror().outside_of(*at).is_some())
+        {
+            // After a panic the next regular round tries again.
+            drop(spawn_blocking(|| self.round(&Cause::Signal(Signal::Pods))).await);
+        }
+    }
+
+    /// The node may be shutting down, so routers should prefer other nodes for the subnets. Nothing is withdrawn.
+    pub async fn stop(&self) {
+        self.parts.bgp.stop(plan::STALE_SUBNET_MED).await;
+    }
+
+    /// Returns when the next one is due. Blocks.
+    fn round(&self, cause: &Cause) -> Option<u64> {
+        let mut rounds = self.rounds.lock();
+        let before = self.status.borrow().clone();
+        if let Some(status) = rounds.run(cause, &before).filter(|new| *new != before) {
+            self.status.send_replace(status);
+        }
+        rounds.due_ms()
+    }
+}
+
+impl Reconciler for Announcements {
+    fn task(&self) -> &'static str {
+        "update the announced addresses"
+    }
+
+    fn triggers(&self) -> Triggers {
+        let Announcer {
+            parts, defender, ..
+        } = self.announcer;
+        Triggers::default()
+            .on(Signal::Cluster, parts.cluster.changed())
+            .on(Signal::Pods, parts.kernel.links.changed())
+            .on(Signal::Other, parts.session.state.subscribe())
+            .on(Signal::Other, defender.conflicts.subscribe())
+            .on_host(Topic::Links)
+    }
+
+    fn is_concerned(&mut self, cause: &Cause) -> bool {
+        match cause {
+            Cause::Signal(Signal::Cluster) => true,
+            Cause::Host(changes) if changes.links.is_empty() => false,
+            _ => self.due_ms.is_some(),
+        }
+    }
+
+    fn reconcile(&mut self, cause: &Cause) -> Result<Vec<Problem>, Error> {
+        let announcer = self.announcer;
+        self.due_ms = announcer.round(cause);
+        let mut problems = announcer.status.borrow().problems.clone();
+        problems.extend(announcer.defender.problems());
+        problems.extend(announcer.parts.bgp.problems());
+        Ok(Vec::from_iter(problems))
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        Some(Duration::from_millis(
+            self.due_ms?.saturating_sub(boot_time_ms()),
+        ))
+    }
+}

@@ -1,0 +1,164 @@
+//! Watches the announced addresses on their links, and reports conflicts. Its thread and sockets exist only while there are such addresses.
+
+mod worker;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use berth_datapath::announce::{Interface, is_in_networks};
+use berth_datapath::{Announce, Mac, Problem};
+use rustix::event::{EventfdFlags, eventfd};
+
+use tokio::sync::watch;
+
+use super::Parts;
+use super::defence::Defence;
+use super::plan::{Assigned, Observed};
+use super::round::EVERY_MS;
+use crate::mutex::Mutex;
+use worker::Worker;
+
+/// An agent that was frozen must not act on what it knew before.
+const CONFIRMED_FOR_MS: u64 = 2 * EVERY_MS;
+/// A node reports few problems, and more of these have one cause.
+const CONFLICTS_NAMED_MAX: usize = 8;
+
+#[derive(Clone)]
+pub struct Defender {
+    parts: Parts,
+    shared: Arc<Mutex<Shared>>,
+    /// Signals that a conflict has begun or ended.
+    pub conflicts: watch::Sender<()>,
+}
+
+#[derive(Default)]
+struct Shared {
+    defence: Defence,
+    watched: BTreeMap<IpAddr, Watched>,
+    /// The thread's eventfd, while it runs.
+    wake: Option<Arc<OwnedFd>>,
+    error: Option<String>,
+}
+
+struct Watched {
+    link: Interface,
+    /// False = BGP announces it. The node does not answer for it, so it must not enter the neighbours' caches.
+    is_on_link: bool,
+}
+
+impl Defender {
+    pub fn new(parts: Parts) -> Self {
+        let shared = Shared {
+            defence: Defence::new(parts.kernel.dad.wait.is_some()),
+            ..Shared::default()
+        };
+        Self {
+            parts,
+            conflicts: watch::Sender::default(),
+            shared: Arc::new(Mutex::new(shared)),
+        }
+    }
+
+    /// Takes what a round found at `seen_ms`. Once this returns, nothing is sent for any other address. Blocks.
+    pub fn set(
+        &self,
+        on_link: &BTreeMap<IpAddr, Interface>,
+        assigned: &Assigned,
+        observed: &Observed,
+        seen_ms: u64,
+    ) {
+        let mut links = self.bgp_links(assigned, observed);
+        links.extend(on_link.clone());
+        links.retain(|_, link| link.is_up());
+        let mut shared = self.shared.lock();
+        shared.defence.set(links.keys().copied(), seen_ms);
+        shared.watched.clear();
+        for (address, link) in links {
+            let is_on_link = on_link.contains_key(&address);
+            shared.watched.insert(address, Watched { link, is_on_link });
+        }
+        let is_confirmed = observed.is_connected && observed.is_stream_current;
+        let until_ms = if is_confirmed {
+            seen_ms + CONFIRMED_FOR_MS
+        } else {
+            0
+        };
+        shared.defence.confirm_until(until_ms);
+        if let Err(error) = self.wake(&mut shared) {
+            shared.error = Some(error.to_string());
+        }
+    }
+
+    /// For the health check.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let conflicts = self.shared.lock().defence.conflicts();
+        for (address, host) in conflicts.into_iter().take(CONFLICTS_NAMED_MAX) {
+            problems.extend(self.describe(address, host));
+        }
+        let shared = self.shared.lock();
+        if let Some(error) = shared.error.as_ref().filter(|_| !shared.watched.is_empty()) {
+            let message = format!(
+                "this node cannot watch its announced addresses for other hosts that take them: {error}; check that berth-agent has the \
+                 capability NET_RAW, and restart it"
+            );
+            problems.push(Problem::new("AnnouncementFailed", message));
+        }
+        problems
+    }
+
+    /// The addresses that BGP announces out of a network of the node, where another host may take them.
+    fn bgp_links(&self, assigned: &Assigned, observed: &Observed) -> BTreeMap<IpAddr, Interface> {
+        let mut links = BTreeMap::new();
+        for (&subnet, outside) in &assigned.subnets {
+            if outside.announce != Announce::Bgp || !is_in_networks(subnet, &observed.networks) {
+                continue;
+            }
+            let all = assigned.addresses.iter();
+            let live = Vec::from_iter(
+                all.filter(|(at, one)| one.subnet == subnet && observed.is_live(**at, one)),
+            );
+            if !live.is_empty()
+                && let Ok(link) =
+                    Interface::of_subnet(&self.parts.cluster.settings, &assigned.subnets, subnet)
+            {
+                links.extend(live.into_iter().map(|(at, _)| (*at, link.clone())));
+            }
+        }
+        links
+    }
+
+    fn wake(&self, shared: &mut Shared) -> io::Result<()> {
+        if let Some(wake) = &shared.wake {
+            rustix::io::write(wake, &1_u64.to_ne_bytes())?;
+        } else if !shared.watched.is_empty() {
+            let wake = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
+            let worker = Worker::new(self, Arc::clone(&wake));
+            let thread = std::thread::Builder::new().name("defender".into());
+            thread.spawn(move || worker.run())?;
+            shared.wake = Some(wake);
+        }
+        Ok(())
+    }
+
+    fn describe(&self, address: IpAddr, host: Mac) -> Option<Problem> {
+        let link = self.shared.lock().watched.get(&address)?.link.clone();
+        let attachments = self.parts.pods.attachments();
+        let (key, allocation) = attachments
+            .iter()
+            .find(|(_, one)| one.addresses.contains(&address))?;
+        let holder = match &allocation.pod {
+            Some(pod) if !pod.name.is_empty() => format!("pod {}/{}", pod.namespace, pod.name),
+            _ => format!("container {}", key.container_id),
+        };
+        let message = format!(
+            "address conflict on {}: the host {host} also uses {address}, the address of {holder}, and may get its packets. The pod \
+             keeps the address; give that host another one, and take the vSwitch's range out of DHCP and load balancer pools",
+            link.name()
+        );
+        Some(Problem::new("AddressConflict", message))
+    }
+}

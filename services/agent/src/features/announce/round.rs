@@ -1,0 +1,210 @@
+//! One round: reads the node's state, makes the plan, and hands it to the link announcer and the BGP speaker. Blocks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use berth_datapath::announce::{Interface, node_networks, routed_addresses};
+use berth_datapath::{Error, Problem};
+use berth_proto::v1::BgpPeer;
+
+use super::defender::Defender;
+use super::link::LinkAnnouncer;
+use super::plan::{Assigned, Observed, Plan};
+use super::{Parts, Status};
+use crate::clock::boot_time_ms;
+use crate::runner::{Cause, Signal};
+use crate::session::state::Right;
+use crate::watch::CURRENT_FOR_MS;
+
+/// No event tells of an expired lease, or of an entry that another program has removed.
+pub const EVERY_MS: u64 = 5_000;
+/// A router drops what the first routes after a restart lack. So they wait this long for servers that seem to be down,
+const OFFLINE_START_MS: u64 = 5_000;
+/// and this long for servers that answer.
+const SLOW_START_MS: u64 = 30_000;
+
+pub struct Rounds {
+    parts: Parts,
+    link: LinkAnnouncer,
+    defender: Defender,
+    started_ms: u64,
+    last_ms: u64,
+    /// Of the last round, if it had no problem.
+    last: Option<Input>,
+    was_connected: bool,
+    has_started_bgp: bool,
+}
+
+#[derive(PartialEq)]
+struct Input {
+    assigned: Assigned,
+    peers: Vec<BgpPeer>,
+    /// The servers have sent both the stream and the node's allocations in this run, and the carried subnets are known.
+    is_synced: bool,
+}
+
+impl Rounds {
+    pub fn new(parts: Parts, defender: Defender) -> Self {
+        Self {
+            parts,
+            link: LinkAnnouncer::default(),
+            defender,
+            started_ms: boot_time_ms(),
+            last_ms: 0,
+            last: None,
+            was_connected: false,
+            has_started_bgp: false,
+        }
+    }
+
+    /// None = there was nothing to do.
+    pub fn run(&mut self, cause: &Cause, before: &Status) -> Option<Status> {
+        let input = self.input();
+        // Most updates concern other nodes, and need no look at the kernel.
+        if matches!(cause, Cause::Signal(Signal::Cluster)) && input == self.last {
+            return None;
+        }
+        self.last_ms = boot_time_ms();
+        let input = input?;
+        if let Cause::Host(changes) = cause {
+            self.link.repeat(|link| changes.links.contains(link));
+        }
+        let status = match self.observe(&input.assigned) {
+            Ok(observed) => self.apply(&input, &observed),
+            Err(error) => {
+                // Drops the schedules, which would stay overdue.
+                self.link.repeat(|_| true);
+                Status {
+                    problems: [failure(&error)].into(),
+                    ..before.clone()
+                }
+            }
+        };
+        self.last = status.problems.is_empty().then_some(input);
+        Some(status)
+    }
+
+    /// None = only the stream can bring work.
+    pub fn due_ms(&self) -> Option<u64> {
+        let is_idle = match &self.last {
+            Some(last) => self.has_started_bgp && last.assigned.subnets.is_empty(),
+            None => self.parts.cluster.mirror().revision == 0,
+        };
+        let regular_ms = self.last_ms + EVERY_MS;
+        (!is_idle).then(|| regular_ms.min(self.link.due_ms().unwrap_or(u64::MAX)))
+    }
+
+    /// None after a lost state folder, until the servers have spoken. What the kernel and the routers have then stays.
+    fn input(&self) -> Option<Input> {
+        let Parts { cluster, pods, .. } = self.parts;
+        // Under this lock no update is half applied, so the first routes lack no carried subnet.
+        let _routes = (!self.has_started_bgp).then(|| cluster.routes());
+        // Only the first check of the peers says which routed subnets are behind a router.
+        let is_checked = cluster.settings.overlay.is_some() || cluster.report.borrow().is_some();
+        let carried = cluster.carried_subnets();
+        let attachments = pods.attachments();
+        let mirror = cluster.mirror();
+        (mirror.revision > 0 && attachments.is_exhaustive()).then(|| Input {
+            assigned: Assigned::new(&mirror, attachments.iter().map(|(_, one)| one), carried),
+            peers: mirror.bgp_peers.clone(),
+            is_synced: is_checked && mirror.is_current && attachments.is_synced(),
+        })
+    }
+
+    fn observe(&self, assigned: &Assigned) -> Result<Observed, Error> {
+        let Parts {
+            kernel,
+            session,
+            streams,
+            ..
+        } = self.parts;
+        let mut observed = Observed {
+            networks: node_networks()?,
+            ..Observed::default()
+        };
+        if !assigned.addresses.is_empty() {
+            observed.routed = routed_addresses()?;
+            if let Some(fences) = &kernel.fences {
+                observed.leases = fences.leases().map_err(|source| Error::System {
+                    step: "read the leases of static addresses".into(),
+                    source,
+                })?;
+            } else {
+                // On a node that cannot fence, addresses move as with fencing "manual".
+                observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
+            }
+        }
+        observed.is_connected = session.right() != Right::None && !self.has_trouble();
+        // The first update is confirmed only after it has been applied.
+        let confirmed_ms = streams.routes.confirmed_at_ms().unwrap_or(self.last_ms);
+        observed.is_stream_current =
+            assigned.is_confirmed && self.last_ms < confirmed_ms + CURRENT_FOR_MS;
+        Ok(observed)
+    }
+
+    fn apply(&mut self, input: &Input, observed: &Observed) -> Status {
+        let (plan, mut status) = (Plan::new(&input.assigned, observed), Status::default());
+        let limit_ms = match self.has_trouble() {
+            true => OFFLINE_START_MS,
+            false => SLOW_START_MS,
+        };
+        // A lease that ended while the agent was down returns with the first renewal.
+        let is_renewed = observed.is_connected && observed.leases.values().all(|runs| *runs);
+        self.has_started_bgp |=
+            input.is_synced && is_renewed || self.last_ms >= self.started_ms + limit_ms;
+        if self.has_started_bgp {
+            self.parts
+                .bgp
+                .set(&input.peers, &input.assigned.subnets, plan.bgp.clone());
+            status.bgp_prefixes = plan.bgp.keys().copied().collect();
+        }
+        let held = input.assigned.addresses.iter();
+        let live = held.filter(|(address, holding)| observed.is_live(**address, holding));
+        status.announced = live.map(|(address, _)| *address).collect();
+        let was_connected = std::mem::replace(&mut self.was_connected, observed.is_connected);
+        if observed.is_connected && !was_connected {
+            self.link.repeat(|_| true);
+        }
+        let wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
+        match self.link.apply(&wanted, &plan.passive, boot_time_ms()) {
+            Ok(()) => {
+                let answered = wanted.iter().filter(|(_, link)| link.is_up());
+                status.on_link = answered.map(|(address, _)| *address).collect();
+            }
+            Err(error) => status.problems.extend([failure(&error)]),
+        }
+        self.defender
+            .set(&wanted, &input.assigned, observed, self.last_ms);
+        status
+    }
+
+    fn interfaces(
+        &self,
+        plan: &Plan,
+        assigned: &Assigned,
+        problems: &mut BTreeSet<Problem>,
+    ) -> BTreeMap<IpAddr, Interface> {
+        let mut wanted = BTreeMap::new();
+        for subnet in BTreeSet::from_iter(plan.on_link.values()) {
+            match Interface::of_subnet(&self.parts.cluster.settings, &assigned.subnets, *subnet) {
+                Ok(link) => {
+                    problems.extend(link.check_up().err().as_ref().map(failure));
+                    let addresses = plan.on_link.keys().filter(|at| subnet.contains(*at));
+                    wanted.extend(addresses.map(|at| (*at, link.clone())));
+                }
+                Err(error) => problems.extend([failure(&error)]),
+            }
+        }
+        wanted
+    }
+
+    fn has_trouble(&self) -> bool {
+        self.parts.session.state.borrow().trouble().is_some()
+    }
+}
+
+fn failure(error: &Error) -> Problem {
+    let message =
+        format!("hosts outside the cluster may not reach this node's announced addresses: {error}");
+    Problem::new("AnnouncementFailed", message)
+}

@@ -1,0 +1,140 @@
+//! Keeps the routes by which packets from announced addresses leave. No ADD waits for it: a subnet has its routes before its first pod.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_datapath::egress::{self, BgpRouter, Input, SessionState, SourceRoutes};
+use berth_datapath::{Error, Problem, Topic};
+use berth_proto::v1::BgpSession;
+use tokio::time::{Instant, timeout};
+
+use super::bgp::{is_established, peers};
+use super::{Feature, Parts};
+use crate::runner::{Cause, Reconciler, Signal, Triggers};
+
+/// The saved state may be older than the kernel's, so the servers get this long to confirm it.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
+/// After a start, a peer keeps its routes this long without a session.
+const ESTABLISHED_WITHIN: Duration = Duration::from_secs(60);
+/// The same after a session has ended. It outlasts the speaker's pause for another program that listens.
+const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
+
+pub(super) const FEATURE: Feature = Feature {
+    reconcilers: |parts| {
+        vec![Box::new(Egress {
+            parts,
+            routes: SourceRoutes::default(),
+            input: Input::default(),
+            started_at: None,
+            lost_at: BTreeMap::new(),
+        })]
+    },
+    remove: egress::remove,
+};
+
+/// Follows the ledger, the BGP sessions and the routers.
+struct Egress {
+    parts: &'static Parts,
+    routes: SourceRoutes,
+    /// The input of the last round.
+    input: Input,
+    /// When the first round began.
+    started_at: Option<Instant>,
+    /// For the peers that have had a session in this run. None = it is up.
+    lost_at: BTreeMap<String, Option<Instant>>,
+}
+
+impl Reconciler for Egress {
+    fn task(&self) -> &'static str {
+        "route packets from announced addresses"
+    }
+
+    fn triggers(&self) -> Triggers {
+        let Parts {
+            cluster,
+            links,
+            bgp,
+            ..
+        } = self.parts;
+        let has_state = async {
+            let mut updates = cluster.changed();
+            drop(updates.wait_for(|()| cluster.mirror().revision > 0).await);
+            let is_confirmed = updates.wait_for(|()| cluster.mirror().is_current);
+            drop(timeout(CONFIRMED_WITHIN, is_confirmed).await);
+        };
+        Triggers::default()
+            .after(has_state)
+            .on(Signal::Cluster, cluster.changed())
+            .on(Signal::Other, bgp.sessions())
+            .on(Signal::Pods, links.changed())
+            .on_host(Topic::Links)
+    }
+
+    fn is_concerned(&mut self, cause: &Cause) -> bool {
+        match cause {
+            Cause::Host(changes) => self.routes.uses_any(&changes.links),
+            Cause::Signal(Signal::Pods) => self.routes.follows_pods(),
+            _ => !self.read().routes_like(&self.input),
+        }
+    }
+
+    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
+        self.started_at.get_or_insert_with(Instant::now);
+        self.input = self.read();
+        let Parts { host, cluster, .. } = self.parts;
+        let problems = self.routes.reconcile(host, &cluster.settings, &self.input);
+        Ok(problems.unwrap_or_else(|error| {
+            let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
+            // A node that announces nothing need not have nftables.
+            Vec::from_iter((!self.input.is_empty()).then(|| Problem::new("AnnouncementFailed", message)))
+        }))
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        (!self.input.is_empty()).then(|| self.routes.pause())
+    }
+}
+
+impl Egress {
+    fn read(&mut self) -> Input {
+        let Parts { cluster, bgp, .. } = self.parts;
+        if cluster.mirror().state.outside.is_empty() {
+            return Input::default();
+        }
+        let sessions = bgp.sessions().borrow().clone();
+        let ranges = cluster.ranges();
+        let mirror = cluster.mirror();
+        let own = mirror
+            .bgp_peers
+            .iter()
+            .filter(|peer| peers::selects(peer, &mirror.state.own_name));
+        let routers = own.filter_map(|peer| {
+            Some(BgpRouter {
+                address: peer.peer_address.parse().ok()?,
+                is_single_hop_ebgp: peer.my_asn != peer.peer_asn && !peer.ebgp_multi_hop,
+                vswitches: peer.vswitches.clone(),
+                session: self.state(&peer.name, &sessions),
+            })
+        });
+        Input::new(&mirror.state, &cluster.settings, &ranges, routers.collect())
+    }
+
+    fn state(&mut self, peer: &str, sessions: &[BgpSession]) -> SessionState {
+        if sessions
+            .iter()
+            .any(|one| one.peer == peer && is_established(one))
+        {
+            self.lost_at.insert(peer.to_owned(), None);
+            return SessionState::Established;
+        }
+        let deadline = match self.lost_at.get_mut(peer) {
+            Some(lost_at) => *lost_at.get_or_insert_with(Instant::now) + RECONNECTED_WITHIN,
+            None => self.started_at.unwrap_or_else(Instant::now) + ESTABLISHED_WITHIN,
+        };
+        if Instant::now() < deadline {
+            SessionState::Restarting
+        } else {
+            SessionState::Down
+        }
+    }
+}

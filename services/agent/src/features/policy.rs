@@ -1,0 +1,246 @@
+//! NetworkPolicies on this node: the state that the servers send, and how it reaches the kernel before a pod starts.
+
+pub mod local;
+mod lookup;
+mod new_pod;
+pub mod report;
+mod stream;
+mod upkeep;
+
+pub use new_pod::{look_up_rules, wait_for_rules};
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::{fs, io};
+
+use berth_datapath::{Error, Node, PolicyMode};
+use berth_policy::NodeState;
+use berth_proto::v1::{PodIdentity, PolicyPod, PolicyUpdate, WatchPoliciesRequest};
+use prost::Message;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use crate::clock::boot_time_ms;
+use crate::journal;
+use crate::kernel::links::Links;
+use crate::mutex::Mutex;
+use crate::pods::Pods;
+use lookup::Lookup;
+pub(super) use upkeep::FEATURE;
+
+/// The servers take requests of up to 512 KiB, which is enough for 150,000 peers with two addresses each.
+const HELD_BYTES_MAX: usize = 500 << 10;
+/// If only the revision has changed. With an old one, a restart would cost the peers their rights that were bound anew since.
+const SAVE_EVERY_MS: u64 = 10_000;
+
+pub struct Policy {
+    pods: &'static Pods,
+    links: &'static Links,
+    /// None = they are off.
+    pub mode: Option<PolicyMode>,
+    file: PathBuf,
+    saved_at_ms: AtomicU64,
+    saved_revision: AtomicU64,
+    /// Has the rules that the node has worked out by itself.
+    local_file: PathBuf,
+    lookup: Lookup,
+    /// Sent after each change has reached the kernel. None = the node has no state yet.
+    applied: watch::Sender<Option<NodeState>>,
+    /// The stream is open, and has sent its snapshot. Else the state may be of long ago.
+    is_current: AtomicBool,
+    /// An ADD has waited for the stream in vain, and no pod has come since.
+    is_late: AtomicBool,
+    /// The last `PolicyUpdate.serial` that has come, and the last one that the kernel has.
+    received_serial: AtomicU64,
+    applied_serial: AtomicU64,
+    /// Why the kernel lacks the newest rules.
+    error: Mutex<Option<String>>,
+}
+
+impl Policy {
+    /// With the state that an earlier run saved. It changes nothing in the kernel.
+    pub fn open(
+        state_dir: &Path,
+        socket: &Path,
+        mode: Option<PolicyMode>,
+        pods: &'static Pods,
+        links: &'static Links,
+    ) -> Self {
+        let file = state_dir.join("policies");
+        let local_file = state_dir.join("local-policies");
+        if mode.is_none() {
+            // They would be outdated when policies are switched on again.
+            drop(fs::remove_file(&file));
+            drop(fs::remove_file(&local_file));
+        }
+        Self {
+            pods,
+            links,
+            mode,
+            applied: watch::Sender::new(load(&file)),
+            file,
+            saved_at_ms: AtomicU64::new(0),
+            saved_revision: AtomicU64::new(0),
+            local_file,
+            lookup: Lookup::beside(socket),
+            is_late: AtomicBool::new(false),
+            received_serial: AtomicU64::new(0),
+            applied_serial: AtomicU64::new(0),
+            is_current: AtomicBool::new(false),
+            error: Mutex::default(),
+        }
+    }
+
+    fn state_is(&self, holds: impl FnOnce(&NodeState) -> bool) -> bool {
+        self.applied.borrow().as_ref().is_some_and(holds)
+    }
+
+    /// For a new stream.
+    fn watch_request(&self, node: &str) -> WatchPoliciesRequest {
+        let held = self.applied.borrow().as_ref().map(NodeState::held);
+        WatchPoliciesRequest {
+            node: node.to_owned(),
+            held: held.filter(|held| held.encoded_len() <= HELD_BYTES_MAX),
+            acknowledges: true,
+        }
+    }
+
+    pub fn error(&self) -> Option<String> {
+        self.error.lock().clone()
+    }
+
+    fn note(&self, outcome: Result<(), Error>) {
+        let mut known = self.error.lock();
+        let error = outcome.err().map(|error| error.to_string());
+        match &error {
+            _ if error == *known => {}
+            Some(reason) => warn!(
+                reason,
+                "cannot install the latest NetworkPolicy rules; keeping the previous rules and retrying"
+            ),
+            None => info!("this node's NetworkPolicy rules are up to date again"),
+        }
+        *known = error;
+    }
+
+    fn save_revision(&self, state: &NodeState) {
+        let is_due = boot_time_ms() >= self.saved_at_ms.load(Ordering::Relaxed) + SAVE_EVERY_MS;
+        if is_due && state.revision != self.saved_revision.load(Ordering::Relaxed) {
+            self.save(state);
+        }
+    }
+
+    /// Call it when the kernel has got these updates, or has refused them.
+    fn received(&self, updates: &[PolicyUpdate], is_installed: bool) {
+        for update in updates {
+            self.is_current
+                .store(update.revoked.is_none(), Ordering::Relaxed);
+            self.is_late
+                .fetch_and(update.pods.is_empty(), Ordering::Relaxed);
+            if update.serial > 0 {
+                self.received_serial.store(update.serial, Ordering::Relaxed);
+            }
+        }
+        if is_installed {
+            self.applied_serial.store(
+                self.received_serial.load(Ordering::Relaxed),
+                Ordering::Relaxed,
+            );
+        }
+    }
+
+    /// Before the kernel gets the state, so that a restart never goes back to older rules.
+    fn save(&self, state: &NodeState) {
+        self.saved_at_ms.store(boot_time_ms(), Ordering::Relaxed);
+        self.saved_revision.store(state.revision, Ordering::Relaxed);
+        if let Err(reason) = save(&self.file, &state.snapshot()) {
+            warn!(%reason, file = %self.file.display(), "cannot save the NetworkPolicy rules; if the agent restarts, new pods must wait \
+                until it reaches the servers");
+            drop(fs::remove_file(&self.file));
+        }
+    }
+}
+
+/// None for a container that is no pod.
+pub fn pod(identity: Option<&PodIdentity>) -> Option<PolicyPod> {
+    let pod = identity.filter(|pod| !pod.name.is_empty())?;
+    Some(PolicyPod {
+        namespace: pod.namespace.clone(),
+        name: pod.name.clone(),
+        uid: pod.uid.clone(),
+    })
+}
+
+/// Gives the data path the saved state, before the first ADD.
+pub async fn restore(policy: &'static Policy) {
+    local::restore(policy).await;
+    let saved = policy.applied.borrow().clone();
+    if let Some(state) = saved {
+        change(policy, |node| node.set_policies(state)).await;
+    }
+}
+
+async fn apply(policy: &'static Policy, updates: Vec<PolicyUpdate>) {
+    change(policy, move |node| {
+        let mut state = policy.applied.borrow().clone().unwrap_or_default();
+        updates.iter().for_each(|update| state.apply(update));
+        let mut outcome = Ok(());
+        if !policy.state_is(|known| known.has_rules_of(&state)) {
+            policy.save(&state);
+            let local_before = node.local_rules().len();
+            outcome = node.set_policies(state.clone());
+            if node.local_rules().len() != local_before {
+                local::save(policy, node);
+            }
+        } else if policy.error().is_some() {
+            outcome = node.keep_up_filters();
+        }
+        policy.save_revision(&state);
+        policy.received(&updates, outcome.is_ok());
+        policy.applied.send_replace(Some(state));
+        outcome
+    })
+    .await;
+}
+
+/// Runs a change of the filters, and notes whether it failed.
+async fn change(
+    policy: &'static Policy,
+    work: impl FnOnce(&mut Node) -> Result<(), Error> + Send + 'static,
+) {
+    let changed = policy.links.with(move |node| {
+        tell_bound_pods(policy, node);
+        work(node)
+    });
+    policy.note(changed.await);
+}
+
+fn tell_bound_pods(policy: &Policy, node: &mut Node) {
+    let attachments = policy.pods.attachments();
+    if attachments.is_exhaustive() {
+        // An ADD that is under way has its address before its link.
+        let settled = attachments
+            .iter()
+            .filter(|(key, _)| !policy.pods.in_flight.has(key));
+        let pods = settled.filter_map(|(key, one)| Some((key.owner(), pod(one.pod.as_ref())?)));
+        node.set_bound_pods(pods.collect());
+    }
+}
+
+pub(crate) fn load(file: &Path) -> Option<NodeState> {
+    let mut state = NodeState::default();
+    state.apply(&read_update(file)?);
+    Some(state)
+}
+
+fn read_update(file: &Path) -> Option<PolicyUpdate> {
+    let records = journal::read(&fs::read(file).ok()?).records;
+    PolicyUpdate::decode(&records.first()?[..]).ok()
+}
+
+/// Not synced: after a crash of the machine its pods are gone, and a torn file only makes new ones start closed.
+fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
+    let fresh = file.with_extension("new");
+    fs::write(&fresh, journal::frame(&update.encode_to_vec())?)?;
+    fs::rename(fresh, file)
+}

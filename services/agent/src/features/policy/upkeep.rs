@@ -1,0 +1,143 @@
+//! Restores filters that another program has changed, and names the pods that are closed or without their filter.
+
+use std::time::Duration;
+
+use berth_datapath::{Error, PolicyMode, Problem, remove_policies};
+use berth_proto::v1::PolicyPod;
+use tracing::warn;
+
+use super::Policy;
+use crate::clock::boot_time_ms;
+use crate::features::Feature;
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+
+/// A filter that is lost twice within this time is a problem, for as long again. One loss is only repaired and logged.
+const LOST_AGAIN_MS: u64 = 30_000;
+const NAMED_MAX: usize = 3;
+
+/// What earlier rounds have found. Pure.
+#[derive(Default)]
+struct Findings {
+    closed: Vec<PolicyPod>,
+    lost_at_ms: Option<u64>,
+    unfiltered: Option<Problem>,
+}
+
+pub(in crate::features) const FEATURE: Feature = Feature {
+    reconcilers: |parts| vec![Box::new(Filters(parts.policy, Findings::default()))],
+    remove: remove_policies,
+};
+
+struct Filters(&'static Policy, Findings);
+
+impl Reconciler for Filters {
+    fn task(&self) -> &'static str {
+        "check the NetworkPolicy filters"
+    }
+
+    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
+        let Self(policy, findings) = self;
+        // The policy keeps its own error, because the stream's updates set and clear it too.
+        policy.note(policy.links.change(|node| {
+            super::tell_bound_pods(policy, node);
+            node.keep_up_filters()
+        }));
+        if policy.mode != Some(PolicyMode::Enforce) {
+            return Ok(Vec::new());
+        }
+        let (closed, unfiltered) = policy
+            .links
+            .read(|node| (node.closed_pods(), node.unfiltered_pods().to_vec()));
+        if !unfiltered.is_empty() && policy.error().is_none() {
+            warn!(
+                "restored the NetworkPolicy filter of {}; keep other programs from changing the nftables table berth-policy",
+                named(&unfiltered)
+            );
+        }
+        let unfiltered = findings.unfiltered(&unfiltered, policy.error(), boot_time_ms());
+        Ok(unfiltered
+            .into_iter()
+            .chain(findings.closed(closed))
+            .collect())
+    }
+
+    /// With policies off, it only removes the tables of an earlier run.
+    fn interval(&self) -> Option<Duration> {
+        (self.0.mode.is_some() || self.0.error().is_some()).then_some(USUAL_INTERVAL)
+    }
+}
+
+impl Findings {
+    /// A pod counts from its second round on: a late stream or a deletion closes one for a moment.
+    fn closed(&mut self, mut pods: Vec<PolicyPod>) -> Option<Problem> {
+        let before = std::mem::replace(&mut self.closed, pods.clone());
+        pods.retain(|pod| before.contains(pod));
+        pods.first()?;
+        let message = format!(
+            "{} started closed: the NetworkPolicy rules have not reached this node, so allowed traffic may be denied. Make sure that \
+             berth-operator and the servers run; the rules then arrive by themselves",
+            named(&pods)
+        );
+        Some(Problem::new("PodClosed", message))
+    }
+
+    fn unfiltered(
+        &mut self,
+        pods: &[PolicyPod],
+        error: Option<String>,
+        now_ms: u64,
+    ) -> Option<Problem> {
+        let was_lost = self
+            .lost_at_ms
+            .is_some_and(|at_ms| now_ms < at_ms + LOST_AGAIN_MS);
+        self.unfiltered.take_if(|_| !was_lost);
+        if !pods.is_empty() {
+            self.lost_at_ms = Some(now_ms);
+            let cause = match &error {
+                Some(error) => format!("{error}. Correct that, or drain the node"),
+                None => "another program keeps changing the nftables table berth-policy. Stop it from doing that; a firewall must \
+                    not use `flush ruleset`".into(),
+            };
+            let message = format!(
+                "the kernel lacks the NetworkPolicy filter of {}, so forbidden traffic may pass: {cause}",
+                named(pods)
+            );
+            self.unfiltered =
+                (was_lost || error.is_some()).then(|| Problem::new("PodUnfiltered", message));
+        }
+        self.unfiltered.clone()
+    }
+}
+
+fn named(pods: &[PolicyPod]) -> String {
+    let names = pods
+        .iter()
+        .take(NAMED_MAX)
+        .map(|pod| format!("{}/{}", pod.namespace, pod.name));
+    let names = Vec::from_iter(names).join(", ");
+    match pods.len() {
+        1 => format!("pod {names}"),
+        count if count > NAMED_MAX => format!("pods {names} and {} more", count - NAMED_MAX),
+        _ => format!("pods {names}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a filter that cannot be restored, or is lost again, is a problem that ends by itself. One repaired loss is none.
+    #[test]
+    fn only_a_lasting_loss_is_a_problem() {
+        let (mut findings, pods) = (Findings::default(), [PolicyPod::default()]);
+        assert!(findings.unfiltered(&pods, None, 0).is_none());
+        assert!(findings.unfiltered(&pods, None, 10_000).is_some());
+        assert!(findings.unfiltered(&[], None, 15_000).is_some());
+        assert!(findings.unfiltered(&[], None, 40_000).is_none());
+        assert!(
+            findings
+                .unfiltered(&pods, Some("refused".into()), 90_000)
+                .is_some()
+        );
+    }
+}

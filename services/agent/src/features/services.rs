@@ -1,0 +1,113 @@
+//! Kubernetes' Services on a node with DataPath V2: it hands the servers' stream and the node's pods to the translation at the socket.
+
+mod reconcilers;
+pub mod stream;
+
+pub(super) use reconcilers::FEATURE;
+
+use berth_datapath::{Host, Problem, Settings, services};
+use berth_proto::v1::ServiceUpdate;
+use tokio::sync::watch;
+use tokio::task::{JoinError, spawn_blocking};
+use tracing::warn;
+
+use crate::Arguments;
+use crate::clock::boot_time_ms;
+use crate::kernel::links::Links;
+use crate::watch::{Batch, Streams};
+
+pub struct Services {
+    streams: &'static Streams,
+    /// None = it is off.
+    kernel: Option<services::Services>,
+    /// Why it is off, although it should be on.
+    fallback: Option<Problem>,
+    started_at_ms: u64,
+    udp_is_stranded: watch::Sender<()>,
+}
+
+impl Services {
+    /// Attaches the programs. Until the servers send a snapshot, an earlier run's entries serve only callers without kube-proxy.
+    pub fn open(
+        host: &'static Host,
+        settings: &Settings,
+        arguments: &Arguments,
+        node: &str,
+        streams: &'static Streams,
+    ) -> Self {
+        let cgroup = if arguments.find_cgroup {
+            services::Cgroup::Within(&arguments.cgroup)
+        } else {
+            services::Cgroup::At(&arguments.cgroup)
+        };
+        let open = |bpf_dir| services::Services::open(host, bpf_dir, cgroup, node);
+        let opened = settings.bpf_dir.as_deref().map(open).transpose();
+        Self {
+            streams,
+            fallback: opened.as_ref().err().cloned(),
+            kernel: opened.ok().flatten(),
+            started_at_ms: boot_time_ms(),
+            udp_is_stranded: watch::Sender::default(),
+        }
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.kernel.is_some()
+    }
+
+    fn translate_until(&self, at_ms: u64) {
+        if let Some(kernel) = &self.kernel
+            && let Err(reason) = kernel.translate_until(at_ms)
+        {
+            warn!(%reason, "cannot renew the translation of Services, so kube-proxy takes over; retrying");
+        }
+    }
+
+    /// Whether kube-proxy takes over when the Services are old.
+    pub fn has_kube_proxy(&self) -> bool {
+        self.kernel
+            .as_ref()
+            .is_some_and(|kernel| kernel.has_kube_proxy())
+    }
+}
+
+fn freshness(services: &Services) -> services::Freshness {
+    services::Freshness {
+        started_at_ms: services.started_at_ms,
+        confirmed_at_ms: services.streams.services.confirmed_at_ms(),
+        is_current: services.streams.services.is_current(),
+    }
+}
+
+/// Translates for the pods that the node has now.
+pub async fn update_pods(services: &'static Services, links: &Links) {
+    let Some(kernel) = services.kernel.as_ref() else {
+        return;
+    };
+    let freshness = freshness(services);
+    // Under the links' lock, so that an older list never replaces a newer one.
+    if let Err(reason) = links
+        .with(move |node| kernel.set_pods(node.attachments(), freshness))
+        .await
+    {
+        warn!(%reason, "cannot enable DataPath V2's Service load balancing for some pods, which use kube-proxy for now; retrying");
+    }
+}
+
+async fn apply(
+    services: &'static Services,
+    links: &Links,
+    updates: Batch<ServiceUpdate>,
+) -> Result<(), JoinError> {
+    let Some(kernel) = services.kernel.as_ref() else {
+        return Ok(());
+    };
+    let follow_up = spawn_blocking(move || kernel.apply(updates.decode())).await?;
+    if follow_up.set_pods {
+        update_pods(services, links).await;
+    }
+    if follow_up.disconnect_udp {
+        services.udp_is_stranded.send_replace(());
+    }
+    Ok(())
+}

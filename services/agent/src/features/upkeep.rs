@@ -1,0 +1,101 @@
+//! Repairs the pods' links, and withdraws the routes of addresses that the node no longer holds.
+
+use std::net::IpAddr;
+
+use berth_datapath::{Error, Held, Node, Problem, cleanup};
+use tracing::warn;
+
+use super::{Feature, Parts, enis};
+use crate::cluster::Cluster;
+use crate::pods::Pods;
+use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::session::Session;
+use crate::session::state::Right;
+
+pub(super) const FEATURE: Feature = Feature {
+    reconcilers: |parts| {
+        vec![Box::new(Upkeep {
+            parts,
+            is_first: true,
+        })]
+    },
+    remove: cleanup::remove_pods,
+};
+
+/// Restores what was flushed, and removes orphans.
+struct Upkeep {
+    parts: &'static Parts,
+    is_first: bool,
+}
+
+impl Reconciler for Upkeep {
+    fn task(&self) -> &'static str {
+        "check and repair the pods' interfaces and routes"
+    }
+
+    fn triggers(&self) -> Triggers {
+        Triggers::default()
+            .after(self.parts.cluster.wait_for_report())
+            .on(Signal::Other, self.parts.links.upkeep_requests.subscribe())
+    }
+
+    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
+        let is_first = std::mem::take(&mut self.is_first);
+        self.parts.links.change(|node| {
+            if is_first && !node.is_used() {
+                cleanup::remove_subnet_routes().unwrap_or_else(|reason| {
+                    warn!(%reason, "cannot remove the routes of an earlier run with --pod-cidr; if the node has any, reboot it");
+                });
+            }
+            repair(self.parts, node).map(|()| Vec::new())
+        })
+    }
+}
+
+/// One more round, for a caller that must know when it has reached the kernel.
+pub async fn round(parts: &'static Parts) {
+    parts.cluster.wait_for_report().await;
+    // The runner's next round tries again, and reports what lasts.
+    drop(parts.links.with(|node| repair(parts, node)).await);
+}
+
+fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
+    let Parts { links, cluster, .. } = parts;
+    let cleared = enis::clear(parts, node);
+    if node.is_used() {
+        node.set_cluster(cluster.subnets());
+        let mut held = held(cluster, parts.session, parts.pods);
+        hold_back(cluster, node, held.as_mut());
+        let repaired = node.keep_up(held.as_ref());
+        links.unrouted.send_replace(node.unrouted()?);
+        repaired?;
+        links.arrivals.announce(node, held.as_ref());
+        links.shaping.update(node.shaping()?);
+    }
+    links.look_for_enis(node).and(cleared)
+}
+
+fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
+    // The servers' list is applied a moment before its session counts. Fenced addresses must keep their routes meanwhile.
+    if !session.state.borrow().has_opened() {
+        return None;
+    }
+    let has_session = session.right() != Right::None;
+    let attachments = pods.attachments();
+    let all = attachments.iter().map(|(key, one)| {
+        let has_moved = |address: &IpAddr| cluster.has_moved(*address, one.generation);
+        let may_send = (has_session || !one.is_fenced()) && !one.addresses.iter().any(has_moved);
+        (key.owner(), may_send)
+    });
+    attachments.is_synced().then(|| all.collect())
+}
+
+/// Other links send until the stream has their address elsewhere. A target waits until the stream has it here.
+fn hold_back(cluster: &Cluster, node: &Node, held: Option<&mut Held>) {
+    let Some(held) = held else { return };
+    for request in node.requests().filter(|one| one.is_standby) {
+        if let Some(may_send) = held.get_mut(&request.owner) {
+            *may_send &= request.ips().all(|address| cluster.is_here(address));
+        }
+    }
+}

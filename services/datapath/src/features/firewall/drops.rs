@@ -1,0 +1,340 @@
+//! Finds the pods' packets that a firewall drops. A chain just before it and one just behind it record new connections and their first
+//! answers, and the difference was dropped, whatever the firewall's rules look like.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+
+use super::Scope;
+use super::suspects::Suspect;
+use crate::Host;
+use crate::host::rules::model;
+use crate::kernel::conntrack::{TCP, UDP};
+use crate::kernel::nftables::{
+    Chain, Family, Field, Hook, Key, ManagedTable, Rule, Set, SetKind, Step, Table, TableId,
+};
+use crate::kernel::{IPVS_LINK, listeners};
+use crate::model::error::{During, Error};
+use crate::pods::netfilter::{LOCAL, NEW, POD_LINKS, REPLY};
+
+const ARRIVED: &str = "arrived";
+const ADMITTED: &str = "admitted";
+/// Six minutes, because a crashing pod tries only every five.
+const REMEMBERED_ROUNDS: usize = 72;
+/// Half of what a set holds. A fuller one may have missed a connection.
+const CALLS_MAX: usize = 256;
+/// The bit of a connection's status that says that both ends have spoken.
+const ASSURED: u32 = 4;
+/// The source port, or in its place ICMP's type and code.
+const FIRST_WORD: Field = Field::Transport {
+    offset: 0,
+    bytes: 2,
+};
+
+#[derive(Debug, Default)]
+pub struct Recorder {
+    table: ManagedTable,
+    suspects: Vec<Suspect>,
+    dropped: BTreeMap<Call, Drops>,
+}
+
+/// Each has its own sets, so that many calls of one kind hide no other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Direction {
+    /// A pod calls this node.
+    ToNode,
+    FromPod,
+    /// The client is not in the pod's subnet.
+    ToPod,
+    /// The answer to a pod's call.
+    Answer,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Call {
+    pub direction: Direction,
+    /// The priority of the firewall's chain.
+    pub priority: i32,
+    pub port: u16,
+    pub protocol: u8,
+    pub client: IpAddr,
+    pub server: IpAddr,
+}
+
+#[derive(Debug, Default)]
+struct Drops {
+    /// A single packet that is seen once may just have been between the two chains.
+    sightings: u64,
+    idle_rounds: usize,
+}
+
+pub fn id() -> TableId {
+    TableId::new(Family::Inet, "berth-firewall")
+}
+
+impl Direction {
+    const ALL: [Self; 4] = [Self::ToNode, Self::FromPod, Self::ToPod, Self::Answer];
+
+    pub fn hook(self) -> model::Hook {
+        if self == Self::ToNode {
+            model::Hook::Input
+        } else {
+            model::Hook::Forward
+        }
+    }
+}
+
+impl Call {
+    /// The end that is known to be a pod.
+    pub fn pod(&self) -> IpAddr {
+        if self.direction == Direction::ToPod {
+            self.server
+        } else {
+            self.client
+        }
+    }
+}
+
+impl Recorder {
+    /// Whether this run may have left a table.
+    pub fn is_in_use(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    /// One round. Returns the calls that these firewalls have dropped lately.
+    pub fn dropped(
+        &mut self,
+        host: &Host,
+        scope: &Scope,
+        suspects: &[Suspect],
+    ) -> Result<Vec<Call>, Error> {
+        let mut places = BTreeSet::new();
+        for Suspect { chain, .. } in suspects {
+            let directions = Direction::ALL
+                .into_iter()
+                .filter(|one| one.hook() == chain.hook);
+            places.extend(directions.map(|direction| (direction, chain.priority)));
+        }
+        let table = table(&places, scope, &host.addresses()?);
+        self.table.verify();
+        // After a change of the firewall, earlier drops say nothing.
+        if self.table.written() != Some(&table) || self.suspects != suspects {
+            self.dropped.clear();
+            self.table.forget();
+            self.suspects = suspects.to_vec();
+        }
+        self.table.write(table)?;
+        self.dropped.retain(|_, drops| {
+            drops.idle_rounds += 1;
+            drops.idle_rounds < REMEMBERED_ROUNDS
+        });
+        for (direction, priority) in places {
+            self.read(host, direction, priority)?;
+        }
+        let certain = self.dropped.iter().filter(|(_, drops)| drops.sightings > 1);
+        Ok(certain.map(|(call, _)| *call).collect())
+    }
+
+    fn read(&mut self, host: &Host, direction: Direction, priority: i32) -> Result<(), Error> {
+        // Before and after, because elements come and expire meanwhile.
+        let mut admitted = self.calls(ADMITTED, direction, priority)?;
+        let mut dropped = self.calls(ARRIVED, direction, priority)?;
+        admitted.extend(self.calls(ADMITTED, direction, priority)?);
+        self.dropped.retain(|call, _| !admitted.contains_key(call));
+        dropped.retain(|call, _| !admitted.contains_key(call));
+        if dropped.is_empty() || admitted.len() >= CALLS_MAX {
+            return Ok(());
+        }
+        if direction == Direction::ToNode {
+            // A call that nobody would answer is no loss.
+            let tcp = listeners::tcp();
+            let udp = listeners::udp();
+            let services = ipvs_addresses(host)?;
+            dropped.retain(|call, _| {
+                let open = if call.protocol == TCP { &tcp } else { &udp };
+                open.iter().any(|listener| answers(listener, call))
+                    || services.contains(&call.server)
+            });
+        }
+        for (call, packets) in dropped {
+            let drops = self.dropped.entry(call).or_default();
+            drops.sightings = drops.sightings.saturating_add(packets);
+            drops.idle_rounds = 0;
+        }
+        Ok(())
+    }
+
+    /// The calls that one of the two chains has recorded, each with its packets.
+    fn calls(
+        &mut self,
+        stage: &str,
+        direction: Direction,
+        priority: i32,
+    ) -> Result<BTreeMap<Call, u64>, Error> {
+        let mut all = BTreeMap::new();
+        for is_ipv6 in [false, true] {
+            let set = set_name(&name(stage, direction, priority), is_ipv6);
+            let elements = self.table.socket()?.counted_elements(&id(), &set);
+            let decode = if is_ipv6 { decode::<16> } else { decode::<4> };
+            for (key, packets) in elements.during("read which connections the firewall drops")? {
+                all.extend(decode(&key, direction, priority).map(|call| (call, packets)));
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Without a minus sign, so that `nft` can read its own listing.
+fn name(stage: &str, direction: Direction, priority: i32) -> String {
+    format!("{stage}_{direction:?}_{priority}").replace('-', "minus")
+}
+
+fn set_name(chain: &str, is_ipv6: bool) -> String {
+    format!("{chain}_ipv{}", if is_ipv6 { 6 } else { 4 })
+}
+
+fn table(places: &BTreeSet<(Direction, i32)>, scope: &Scope, own: &[(u32, IpNet)]) -> Table {
+    let mut table = Table::empty(id());
+    for &(direction, priority) in places {
+        for (stage, offset) in [(ARRIVED, -1), (ADMITTED, 1)] {
+            let name = name(stage, direction, priority);
+            table.sets.extend([false, true].map(|is_ipv6| Set {
+                name: set_name(&name, is_ipv6),
+                key: Key::Flow {
+                    is_ipv6,
+                    has_port: true,
+                },
+                kind: SetKind::Recent,
+                elements: Default::default(),
+            }));
+            let mut rules = Vec::new();
+            for subnet in &scope.subnets {
+                // The nodes' own network has other hosts too.
+                let is_shared = scope.shared.contains(subnet)
+                    || own.iter().any(|(_, own)| subnet.contains(&own.addr()));
+                rules.extend(record(
+                    direction,
+                    *subnet,
+                    is_shared,
+                    &set_name(&name, subnet.addr().is_ipv6()),
+                ));
+            }
+            let hook = if direction == Direction::ToNode {
+                Hook::Input
+            } else {
+                Hook::Forward
+            };
+            let base = Some(("filter", hook.clone(), priority.saturating_add(offset)));
+            // The directions of one hook share a chain, which most packets leave at its first rule.
+            match table.chains.iter_mut().find(|chain| chain.base == base) {
+                Some(chain) => chain.rules = [&chain.rules[..], &rules].concat().into(),
+                None => {
+                    rules.insert(
+                        0,
+                        Rule::from([Field::ConnectionStatus.has_any(ASSURED), Step::Accept]),
+                    );
+                    table.chains.push(Chain::filter(
+                        &name,
+                        hook,
+                        priority.saturating_add(offset),
+                        rules,
+                    ));
+                }
+            }
+        }
+    }
+    table
+}
+
+fn record(direction: Direction, subnet: IpNet, is_shared: bool, set: &str) -> Vec<Rule> {
+    let is_ipv6 = subnet.addr().is_ipv6();
+    let source = Field::Source { is_ipv6 };
+    let destination = Field::Destination { is_ipv6 };
+    let is_new = Field::ConnectionState.has_any(NEW);
+    let mut key = vec![source, destination, Field::Protocol, Field::DestinationPort];
+    let mut steps = vec![Step::family(is_ipv6)];
+    match direction {
+        Direction::ToNode => steps.extend([
+            is_new,
+            Step::source(subnet),
+            Field::DestinationType.is(&LOCAL.to_ne_bytes()),
+        ]),
+        Direction::FromPod => steps.extend([is_new, Step::source(subnet)]),
+        Direction::ToPod if is_shared => steps.extend([is_new, Step::destination(subnet)]),
+        Direction::ToPod => {
+            steps.extend([is_new, Step::destination(subnet), !Step::source(subnet)])
+        }
+        Direction::Answer => {
+            steps.extend([
+                Field::ConnectionDirection.is(&[REPLY]),
+                Step::destination(subnet),
+            ]);
+            key = vec![destination, source, Field::Protocol, FIRST_WORD];
+        }
+    }
+    if is_shared {
+        let is_from_pod = matches!(direction, Direction::ToNode | Direction::FromPod);
+        let link = if is_from_pod {
+            Field::InputName
+        } else {
+            Field::OutputName
+        };
+        steps.push(link.is_named(POD_LINKS));
+    }
+    let rule = |protocol, key| {
+        Rule::from(
+            [
+                steps.clone(),
+                vec![protocol, Step::Record(key, set.to_owned())],
+            ]
+            .concat(),
+        )
+    };
+    let mut rules = vec![rule(
+        Step::Between(Field::Protocol, vec![TCP], vec![UDP]),
+        key.clone(),
+    )];
+    if direction != Direction::ToNode {
+        // ICMP has its checksum in the port's place, so pings would fill the set.
+        key[3] = FIRST_WORD;
+        rules.push(rule(
+            Field::Protocol.is(&[if is_ipv6 { 58 } else { 1 }]),
+            key,
+        ));
+    }
+    rules
+}
+
+/// Each field of a key is padded to four bytes.
+fn decode<const N: usize>(key: &[u8], direction: Direction, priority: i32) -> Option<Call>
+where
+    IpAddr: From<[u8; N]>,
+{
+    let (client, rest) = key.split_first_chunk::<N>()?;
+    let (server, rest) = rest.split_first_chunk::<N>()?;
+    Some(Call {
+        direction,
+        priority,
+        port: u16::from_be_bytes(*rest.get(4..)?.first_chunk()?),
+        protocol: *rest.first()?,
+        client: IpAddr::from(*client),
+        server: IpAddr::from(*server),
+    })
+}
+
+fn answers(listener: &SocketAddr, call: &Call) -> bool {
+    listener.port() == call.port && (listener.ip().is_unspecified() || listener.ip() == call.server)
+}
+
+/// Under IPVS, calls to Services pass the input hook too.
+fn ipvs_addresses(host: &Host) -> Result<BTreeSet<IpAddr>, Error> {
+    let ipvs = host
+        .links()?
+        .iter()
+        .find(|link| link.name == IPVS_LINK)
+        .map(|link| link.index);
+    let addresses = host.addresses()?;
+    let on_it = addresses.iter().filter(|(link, _)| Some(*link) == ipvs);
+    Ok(on_it.map(|(_, own)| own.addr()).collect())
+}

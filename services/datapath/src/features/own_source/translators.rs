@@ -1,0 +1,239 @@
+//! Finds other programs' rules that change the source of pods' packets.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::rc::Rc;
+
+use ipnet::IpNet;
+
+use crate::host::rules::evaluate::{Packets, Seen, findings};
+use crate::host::rules::expressions::SET_SOURCE;
+use crate::host::rules::model::{
+    BaseChain, Effect, Field, Hook, NEW, Rule, Step, Table, UNICAST, Verdict,
+};
+use crate::host::rules::values::Values;
+use crate::host::rules::{Depth, RuleReader};
+use crate::kernel::nftables::Family;
+use crate::model::attachment::MAIN_PREFIX;
+use crate::{Host, PodRanges};
+
+/// By this comment the administrator says that a rule is wanted.
+pub const ALLOW_COMMENT: &str = "berth-allow";
+/// Statements and targets. NAT chains are read only at the hook where they change the source.
+const TRANSLATIONS: [&str; 7] = [
+    "masq",
+    "nat",
+    "MASQUERADE",
+    "SNAT",
+    "NETMAP",
+    "SNPT",
+    SET_SOURCE,
+];
+const LEGACY_NAT_PRIORITY: i32 = 100;
+/// More would not fit into a message.
+const SUSPECTS_MAX: usize = 3;
+
+/// The first packet of a pod's connection.
+#[derive(Debug)]
+pub struct Call {
+    pub pod: IpAddr,
+    pub to: IpAddr,
+    pub protocol: u8,
+    pub port: u16,
+    /// By which it left.
+    pub link: String,
+}
+
+/// A rule that changes the source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Translator {
+    /// Its table, chain and number, in words.
+    pub place: String,
+    pub is_allowed: bool,
+    /// All conditions on the way to it are understood.
+    pub is_certain: bool,
+}
+
+/// The rule that has translated this packet, or else those that may have. NAT chains behind `last_priority` have had no say.
+pub fn of_call(host: &Host, call: &Call, last_priority: i32) -> io::Result<Vec<Translator>> {
+    let packets = first_packets([call.pod])
+        .with(Field::Destination, Values::of_networks([call.to.into()]))
+        .with(Field::Protocol, Values::of([call.protocol]))
+        .with(Field::DestinationPort, Values::of([call.port]))
+        .with(Field::OutLink, Values::of_links([&call.link]));
+    let mut search = Search::open(host, call.pod, last_priority)?;
+    if last_priority >= LEGACY_NAT_PRIORITY {
+        search.add_legacy("nat");
+    }
+    if call.pod.is_ipv6() {
+        // For SNPT.
+        search.add_legacy("mangle");
+    }
+    if let Some(first) = search.find(&packets, Doubt::Acquits)?.into_iter().next() {
+        return Ok(vec![first]);
+    }
+    let mut suspects = search.find(&packets, Doubt::Suspects)?;
+    suspects.truncate(SUSPECTS_MAX);
+    Ok(suspects)
+}
+
+/// The nftables rules that translate some packets from these pods, all of one family, to outside hosts.
+pub fn of_pods(
+    host: &Host,
+    pods: &BTreeSet<IpAddr>,
+    peers: &PodRanges,
+    last_priority: i32,
+) -> io::Result<Vec<Translator>> {
+    let Some(&pod) = pods.first() else {
+        return Ok(Vec::new());
+    };
+    let mut search = Search::open(host, pod, last_priority)?;
+    let mut links = host.links().map_err(io::Error::other)?.to_vec();
+    links.retain(|link| link.is_up && !link.is_loopback && !link.is_berths());
+    let listed = peers.pods.iter().copied().map(IpNet::from);
+    let inside = listed.chain(peers.exclusive.iter().copied());
+    let inside = Values::of_networks(inside.filter(|one| one.addr().is_ipv6() == pod.is_ipv6()));
+    let packets = first_packets(pods.iter().copied())
+        .with(Field::Destination, inside.complement())
+        .with(
+            Field::OutLink,
+            Values::of_links(links.iter().map(|link| &link.name)),
+        );
+    search.find(&packets, Doubt::Acquits)
+}
+
+fn first_packets(pods: impl IntoIterator<Item = IpAddr>) -> Packets {
+    Packets::all(Seen::None)
+        .with(
+            Field::Source,
+            Values::of_networks(pods.into_iter().map(IpNet::from)),
+        )
+        .with(Field::SourceType, Values::of([UNICAST]))
+        .with(Field::DestinationType, Values::of([UNICAST]))
+        .with(Field::InLink, Values::of_links([format!("{MAIN_PREFIX}+")]))
+        .with(Field::State, Values::of([NEW]))
+}
+
+/// What a condition that is not understood means for the rules behind it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    Acquits,
+    Suspects,
+}
+
+struct Search<'a> {
+    reader: RuleReader<'a>,
+    bases: Vec<BaseChain>,
+    /// The places of the rules that have [`ALLOW_COMMENT`].
+    allowed: BTreeSet<String>,
+}
+
+impl<'a> Search<'a> {
+    fn open(host: &'a Host, pod: IpAddr, last_priority: i32) -> io::Result<Self> {
+        let mut reader = host.rules(Family::of(pod), Depth::Sets)?;
+        let mut bases = reader.nftables_chains()?;
+        bases
+            .retain(|base| is_on_the_way(base) && (!base.is_nat || base.priority <= last_priority));
+        // Among equal priorities the newest chain runs first.
+        bases.reverse();
+        bases.sort_by_key(|base| base.priority);
+        let allowed = BTreeSet::new();
+        Ok(Self {
+            reader,
+            bases,
+            allowed,
+        })
+    }
+
+    /// Without the program iptables-legacy, the rule may still be found in nftables.
+    fn add_legacy(&mut self, table: &str) {
+        let bases = self.reader.legacy_chains(&[table]).unwrap_or_default();
+        self.bases.extend(bases.into_iter().filter(is_on_the_way));
+    }
+
+    fn find(&mut self, packets: &Packets, doubt: Doubt) -> io::Result<Vec<Translator>> {
+        let mut all = Vec::new();
+        for base in self.bases.clone() {
+            let mut rules = |table: &Table, name: &str| self.rules(table, name, doubt);
+            for found in findings(&base, packets.clone(), &mut rules)? {
+                if let Effect::Other(place) = found.effect {
+                    all.push(Translator {
+                        is_allowed: self.allowed.contains(&place),
+                        is_certain: doubt == Doubt::Acquits,
+                        place,
+                    });
+                }
+            }
+        }
+        all.dedup();
+        Ok(all)
+    }
+
+    fn rules(&mut self, table: &Table, chain: &str, doubt: Doubt) -> io::Result<Rc<[Rule]>> {
+        let listed = self.reader.chain(table, chain)?;
+        let mut rules = Vec::new();
+        for (rule, origin) in listed.rules.iter().zip(listed.origins.iter()) {
+            let place = match table {
+                Table::Legacy(_) => format!("rule {} in chain {chain} of {table}", origin.id),
+                Table::Nftables(_) => format!(
+                    "the rule with handle {} in chain {chain} of {table}",
+                    origin.id
+                ),
+            };
+            rules.push(doubt.settle(labelled(rule.clone(), &place)));
+            self.allowed
+                .extend(origin.mentions(ALLOW_COMMENT).then_some(place));
+        }
+        Ok(rules.into())
+    }
+}
+
+fn is_on_the_way(base: &BaseChain) -> bool {
+    base.hook == Hook::Postrouting
+        || !base.is_nat && !matches!(base.hook, Hook::Input | Hook::Output)
+}
+
+/// A translation becomes the rule's only effect, and is named by the rule's place.
+fn labelled(rule: Rule, place: &str) -> Rule {
+    let mut kept = Vec::new();
+    let mut steps = rule.into_iter().peekable();
+    while let Some(step) = steps.next() {
+        match step {
+            Step::Effect(Effect::Other(name)) if TRANSLATIONS.contains(&name.as_str()) => {
+                kept.extend([Step::unknown(place), Step::Verdict(Verdict::Accept)]);
+                break;
+            }
+            // `notrack`, which stateless NAT has, is no condition.
+            Step::Effect(Effect::Track) => drop(steps.next_if_eq(&Step::PerPacket)),
+            Step::Effect(_) => {}
+            other => kept.push(other),
+        }
+    }
+    kept
+}
+
+impl Doubt {
+    fn settle(self, mut rule: Rule) -> Rule {
+        let is_unknown = |step: &Step| {
+            matches!(
+                step,
+                Step::PerFlow
+                    | Step::PerPacket
+                    | Step::Is(Field::OriginalDestination | Field::OriginalPort, _)
+            )
+        };
+        let leads_on = |step: &Step| matches!(step, Step::Effect(_)) || step.next_chain().is_some();
+        if self == Self::Suspects {
+            // An earlier chain may have set any mark.
+            for step in rule.iter_mut().filter(|step| matches!(step, Step::Mark(_))) {
+                *step = Step::PerFlow;
+            }
+        } else if rule.iter().any(is_unknown) && rule.iter().any(leads_on) {
+            rule.clear();
+        } else {
+            rule.retain(|step| !is_unknown(step));
+        }
+        rule
+    }
+}

@@ -1,0 +1,251 @@
+//! iptables' matches and targets: by name, and as the structures of linux/netfilter/xt_*.h that iptables-nft stores. Pure.
+
+use super::Lookups;
+use super::model::{Effect, Field, LOCAL, Rule, STATES, Step, UNICAST, Verdict};
+use super::values::{Values, padded};
+use crate::kernel::nftables::IpSet;
+
+/// What a match means if its options are not understood.
+pub fn any_match(name: &str) -> Step {
+    match name {
+        "comment" | "nfacct" => Step::Constant(true),
+        // Packets with such an IPv6 header pass the stack.
+        "rt" | "frag" | "hbh" | "dst" => Step::Constant(false),
+        "addrtype" | "connmark" | "conntrack" | "devgroup" | "iprange" | "ipvs" | "mac"
+        | "multiport" | "physdev" | "policy" | "set" => Step::PerFlow,
+        _ => Step::PerPacket,
+    }
+}
+
+/// What a match does besides matching.
+pub fn side_effect(name: &str) -> Option<Step> {
+    match name {
+        "connlimit" | "connlabel" => Some(Step::Effect(Effect::Track)),
+        "recent" => Some(Step::unknown(name)),
+        _ => None,
+    }
+}
+
+pub fn any_target(name: &str) -> Step {
+    match name {
+        "REJECT" => Step::Verdict(Verdict::Drop),
+        "LOG" | "NFLOG" => Step::Effect(Effect::Log),
+        "MARK" => Step::Effect(Effect::Mark),
+        "CONNMARK" | "CT" | "NOTRACK" | "SYNPROXY" => Step::Effect(Effect::Track),
+        _ => Step::unknown(name),
+    }
+}
+
+pub fn state(mask: u16) -> Step {
+    Step::Is(
+        Field::State,
+        Values::of(
+            STATES
+                .into_iter()
+                .filter(|state| mask & u16::from(*state) != 0),
+        ),
+    )
+}
+
+pub fn address_type(field: Field, mask: u16) -> Step {
+    Step::Is(
+        field,
+        Values::of(
+            [UNICAST, LOCAL]
+                .into_iter()
+                .filter(|kind| mask & (1 << kind) != 0),
+        ),
+    )
+}
+
+pub fn tcp_flags(mask: u8, set: u8) -> Step {
+    Step::Is(
+        Field::TcpFlags,
+        Values::of((0..=u8::MAX).filter(|flags| flags & mask == set)),
+    )
+}
+
+pub fn in_ip_set(set: IpSet, is_source: bool, is_inverted: bool) -> Rule {
+    let field = if is_source {
+        Field::Source
+    } else {
+        Field::Destination
+    };
+    let step = Step::Is(field, Values::of_networks(set.networks));
+    if set.is_exact {
+        vec![step.inverted_if(is_inverted)]
+    } else if is_inverted {
+        vec![Step::PerFlow]
+    } else {
+        vec![step, Step::PerFlow]
+    }
+}
+
+pub struct Extension<'a> {
+    pub name: &'a str,
+    pub revision: u32,
+    pub options: &'a [u8],
+    pub is_ipv6: bool,
+}
+
+impl Extension<'_> {
+    pub fn as_match(&self, lookups: &mut dyn Lookups) -> Rule {
+        let mut steps = Vec::from_iter(side_effect(self.name));
+        steps.extend(self.tested_destination().map(Step::tests));
+        steps.extend(
+            self.conditions(lookups)
+                .unwrap_or_else(|| vec![any_match(self.name)]),
+        );
+        steps
+    }
+
+    pub fn as_target(&self) -> Step {
+        // To clear a mark, or to restore it from the connection, leaves it 0.
+        let is_idle = match (self.name, self.revision) {
+            ("MARK", 2) => self.word(0) == Some(0),
+            ("CONNMARK", 1) => self.byte(12) == Some(2),
+            ("CONNMARK", 2) => self.byte(14) == Some(2),
+            _ => false,
+        };
+        if is_idle {
+            Step::Constant(true)
+        } else {
+            any_target(self.name)
+        }
+    }
+
+    fn conditions(&self, lookups: &mut dyn Lookups) -> Option<Rule> {
+        Some(match (self.name, self.revision) {
+            ("udp", 0) => self.ports(self.byte(8)?)?,
+            ("tcp", 0) => {
+                let mut steps = self.ports(self.byte(11)?)?;
+                steps.push(
+                    tcp_flags(self.byte(9)?, self.byte(10)?).inverted_if(self.byte(11)? & 4 != 0),
+                );
+                steps.extend((self.byte(8)? != 0).then_some(Step::PerPacket));
+                steps
+            }
+            ("icmp" | "icmp6", 0) => {
+                let kind = u128::from(self.byte(0).filter(|kind| *kind != u8::MAX)?) << 8;
+                let codes = Values::range(
+                    kind + u128::from(self.byte(1)?)..=kind + u128::from(self.byte(2)?),
+                );
+                vec![Step::Is(Field::SourcePort, codes).inverted_if(self.byte(3)? != 0)]
+            }
+            ("multiport", 1) => vec![self.multiport()?],
+            ("state", 0) => vec![state(self.word(0)? as u16)],
+            ("conntrack", 2 | 3) => self.conntrack()?,
+            ("addrtype", 1) => {
+                let inverted = self.word(4).filter(|flags| *flags < 4)?;
+                let sides = [
+                    (Field::SourceType, self.half(0)?, 1),
+                    (Field::DestinationType, self.half(2)?, 2),
+                ];
+                let sides = sides.into_iter().filter(|(_, mask, _)| *mask != 0);
+                sides
+                    .map(|(field, mask, bit)| {
+                        address_type(field, mask).inverted_if(inverted & bit != 0)
+                    })
+                    .collect()
+            }
+            ("mark", 1) => vec![Step::Mark(self.word(0)? == 0).inverted_if(self.byte(8)? != 0)],
+            ("pkttype", 0) => {
+                vec![Step::Constant(self.word(0)? == 0).inverted_if(self.word(4)? != 0)]
+            }
+            ("rpfilter", 0) => vec![Step::Constant(self.byte(0)? & 8 == 0)],
+            // --physdev-is-bridged
+            ("physdev", 0) if self.byte(65)? & !self.byte(64)? & 4 != 0 => {
+                vec![Step::Constant(false)]
+            }
+            // The rest has options for the set's counters.
+            ("set", 1..=4) if self.options.iter().skip(4).all(|byte| *byte == 0) => {
+                let flags = self.byte(3)?;
+                let name = lookups.ip_set_name(self.half(0)?)?;
+                in_ip_set(lookups.ip_set(&name)?, flags & 2 != 0, flags & 1 != 0)
+            }
+            _ => return None,
+        })
+    }
+
+    /// The part of the destination that a match looks at in a way that may not be understood.
+    fn tested_destination(&self) -> Option<Field> {
+        match self.name {
+            // XT_MULTIPORT_EITHER
+            "multiport" if self.byte(0)? == 2 => Some(Field::DestinationPort),
+            // IPRANGE_DST
+            "iprange" if self.byte(64)? & 2 != 0 => Some(Field::Destination),
+            // struct xt_set_info has its dimensions, and from bit 1 on which of them are sources.
+            "set" if (self.byte(3)? >> 1).trailing_ones() < self.byte(2)?.into() => {
+                Some(Field::Destination)
+            }
+            _ => None,
+        }
+    }
+
+    /// struct xt_conntrack_mtinfo3
+    fn conntrack(&self) -> Option<Rule> {
+        const STATE: u16 = 1;
+        const STATE_ALIAS: u16 = 1 << 13;
+        const ORIGINAL_DESTINATION: u16 = 1 << 3;
+        const ORIGINAL_PORT: u16 = 1 << 9;
+        let flags = self.half(146)?;
+        let inverted = self.half(148)?;
+        let mut steps = Vec::new();
+        let mut add = |flag: u16, step: Step| {
+            steps.extend((flags & flag != 0).then(|| step.inverted_if(inverted & flag != 0)));
+        };
+        add(STATE, state(self.half(150)?));
+        let address = padded(self.options.get(32..48)?, 0);
+        let mask = padded(self.options.get(48..64)?, 0);
+        let shift = if self.is_ipv6 { 0 } else { 96 };
+        let addresses = Values::range((address & mask) >> shift..=(address | !mask) >> shift);
+        add(
+            ORIGINAL_DESTINATION,
+            Step::Is(Field::OriginalDestination, addresses),
+        );
+        let ports =
+            Values::range(self.half(140)?.into()..=self.half(156).unwrap_or(u16::MAX).into());
+        add(ORIGINAL_PORT, Step::Is(Field::OriginalPort, ports));
+        steps.extend((flags & !(STATE | STATE_ALIAS) != 0).then_some(Step::PerFlow));
+        Some(steps)
+    }
+
+    fn ports(&self, inverted: u8) -> Option<Rule> {
+        let range = |at| {
+            Some(Values::range(
+                self.half(at)?.into()..=self.half(at + 2)?.into(),
+            ))
+        };
+        Some(vec![
+            Step::Is(Field::SourcePort, range(0)?).inverted_if(inverted & 1 != 0),
+            Step::Is(Field::DestinationPort, range(4)?).inverted_if(inverted & 2 != 0),
+        ])
+    }
+
+    fn multiport(&self) -> Option<Step> {
+        let field = *[Field::SourcePort, Field::DestinationPort].get(usize::from(self.byte(0)?))?;
+        let mut ranges = Vec::new();
+        let mut places = 0..usize::from(self.byte(1)?);
+        while let Some(first) = places.next() {
+            let last = if self.byte(32 + first)? == 0 {
+                first
+            } else {
+                places.next()?
+            };
+            ranges.push(self.half(2 + 2 * first)?.into()..=self.half(2 + 2 * last)?.into());
+        }
+        Some(Step::Is(field, Values::from_iter(ranges)).inverted_if(self.byte(47)? != 0))
+    }
+
+    fn byte(&self, at: usize) -> Option<u8> {
+        self.options.get(at).copied()
+    }
+
+    fn half(&self, at: usize) -> Option<u16> {
+        Some(u16::from_ne_bytes(*self.options.get(at..)?.first_chunk()?))
+    }
+
+    fn word(&self, at: usize) -> Option<u32> {
+        Some(u32::from_ne_bytes(*self.options.get(at..)?.first_chunk()?))
+    }
+}

@@ -1,0 +1,240 @@
+//! What nftables' expressions load, and what a comparison with it means. The numbers are those of linux/netfilter/nf_tables.h. Pure.
+//!
+//! A register's content is a number whose highest bytes are the loaded ones.
+
+use super::Lookups;
+use super::model::{Field, LOCAL, STATES, Step, UNICAST};
+use super::values::{Values, padded};
+
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    pub content: Content,
+    pub bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+pub enum Content {
+    /// The first `bits` of a field.
+    Prefix {
+        field: Field,
+        field_bits: u32,
+        bits: u32,
+    },
+    /// For each value of the field, the content. Without a field it may be any of them.
+    OneOf(Option<Field>, Vec<(u8, u128)>),
+    LinkIndex(Field),
+    /// What has become of the packet's mark 0.
+    Mark(u128),
+    /// The same for the connection's.
+    ConnectionMark(u128),
+    PerFlow,
+}
+
+impl Loaded {
+    pub fn constant(bytes: &[u8]) -> Self {
+        Self {
+            content: Content::OneOf(None, vec![(0, padded(bytes, 0))]),
+            bytes: bytes.len(),
+        }
+    }
+
+    fn word(content: Content) -> Self {
+        Self { content, bytes: 4 }
+    }
+
+    fn prefix(field: Field, field_bytes: u32, bytes: u32) -> Option<Self> {
+        (1..=field_bytes).contains(&bytes).then(|| Self {
+            content: Content::Prefix {
+                field,
+                field_bits: 8 * field_bytes,
+                bits: 8 * bytes,
+            },
+            bytes: bytes as usize,
+        })
+    }
+
+    fn one_of<const N: usize>(
+        field: Option<Field>,
+        values: impl IntoIterator<Item = u8>,
+        encode: fn(u8) -> [u8; N],
+    ) -> Self {
+        let rows = values
+            .into_iter()
+            .map(|value| (value, padded(&encode(value), 0)));
+        Self {
+            content: Content::OneOf(field, rows.collect()),
+            bytes: N,
+        }
+    }
+
+    /// The bases are 1 for the IP header and 2 for the next one.
+    pub fn payload(base: u32, offset: u32, bytes: u32, is_ipv6: bool) -> Option<Self> {
+        match (base, offset, is_ipv6) {
+            (1, 9, false) | (1, 6, true) => Self::prefix(Field::Protocol, 1, bytes),
+            (1, 12, false) => Self::prefix(Field::Source, 4, bytes),
+            (1, 16, false) => Self::prefix(Field::Destination, 4, bytes),
+            (1, 8, true) => Self::prefix(Field::Source, 16, bytes),
+            (1, 24, true) => Self::prefix(Field::Destination, 16, bytes),
+            // No fast packet is a fragment.
+            (1, 6, false) if bytes == 2 => Some(Self::one_of(None, [0, 0x40], |flags| [flags, 0])),
+            (2, 0, _) => Self::prefix(Field::SourcePort, 2, bytes),
+            (2, 2, _) => Self::prefix(Field::DestinationPort, 2, bytes),
+            (2, 13, _) if bytes == 1 => {
+                Some(Self::one_of(Some(Field::TcpFlags), 0..=u8::MAX, |flags| {
+                    [flags]
+                }))
+            }
+            _ => None,
+        }
+    }
+
+    pub fn meta(key: u32, is_ipv6: bool) -> Option<Self> {
+        match key {
+            // protocol
+            1 => Some(Self::constant(if is_ipv6 {
+                &[0x86, 0xdd]
+            } else {
+                &[8, 0]
+            })),
+            3 => Some(Self::word(Content::Mark(0))),
+            4 => Some(Self::word(Content::LinkIndex(Field::InLink))),
+            5 => Some(Self::word(Content::LinkIndex(Field::OutLink))),
+            6 => Self::prefix(Field::InLink, 16, 16),
+            7 => Self::prefix(Field::OutLink, 16, 16),
+            // The links' types and groups
+            8 | 9 | 21 | 22 => Some(Self::word(Content::PerFlow)),
+            // nfproto
+            15 => Some(Self::constant(if is_ipv6 { &[10] } else { &[2] })),
+            16 => Self::prefix(Field::Protocol, 1, 1),
+            // pkttype is `host`.
+            19 => Some(Self::constant(&[0])),
+            _ => None,
+        }
+    }
+
+    pub fn conntrack(key: u32, is_original: bool, is_ipv6: bool) -> Option<Self> {
+        let address_bytes = if is_ipv6 { 16 } else { 4 };
+        match key {
+            // NFT_CT_DST, and the same for one family
+            9 | 20 | 22 if is_original && (key == 9 || is_ipv6 == (key == 22)) => {
+                Self::prefix(Field::OriginalDestination, address_bytes, address_bytes)
+            }
+            12 if is_original => Self::prefix(Field::OriginalPort, 2, 2),
+            0 => Some(Self::one_of(Some(Field::State), STATES, |state| {
+                u32::from(state).to_ne_bytes()
+            })),
+            // The status has any of seen-reply, assured, confirmed and "NAT is done", but no translation.
+            2 => Some(Self::one_of(None, 0..32, |bits| {
+                ((u32::from(bits & 7) << 1) | (u32::from(bits >> 3) << 7)).to_ne_bytes()
+            })),
+            3 => Some(Self::word(Content::ConnectionMark(0))),
+            // The direction, protocols, ports and addresses
+            1 | 7 | 10..=12 | 19 | 20 => Some(Self::word(Content::PerFlow)),
+            21 | 22 => Some(Self {
+                content: Content::PerFlow,
+                bytes: 16,
+            }),
+            _ => None,
+        }
+    }
+
+    pub fn fib(result: u32, flags: u32) -> Option<Self> {
+        const SOURCE: u32 = 1;
+        const DESTINATION: u32 = 2;
+        const MARK: u32 = 4;
+        const SOURCE_BY_INPUT: u32 = SOURCE | 8;
+        const PRESENT: u32 = 32;
+        let kind = |field| {
+            Self::one_of(Some(field), [UNICAST, LOCAL], |kind| {
+                u32::from(kind).to_ne_bytes()
+            })
+        };
+        match (result, flags & !(MARK | PRESENT)) {
+            // A reverse path filter: a fast packet came by the way on which its answer leaves.
+            (1, SOURCE | SOURCE_BY_INPUT) if flags & PRESENT != 0 => Some(Self::constant(&[1])),
+            (1, SOURCE_BY_INPUT) => Some(Self::word(Content::LinkIndex(Field::InLink))),
+            (3, SOURCE) => Some(kind(Field::SourceType)),
+            (3, DESTINATION) => Some(kind(Field::DestinationType)),
+            (1 | 3, _) => Some(Self::word(Content::PerFlow)),
+            _ => None,
+        }
+    }
+
+    /// The field that was loaded, if its value is unchanged.
+    pub fn field(&self) -> Option<Field> {
+        match self.content {
+            Content::Prefix { field, .. } => Some(field),
+            _ => None,
+        }
+    }
+
+    pub fn masked(mut self, mask: u128, xor: u128) -> Self {
+        match &mut self.content {
+            Content::Prefix { bits, .. }
+                if xor == 0 && mask.leading_ones() == mask.count_ones() =>
+            {
+                *bits = mask.count_ones().min(*bits)
+            }
+            Content::OneOf(_, rows) => rows
+                .iter_mut()
+                .for_each(|(_, content)| *content = (*content & mask) ^ xor),
+            Content::Mark(content) | Content::ConnectionMark(content) => {
+                *content = (*content & mask) ^ xor
+            }
+            _ => self.content = Content::PerFlow,
+        }
+        self
+    }
+
+    /// Whether it is 0 for a packet and a connection without marks.
+    pub fn is_zero(&self) -> bool {
+        match &self.content {
+            Content::Mark(content) | Content::ConnectionMark(content) => *content == 0,
+            Content::OneOf(_, rows) => rows.iter().all(|(_, content)| *content == 0),
+            _ => false,
+        }
+    }
+
+    /// The condition that the content is one of `wanted`.
+    pub fn is_in(&self, wanted: &Values, lookups: &mut dyn Lookups) -> Step {
+        match &self.content {
+            Content::Prefix {
+                field,
+                field_bits,
+                bits,
+            } => {
+                let rest = u128::MAX.checked_shr(*bits).unwrap_or(0);
+                let shift = 128 - field_bits;
+                let ranges = wanted.ranges().filter_map(|range| {
+                    let first = range.start().checked_add(rest)? & !rest;
+                    Some(first >> shift..=(range.end() | rest) >> shift)
+                });
+                Step::Is(*field, ranges.collect())
+            }
+            Content::OneOf(field, rows) => {
+                let matching = Vec::from_iter(
+                    rows.iter()
+                        .filter(|(_, content)| wanted.contains(*content))
+                        .map(|(value, _)| *value),
+                );
+                match field {
+                    Some(field) => Step::Is(*field, Values::of(matching)),
+                    None if matching.is_empty() => Step::Constant(false),
+                    None if matching.len() == rows.len() => Step::Constant(true),
+                    None => Step::PerPacket,
+                }
+            }
+            Content::LinkIndex(field) if wanted.count() >> 96 <= 256 => {
+                let indexes = wanted
+                    .ranges()
+                    .flat_map(|range| range.start() >> 96..=range.end() >> 96);
+                let names =
+                    indexes.filter_map(|index| lookups.link_name(u32::from_be(index as u32)));
+                Step::Is(*field, Values::of_links(names))
+            }
+            Content::Mark(content) => Step::Mark(wanted.contains(*content)),
+            // A NAT chain may have set the connection's mark.
+            Content::LinkIndex(_) | Content::ConnectionMark(_) | Content::PerFlow => Step::PerFlow,
+        }
+    }
+}
