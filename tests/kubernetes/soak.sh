@@ -153,7 +153,7 @@ save_nodes() (
     is_on "$node" || continue
     on "$node" timeout 20 bash -xc 'ip route show table all; ip neighbour; nft list ruleset' >"$folder/$node" 2>&1
     for pid in $(pids_of berth-agent "$node"); do
-      BERTH_AGENT_BPF_DIR=/host/sys/fs/bpf/berth timeout 20 nsenter --target "$pid" --all /usr/local/bin/berth-agent inspect
+      BERTH_AGENT_BPF_DIR=/host/sys/fs/bpf/berth timeout 20 nsenter --target "$pid" --all /usr/local/bin/berth-agent inspect --all
     done >>"$folder/$node" 2>&1
   done
   true

@@ -204,7 +204,11 @@ pub enum Overlay {
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
     /// Shows DataPath V2 on this node: pods, Services and their backends, flows, and why packets missed the fast path or were dropped
-    Inspect,
+    Inspect {
+        /// List every pod, flow and Service, instead of a summary
+        #[arg(long)]
+        all: bool,
+    },
     /// Removes Berth's tunnel, routes, rules and eBPF programs from this node, except those that its running pods need. Stop the agent first
     CleanUp(CleanUp),
 }

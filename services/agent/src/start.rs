@@ -97,9 +97,11 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
 fn one_off(arguments: &Arguments) -> Result<Option<String>, Error> {
     Ok(Some(match &arguments.command {
         Some(Command::CleanUp(options)) => cleanup::run(arguments, options)?,
-        Some(Command::Inspect) => {
-            fast_path::inspect(&arguments.bpf_dir, &limits::saved(&arguments.state_dir))?
-        }
+        Some(Command::Inspect { all }) => fast_path::inspect(
+            &arguments.bpf_dir,
+            &limits::saved(&arguments.state_dir),
+            *all,
+        )?,
         None if arguments.remove_data_path => fast_path::remove(&arguments.bpf_dir)?.to_owned(),
         None if arguments.explain => eni_config(arguments)?.report.join("\n"),
         None => return Ok(None),

@@ -2,12 +2,8 @@
 // unchanged. All others are conntrack's, in both directions.
 #pragma once
 
+#include "conntrack.h"
 #include "fingerprint.h"
-#include "flows.h"
-
-#define TCP_SEQUENCE_OFFSET 4
-#define TCP_FLAGS_OFFSET 12
-#define TCP_CHECKSUM_OFFSET 16
 
 INLINE bool is_syn(const struct packet *packet) {
     return packet->may_open && packet->protocol == IPPROTO_TCP;
@@ -16,49 +12,17 @@ INLINE bool is_syn(const struct packet *packet) {
 // Conntrack takes this SYN for part of an earlier connection. Unless it sees the rest, it keeps that entry,
 // and no later SYN with these ends is new.
 INLINE bool reuses_entry(const struct __sk_buff *skb, const struct packet *packet) {
-    return is_syn(packet) && (skb->mark & PORT_MARK_MASK) == PORT_TAKEN_MARK;
-}
-
-INLINE bool is_own_reset(const struct __sk_buff *skb, const struct packet *packet) {
-    return packet->tcp_flags == TCP_RST && skb->tc_index == OWN_RESET_INDEX;
-}
-
-// Returns the former word.
-static __noinline __be32 swap_tcp_word(struct __sk_buff *skb, __u32 transport, __u32 offset, __be32 word) {
-    __be32 former = 0;
-    if (!bpf_skb_load_bytes(skb, transport + offset, &former, sizeof former) &&
-        !bpf_skb_store_bytes(skb, transport + offset, &word, sizeof word, 0))
-        bpf_l4_csum_replace(skb, transport + TCP_CHECKSUM_OFFSET, former, word, sizeof word);
-    return former;
-}
-
-// For two minutes conntrack remembers a fast connection's SYN as unanswered, and would misjudge other packets
-// with the same ends. A reset with sequence number 0 deletes just such an entry. `from_stack` drops the
-// reset.
-static __noinline int reset_conntrack(struct __sk_buff *skb, __u32 transport) {
-    __be32 sequence = swap_tcp_word(skb, transport, TCP_SEQUENCE_OFFSET, 0);
-    __be32 flags = swap_tcp_word(skb, transport, TCP_FLAGS_OFFSET, bpf_htonl(5 << 28 | TCP_RST << 16));
-    skb->tc_index = OWN_RESET_INDEX;
-    bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
-    skb->tc_index = 0;
-    swap_tcp_word(skb, transport, TCP_FLAGS_OFFSET, flags);
-    swap_tcp_word(skb, transport, TCP_SEQUENCE_OFFSET, sequence);
-    return 0;
-}
-
-// For a flow with a packet that passes the stack untracked. A firewall that admits only what conntrack knows
-// drops it, but must not drop its repetition.
-INLINE void return_to_conntrack(const struct flow_key *key) {
-    if (key->protocol == IPPROTO_TCP)
-        request_handover(key);
-    else
-        bpf_map_delete_elem(&recent, key);
+    return is_syn(packet) && (skb->mark & REUSED_MARK_MASK) == REUSED_MARK;
 }
 
 // For a packet of a fast flow that the NetworkPolicies do not allow any more.
 INLINE enum verdict deny(struct __sk_buff *skb, const struct packet *packet, const struct flow_key *key,
                          bool is_request, enum on_denied on_denied) {
     bool is_tcp = packet->protocol == IPPROTO_TCP;
+    if (is_tracked(bpf_map_lookup_elem(&tcp_states, key))) {
+        forget_flow(key);
+        return ORDINARY_POLICY;
+    }
     if (on_denied != DENIED_DROP) {
         request_handover(key);
         // In an audit a connection goes on until conntrack knows it.
@@ -95,22 +59,38 @@ INLINE enum verdict leave_to_stack(struct __sk_buff *skb, const struct packet *p
         // The ends have changed their roles, or one of them has moved.
         bool is_other =
             is_tcp && flow->state == FLOW_FAST && (!packet->may_open || flow->client_side != side);
-        bool is_answered = flow->progress;
-        forget_flow(key, flow);
-        if (is_other && !is_answered)
+        bool conntrack_knows =
+            !flow->progress || (is_other && is_tracked(bpf_map_lookup_elem(&tcp_states, key)));
+        forget_flow(key);
+        if (is_other && conntrack_knows)
             return ORDINARY_CONNECTION;
         if (is_other) {
             reset_conntrack(skb, packet->transport);
             return REQUEUED;
         }
     }
-    if (!packet->may_open || (is_tcp && !may_be_fast(packet->source_port)))
+    if (!packet->may_open)
         return ORDINARY_CONNECTION;
     if (!is_allowed(packet, ends, true))
         return ORDINARY_POLICY;
     add_pending_flow(key, ends, side, generation);
     set_fingerprint(skb, packet, ends->out);
     return ORDINARY_CONNECTION;
+}
+
+// Follows a segment of an answered connection. Returns the flags that count, or -1 if the connection ends and
+// conntrack knows it. Conntrack then sees the end itself, and so its entry ends as that of any connection.
+INLINE int follow_segment(struct __sk_buff *skb, const struct packet *packet, const struct flow_key *key,
+                          __u32 side) {
+    __u8 flags = packet->tcp_flags;
+    struct tcp_state *state = bpf_map_lookup_elem(&tcp_states, key);
+    if (!state && !(flags & (TCP_SYN | TCP_RST)) && !add_tcp_state(key))
+        state = bpf_map_lookup_elem(&tcp_states, key);
+    if (!state || flags & TCP_SYN)
+        return flags;
+    if (!follow_sequence(skb, packet, state, side))
+        return flags & ~TCP_RST;
+    return flags & (TCP_FIN | TCP_RST) && is_tracked(state) ? -1 : flags;
 }
 
 // Finds or begins the packet's flow, and judges it. Returns ADMITTED, or why not. A packet that is still in
@@ -120,7 +100,7 @@ static __noinline int track_connection(struct __sk_buff *skb, const struct packe
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (!settings || !settings->is_enabled)
         return ORDINARY_POD;
-    if (is_own_reset(skb, packet))
+    if (is_for_conntrack(skb, packet))
         return ORDINARY_CONNECTION;
     struct flow_key key;
     __u32 side = make_key(packet, &key), now = now_seconds(), generation = settings->generation;
@@ -144,13 +124,39 @@ static __noinline int track_connection(struct __sk_buff *skb, const struct packe
         if (verdict != ADMITTED)
             return verdict;
     }
-    advance(&key, flow, packet->tcp_flags, is_request, now);
-    if (ends->needs_stack)
-        return_to_conntrack(&key);
-    return ADMITTED;
+    int flags = packet->tcp_flags;
+    if (packet->protocol == IPPROTO_TCP && flow->progress && is_open(flow->progress))
+        flags = follow_segment(skb, packet, &key, side);
+    if (flags < 0) {
+        forget_flow(&key);
+        return ORDINARY_CONNECTION;
+    }
+    advance(&key, flow, flags, is_request, now);
+    // A firewall that admits only what conntrack knows drops an untracked packet, but must not drop its
+    // repetition.
+    return ends->needs_stack && return_to_conntrack(&key) ? ORDINARY_CONNECTION : ADMITTED;
 }
 
-// For a TCP segment or a ping that the stack sends. False if it must be dropped.
+// For a fast flow of which the stack sees a packet, as when the peer sends by another way than the node.
+// Until a flow is answered, conntrack has seen all of it.
+INLINE void leave_fast_path(const struct flow_key *key, const struct flow *flow) {
+    if (!flow->progress)
+        forget_flow(key);
+    else if (is_open(flow->progress))
+        return_to_conntrack(key);
+}
+
+// For a later packet from a peer that has not come by the way on which its answer would leave.
+static __noinline int note_other_way(const struct packet *packet) {
+    struct flow_key key;
+    make_key(packet, &key);
+    const struct flow *flow = find_flow(&key, now_seconds());
+    if (flow && flow->state == FLOW_FAST)
+        leave_fast_path(&key, flow);
+    return 0;
+}
+
+// For a TCP segment or a ping that the stack sends. False if it is a SYN with a fast connection's ends.
 INLINE bool note_connection(const struct packet *packet, bool is_unchanged) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (!settings || !settings->is_enabled)
@@ -164,23 +170,24 @@ INLINE bool note_connection(const struct packet *packet, bool is_unchanged) {
         return true;
     bool is_request = flow->client_side == side;
     if (flow->state == FLOW_PENDING) {
-        if (is_unchanged && packet->may_open && is_request && set_port_use(&key, side, true))
+        if (is_unchanged && packet->may_open && is_request)
             flow->state = FLOW_FAST;
     } else if (flow->state == FLOW_CANDIDATE) {
         if (packet->tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)) {
-            forget_flow(&key, flow);
+            forget_flow(&key);
         } else if (is_unchanged) {
             flow->progress |= is_request ? PASSED_REQUEST : PASSED_REPLY;
             if (flow->progress & PASSED_REQUEST && flow->progress & PASSED_REPLY)
                 request_handover(&key);
         }
     } else if (!is_unchanged && (packet->may_open || packet->protocol != IPPROTO_TCP)) {
-        // Conntrack has drawn a fast connection's port. It draws again for a later SYN, once it knows both.
         if (flow->state == FLOW_FAST && is_established(flow->progress) && has_current_pods(&key, flow)) {
             request_handover(&key);
             return false;
         }
-        forget_flow(&key, flow);
+        forget_flow(&key);
+    } else if (!is_unchanged && flow->state == FLOW_FAST) {
+        leave_fast_path(&key, flow);
     }
     return true;
 }

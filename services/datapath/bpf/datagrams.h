@@ -28,9 +28,39 @@ struct lease {
 // The source comes first in the key. An eviction only costs speed. The agent adds room for each processor.
 MAP(udp_leases, LRU_HASH, struct flow_key, struct lease, 1 << 13, 0);
 
+// The fast datagram that this processor has last sent, until it has left its link. Protocol 0 = none.
+MAP(unsent_datagram, PERCPU_ARRAY, __u32, struct flow_key, 1, 0);
+
 INLINE struct flow_key lease_key(const struct packet *packet) {
     return (struct flow_key){
         {packet->source, packet->destination}, {packet->source_port, packet->destination_port}, IPPROTO_UDP};
+}
+
+// For a fast datagram to another host. It leaves before this processor takes the next one, unless it has to
+// wait for its next hop's MAC.
+INLINE void expect_departure(struct __sk_buff *skb, const struct packet *packet) {
+    struct flow_key *unsent = bpf_map_lookup_elem(&unsent_datagram, &(__u32){0});
+    if (unsent)
+        *unsent = lease_key(packet);
+    skb->tc_index = DATAGRAM_INDEX;
+}
+
+INLINE void note_departure(void) {
+    struct flow_key *unsent = bpf_map_lookup_elem(&unsent_datagram, &(__u32){0});
+    if (unsent)
+        unsent->protocol = 0;
+}
+
+// Unlike forwarded datagrams, fast ones count against their socket's buffer while they wait. Those for a dead
+// host would block a socket that sends to others too, so their flow pauses.
+INLINE void pause_waiting_flow(__u64 now) {
+    struct flow_key *unsent = bpf_map_lookup_elem(&unsent_datagram, &(__u32){0});
+    if (!unsent || !unsent->protocol)
+        return;
+    struct lease *lease = bpf_map_lookup_elem(&udp_leases, unsent);
+    if (lease && lease->starts_ns != NEVER)
+        lease->starts_ns = now + SAMPLE_EVERY_NS;
+    unsent->protocol = 0;
 }
 
 INLINE __u32 allowed_as(const struct packet *packet, const struct ends *ends) {
@@ -67,8 +97,9 @@ static __noinline int track_datagram(struct __sk_buff *skb, const struct packet 
     if (!settings || !settings->is_enabled)
         return ORDINARY_POD;
     struct flow_key key = lease_key(packet);
-    struct lease *lease = bpf_map_lookup_elem(&udp_leases, &key);
     __u64 now = now_ns();
+    pause_waiting_flow(now);
+    struct lease *lease = bpf_map_lookup_elem(&udp_leases, &key);
     if (!lease || lease->expires_ns <= now || lease->source_link != ends->source_link ||
         lease->destination_link != ends->destination_link ||
         !is_still_allowed(lease, packet, ends, settings)) {

@@ -15,13 +15,17 @@ INLINE __u32 forwarding_priority(const struct packet *packet) {
     return packet->is_ipv6 ? 0 : 0x4620 >> (packet->traffic_class >> 1 & 0xc) & 0xf;
 }
 
-// Never 0. The flow's key has the whole addresses.
+INLINE __u64 folded(const struct address *address) {
+    return 7ull * address->words[0] + 5ull * address->words[1] + 3ull * address->words[2] + address->words[3];
+}
+
+// Never 0.
 static __noinline __u32 fingerprint(struct __sk_buff *skb, const struct packet *packet, __u64 link,
                                     __u64 hop_limit) {
     // Every SYN gets its mark anyway, and the agent finds the rules that mark later segments.
     __u32 mark = packet->may_open && packet->protocol == IPPROTO_TCP ? 0 : skb->mark;
     __u64 sum = link + 257 * hop_limit + 1031ull * packet->traffic_class + 2053ull * mark +
-                4099ull * packet->source.words[3] + 8209ull * packet->destination.words[3] +
+                4099 * folded(&packet->source) + 8209 * folded(&packet->destination) +
                 16411ull * packet->source_port + 32771ull * packet->destination_port;
     __u32 header[TCP_HEADER_WORDS_MAX] = {};
     // This shows the verifier a length from 1 to 60.

@@ -1,10 +1,8 @@
 // The table of TCP connections and pings.
 #pragma once
 
-#include "clock.h"
-#include "packet.h"
 #include "policy.h"
-#include "ports.h"
+#include "tcp_states.h"
 
 // As the kernel's own tracking has them.
 #define ESTABLISHED_SECONDS (5 * 24 * 3600)
@@ -31,13 +29,6 @@ enum progress {
     PASSED_REPLY = 64,
 };
 
-// The lower end comes first, so both directions have one key.
-struct flow_key {
-    struct address addresses[2];
-    __be16 ports[2];
-    __u32 protocol;
-};
-
 struct flow {
     __u32 expires_seconds, generation;
     // The veths of the ends that are local pods. An address's next holder has another one.
@@ -54,25 +45,6 @@ MAP(connections, HASH, struct flow_key, struct flow, 1 << 17, BPF_F_NO_PREALLOC)
 MAP(recent, LRU_HASH, struct flow_key, struct flow, 1 << 14, 0);
 // Fast connections that the agent must hand over to conntrack, and candidates that it may take from there.
 MAP(handovers, HASH, struct flow_key, __u32, 1 << 14, BPF_F_NO_PREALLOC);
-
-INLINE bool is_source_higher(const struct packet *packet) {
-#pragma unroll
-    for (int at = 3; at >= 0; at--)
-        if (packet->source.words[at] != packet->destination.words[at])
-            return packet->source.words[at] > packet->destination.words[at];
-    return packet->source_port > packet->destination_port;
-}
-
-// Returns the side of the packet's source.
-static __noinline int make_key(const struct packet *restrict packet, struct flow_key *restrict key) {
-    bool side = is_source_higher(packet);
-    key->addresses[0] = *(side ? &packet->destination : &packet->source);
-    key->addresses[1] = *(side ? &packet->source : &packet->destination);
-    key->ports[0] = side ? packet->destination_port : packet->source_port;
-    key->ports[1] = side ? packet->source_port : packet->destination_port;
-    key->protocol = packet->protocol;
-    return side;
-}
 
 INLINE struct flow *find_flow(const struct flow_key *key, __u32 now) {
     struct flow *flow = key->protocol == IPPROTO_TCP ? bpf_map_lookup_elem(&connections, key) : NULL;
@@ -110,29 +82,25 @@ INLINE __u32 idle_seconds(const struct flow_key *key, __u8 progress) {
     return is_established(progress) ? HALF_CLOSED_SECONDS : RECENT_SECONDS;
 }
 
-// Claims or releases the client's port of a fast flow. False if there is no room.
-static __noinline int set_port_use(const struct flow_key *key, __u32 client_side, __u32 is_used) {
-    if (key->protocol != IPPROTO_TCP)
-        return true;
-    struct client client = {key->addresses[0], key->ports[0], 0};
-    if (client_side)
-        client = (struct client){key->addresses[1], key->ports[1], 0};
-    if (is_used)
-        return claim_port(&client, now_seconds());
-    release_port(&client);
-    return true;
+INLINE void forget_flow(const struct flow_key *key) {
+    if (!bpf_map_delete_elem(&connections, key))
+        bpf_map_delete_elem(&tcp_states, key);
+    bpf_map_delete_elem(&recent, key);
 }
 
-INLINE void forget_flow(const struct flow_key *key, const struct flow *flow) {
-    if (flow->state == FLOW_FAST && is_open(flow->progress))
-        set_port_use(key, flow->client_side, false);
-    bpf_map_delete_elem(&connections, key);
-    bpf_map_delete_elem(&recent, key);
+// Ends a fast flow that must pass the stack from now on. True if conntrack knows it. Otherwise a connection
+// stays fast until the agent has handed it over, and a ping begins anew.
+static __noinline bool return_to_conntrack(const struct flow_key *key) {
+    bool is_known = is_tracked(bpf_map_lookup_elem(&tcp_states, key));
+    if (is_known || key->protocol != IPPROTO_TCP)
+        forget_flow(key);
+    else
+        request_handover(key);
+    return is_known;
 }
 
 // Moves a fast flow to the map that its new progress needs.
 static __noinline int set_progress(const struct flow_key *key, struct flow *flow, __u32 before, __u32 after) {
-    __u32 client_side = flow->client_side;
     flow->progress = after;
     if (is_established(after) && !is_established(before)) {
         if (!bpf_map_update_elem(&connections, key, flow, BPF_ANY))
@@ -141,12 +109,9 @@ static __noinline int set_progress(const struct flow_key *key, struct flow *flow
             request_handover(key);
     } else if (is_established(before) && !is_established(after)) {
         bpf_map_update_elem(&recent, key, flow, BPF_ANY);
-        // Of two processors that see the end, only one may release the port.
-        if (bpf_map_delete_elem(&connections, key))
-            return 0;
+        bpf_map_delete_elem(&connections, key);
+        bpf_map_delete_elem(&tcp_states, key);
     }
-    if (is_open(before) && !is_open(after))
-        set_port_use(key, client_side, false);
     return 0;
 }
 

@@ -108,7 +108,12 @@ INLINE int to_tunnel(struct __sk_buff *skb, const struct packet *packet, __u32 u
     if (outcome == DAMAGED || !settings || bpf_skb_store_bytes(skb, 0, route->mac, ETH_ALEN, 0) ||
         bpf_skb_store_bytes(skb, ETH_ALEN, settings->device_mac, ETH_ALEN, 0))
         return TC_ACT_SHOT;
-    return bpf_redirect(settings->device, 0);
+    if (packet->protocol != IPPROTO_UDP)
+        return bpf_redirect(settings->device, 0);
+    // Nothing shows whether the driver's packet waits for its next hop. A copy belongs to no socket that
+    // could block.
+    bpf_clone_redirect(skb, settings->device, 0);
+    return TC_ACT_SHOT;
 }
 
 // An ICMP error about a fast flow would be invalid to the node's tracking, which knows only its beginning.
@@ -120,10 +125,8 @@ static __noinline int pass_icmp_error(struct __sk_buff *skb, const struct packet
         return ORDINARY_PROTOCOL;
     make_key(&quoted, &key);
     const struct flow *flow = find_flow(&key, now_seconds());
-    if (flow && flow->state == FLOW_FAST && flow->progress) {
+    if (flow && flow->state == FLOW_FAST && flow->progress && !return_to_conntrack(&key))
         hide_from_conntrack(skb);
-        return_to_conntrack(&key);
-    }
     return ORDINARY_PROTOCOL;
 }
 
@@ -146,12 +149,6 @@ INLINE enum verdict check_shape(const struct packet *packet, int kind, __u32 byt
 INLINE enum verdict track(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends) {
     return packet->protocol == IPPROTO_UDP ? track_datagram(skb, packet, ends)
                                            : track_connection(skb, packet, ends);
-}
-
-INLINE void mark_shared_port(struct __sk_buff *skb, const struct packet *packet) {
-    if (is_syn(packet) &&
-        bpf_map_lookup_elem(&client_ports, &(struct client){packet->source, packet->source_port, 0}))
-        skb->mark |= PORT_SHARED_MARK;
 }
 
 // A reassembled packet has the mark of its first fragment.
@@ -231,6 +228,8 @@ INLINE int to_outside(struct __sk_buff *skb, const struct packet *packet, int ki
     if (lower_hop_limit(skb, packet))
         return finish(DROPPED_INTERNAL);
     prepare_egress(skb, packet);
+    if (packet->protocol == IPPROTO_UDP)
+        expect_departure(skb, packet);
     if (route && route->path != PATH_DIRECT)
         return to_tunnel(skb, packet, pod->out, route);
     count(FAST_TO_LINK);
@@ -253,7 +252,6 @@ SEC("classifier") int from_pod(struct __sk_buff *skb) {
     const struct pod *from = sender(skb, &packet.source);
     if (!from || !is_for_node(skb))
         return TC_ACT_UNSPEC;
-    mark_shared_port(skb, &packet);
     enum verdict verdict = from->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
     if (verdict != ADMITTED)
         return finish(verdict);
@@ -268,23 +266,33 @@ SEC("classifier") int from_pod(struct __sk_buff *skb) {
     return to_local_pod(skb, &packet, kind, &ends, to, from->mtu < to->mtu ? from->mtu : to->mtu);
 }
 
-// Whether the packet came by the way on which its answer will leave.
-INLINE bool is_from_peer(struct __sk_buff *skb, const struct packet *packet, const struct pod *pod) {
+enum arrival {
+    // No flow with this source is fast.
+    FROM_STRANGER,
+    // The packet came by the way on which its answer will leave.
+    BY_EXPECTED_WAY,
+    BY_OTHER_WAY,
+};
+
+INLINE enum arrival arrival(struct __sk_buff *skb, const struct packet *packet, const struct pod *pod) {
     // Any other packet with a local pod's address finds no flow.
     if (packet->may_open && bpf_map_lookup_elem(&pods, &packet->source))
-        return false;
+        return FROM_STRANGER;
+    if (pod->mode == MODE_ROUTED && !is_in_subnet(pod, &packet->source))
+        return FROM_STRANGER;
     if (pod->mode != MODE_OVERLAY)
-        return skb->ifindex == pod->out && (pod->mode == MODE_SHARED || is_in_subnet(pod, &packet->source));
+        return skb->ifindex == pod->out ? BY_EXPECTED_WAY : BY_OTHER_WAY;
     const struct route *route = bpf_map_lookup_elem(&routes, &packet->source);
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (!route || !settings)
-        return false;
+        return FROM_STRANGER;
     if (route->path == PATH_DIRECT)
-        return skb->ifindex == pod->out;
+        return skb->ifindex == pod->out ? BY_EXPECTED_WAY : BY_OTHER_WAY;
     // The MAC names the sending node. One that has lost the address is left to nftables.
     __u16 mac[3];
-    return skb->ifindex == settings->device && !load(skb, ETH_ALEN, mac, ETH_ALEN) &&
-           is_same_mac(route->mac, (const __u8 *)mac);
+    bool is_holder = skb->ifindex == settings->device && !load(skb, ETH_ALEN, mac, ETH_ALEN) &&
+                     is_same_mac(route->mac, (const __u8 *)mac);
+    return is_holder ? BY_EXPECTED_WAY : BY_OTHER_WAY;
 }
 
 // What this does not deliver goes to the driver, and passes `from_link` again on the device.
@@ -318,20 +326,26 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
         return TC_ACT_UNSPEC;
     if (kind == KIND_WHOLE && is_plain_vxlan(skb, &packet, &vxlan))
         return from_tunnel(skb, &packet);
-    mark_shared_port(skb, &packet);
     const struct pod *to = bpf_map_lookup_elem(&pods, &packet.destination);
     if (!to)
         return TC_ACT_UNSPEC;
     enum verdict verdict = to->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
-    if (verdict == ADMITTED && !is_from_peer(skb, &packet, to))
-        verdict = ORDINARY_PEER;
+    if (verdict != ADMITTED)
+        return finish(verdict);
+    enum arrival way = arrival(skb, &packet, to);
+    if (way == BY_OTHER_WAY && !packet.may_open)
+        note_other_way(&packet);
+    if (way != BY_EXPECTED_WAY)
+        return finish(ORDINARY_PEER);
     struct ends ends = {.needs_driver = to->mode == MODE_OVERLAY && skb->gso_size};
-    return verdict == ADMITTED ? to_local_pod(skb, &packet, kind, &ends, to, to->mtu) : finish(verdict);
+    return to_local_pod(skb, &packet, kind, &ends, to, to->mtu);
 }
 
 // On the egress of all these links. It notes what the node's stack has done to a packet.
 SEC("classifier") int from_stack(struct __sk_buff *skb) {
-    if (skb->tc_index == FAST_INDEX) {
+    if (skb->tc_index == FAST_INDEX || skb->tc_index == DATAGRAM_INDEX) {
+        if (skb->tc_index == DATAGRAM_INDEX)
+            note_departure();
         // Later filters, the qdisc and the driver's outer packet must see nothing of Berth's.
         skb->tc_index = 0;
         skb->mark &= ~FAST_MARK;
@@ -342,7 +356,7 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
     int kind = parse(skb, ETH_HLEN, skb->protocol, &packet);
     if (kind != KIND_WHOLE && kind != KIND_SPECIAL)
         return TC_ACT_UNSPEC;
-    if (is_own_reset(skb, &packet))
+    if (is_for_conntrack(skb, &packet))
         return TC_ACT_SHOT;
     bool is_unchanged = take_fingerprint(skb, &packet) && kind == KIND_WHOLE && !reuses_entry(skb, &packet) &&
                         !is_excepted(&packet);
@@ -360,5 +374,8 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
     // An upgrade replaces the programs link by link, and the former ones marked all fast packets.
     if (skb->mark == FAST_MARK || skb->mark == FORMER_FAST_MARK)
         return TC_ACT_UNSPEC;
-    return note_connection(&packet, is_unchanged) ? TC_ACT_UNSPEC : finish(DROPPED_INTERNAL);
+    if (note_connection(&packet, is_unchanged))
+        return TC_ACT_UNSPEC;
+    count(DROPPED_INTERNAL);
+    return is_syn(&packet) && kind == KIND_WHOLE ? reserve_ends(skb, &packet) : TC_ACT_SHOT;
 }

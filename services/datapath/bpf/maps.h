@@ -7,10 +7,15 @@
 
 // On packets of a fast flow that the node's stack must neither track nor judge.
 #define FAST_MARK 0x10
-// Values of `tc_index` above all fingerprints: a packet of a fast flow, and a reset that is only for
-// conntrack.
+// From nftables, on a SYN: conntrack takes it for part of an earlier connection. Another program's mark may
+// have these two bits among others, and kube-proxy's and Berth's own may join them.
+#define REUSED_MARK 0x6
+#define REUSED_MARK_MASK 0xf7f
+// Values of `tc_index` above all fingerprints: a fast datagram on its way to another host, any other packet
+// of a fast flow, and a segment that is only for conntrack.
+#define DATAGRAM_INDEX 0xfffd
 #define FAST_INDEX 0xfffe
-#define OWN_RESET_INDEX 0xffff
+#define CONNTRACK_INDEX 0xffff
 
 // What happens to a reply whose flow no rule allows any more.
 enum on_denied {

@@ -30,7 +30,7 @@ pub mod xfrm;
 pub use item::{Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, setting};
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use list::FAR_AWAY;
-pub use marks::{FAST_MARK, MARK, Mark, PORT_TAKEN_MARK, VIA_POD_MARK};
+pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};
 pub use monitor::{ChangedLinks, HostChanges};
 pub use namespace::Namespace;
 pub use wiring::Wiring;

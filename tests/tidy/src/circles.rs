@@ -1,4 +1,4 @@
-//! A crate's top-level modules stand in layers: none imports one that imports it, however far around.
+//! A crate's top-level modules stand in layers: none imports one that imports it, however far around. So do those in its folder `features`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,13 +25,23 @@ type Imports<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// The modules that import each other in a circle.
 pub fn between_modules(tree: &Tree) -> Vec<String> {
-    let mut crates: BTreeMap<&str, Vec<(&str, String)>> = BTreeMap::new();
+    let mut crates: BTreeMap<String, Vec<(&str, String)>> = BTreeMap::new();
     for (path, text) in tree.rust() {
         if let Some((folder, file)) = path.trim_end_matches(".rs").split_once("/src/")
             && !EXCUSED.contains(&folder)
             && !file.split('/').any(|part| part == "tests")
         {
-            crates.entry(folder).or_default().push((file, code(text)));
+            crates
+                .entry(folder.to_owned())
+                .or_default()
+                .push((file, code(text)));
+            if let Some(inner) = file
+                .strip_prefix("features/")
+                .or((file == "lib").then_some(file))
+            {
+                let features = crates.entry(format!("{folder}/src/features")).or_default();
+                features.push((inner, code(text).replace("features::", "")));
+            }
         }
     }
     let findings = crates.iter().filter_map(|(folder, files)| {
@@ -153,5 +163,19 @@ mod tests {
             assert_eq!(found.len(), 1, "{import}");
             assert!(found[0].ends_with(": lowest, middle"), "{found:?}");
         }
+        let among_features = between_modules(&Tree::made_up([
+            (
+                "outer/src/features/one.rs",
+                "use crate::features::other::A;",
+            ),
+            (
+                "outer/src/features/other/a.rs",
+                "use crate::features::{one, more};",
+            ),
+        ]));
+        assert!(
+            among_features[0].ends_with(": one, other"),
+            "{among_features:?}"
+        );
     }
 }

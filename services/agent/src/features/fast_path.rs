@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_datapath::{Error, HOOK_PODS_AFTER, Node, Problem, Prover, Topic};
+use berth_datapath::{Error, HOOK_PODS_AFTER, Node, Problem, Prover, Topic, Tracker};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -14,6 +14,7 @@ use crate::runner::{Cause, Reconciler, Signal, Triggers};
 
 /// The kernel announces no change of iptables-legacy or of an ipset.
 const PROVE_EVERY: Duration = Duration::from_secs(2);
+const TRACK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) const FEATURE: Feature = Feature {
     reconcilers: |parts| {
@@ -21,7 +22,9 @@ pub(super) const FEATURE: Feature = Feature {
             parts,
             reported: None,
         })];
-        if parts.links.summary().has_fast_path {
+        let bpf_dir = parts.cluster.settings.bpf_dir.as_ref();
+        if let Some(bpf_dir) = bpf_dir.filter(|_| parts.links.summary().has_fast_path) {
+            all.push(Box::new(Connections(parts.links, Tracker::new(bpf_dir))));
             hook_soon(parts.links);
             all.push(Box::new(Steering(parts)));
             all.push(Box::new(Proof(parts, Prover::default())));
@@ -43,6 +46,26 @@ struct Steering(&'static Parts);
 
 /// Obeys other programs' netfilter rules.
 struct Proof(&'static Parts, Prover);
+
+/// Keeps conntrack's entries for the fast connections.
+struct Connections(&'static Links, Tracker);
+
+impl Reconciler for Connections {
+    fn task(&self) -> &'static str {
+        "tell conntrack of DataPath V2's connections, which needs the kernel module nf_conntrack_netlink and room below nf_conntrack_max"
+    }
+
+    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
+        let Self(links, tracker) = self;
+        // Under the node's lock, so that no adoption undoes a change of a pod's path.
+        let served = links.read(Node::serve_handovers);
+        tracker.track().and(served).map(|()| Vec::new())
+    }
+
+    fn interval(&self) -> Option<Duration> {
+        Some(TRACK_EVERY)
+    }
+}
 
 impl Reconciler for Hooks {
     fn task(&self) -> &'static str {
@@ -146,15 +169,23 @@ pub fn hook_soon(links: &'static Links) {
 }
 
 /// `berth-agent inspect`. `limits`: why the node uses less than all of V2.
-pub fn inspect(bpf_dir: &Path, limits: &str) -> Result<String, Error> {
-    let forwarding = match berth_datapath::describe_fast_path(bpf_dir) {
+pub fn inspect(bpf_dir: &Path, limits: &str, lists_all: bool) -> Result<String, Error> {
+    let forwarding = match berth_datapath::describe_fast_path(bpf_dir, lists_all) {
         // Forwarding may have fallen back by itself.
         Err(reason) if berth_datapath::services::is_in_use(bpf_dir) => reason.to_string(),
         Err(_) if !limits.is_empty() => return Ok(limits.to_owned()),
         described => described?,
     };
-    let services = berth_datapath::services::describe(bpf_dir)?;
-    Ok(format!("{limits}{}\n\n{services}", forwarding.trim_end()))
+    let services = berth_datapath::services::describe(bpf_dir, lists_all)?;
+    let hint = if lists_all {
+        ""
+    } else {
+        "\nTo list every pod, flow and Service, add --all."
+    };
+    Ok(format!(
+        "{limits}{}\n\n{services}{hint}",
+        forwarding.trim_end()
+    ))
 }
 
 /// `berth-agent --remove-data-path`

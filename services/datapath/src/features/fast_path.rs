@@ -13,15 +13,17 @@ pub mod limits;
 mod mirror;
 mod obstacles;
 mod policy;
-pub mod ports;
+pub mod reused;
 pub mod steering;
 mod tcx;
+mod tracking;
 
 pub use hooks::HOOK_PODS_AFTER;
 pub use inspect::{describe, verdicts};
 pub use layout::{Config, OnDenied, Pod, PodMode};
 pub use obstacles::Role;
 pub use policy::Lists;
+pub use tracking::Tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -39,9 +41,7 @@ use crate::kernel::{Kernel, conntrack};
 use crate::model::error::{During, Error};
 use adoption::Adoption;
 use hooks::Hooks;
-use layout::{
-    BlockKey, CONFIG, EXCEPTIONS, FlowKey, FlowValue, PODS, PodValue, RECENT, UDP_LEASES,
-};
+use layout::{BlockKey, CONFIG, EXCEPTIONS, PODS, PodValue, RECENT, UDP_LEASES};
 use mirror::Mirror;
 use policy::PolicyMaps;
 
@@ -108,13 +108,14 @@ fn remove_pins(folder: &Path) -> Result<bool, Error> {
 
 /// Runs `attach`, which replaces an earlier run's programs. Those of an earlier release carried flows that conntrack must know now.
 pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
-    let needs_conntrack = |key: &FlowKey, flow: &FlowValue| {
-        let request = key.request(flow);
-        request.protocol == conntrack::UDP
-            || request.protocol == conntrack::TCP
-                && !ports::FAST_PORTS.contains(&request.source.port())
-    };
-    handover::around(&folder(bpf_dir), needs_conntrack, attach)
+    let folder = folder(bpf_dir);
+    // An earlier release's map. Its programs keep it while they need it.
+    drop(fs::remove_file(folder.join("client_ports")));
+    handover::around(
+        &folder,
+        |key, _| key.protocol == u32::from(conntrack::UDP),
+        attach,
+    )
 }
 
 fn load_object(folder: &Path) -> Result<Object, Error> {
@@ -237,6 +238,11 @@ impl FastPath {
         self.adoption.update(&self.folder, &fast, own);
     }
 
+    /// Does what the programs have asked for since the last call.
+    pub fn serve_handovers(&self) -> Result<(), Error> {
+        handover::requested(&self.folder)
+    }
+
     /// After the node's rules have changed: the next datagram or ping of every flow passes them.
     pub fn resample(&self) -> Result<(), Error> {
         flows::end_datagrams(&self.folder)
@@ -259,7 +265,6 @@ impl FastPath {
         self.config = None;
         self.rounds += 1;
         self.adoption.next_round();
-        handover::requested(&self.folder);
         if self.rounds % SWEEP_EVERY == 1 {
             let links = self.pods.values().map(|pod| pod.link);
             if let Err(reason) = flows::sweep(&self.folder, &links.collect()) {

@@ -2,7 +2,7 @@
 
 mod entries;
 
-pub use entries::{Conntrack, Tuple};
+pub use entries::{Conntrack, Phase, Tuple};
 
 use std::io;
 use std::net::IpAddr;

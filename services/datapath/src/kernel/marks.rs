@@ -7,8 +7,6 @@ use std::fmt;
 pub const MARK: u32 = 0x80;
 /// On packets of a fast flow that pass the node's stack, which must neither track nor judge them.
 pub const FAST_MARK: u32 = 0x10;
-/// On a SYN: its ends may be those of another connection.
-pub const PORT_TAKEN_MARK: u32 = 0x6;
 /// Packets with this bit go back to their pod, and leave by its ENI.
 pub const VIA_POD_MARK: u32 = 0x08;
 

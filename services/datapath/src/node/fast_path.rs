@@ -70,6 +70,14 @@ impl Node {
         fault.or_else(|| self.limits.problem())
     }
 
+    /// Moves the connections between the fast path and conntrack that the programs have named.
+    pub fn serve_handovers(&self) -> Result<(), Error> {
+        self.fast_path
+            .loaded
+            .iter()
+            .try_for_each(FastPath::serve_handovers)
+    }
+
     /// After the node's rules have changed: the next datagram or ping of every flow passes them.
     pub fn resample(&self) -> Result<(), Error> {
         self.fast_path

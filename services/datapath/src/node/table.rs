@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
-use crate::features::fast_path::ports;
+use crate::features::fast_path::reused;
 use crate::kernel::nftables::{Chain, Table};
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::{detour, eni_marks, netfilter, service_source};
@@ -40,9 +40,8 @@ impl Node {
         }
         if self.has_fast_path() && !requests.is_empty() {
             wanted.chains.push(netfilter::fast_flows());
-            ports::add_to(&mut wanted.chains);
             let veths = netfilter::veth_names(requests.iter().copied());
-            wanted.chains.push(ports::reused_entries(veths));
+            wanted.chains.push(reused::chain(veths));
         }
         // A pod without a record may need any of the rules.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));

@@ -95,7 +95,7 @@ pub fn table(
     Table { id, sets, chains }
 }
 
-/// The node has not seen the other packets of a fast flow, so kube-proxy would drop this one as INVALID.
+/// The node has not seen the other packets of a young fast flow, so kube-proxy would drop this one as INVALID.
 pub fn fast_flows() -> Chain {
     let rule = Rule::from([Field::Mark.has_any(FAST_MARK), Step::NoTrack]);
     Chain::filter("fast_flows", Hook::Prerouting, -300, vec![rule])

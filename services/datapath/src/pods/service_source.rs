@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use ipnet::IpNet;
 
+use crate::kernel::MARK;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
-use crate::kernel::{MARK, PORT_TAKEN_MARK};
 use crate::pods::netfilter::{DNAT, POD_LINKS, SIDE_LINKS, veth_names};
 use crate::{PodRanges, Request};
 
@@ -43,7 +43,7 @@ pub fn to_anywhere(callers: &[&Request], service_cidrs: &[IpNet]) -> Vec<Chain> 
             // Unmarked packets are left to `ipMasq` and other masquerading. Those with Berth's mark have missed the pod's ENI.
             call.extend([
                 Field::ConnectionStatus.has_any(DNAT),
-                Field::Mark.has_any(!(MARK | PORT_TAKEN_MARK)),
+                Field::Mark.has_any(!MARK),
                 !Field::Mark.has_any(MARK),
             ]);
             remote.push(keep_source(&call, is_ipv6));

@@ -190,11 +190,11 @@ impl Node {
         drop(self.namespace.inside(call));
     }
 
-    /// What `berth-agent inspect` prints.
+    /// What `berth-agent inspect --all` prints.
     pub fn inspect(&self) -> String {
         let program = binary("berth-agent").unwrap_or_else(|error| panic!("{error}"));
         let [folder, _] = self.bpf.options();
         self.namespace
-            .inside(|| run(&program.to_string_lossy(), &["inspect", &folder]))
+            .inside(|| run(&program.to_string_lossy(), &["inspect", "--all", &folder]))
     }
 }

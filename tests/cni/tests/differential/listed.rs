@@ -15,13 +15,9 @@ pub fn find(
     let [((what, one), (other_what, other))] = unequal[..] else {
         return None;
     };
-    let opens_tcp = matches!(sequence.rounds[round].calls[step].1, Call::OpenTcp(..));
     match *what {
         _ if v1.len() != v2.len() || what != other_what => None,
         CALLERS_PORT if one != "kept" => Some("no difference: V1 chose a port at random"),
-        CALLERS_PORT if other == "61000 or above" && opens_tcp => {
-            Some("listed: a shared source port")
-        }
         "getpeername"
             if other.ends_with(":server-port") && has_outlived_v2(sequence, round, step) =>
         {

@@ -243,7 +243,6 @@ impl Program {
         }
         let port = match caller.port() {
             port if port == internet(net::getsockname(&client.socket).ok()).port() => "kept",
-            61_000.. => "61000 or above",
             _ => "changed",
         };
         seen.push((CALLERS_PORT, port.into()));

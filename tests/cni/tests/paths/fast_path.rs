@@ -6,7 +6,9 @@ mod first_packet;
 mod foreign_rules;
 pub mod life;
 mod settings;
+mod slow_rules;
 mod steering;
+pub mod tracking;
 mod tunnel;
 
 use std::io::{Read, Write};

@@ -69,14 +69,15 @@ fn the_hosts_firewall() {
         node.nft(
             "table ip own { chain pass { type filter hook forward priority 0; policy drop; }; }",
         );
-        // DataPath V2 carries packets between pods past any firewall.
-        assert!(is_cut_off(
-            &world.nodes[0].namespace,
-            &far,
-            far.addresses[0]
-        ));
         let remedy = "insert rule ip own pass ip saddr 10.88.0.0/22 accept; insert rule ip own pass ip daddr 10.88.0.0/22 accept";
-        until("it is named", || is_reported(&world, &["node-2", remedy]));
+        until("it is named", || {
+            assert!(is_cut_off(
+                &world.nodes[0].namespace,
+                &far,
+                far.addresses[0]
+            ));
+            is_reported(&world, &["node-2", remedy])
+        });
         node.nft(remedy);
         talk(&world.nodes[0].namespace, &far, (far.addresses[0], PORT));
         until("all is well", || !is_reported(&world, &["firewall"]));

@@ -9,6 +9,7 @@ mod enis;
 mod fast_path;
 mod faults;
 mod fencing;
+mod firewalls;
 mod first_packet;
 mod hosts;
 mod kube_proxy;

@@ -25,6 +25,8 @@ fn packets_are_fast() {
     the_default_install_is_fast();
     println!("Fragments and ICMP errors");
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
+    println!("Connections that conntrack does not know");
+    fast_path::tracking::nat_avoids_untracked_ports(World::overlay(2, Underlay::Ipv4, &[]));
     println!("Shared ENIs");
     fast_path::bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));
     println!("Services without their backend, and without their source");

@@ -8,9 +8,9 @@ use std::thread::{self, JoinHandle};
 
 use tracing::warn;
 
-use super::flows::{CANDIDATE, PENDING, now_seconds};
-use super::layout::{CLIENT_PORTS, CONFIG, CONNECTIONS, FlowKey, FlowValue, PODS, PortUse, RECENT};
-use super::ports::FAST_PORTS;
+use super::flows::{CANDIDATE, PENDING};
+use super::layout::{CONFIG, CONNECTIONS, FlowKey, FlowValue, PODS, RECENT};
+use super::tracking::{Entries, TIMEOUT_SECONDS};
 use crate::kernel::bpf::mapped;
 use crate::kernel::conntrack::{Conntrack, Tuple};
 use crate::model::error::{During, Error};
@@ -86,7 +86,7 @@ fn add_candidates(
     let mut conntrack = Conntrack::open().during("open conntrack")?;
     let found = conntrack.established(|tuple| {
         let has_one_of = |set: &BTreeSet<Ipv6Addr>| ends(tuple).iter().any(|end| set.contains(end));
-        has_one_of(due) && !has_one_of(own) && FAST_PORTS.contains(&tuple.source.port())
+        has_one_of(due) && !has_one_of(own)
     });
     for tuple in found.during("list the conntrack entries")? {
         let (key, client_side) = FlowKey::of(tuple);
@@ -105,37 +105,19 @@ fn add_candidates(
     Ok(())
 }
 
-/// Makes the candidates among these flows fast.
-pub fn adopt(folder: &Path, keys: &[FlowKey]) -> Result<(), Error> {
-    if keys.is_empty() {
-        return Ok(());
-    }
-    // So that their next packets are judged.
-    let generation = CONFIG.read(folder)?.generation.wrapping_sub(1);
-    let mut connections = CONNECTIONS.open(folder)?;
-    let mut ports = CLIENT_PORTS.open(folder)?;
-    let mut conntrack = Conntrack::open().during("open conntrack")?;
-    for key in keys {
-        let Some(candidate) = connections.get(key).filter(FlowValue::has_passed) else {
-            continue;
-        };
-        let flow = FlowValue {
-            generation,
-            links: candidate.links,
-            ..FlowValue::established(candidate.client_side)
-        };
-        let client = key.client(&flow);
-        let others = ports.get(&client).map_or(0, |used| used.connections);
-        let used = PortUse {
-            connections: others.saturating_add(1),
-            opened_seconds: now_seconds(),
-        };
-        ports.insert(&client, &used)?;
-        connections.insert(key, &flow)?;
-        // It would never see the connection end, and take the next one with these ends for established.
-        conntrack
-            .remove(key.request(&flow))
-            .during("delete a conntrack entry")?;
-    }
-    Ok(())
+/// Makes a candidate fast.
+pub fn adopt(
+    folder: &Path,
+    entries: &mut Entries,
+    key: &FlowKey,
+    candidate: &FlowValue,
+) -> Result<(), Error> {
+    let flow = FlowValue {
+        // An old one, so that its next packet is judged.
+        generation: CONFIG.read(folder)?.generation.wrapping_sub(1),
+        links: candidate.links,
+        ..FlowValue::established(candidate.client_side)
+    };
+    entries.connections.insert(key, &flow)?;
+    entries.track(key, &flow, TIMEOUT_SECONDS)
 }

@@ -6,16 +6,14 @@ use std::path::Path;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::layout::{
-    CLIENT_PORTS, CONNECTIONS, ClientKey, FlowKey, FlowValue, PortUse, RECENT, UDP_LEASES,
-};
+use super::layout::{CONNECTIONS, FlowKey, FlowValue, RECENT, TCP_STATES, UDP_LEASES};
 use crate::Error;
 use crate::kernel::bpf;
 use crate::kernel::conntrack::{TCP, Tuple};
 
 const NEARLY_FULL: usize = (1 << 17) / 10 * 9;
 /// A walk begins again when its last key is deleted, so it needs a limit.
-const WALK_MAX: usize = 1 << 20;
+pub const WALK_MAX: usize = 1 << 20;
 const ESTABLISHED_SECONDS: u32 = 5 * 24 * 3600;
 // `enum state`
 pub const FAST: u8 = 0;
@@ -72,15 +70,6 @@ impl FlowKey {
     pub fn request(&self, flow: &FlowValue) -> Tuple {
         self.tuple(flow.client_side)
     }
-
-    pub fn client(&self, flow: &FlowValue) -> ClientKey {
-        let side = usize::from(flow.client_side != 0);
-        ClientKey {
-            address: self.addresses[side],
-            port: self.ports[side],
-            unused: 0,
-        }
-    }
 }
 
 impl FlowValue {
@@ -131,13 +120,6 @@ pub fn all(
     Ok(found)
 }
 
-/// The next sweep releases their ports.
-pub fn remove(folder: &Path, keys: impl IntoIterator<Item = FlowKey>) -> Result<(), Error> {
-    let (mut connections, mut recent) = (CONNECTIONS.open(folder)?, RECENT.open(folder)?);
-    keys.into_iter()
-        .try_for_each(|key| connections.remove(&key).and(recent.remove(&key)))
-}
-
 /// Ends all UDP leases and ping flows, so that their next packets pass the node's stack.
 pub fn end_datagrams(folder: &Path) -> Result<(), Error> {
     let mut leases = UDP_LEASES.open(folder)?;
@@ -181,7 +163,7 @@ pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
     Ok(flows)
 }
 
-/// Removes connections that have expired or lost their pod, and corrects the list of ports in use. `links`: the pods' veths.
+/// Removes connections that have expired or lost their pod, and states without a connection. `links`: the pods' veths.
 pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     let now = now_seconds();
     let lives = |flow: &FlowValue| {
@@ -192,59 +174,22 @@ pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
                 .iter()
                 .all(|link| *link == 0 || links.contains(link))
     };
-    let (mut clients, mut ended, mut living) = (BTreeMap::<ClientKey, u32>::new(), Vec::new(), 0);
-    for map in [RECENT, CONNECTIONS] {
-        let is_established = map.name == CONNECTIONS.name;
-        for (key, flow) in map.open(folder)?.entries().take(1 << 18) {
-            if !lives(&flow) {
-                ended.extend(is_established.then_some(key));
-                continue;
-            }
-            living += usize::from(is_established);
-            if key.protocol == u32::from(TCP) && flow.is_fast_and_open(now) {
-                *clients.entry(key.client(&flow)).or_default() += 1;
-            }
+    let mut connections = CONNECTIONS.open(folder)?;
+    let mut ended = Vec::new();
+    let mut living = 0;
+    for (key, flow) in connections.entries().take(1 << 18) {
+        if lives(&flow) {
+            living += 1;
+        } else {
+            ended.push(key);
         }
     }
     if living >= NEARLY_FULL {
         bpf::count_refused_entry(CONNECTIONS.name);
     }
-    let mut connections = CONNECTIONS.open(folder)?;
     ended.iter().try_for_each(|key| connections.remove(key))?;
-    correct_ports(folder, &clients, now)
-}
-
-/// `clients`: how many connections each had at `counted_seconds`.
-fn correct_ports(
-    folder: &Path,
-    clients: &BTreeMap<ClientKey, u32>,
-    counted_seconds: u32,
-) -> Result<(), Error> {
-    let mut ports = CLIENT_PORTS.open(folder)?;
-    let unknown = ports
-        .keys()
-        .take(1 << 18)
-        .filter(|client| !clients.contains_key(client));
-    for client in Vec::from_iter(unknown) {
-        // The programs' clock is a little behind.
-        if ports
-            .get(&client)
-            .is_some_and(|used| used.opened_seconds + 1 < counted_seconds)
-        {
-            ports.remove(&client)?;
-        }
-    }
-    // An earlier release's connections have no entry.
-    for (client, &connections) in clients {
-        if ports.get(client).is_none() {
-            ports.insert(
-                client,
-                &PortUse {
-                    connections,
-                    opened_seconds: counted_seconds,
-                },
-            )?;
-        }
-    }
-    Ok(())
+    let mut states = TCP_STATES.open(folder)?;
+    let keys = Vec::from_iter(states.keys().take(WALK_MAX));
+    let mut orphans = keys.iter().filter(|key| connections.get(key).is_none());
+    orphans.try_for_each(|key| states.remove(key))
 }

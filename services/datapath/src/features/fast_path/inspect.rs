@@ -55,6 +55,9 @@ const VERDICTS: [(&str, &str); 12] = [
     ),
 ];
 
+/// A summary has at most so many lines in a section.
+const SUMMARY_LINES: usize = 10;
+
 type Pods = BTreeMap<IpAddr, PodValue>;
 
 /// How many packets had each verdict since the maps were made.
@@ -67,8 +70,8 @@ pub fn verdicts(bpf_dir: &Path) -> Result<Vec<(&'static str, u64)>, Error> {
         .collect())
 }
 
-/// Pods, flows, verdicts and denials of the calling thread's network namespace.
-pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
+/// Pods, flows, verdicts and denials of the calling thread's network namespace. Unless `lists_all`, fast pods and flows are only counted.
+pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     let folder = super::folder(bpf_dir);
     if !folder.exists() {
         return Err(Error::Config(format!(
@@ -86,28 +89,45 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
     }
     let remote = ROUTES.open(&folder)?.keys().count();
     let title = format!("Pods (the overlay has {remote} addresses on other nodes)");
-    text += &section(&title, pods.iter().map(pod_line));
-    text += &left_to_kernel(&folder)?;
-    let flows = flows::list(&folder)?;
-    text += &section(
-        "Flows on the fast path",
-        flows.iter().map(|flow| flow_line(flow, &pods)),
+    let limit = if lists_all { usize::MAX } else { SUMMARY_LINES };
+    let (listed, counted): (Vec<_>, Vec<_>) = pods
+        .iter()
+        .partition(|(_, pod)| lists_all || pod.mode() == PodMode::Ordinary);
+    let counts = tally(
+        counted
+            .iter()
+            .map(|(_, pod)| format!("addresses are {}", path(pod))),
     );
+    text += &section(
+        &title,
+        counts.chain(listed.into_iter().map(pod_line)),
+        limit,
+    );
+    text += &left_to_kernel(&folder, limit)?;
+    let flows = flows::list(&folder)?;
+    let lines = if lists_all {
+        Vec::from_iter(flows.iter().map(|flow| flow_line(flow, &pods)))
+    } else {
+        tally(flows.iter().map(|flow| kind(flow).join(", "))).collect()
+    };
+    text += &section("Flows on the fast path", lines.into_iter(), limit);
     let counts = layout::VERDICTS.sums(&folder)?.into_iter().zip(VERDICTS);
     let counted = counts.filter(|(count, _)| *count > 0);
     text += &section(
         "Packets (\"ordinary path\" means that the eBPF programs left them to the kernel's routing)",
         counted.map(|(count, (_, meaning))| format!("{count:>12}  {meaning}")),
+        VERDICTS.len(),
     );
     Ok(text
         + &section(
             "Recently denied by NetworkPolicies",
             denial_lines().into_iter(),
+            limit,
         ))
 }
 
 /// Empty if nothing is.
-fn left_to_kernel(folder: &Path) -> Result<String, Error> {
+fn left_to_kernel(folder: &Path, limit: usize) -> Result<String, Error> {
     // An earlier release's agent has no such map.
     let mut lines = Vec::from_iter(
         exceptions::list(folder)
@@ -125,24 +145,42 @@ fn left_to_kernel(folder: &Path) -> Result<String, Error> {
     Ok(section(
         "Left to the kernel, for the node's other rules and settings",
         lines.into_iter(),
+        limit,
     ))
 }
 
-fn section(title: &str, lines: impl Iterator<Item = String>) -> String {
-    let lines: String = lines.map(|line| format!("  {line}\n")).collect();
-    let lines = if lines.is_empty() { "  none\n" } else { &lines };
-    format!("{title}\n{lines}\n")
+fn section(title: &str, mut lines: impl Iterator<Item = String>, limit: usize) -> String {
+    let mut text = String::from_iter(lines.by_ref().take(limit).map(|line| format!("  {line}\n")));
+    match lines.count() {
+        0 if text.is_empty() => text += "  none\n",
+        0 => {}
+        more => text += &format!("  and {more} more\n"),
+    }
+    format!("{title}\n{text}\n")
 }
 
-fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
-    let path = match pod.mode() {
+/// Each different text once, behind its number.
+fn tally(texts: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    counts
+        .into_iter()
+        .map(|(text, count)| format!("{count:>12}  {text}"))
+}
+
+fn path(pod: &PodValue) -> &'static str {
+    match pod.mode() {
         PodMode::Overlay => "fast (overlay)",
         PodMode::Routed => "fast (routed)",
         PodMode::Shared => "fast (shared ENI)",
         PodMode::Ordinary => {
             "ordinary (the pod is new, has a bandwidth limit, has its own ENI or ipvlan interface, or its address has moved)"
         }
-    };
+    }
+}
+
+fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
+    let path = path(pod);
     let isolation = match (pod.ingress != 0, pod.egress != 0) {
         (false, false) => "",
         (true, false) => ", isolated for ingress",
@@ -152,13 +190,18 @@ fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
     format!("{}  {address}  {path}{isolation}", read_name(&pod.name))
 }
 
+/// The flow's protocol and state.
+fn kind(flow: &Flow) -> [&'static str; 2] {
+    match (flow.protocol, flow.is_established) {
+        (6, true) => ["TCP", "established"],
+        (6, false) => ["TCP", "opening or closed"],
+        (17, _) => ["UDP", "active"],
+        _ => ["ping", "active"],
+    }
+}
+
 fn flow_line(flow: &Flow, pods: &Pods) -> String {
-    let (protocol, state) = match (flow.protocol, flow.is_established) {
-        (6, true) => ("TCP", "established"),
-        (6, false) => ("TCP", "opening or closed"),
-        (17, _) => ("UDP", "active"),
-        _ => ("ping", "active"),
-    };
+    let [protocol, state] = kind(flow);
     let end = |end: SocketAddr| match pods.get(&end.ip()) {
         Some(pod) => format!("{end} ({})", read_name(&pod.name)),
         None => end.to_string(),

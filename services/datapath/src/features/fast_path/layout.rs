@@ -14,7 +14,7 @@ pub const VERDICTS: Pinned<u32, u64> = Pinned::new("verdicts");
 pub const CONNECTIONS: Pinned<FlowKey, FlowValue> = Pinned::new("connections");
 pub const RECENT: Pinned<FlowKey, FlowValue> = Pinned::new("recent");
 pub const HANDOVERS: Pinned<FlowKey, u32> = Pinned::new("handovers");
-pub const CLIENT_PORTS: Pinned<ClientKey, PortUse> = Pinned::new("client_ports");
+pub const TCP_STATES: Pinned<FlowKey, TcpState> = Pinned::new("tcp_states");
 pub const UDP_LEASES: Pinned<FlowKey, LeaseValue> = Pinned::new("udp_leases");
 pub const RULES: Pinned<RuleKey, RuleValue> = Pinned::new("rules");
 pub const MEMBERS: Pinned<MemberKey, u32> = Pinned::new("members");
@@ -71,15 +71,10 @@ c_structs! {
         needs_driver: u8,
     }
 
-    struct ClientKey {
-        address: Ipv6Addr,
-        port: [u8; 2],
-        unused: u16,
-    }
-
-    struct PortUse {
-        connections: u32,
-        opened_seconds: u32,
+    struct TcpState {
+        acknowledged: [u32; 2],
+        sent: [u32; 2],
+        tracked_until_seconds: u32,
     }
 
     struct LeaseValue {

@@ -17,8 +17,9 @@ pub fn is_in_use(bpf_dir: &Path) -> bool {
     bpf_dir.join(FOLDER).exists()
 }
 
-/// The Services that this node translates, their backends, and for whom. It needs no running agent.
-pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
+/// The Services that this node translates, their backends, and for whom. Unless `lists_all`, they are only counted.
+/// It needs no running agent.
+pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     if !is_in_use(bpf_dir) {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());
     }
@@ -33,6 +34,8 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
     callers.sort();
     if callers.is_empty() {
         callers.push("no pod".into());
+    } else if !lists_all {
+        callers = vec![format!("{} callers", callers.len())];
     }
     let mut services = BTreeMap::<String, String>::new();
     for (frontend, entries) in maps.read_table().0 {
@@ -57,6 +60,9 @@ pub fn describe(bpf_dir: &Path) -> Result<String, Error> {
             callers.join(", ")
         ),
     };
+    if !lists_all {
+        return Ok(text.replace(":\n", ".\n"));
+    }
     for (name, lines) in services {
         text += &format!("  {name}\n{lines}");
     }

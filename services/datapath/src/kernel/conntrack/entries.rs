@@ -1,7 +1,8 @@
-//! Lists, adds and removes single tracked connections.
+//! Lists, finds, adds and removes single tracked connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -9,7 +10,9 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use super::{
     ADDRESSES, DELETE, DESTINATION_PORT, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, TCP, ZONE,
 };
-use crate::kernel::netlink::{Attributes, Socket, find, netfilter_body, netfilter_message};
+use crate::kernel::netlink::{
+    Attributes, Socket, find, find_number, netfilter_body, netfilter_message,
+};
 use crate::kernel::octets;
 
 // See linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and nf_conntrack_tcp.h.
@@ -27,6 +30,8 @@ const TCP_STATE: u16 = 1;
 const TCP_FLAGS_ORIGINAL: u16 = 4;
 const TCP_FLAGS_REPLY: u16 = 5;
 const ESTABLISHED: u8 = 3;
+/// From FIN_WAIT to CLOSE.
+const CLOSING: RangeInclusive<u8> = 4..=8;
 /// The flag and its mask. The kernel then accepts any sequence number.
 const BE_LIBERAL: [u8; 2] = [8, 8];
 const ANSWERED_ASSURED_AND_CONFIRMED: u32 = 0x0e;
@@ -36,6 +41,23 @@ pub struct Tuple {
     pub protocol: u8,
     pub source: SocketAddr,
     pub destination: SocketAddr,
+}
+
+/// What conntrack knows of a connection. The default is that of one without an entry.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Entry {
+    pub phase: Phase,
+    pub is_translated: bool,
+    pub mark: u32,
+}
+
+/// How far conntrack has followed a TCP connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    #[default]
+    Opening,
+    Established,
+    Closing,
 }
 
 #[derive(Debug)]
@@ -108,13 +130,49 @@ impl Conntrack {
         })
     }
 
+    /// The entry whose first packet had this tuple.
+    pub fn find(&mut self, request: Tuple) -> io::Result<Option<Entry>> {
+        let key = Attributes::new().nested(ORIGINAL, request.encode());
+        let found = self.0.exchange(&message(GET, 0, request, &key), |message| {
+            let (_, entry) = netfilter_body(message)?;
+            Tuple::decode(find(entry, &[ORIGINAL])?).filter(|original| *original == request)?;
+            Some(Entry {
+                phase: match find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE]) {
+                    Some([ESTABLISHED]) => Phase::Established,
+                    Some([state]) if CLOSING.contains(state) => Phase::Closing,
+                    _ => Phase::Opening,
+                },
+                is_translated: Tuple::decode(find(entry, &[REPLY])?)? != request.reversed(),
+                mark: find_number(entry, &[MARK]).unwrap_or(0),
+            })
+        });
+        match found {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            found => Ok(found?.pop()),
+        }
+    }
+
+    /// An entry that has just ended stays away.
+    pub fn set_timeout(&mut self, request: Tuple, timeout_seconds: u32) -> io::Result<()> {
+        let entry = Attributes::new()
+            .nested(ORIGINAL, request.encode())
+            .number(TIMEOUT, timeout_seconds);
+        ignore(
+            io::ErrorKind::NotFound,
+            self.change(NEW, 0, request, &entry),
+        )
+    }
+
     /// Adds an untranslated connection that is under way. It replaces whatever has the same ends.
-    pub fn insert(&mut self, request: Tuple, timeout_seconds: u32) -> io::Result<()> {
+    pub fn insert(&mut self, request: Tuple, timeout_seconds: u32, mark: u32) -> io::Result<()> {
         let mut entry = Attributes::new()
             .nested(ORIGINAL, request.encode())
             .nested(REPLY, request.reversed().encode())
             .number(STATUS, ANSWERED_ASSURED_AND_CONFIRMED)
             .number(TIMEOUT, timeout_seconds);
+        if mark != 0 {
+            entry = entry.number(MARK, mark);
+        }
         if request.protocol == TCP {
             let tcp = Attributes::new()
                 .bytes(TCP_STATE, &[ESTABLISHED])
@@ -141,10 +199,15 @@ impl Conntrack {
     }
 
     fn change(&mut self, kind: u16, flags: u16, tuple: Tuple, body: &Attributes) -> io::Result<()> {
-        let family = if tuple.source.is_ipv6() { 10 } else { 2 };
-        let request = netfilter_message(kind, flags | NLM_F_ACK, (family, 0), &body.0);
-        self.0.exchange(&request, |_| None::<()>).map(drop)
+        self.0
+            .exchange(&message(kind, flags, tuple, body), |_| None::<()>)
+            .map(drop)
     }
+}
+
+fn message(kind: u16, flags: u16, tuple: Tuple, body: &Attributes) -> Vec<u8> {
+    let family = if tuple.source.is_ipv6() { 10 } else { 2 };
+    netfilter_message(kind, flags | NLM_F_ACK, (family, 0), &body.0)
 }
 
 fn ignore(kind: io::ErrorKind, outcome: io::Result<()>) -> io::Result<()> {

@@ -60,8 +60,6 @@ pub enum Step {
     Masquerade,
     /// The same, with a port in this range.
     MasqueradePorts(u16, u16),
-    /// SNAT to the same address and a port in this range.
-    SourcePorts(u16, u16),
     Dnat(SocketAddr),
     /// DNAT to the same address, after which no other chain translates it.
     KeepDestination {
@@ -207,7 +205,6 @@ impl Step {
             Self::NoTrack => vec![("notrack", Attributes::new())],
             Self::Masquerade => vec![("masq", Attributes::new())],
             Self::MasqueradePorts(first, last) => masquerade_ports(*first, *last),
-            Self::SourcePorts(first, last) => source_ports(*first, *last),
             Self::Dnat(to) => dnat(*to),
             Self::Jump(chain) => vec![verdict(code(JUMP).text(2, chain))],
             Self::Goto(chain) => vec![verdict(code(GOTO).text(2, chain))],
@@ -272,21 +269,6 @@ fn dnat(to: SocketAddr) -> Vec<Expression> {
         immediate(REGISTER, data(&octets(to.ip()))),
         immediate(SECOND_REGISTER, data(&to.port().to_be_bytes())),
         ("nat", nat),
-    ]
-}
-
-/// Type 0 is SNAT, and family 1 is both.
-fn source_ports(first: u16, last: u16) -> Vec<Expression> {
-    // Without it, the kernel may reuse the address and port of a masqueraded connection from the same source.
-    const FULLY_RANDOM: u32 = 1 << 4;
-    let nat = Attributes::new()
-        .number(1, 0)
-        .number(2, 1)
-        .number(7, FULLY_RANDOM);
-    vec![
-        immediate(REGISTER, data(&first.to_be_bytes())),
-        immediate(SECOND_REGISTER, data(&last.to_be_bytes())),
-        ("nat", nat.number(5, REGISTER).number(6, SECOND_REGISTER)),
     ]
 }
 

@@ -249,7 +249,7 @@ reasons! {
             "the nodes' network carries less than their links say",
             "lower the Helm value `network.mtu`, and re-create the pods";
         Firewall(Node: Error) alert "BerthNetworkBroken",
-            "a chain drops pods' calls to the node; or it drops forwarded packets, and Berth may not open it: firewalld, your own nftables, or iptables without the overlay",
+            "a chain has dropped a pod's call to the node, or forwarded packets from or to pods",
             "admit the pods' subnets in that firewall";
         KernelSupport(Node: Error) alert "BerthNetworkBroken",
             "the module `vxlan` is missing",

@@ -19,7 +19,7 @@ use super::life::{exchange, tc};
 use super::{bound, close_stack, is_answered, talks_and_pings, three_pods, with_v2};
 
 /// As kube-proxy would, for TCP and UDP.
-fn translate(node: &Node, service: SocketAddr, backend: SocketAddr) {
+pub fn translate(node: &Node, service: SocketAddr, backend: SocketAddr) {
     let family = if backend.is_ipv6() { "ip6" } else { "ip" };
     node.nft(&format!(
         "table inet proxy {{ chain in {{ type nat hook prerouting priority -100; \
@@ -56,10 +56,8 @@ fn shares_a_port(pod: &Running, backend: &Running, port: u16, targets: [SocketAd
     let [first, second] = calls
         .each_ref()
         .map(|(_, server)| server.peer_addr().expect("a peer").port());
-    // A translated call must keep off the ports of all fast ones.
-    let needs_spare_port = targets[0].port() == PORT;
     assert!(
-        first == port && second != port && (second >= 61_000 || !needs_spare_port),
+        first == port && second != port,
         "{targets:?}: {first}, {second}"
     );
 
@@ -100,32 +98,7 @@ fn one_port_reaches_a_pod_and_its_service() {
             shares_a_port(&pod, backend, port, [direct, service]);
             shares_a_port(&pod, backend, port + 100, [service, direct]);
         }
-        a_spare_port_keeps_the_address(&world, &pod, &far, (ipv4, 20_001).into());
     });
-}
-
-/// NAT prefers the mapping that a source has already, such as a masqueraded connection's.
-fn a_spare_port_keeps_the_address(
-    world: &World,
-    pod: &Running,
-    backend: &Running,
-    service: SocketAddr,
-) {
-    let (node, direct) = (&world.nodes[0], SocketAddr::new(backend.addresses[0], PORT));
-    let masqueraded = SocketAddr::new(service.ip(), 21_000);
-    translate(node, masqueraded, direct);
-    node.nft(
-        "table ip early { chain out { type nat hook postrouting priority 90; \
-         meta l4proto tcp ct original proto-dst 21000 masquerade to :62000; }; }",
-    );
-    let (own, listener) = (
-        SocketAddr::new(pod.addresses[0], 21_000),
-        backend.inside(listen),
-    );
-    let calls = [masqueraded, direct, service]
-        .map(|to| (dial(pod, own, to), listener.accept().expect("a call")));
-    let is_own = calls.map(|(_, (_, caller))| caller.ip().to_canonical() == own.ip());
-    assert_eq!(is_own, [false, true, true]);
 }
 
 /// A TCP connection and a UDP flow on which only the server speaks.

@@ -71,14 +71,14 @@ fn the_types_match_the_object() {
     object.assert_matches(CONNECTIONS);
     object.assert_matches(RECENT);
     object.assert_matches(HANDOVERS);
-    object.assert_matches(CLIENT_PORTS);
+    object.assert_matches(TCP_STATES);
     object.assert_matches(UDP_LEASES);
     object.assert_matches(RULES);
     object.assert_matches(MEMBERS);
     object.assert_matches(BLOCKS);
     object.assert_matches(EXCEPTIONS);
-    // Only the programs use it.
-    assert_eq!(object.unchecked(), ["next_hops"]);
+    // Only the programs use these.
+    assert_eq!(object.unchecked(), ["next_hops", "unsent_datagram"]);
 }
 
 c_structs! {

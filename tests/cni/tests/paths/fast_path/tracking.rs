@@ -1,0 +1,218 @@
+//! Conntrack's entries for fast connections that last, and what happens to flows whose packets take another way or get stuck.
+
+use std::io::{Read, Write};
+use std::net::{IpAddr, SocketAddr};
+
+use berth_cni_tests::admin::until;
+use berth_cni_tests::paths::node::Node;
+use berth_cni_tests::paths::overlay::Underlay;
+use berth_cni_tests::paths::packets::{PORT, connect, listen};
+use berth_cni_tests::paths::{World, ip};
+use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_testkit::shell::run;
+use rustix::net::connect_unspec;
+
+use super::conntrack::{dial, translate};
+use super::life::exchange;
+use super::{bound, talks_and_pings, three_pods, with_v2};
+
+const DROP_INVALID: &str = "table inet proxy { chain forward { type filter hook forward priority 0; ct state invalid drop; }; }";
+
+/// The time-out in seconds and the state of the node's entry for this client.
+fn entry(node: &Node, client: SocketAddr) -> Option<(u32, String)> {
+    let port = client.port().to_string();
+    let family = if client.is_ipv6() { "ipv6" } else { "ipv4" };
+    let listed = node.namespace.inside(|| {
+        run(
+            "conntrack",
+            &["-L", "-f", family, "-p", "tcp", "--sport", &port],
+        )
+    });
+    let mut words = listed.split_whitespace().skip(2);
+    Some((words.next()?.parse().ok()?, words.next()?.to_owned()))
+}
+
+fn is_established(node: &Node, client: SocketAddr) -> bool {
+    entry(node, client).is_some_and(|(_, state)| state == "ESTABLISHED")
+}
+
+/// Promise: a fast connection that lasts has an entry with a bounded time-out, and loses it at its end, also without the agent. One
+/// that the agent has never seen has only its SYN's (control).
+#[test]
+fn a_lasting_connection_has_a_true_entry() {
+    with_vxlan(|| {
+        let mut world = with_v2(World::overlay(2, Underlay::Ipv4, &[]));
+        let [pod, _, far] = three_pods(&world);
+        talks_and_pings(&pod, &far);
+        let [closed, reset] =
+            [0, 1].map(|family| connect(&pod, &far, (far.addresses[family], PORT)));
+        let clients = [&closed, &reset].map(|(client, _)| client.local_addr().expect("bound"));
+        for node in &mut world.nodes {
+            node.nft(DROP_INVALID);
+            until("both have entries", || {
+                clients.iter().all(|client| is_established(node, *client))
+            });
+            assert!(entry(node, clients[0]).is_some_and(|(seconds, _)| seconds <= 900));
+            assert!(node.carries_fast(&closed) && node.carries_fast(&reset));
+            node.agent.stop();
+        }
+        let young = connect(&pod, &far, (far.addresses[0], PORT));
+        exchange(&young);
+        let state = entry(&world.nodes[0], young.0.local_addr().expect("bound"));
+        assert_eq!(state.expect("an entry").1, "SYN_SENT", "the control");
+
+        closed
+            .0
+            .shutdown(std::net::Shutdown::Write)
+            .expect("closed");
+        assert_eq!((&closed.1).read(&mut [0]).expect("the FIN arrives"), 0);
+        connect_unspec(&reset.0).expect("reset");
+        for node in &world.nodes {
+            until("conntrack has seen both ends", || {
+                !clients.iter().any(|client| is_established(node, *client))
+            });
+        }
+        (&closed.1).write_all(&[7]).expect("sent");
+        (&closed.0)
+            .read_exact(&mut [0])
+            .expect("the other half lives");
+    });
+}
+
+/// Promise: a reset that its receiver ignores does not end a fast connection. A true one does (control).
+#[test]
+fn a_stray_reset_ends_nothing() {
+    let mut world = with_v2(World::routed(1));
+    let [pod, near] = ["pod", "near"].map(|name| world.nodes[0].run(name));
+    let node = &mut world.nodes[0];
+    node.wait_for_fast_path();
+    // So the programs decide alone.
+    node.agent.stop();
+    let stream = connect(&pod, &near, (near.addresses[0], PORT));
+    exchange(&stream);
+    let own = format!("TCP {} ", stream.0.local_addr().expect("bound"));
+    let is_open = || {
+        node.inspect()
+            .lines()
+            .any(|line| line.contains(&own) && line.contains("established"))
+    };
+    let rule = "table inet stray { chain out { type filter hook output priority 0; tcp sequence set 1 tcp flags set rst counter; }; }";
+    near.inside(|| run("nft", &[rule]));
+    (&stream.1).write_all(&[7]).expect("sent");
+    until("a reset was sent", || {
+        !near
+            .inside(|| run("nft", &["list table inet stray"]))
+            .contains("packets 0")
+    });
+    assert!(is_open());
+    near.inside(|| run("nft", &["delete table inet stray"]));
+    (&stream.0)
+        .read_exact(&mut [0])
+        .expect("the segment is repeated");
+    connect_unspec(&stream.1).expect("reset");
+    until("the control", || !is_open());
+}
+
+pub fn nat_avoids_untracked_ports(world: World) {
+    let mut world = with_v2(world);
+    let [pod, near, far] = three_pods(&world);
+    talks_and_pings(&pod, &near);
+    talks_and_pings(&pod, &far);
+    let node = &mut world.nodes[0];
+    node.agent.kill();
+    let services =
+        ["172.16.0.10", "fd00:16::10"].map(|ip| ip.parse::<IpAddr>().expect("an address"));
+    for ((backend, family), port) in [(&near, 0), (&far, 0), (&far, 1)].into_iter().zip(20_000..) {
+        let direct = SocketAddr::new(backend.addresses[family], PORT);
+        let service = SocketAddr::new(services[family], port);
+        translate(node, service, direct);
+        let own = SocketAddr::new(pod.addresses[family], port);
+        let listener = backend.inside(listen);
+        let call = |to| (dial(&pod, own, to), listener.accept().expect("a call").0);
+        let held = call(direct);
+        exchange(&held);
+        // As after two minutes.
+        node.namespace.inside(|| run("conntrack", &["--flush"]));
+        let dropped = node.counted("dropped: the kernel");
+        let translated = call(service);
+        assert!(node.counted("dropped: the kernel") > dropped, "the control");
+        exchange(&translated);
+        exchange(&held);
+    }
+}
+
+/// Promise: while the agent is down, a call of a Service succeeds from the port of a fast connection to its backend that conntrack has
+/// forgotten. Its first SYN has met that connection (control).
+#[test]
+fn nat_avoids_fast_ports_without_the_agent() {
+    with_vxlan(|| nat_avoids_untracked_ports(World::overlay(2, Underlay::Ipv4, &[])));
+}
+
+/// Two nodes of the overlay on one link.
+fn neighbours() -> World {
+    let mut world = World::routed(0);
+    for number in [1, 2] {
+        let host = world.machine_on_link(number);
+        world.join_overlay(host, &["--overlay", "vxlan"]);
+    }
+    with_v2(world)
+}
+
+/// Promise: open and new connections work while one node sends directly and the other through the tunnel. They leave the fast path, on
+/// which they were before (control).
+#[test]
+fn nodes_may_send_by_different_ways() {
+    with_vxlan(|| {
+        let mut world = neighbours();
+        let [pod, _, far] = three_pods(&world);
+        talks_and_pings(&pod, &far);
+        let open = connect(&pod, &far, (far.addresses[0], PORT));
+        for node in &world.nodes {
+            node.nft(DROP_INVALID);
+            assert!(node.carries_fast(&open), "the control");
+        }
+        let node = &mut world.nodes[0];
+        node.agent.stop();
+        node.agent.set_option("--overlay", "direct");
+        node.restart_agent();
+        until("the connection has left the fast path", || {
+            world.nodes.iter().all(|node| !node.carries_fast(&open))
+        });
+        exchange(&open);
+        for (from, to) in [(&pod, &far), (&far, &pod)] {
+            talks_and_pings(from, to);
+        }
+    });
+}
+
+/// Promise: datagrams for a node that has died do not fill their socket's buffer, in the tunnel or without one. They were fast (control).
+#[test]
+fn a_dead_node_blocks_no_sender() {
+    with_vxlan(|| {
+        for world in [neighbours(), with_v2(World::routed(2))] {
+            let [pod, _, far] = three_pods(&world);
+            talks_and_pings(&pod, &far);
+            let receiver = bound(&far, 0, PORT);
+            let sender = bound(&pod, 0, 0);
+            sender.set_nonblocking(true).expect("an option");
+            let to = receiver.local_addr().expect("bound");
+            let send = || {
+                sender
+                    .send_to(&[0; 1_200], to)
+                    .expect("the buffer has room")
+            };
+            let node = &world.nodes[0];
+            let before = node.counted("fast path: sent");
+            until("the control", || {
+                send() > 0 && node.counted("fast path: sent") > before + 3
+            });
+            ip(&world.nodes[1].namespace, "link set eth0 down");
+            ip(&node.namespace, "neigh flush dev eth0");
+            // With this buffer, the neighbour's queue would hold more than the socket.
+            rustix::net::sockopt::set_socket_send_buffer_size(&sender, 32_768).expect("an option");
+            for _ in 0..500 {
+                send();
+            }
+        }
+    });
+}
