@@ -30,6 +30,7 @@ use serde_json::Value;
 use crate::berthctl;
 use crate::lan::{self, Lan};
 use crate::site::cloud::{self, Cloud, INSTANCE_TYPE, ZONE};
+use bpf::OtherBuild;
 use node::Node;
 
 /// Of routed pods.
@@ -39,6 +40,8 @@ pub const POD_CIDRS: [&str; 2] = ["10.88.0.0/22", "fd00:88::/64"];
 pub struct World {
     /// "node-1" first.
     pub nodes: Vec<Node>,
+    /// Once it is set, the nodes that join run its agent. After the nodes, so that it outlives them.
+    other_build: Option<OtherBuild>,
     /// The one server that all nodes ask.
     pub cluster: Cluster,
     /// The network namespace of the server's host.
@@ -182,6 +185,7 @@ impl World {
             .unwrap_or_else(|error| panic!("{error}"));
         Self {
             nodes: Vec::new(),
+            other_build: None,
             cluster,
             outside,
             ground,
@@ -198,6 +202,7 @@ impl World {
             machine,
             &self.cluster.endpoints()[0],
             options,
+            self.other_build.as_ref(),
         ));
     }
 

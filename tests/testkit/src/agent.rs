@@ -20,6 +20,7 @@ const TICK_MS: u64 = 10;
 #[derive(Debug)]
 pub struct Agent {
     process: Process,
+    program: PathBuf,
     endpoint: String,
     options: Vec<String>,
     /// The command that runs it; empty = it is run as it is.
@@ -37,6 +38,17 @@ impl Agent {
 
     /// The same for a node that was registered with this identity.
     pub fn identified(node: &str, identity: &str, endpoint: &str, options: &[&str]) -> Self {
+        Self::with_program(program("berth-agent"), node, identity, endpoint, options)
+    }
+
+    /// The same with the `berth-agent` of any build.
+    pub fn with_program(
+        program: PathBuf,
+        node: &str,
+        identity: &str,
+        endpoint: &str,
+        options: &[&str],
+    ) -> Self {
         let folder = TempDir::with_prefix("berth-agent-").expect("a folder");
         let mut all = vec![
             "--node".to_owned(),
@@ -45,9 +57,10 @@ impl Agent {
             identity.to_owned(),
         ];
         all.extend(options.iter().map(|option| (*option).to_owned()));
-        let process = run(folder.path(), endpoint, &all, &[]);
+        let process = run(&program, folder.path(), endpoint, &all, &[]);
         let mut agent = Self {
             process,
+            program,
             endpoint: endpoint.to_owned(),
             options: all,
             through: Vec::new(),
@@ -60,6 +73,11 @@ impl Agent {
     /// As a network's configuration names it: "unix:///tmp/…/agent.sock".
     pub fn endpoint(&self) -> String {
         format!("unix://{}", self.socket().display())
+    }
+
+    /// The file that it runs.
+    pub fn program(&self) -> &Path {
+        &self.program
     }
 
     /// Its `--state-dir`.
@@ -90,7 +108,7 @@ impl Agent {
 
     /// `berth-agent clean-up` for what it has left. Start it in the node's namespace.
     pub fn clean_up(&self, bpf_dir: &Path) -> Command {
-        let mut command = Command::new(program("berth-agent"));
+        let mut command = Command::new(&self.program);
         command.args(["clean-up", "--state-dir"]).arg(self.state());
         command.arg("--bpf-dir").arg(bpf_dir).stdout(Stdio::null());
         command
@@ -104,6 +122,7 @@ impl Agent {
     /// Starts it again on what it left.
     pub fn restart(&mut self) {
         self.process = run(
+            &self.program,
             self.folder.path(),
             &self.endpoint,
             &self.options,
@@ -234,9 +253,14 @@ impl Drop for Agent {
     }
 }
 
-fn run(folder: &Path, endpoint: &str, options: &[String], through: &[String]) -> Process {
-    let program = program("berth-agent").into_os_string();
-    let mut words = through.iter().map(OsString::from).chain([program]);
+fn run(
+    program: &Path,
+    folder: &Path,
+    endpoint: &str,
+    options: &[String],
+    through: &[String],
+) -> Process {
+    let mut words = through.iter().map(OsString::from).chain([program.into()]);
     let mut command = Command::new(words.next().expect("the program at least"));
     command
         .args(words)

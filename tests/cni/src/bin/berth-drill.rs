@@ -29,7 +29,7 @@ enum Drill {
     Paths,
     /// Only one part of `paths`: a round trip on a shared ENI with 210 pods on the node, and with one
     FullNode,
-    /// The default install and DataPath V1 against bare hosts and hosts with kube-proxy, and an idle agent's memory
+    /// The default install and DataPath V1 against bare hosts and hosts with kube-proxy, node ports, calls to outside, and an idle agent's memory
     Overlay,
     /// What 1,000 NetworkPolicies cost: round trip, pod start, and how soon a change holds
     Policy,

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use berth_testkit::process::binary;
 use berth_testkit::shell::run;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use tempfile::TempDir;
@@ -28,9 +27,15 @@ pub struct Bpf {
     group: Group,
 }
 
-/// All nodes of a process share it, because the process opens their pods' sockets. It is below the one that the process began in.
+/// All nodes of one build in a process share it, because the process opens their pods' sockets. It is below the one that the process began in.
 #[derive(Clone)]
 struct Group(PathBuf);
+
+/// Another build's `berth-agent`. Its nodes have a cgroup of their own, so that no socket runs the programs of both builds.
+pub struct OtherBuild {
+    pub(super) agent: PathBuf,
+    group: Group,
+}
 
 /// Whether the calling test's nodes start with DataPath V2, and wait until each new pod is on the fast path.
 /// Call it on the test's own thread, which has the test's name.
@@ -57,15 +62,35 @@ pub fn kernel_is_at_least(major: u32, minor: u32) -> bool {
     version.ge([major, minor])
 }
 
+impl OtherBuild {
+    /// Call it before the process has nodes, or this group would be below theirs and inherit its programs.
+    pub fn new(agent: impl Into<PathBuf>) -> Self {
+        let agent = agent.into();
+        assert!(agent.is_file(), "{} is no file", agent.display());
+        let group = Group::create("berth-other");
+        Self { agent, group }
+    }
+}
+
+impl Drop for OtherBuild {
+    fn drop(&mut self) {
+        self.group.dissolve();
+    }
+}
+
 impl Bpf {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(other_build: Option<&OtherBuild>) -> Self {
         let mount_point = TempDir::with_prefix("berth-bpf-").expect("a folder");
         mount("bpf", mount_point.path(), "bpf", MountFlags::empty(), None)
             .expect("root may mount it");
         let mut shared = GROUP.lock().unwrap_or_else(PoisonError::into_inner);
-        let (group, users) = shared.get_or_insert_with(|| (Group::enter(), 0));
+        let (group, users) = shared.get_or_insert_with(|| (Group::create("berth").enter(), 0));
         *users += 1;
-        let group = group.clone();
+        let group = match other_build {
+            // An agent translates Services only if it starts inside its cgroup.
+            Some(build) => build.group.clone().enter(),
+            None => group.clone(),
+        };
         Self { mount_point, group }
     }
 
@@ -106,14 +131,20 @@ impl Drop for Bpf {
 }
 
 impl Group {
-    fn enter() -> Self {
+    /// Below the group that the process is in.
+    fn create(prefix: &str) -> Self {
         let groups = fs::read_to_string("/proc/self/cgroup").expect("a kernel with /proc");
         let own = groups.lines().find_map(|line| line.strip_prefix("0::/"));
         let parent = crate::cgroup::mount_point().join(own.unwrap_or_default());
-        let path = parent.join(format!("berth-{}", std::process::id()));
+        let path = parent.join(format!("{prefix}-{}", std::process::id()));
         fs::create_dir(&path).expect("root may make groups");
-        fs::write(path.join("cgroup.procs"), "0").expect("root may enter it");
         Self(path)
+    }
+
+    /// Moves the process into it.
+    fn enter(self) -> Self {
+        fs::write(self.0.join("cgroup.procs"), "0").expect("root may enter it");
+        self
     }
 
     /// Its processes go back, also those that other tests have started meanwhile.
@@ -192,7 +223,7 @@ impl Node {
 
     /// What `berth-agent inspect --all` prints.
     pub fn inspect(&self) -> String {
-        let program = binary("berth-agent").unwrap_or_else(|error| panic!("{error}"));
+        let program = self.agent.program();
         let [folder, _] = self.bpf.options();
         self.namespace
             .inside(|| run(&program.to_string_lossy(), &["inspect", "--all", &folder]))

@@ -3,11 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use berth_testkit::namespace::Namespace;
+use berth_testkit::process::program;
 use berth_testkit::shell::run;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::bpf::{Bpf, all_nodes_have_v2};
+use super::bpf::{Bpf, OtherBuild, all_nodes_have_v2};
 use super::ip;
 use super::packets::PORT;
 use crate::admin::until;
@@ -101,8 +102,11 @@ impl Node {
         namespace: Namespace,
         endpoint: &str,
         options: &[&str],
+        other_build: Option<&OtherBuild>,
     ) -> Self {
-        let bpf = Bpf::new();
+        let bpf = Bpf::new(other_build);
+        let program =
+            other_build.map_or_else(|| program("berth-agent"), |build| build.agent.clone());
         let own = bpf.options();
         let version = Vec::from_iter(all_nodes_have_v2().then_some("--data-path=v2"));
         let options = &[options, &own.each_ref().map(String::as_str), &version].concat();
@@ -112,7 +116,8 @@ impl Node {
                 std::fs::write(format!("/proc/sys/net/ipv4/conf/{links}/rp_filter"), "1")
                     .expect("root may set it");
             }
-            Agent::identified(
+            Agent::with_program(
+                program,
                 &format!("node-{number}"),
                 &format!("i-{number}"),
                 endpoint,
