@@ -70,6 +70,8 @@ pub enum Name {
     Reinstall,
     /// With --long: wrong subnets, and their correction
     Subnets,
+    /// With --long: all agents and the operator restart under a busy client
+    Restarts,
     /// With --long: DataPath V2 on Linux 5.10, in qemu
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
@@ -234,6 +236,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Remedies => script("remedies.sh"),
         Name::Reinstall => script("reinstall.sh"),
         Name::Subnets => script("subnets.sh"),
+        Name::Restarts => script("restarts.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),
