@@ -1,7 +1,8 @@
 """The two pods of restarts.sh. Arguments: `server`, or `client ADDRESS`.
 
-The client holds connections to the address, and makes short calls to it at a fixed rate. On its control port it takes a line
-`SECONDS busy` or `SECONDS all`. It goes on for that long, asks the busy connections or all of them, and answers with a report in JSON.
+The client holds connections to the address, and makes short calls to it at a fixed rate. On its control port it takes a
+line `SECONDS busy` or `SECONDS all`. It goes on for that long, asks the busy connections or all of them, and answers
+with a report in JSON.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ import struct
 import sys
 import time
 from collections import Counter
+from collections.abc import Awaitable
 from dataclasses import dataclass, field
 
 PORT = 8080
@@ -37,9 +39,9 @@ class Tally:
     # Calls that connected only after waiting for a lost SYN to be repeated.
     stalled: int = 0
     slowest_s: float = 0
-    errors: Counter = field(default_factory=Counter)
+    errors: Counter[str] = field(default_factory=Counter)
 
-    async def attempt(self, work, timeout_s):
+    async def attempt(self, work: Awaitable[None], timeout_s: float) -> bool:
         begun = time.monotonic()
         try:
             await asyncio.wait_for(work, timeout_s)
@@ -51,39 +53,39 @@ class Tally:
             self.slowest_s = max(self.slowest_s, time.monotonic() - begun)
         return True
 
-    def report(self):
+    def report(self) -> dict[str, object]:
         return vars(self) | {"failed": self.errors.total(), "slowest_s": round(self.slowest_s, 2)}
 
 
 class Connection:
-    def __init__(self, reader, writer):
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
         self.turn = asyncio.Lock()
         self.is_broken = False
 
-    def has_retransmitted(self):
+    def has_retransmitted(self) -> bool:
         """Reads tcpi_total_retrans."""
         info = self.writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 104)
-        return struct.unpack_from("I", info, 100)[0] > 0
+        return bool(struct.unpack_from("I", info, 100)[0])
 
-    async def exchange(self, line):
+    async def exchange(self, line: bytes) -> None:
         self.writer.write(line)
         await self.reader.readexactly(len(line))
 
 
 class Client:
-    def __init__(self, address):
+    def __init__(self, address: str) -> None:
         self.address = address
-        self.connections = []
+        self.connections: list[Connection] = []
         self.calls = Tally()
         self.questions = Tally()
-        self.pending_calls = set()
+        self.pending_calls: set[asyncio.Task[bool]] = set()
 
-    async def connect(self):
+    async def connect(self) -> Connection:
         return Connection(*await asyncio.open_connection(self.address, PORT))
 
-    async def call(self, tally):
+    async def call(self, tally: Tally) -> None:
         begun = time.monotonic()
         connection = await self.connect()
         try:
@@ -95,7 +97,7 @@ class Client:
         finally:
             connection.writer.close()
 
-    async def keep_calling(self):
+    async def keep_calling(self) -> None:
         """A call that hangs does not delay the next one."""
         due = time.monotonic()
         while True:
@@ -105,17 +107,17 @@ class Client:
             due += 1 / CALLS_PER_S
             await asyncio.sleep(due - time.monotonic())
 
-    async def ask(self, connection):
+    async def ask(self, connection: Connection) -> None:
         async with connection.turn:
             if not connection.is_broken:
                 connection.is_broken = not await self.questions.attempt(connection.exchange(LINE), ANSWER_TIMEOUT_S)
 
-    async def keep_asking(self, connection):
+    async def keep_asking(self, connection: Connection) -> None:
         while True:
             await self.ask(connection)
             await asyncio.sleep(1)
 
-    async def report(self, reader, writer):
+    async def report(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         seconds, which = (await reader.readline()).split()
         await asyncio.sleep(int(seconds))
         asked = self.connections if which == b"all" else self.connections[:BUSY_CONNECTIONS]
@@ -129,13 +131,13 @@ class Client:
         writer.write(json.dumps(report).encode())
         writer.close()
 
-    async def run(self):
+    async def run(self) -> None:
         self.connections = [await self.connect() for _ in range(CONNECTIONS)]
         async with await asyncio.start_server(self.report, "127.0.0.1", CONTROL_PORT):
             await asyncio.gather(self.keep_calling(), *map(self.keep_asking, self.connections[:BUSY_CONNECTIONS]))
 
 
-async def echo(reader, writer):
+async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     try:
         while line := await reader.readline():
             writer.write(line)
@@ -147,7 +149,7 @@ async def echo(reader, writer):
         writer.close()
 
 
-async def serve():
+async def serve() -> None:
     server = await asyncio.start_server(echo, "0.0.0.0", PORT, backlog=4096)
     await server.serve_forever()
 

@@ -13,41 +13,44 @@ pub mod policy;
 pub mod services;
 pub mod upkeep;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use berth_datapath::{Error, Host};
+use berth_datapath::{Error, Host, Overlay, Problem, cleanup, remove_policies};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
 
 use crate::cluster::Cluster;
 use crate::kernel::links::Links;
 use crate::pods::Pods;
-use crate::runner::{self, Findings, Reconciler};
+use crate::runner::Reconciler;
 use crate::session::Session;
 use crate::watch::Streams;
 
 /// In the order of their findings, of which the servers get only the first.
 const FEATURES: [Feature; 12] = [
-    policy::FEATURE,
-    overlay::FEATURE,
-    upkeep::FEATURE,
-    enis::FEATURE,
-    firewall::FEATURE,
-    fast_path::FEATURE,
-    services::FEATURE,
-    bgp::FEATURE,
-    announce::FEATURE,
-    egress::FEATURE,
-    health::FEATURE,
-    peers::FEATURE,
+    Feature(policy::reconcilers, remove_policies),
+    Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
+    Feature(upkeep::reconcilers, cleanup::remove_pods),
+    Feature(enis::reconcilers, NOTHING),
+    Feature(firewall::reconcilers, berth_datapath::firewall::remove),
+    // The programs of these two must go as soon as the agent has, so the clean-up begins with them.
+    Feature(fast_path::reconcilers, NOTHING),
+    Feature(services::reconcilers, NOTHING),
+    Feature(bgp::reconcilers, bgp::remove),
+    Feature(announce::reconcilers, announce::remove),
+    Feature(egress::reconcilers, berth_datapath::egress::remove),
+    Feature(health::reconcilers, NOTHING),
+    Feature(peers::reconcilers, NOTHING),
 ];
+const NOTHING: Removal = || Ok(());
 
-struct Feature {
-    /// None of them if the feature is off, and has nothing to clean up.
-    reconcilers: fn(&'static Parts) -> Vec<Box<dyn Reconciler>>,
-    /// Takes the feature out of a node's kernel, whatever the last agent's settings were. No agent runs meanwhile.
-    remove: fn() -> Result<(), Error>,
-}
+/// What makes a feature's reconcilers, and what removes it.
+struct Feature(fn(&'static Parts) -> Vec<Reconciler>, Removal);
+
+/// Takes a feature out of a node's kernel, whatever the last agent's settings were. No agent runs meanwhile.
+type Removal = fn() -> Result<(), Error>;
 
 /// What the reconcilers read and change.
 pub struct Parts {
@@ -61,7 +64,8 @@ pub struct Parts {
     pub announcer: &'static announce::Announcer,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
-    pub findings: Findings,
+    /// The last problems of each reconciler, by its place in the list.
+    pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,
     pub state_dir: PathBuf,
     /// `--data-path auto`
     pub is_auto: bool,
@@ -73,16 +77,16 @@ pub struct Parts {
 pub async fn run(parts: &'static Parts) {
     let all = FEATURES
         .iter()
-        .flat_map(|feature| (feature.reconcilers)(parts));
-    let running = Vec::from_iter(all.enumerate().map(|(place, reconciler)| {
-        runner::run(reconciler, parts.host, move |problems| {
-            parts.findings.send_if_modified(|all| {
-                let known = all.entry(place).or_default();
-                std::mem::replace(known, problems) != *known
-            });
+        .flat_map(|Feature(reconcilers, _)| reconcilers(parts));
+    let running = FuturesUnordered::from_iter(all.enumerate().map(|(place, reconciler)| {
+        reconciler.run(parts.host, move |problems| {
+            let update = |all: &mut BTreeMap<_, _>| {
+                all.insert(place, problems.to_vec()).unwrap_or_default() != problems
+            };
+            parts.findings.send_if_modified(update);
         })
     }));
-    FuturesUnordered::from_iter(running).count().await;
+    running.count().await;
 }
 
 /// Removes all features from a node on which no agent runs.
@@ -90,5 +94,5 @@ pub fn remove_all() -> Result<(), Error> {
     FEATURES
         .iter()
         .rev()
-        .try_for_each(|feature| (feature.remove)())
+        .try_for_each(|Feature(_, remove)| remove())
 }

@@ -32,7 +32,6 @@ use crate::kernel::eni_config::EniConfig;
 use crate::kernel::{Kernel, dad};
 use crate::metrics::{self, Metrics};
 use crate::pods::Pods;
-use crate::runner::Findings;
 use crate::scan::Scanner;
 use crate::session::{Identity, RenewalRequests, Session};
 use crate::terway::Takeover;
@@ -242,7 +241,7 @@ impl Agent {
             policy: leak(policy),
             services: leak(services),
             streams,
-            findings: Findings::default(),
+            findings: Default::default(),
             state_dir: state_dir.clone(),
             is_auto: arguments.data_path == DataPath::Auto,
             probes_announced: arguments.probe_announced,

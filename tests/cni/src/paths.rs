@@ -169,7 +169,7 @@ impl World {
     }
 
     /// One more machine on the link of [`Self::routed`]. The outside host is its gateway.
-    fn machine_on_link(&self, number: u8) -> Namespace {
+    pub fn machine_on_link(&self, number: u8) -> Namespace {
         let Ground::Lan { lan } = &self.ground else {
             panic!("this world has no shared link")
         };

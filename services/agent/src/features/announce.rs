@@ -19,41 +19,17 @@ use ipnet::IpNet;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
-use super::Feature;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
 use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler};
 use crate::session::Session;
 use crate::watch::Streams;
 use defender::Defender;
-use probe::Prober;
 use round::Rounds;
-
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        let announcer = parts.announcer;
-        let prober = Prober::new(announcer, parts.probes_announced);
-        vec![
-            Box::new(Announcements {
-                announcer,
-                due_ms: None,
-            }),
-            Box::new(prober),
-        ]
-    },
-    remove: || announce::retain(&BTreeSet::new()).and(Echoes::remove()),
-};
-
-/// Follows the ledger, the pods, the session and the node's links.
-struct Announcements {
-    announcer: &'static Announcer,
-    /// When the next round is due. None = the node has no announced subnet, and waits only for the stream.
-    due_ms: Option<u64>,
-}
 
 /// The parts that a round reads and changes.
 #[derive(Clone, Copy)]
@@ -108,7 +84,7 @@ impl Announcer {
             .any(|at| cluster.mirror().outside_of(*at).is_some())
         {
             // After a panic the next regular round tries again.
-            drop(spawn_blocking(|| self.round(&Cause::Signal(Signal::Pods))).await);
+            drop(spawn_blocking(|| self.round(&Cause::Pods)).await);
         }
     }
 
@@ -128,43 +104,40 @@ impl Announcer {
     }
 }
 
-impl Reconciler for Announcements {
-    fn task(&self) -> &'static str {
-        "update the announced addresses"
-    }
-
-    fn triggers(&self) -> Triggers {
-        let Announcer {
-            parts, defender, ..
-        } = self.announcer;
-        Triggers::default()
-            .on(Signal::Cluster, parts.cluster.changed())
-            .on(Signal::Pods, parts.kernel.links.changed())
-            .on(Signal::Other, parts.session.state.subscribe())
-            .on(Signal::Other, defender.conflicts.subscribe())
-            .on_host(Topic::Links)
-    }
-
-    fn is_concerned(&mut self, cause: &Cause) -> bool {
-        match cause {
-            Cause::Signal(Signal::Cluster) => true,
+/// The announcements follow the ledger, the pods, the session and the node's links.
+pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
+    let announcer = parts.announcer;
+    let announcements = Reconciler::new("update the announced addresses", |round| {
+        let is_needed = match &round.cause {
+            Cause::Timer | Cause::Cluster => true,
             Cause::Host(changes) if changes.links.is_empty() => false,
-            _ => self.due_ms.is_some(),
-        }
-    }
+            // A node without announced subnets waits only for the stream.
+            _ => round.interval.is_some(),
+        };
+        let due_ms = if is_needed {
+            announcer.round(&round.cause)
+        } else {
+            announcer.rounds.lock().due_ms()
+        };
+        round.interval =
+            due_ms.map(|due_ms| Duration::from_millis(due_ms.saturating_sub(boot_time_ms())));
+        round.problems = Vec::from_iter(announcer.status.borrow().problems.clone());
+        round.problems.extend(announcer.defender.problems());
+        round.problems.extend(parts.bgp.problems());
+        Ok(())
+    });
+    let announcements = announcements
+        .on(Cause::Cluster, parts.cluster.changed())
+        .on(Cause::Pods, parts.links.changed())
+        .on(Cause::Signal, parts.session.state.subscribe())
+        .on(Cause::Signal, announcer.defender.conflicts.subscribe())
+        .on_host(Topic::Links);
+    vec![
+        announcements,
+        probe::reconciler(announcer, parts.probes_announced),
+    ]
+}
 
-    fn reconcile(&mut self, cause: &Cause) -> Result<Vec<Problem>, Error> {
-        let announcer = self.announcer;
-        self.due_ms = announcer.round(cause);
-        let mut problems = announcer.status.borrow().problems.clone();
-        problems.extend(announcer.defender.problems());
-        problems.extend(announcer.parts.bgp.problems());
-        Ok(Vec::from_iter(problems))
-    }
-
-    fn interval(&self) -> Option<Duration> {
-        Some(Duration::from_millis(
-            self.due_ms?.saturating_sub(boot_time_ms()),
-        ))
-    }
+pub(super) fn remove() -> Result<(), Error> {
+    announce::retain(&BTreeSet::new()).and(Echoes::remove())
 }

@@ -3,7 +3,7 @@
 mod export;
 pub mod peers;
 
-pub(super) use export::FEATURE;
+pub(super) use export::{reconcilers, remove};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use berth_datapath::egress::{self, BgpRouter, Input, SessionState, SourceRoutes};
-use berth_datapath::{Error, Problem, Topic};
+use berth_datapath::egress::{BgpRouter, Input, SessionState, SourceRoutes};
+use berth_datapath::{Problem, Topic};
 use berth_proto::v1::BgpSession;
 use tokio::time::{Instant, timeout};
 
+use super::Parts;
 use super::bgp::{is_established, peers};
-use super::{Feature, Parts};
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler, Round};
 
 /// The saved state may be older than the kernel's, so the servers get this long to confirm it.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
@@ -18,19 +18,6 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(60);
 /// The same after a session has ended. It outlasts the speaker's pause for another program that listens.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
-
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        vec![Box::new(Egress {
-            parts,
-            routes: SourceRoutes::default(),
-            input: Input::default(),
-            started_at: None,
-            lost_at: BTreeMap::new(),
-        })]
-    },
-    remove: egress::remove,
-};
 
 /// Follows the ledger, the BGP sessions and the routers.
 struct Egress {
@@ -44,58 +31,64 @@ struct Egress {
     lost_at: BTreeMap<String, Option<Instant>>,
 }
 
-impl Reconciler for Egress {
-    fn task(&self) -> &'static str {
-        "route packets from announced addresses"
-    }
-
-    fn triggers(&self) -> Triggers {
-        let Parts {
-            cluster,
-            links,
-            bgp,
-            ..
-        } = self.parts;
-        let has_state = async {
-            let mut updates = cluster.changed();
-            drop(updates.wait_for(|()| cluster.mirror().revision > 0).await);
-            let is_confirmed = updates.wait_for(|()| cluster.mirror().is_current);
-            drop(timeout(CONFIRMED_WITHIN, is_confirmed).await);
-        };
-        Triggers::default()
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let Parts {
+        cluster,
+        links,
+        bgp,
+        ..
+    } = parts;
+    let mut egress = Egress {
+        parts,
+        routes: SourceRoutes::default(),
+        input: Input::default(),
+        started_at: None,
+        lost_at: BTreeMap::new(),
+    };
+    let has_state = async {
+        let mut updates = cluster.changed();
+        drop(updates.wait_for(|()| cluster.mirror().revision > 0).await);
+        let is_confirmed = updates.wait_for(|()| cluster.mirror().is_current);
+        drop(timeout(CONFIRMED_WITHIN, is_confirmed).await);
+    };
+    let reconciler = Reconciler::new("route packets from announced addresses", move |round| {
+        egress.reconcile(round);
+        Ok(())
+    });
+    vec![
+        reconciler
             .after(has_state)
-            .on(Signal::Cluster, cluster.changed())
-            .on(Signal::Other, bgp.sessions())
-            .on(Signal::Pods, links.changed())
-            .on_host(Topic::Links)
-    }
-
-    fn is_concerned(&mut self, cause: &Cause) -> bool {
-        match cause {
-            Cause::Host(changes) => self.routes.uses_any(&changes.links),
-            Cause::Signal(Signal::Pods) => self.routes.follows_pods(),
-            _ => !self.read().routes_like(&self.input),
-        }
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        self.started_at.get_or_insert_with(Instant::now);
-        self.input = self.read();
-        let Parts { host, cluster, .. } = self.parts;
-        let problems = self.routes.reconcile(host, &cluster.settings, &self.input);
-        Ok(problems.unwrap_or_else(|error| {
-            let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
-            // A node that announces nothing need not have nftables.
-            Vec::from_iter((!self.input.is_empty()).then(|| Problem::new("AnnouncementFailed", message)))
-        }))
-    }
-
-    fn interval(&self) -> Option<Duration> {
-        (!self.input.is_empty()).then(|| self.routes.pause())
-    }
+            .on(Cause::Cluster, cluster.changed())
+            .on(Cause::Signal, bgp.sessions())
+            .on(Cause::Pods, links.changed())
+            .on_host(Topic::Links),
+    ]
 }
 
 impl Egress {
+    fn reconcile(&mut self, round: &mut Round) {
+        self.started_at.get_or_insert_with(Instant::now);
+        let is_needed = match &round.cause {
+            Cause::Timer => true,
+            Cause::Host(changes) => self.routes.uses_any(&changes.links),
+            Cause::Pods => self.routes.follows_pods(),
+            Cause::Cluster | Cause::Signal => !self.read().routes_like(&self.input),
+        };
+        if !is_needed {
+            return;
+        }
+        self.input = self.read();
+        let is_active = !self.input.is_empty();
+        let Parts { host, cluster, .. } = self.parts;
+        let problems = self.routes.reconcile(host, &cluster.settings, &self.input);
+        round.problems = problems.unwrap_or_else(|error| {
+            let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
+            // A node that announces nothing need not have nftables.
+            Vec::from_iter(is_active.then(|| Problem::new("AnnouncementFailed", message)))
+        });
+        round.interval = is_active.then(|| self.routes.pause());
+    }
+
     fn read(&mut self) -> Input {
         let Parts { cluster, bgp, .. } = self.parts;
         if cluster.mirror().state.outside.is_empty() {

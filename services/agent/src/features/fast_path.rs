@@ -3,156 +3,96 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_datapath::{Error, HOOK_PODS_AFTER, Node, Problem, Prover, Topic, Tracker};
+use berth_datapath::{Error, HOOK_PODS_AFTER, Node, Prover, Topic, Tracker};
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::Parts;
 use super::health::limits;
-use super::{Feature, Parts};
 use crate::kernel::links::Links;
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler};
 
 /// The kernel announces no change of iptables-legacy or of an ipset.
 const PROVE_EVERY: Duration = Duration::from_secs(2);
 const TRACK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        let mut all: Vec<Box<dyn Reconciler>> = vec![Box::new(Hooks {
-            parts,
-            reported: None,
-        })];
-        let bpf_dir = parts.cluster.settings.bpf_dir.as_ref();
-        if let Some(bpf_dir) = bpf_dir.filter(|_| parts.links.summary().has_fast_path) {
-            all.push(Box::new(Connections(parts.links, Tracker::new(bpf_dir))));
-            hook_soon(parts.links);
-            all.push(Box::new(Steering(parts)));
-            all.push(Box::new(Proof(parts, Prover::default())));
-        }
-        all
-    },
-    // The programs must go as soon as the agent has, so the clean-up begins with them.
-    remove: || Ok(()),
-};
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let mut all = vec![follow_links(parts)];
+    if let Some(bpf_dir) = &parts.cluster.settings.bpf_dir
+        && parts.links.summary().has_fast_path
+    {
+        hook_soon(parts.links);
+        all.extend([
+            follow_routing(parts.links),
+            follow_rules(parts),
+            track(parts.links, bpf_dir),
+        ]);
+    }
+    all
+}
 
-/// Obeys a new qdisc, filter or setting of a link at once, and reports whatever limits the fast path.
-struct Hooks {
-    parts: &'static Parts,
-    reported: Option<Problem>,
+/// Obeys a new qdisc, filter or setting of a link at once, and reports whatever limits the fast path. The upkeep looks at all links.
+fn follow_links(parts: &'static Parts) -> Reconciler {
+    let links = parts.links;
+    let reconciler = Reconciler::new("adapt DataPath V2 to the node's interfaces", |round| {
+        if let Cause::Host(changes) = &round.cause {
+            links.change(|node| node.observe_links(&changes.settings))?;
+        }
+        let problems = Vec::from_iter(links.summary().fast_path_problem);
+        round.problems = limits::as_notes_if(parts.is_auto, problems);
+        Ok(())
+    });
+    let reconciler = reconciler.every(None);
+    if !links.summary().has_fast_path {
+        return reconciler;
+    }
+    reconciler
+        .on(Cause::Pods, links.changed())
+        .on_host(Topic::Links)
 }
 
 /// Obeys routes, routing rules and IPsec policies. The kernel does not announce the routes that go with their link, so it also polls.
-struct Steering(&'static Parts);
-
-/// Obeys other programs' netfilter rules.
-struct Proof(&'static Parts, Prover);
-
-/// Keeps conntrack's entries for the fast connections.
-struct Connections(&'static Links, Tracker);
-
-impl Reconciler for Connections {
-    fn task(&self) -> &'static str {
-        "tell conntrack of DataPath V2's connections, which needs the kernel module nf_conntrack_netlink and room below nf_conntrack_max"
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Self(links, tracker) = self;
-        // Under the node's lock, so that no adoption undoes a change of a pod's path.
-        let served = links.read(Node::serve_handovers);
-        tracker.track().and(served).map(|()| Vec::new())
-    }
-
-    fn interval(&self) -> Option<Duration> {
-        Some(TRACK_EVERY)
-    }
-}
-
-impl Reconciler for Hooks {
-    fn task(&self) -> &'static str {
-        "adapt DataPath V2 to the node's interfaces"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default()
-            .on(Signal::Pods, self.parts.links.changed())
-            .on_host(Topic::Links)
-    }
-
-    fn is_concerned(&mut self, cause: &Cause) -> bool {
-        let links = self.parts.links.summary();
-        match cause {
-            Cause::Host(changes) => links.has_fast_path && !changes.settings.is_empty(),
-            _ => links.fast_path_problem != self.reported,
-        }
-    }
-
-    fn reconcile(&mut self, cause: &Cause) -> Result<Vec<Problem>, Error> {
-        let links = self.parts.links;
-        if let Cause::Host(changes) = cause {
-            links.change(|node| node.observe_links(&changes.settings))?;
-        }
-        self.reported = links.summary().fast_path_problem;
-        Ok(limits::as_notes_if(
-            self.parts.is_auto,
-            Vec::from_iter(self.reported.clone()),
-        ))
-    }
-
-    /// The upkeep looks at all links.
-    fn interval(&self) -> Option<Duration> {
-        None
-    }
-}
-
-impl Reconciler for Steering {
-    fn task(&self) -> &'static str {
-        "adapt DataPath V2 to the node's routing"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on_host(Topic::Routing)
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let links = self.0.links;
+fn follow_routing(links: &'static Links) -> Reconciler {
+    let reconciler = Reconciler::new("adapt DataPath V2 to the node's routing", |_| {
         let traffic = links.read(Node::fast_traffic);
         let found = traffic.steering();
-        links.change(|node| node.set_steering(&traffic, found))?;
-        Ok(Vec::new())
-    }
+        links.change(|node| node.set_steering(&traffic, found))
+    });
+    reconciler.on_host(Topic::Routing)
 }
 
-impl Reconciler for Proof {
-    fn task(&self) -> &'static str {
-        "adapt DataPath V2 to the node's firewall rules"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default()
-            .on(Signal::Pods, self.0.links.changed())
-            .on_host(Topic::Rules)
-    }
-
-    fn is_concerned(&mut self, cause: &Cause) -> bool {
-        matches!(cause, Cause::Host(_)) || self.0.links.summary().needs_proof
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Self(Parts { host, links, .. }, prover) = self;
+/// Obeys other programs' netfilter rules.
+fn follow_rules(parts: &'static Parts) -> Reconciler {
+    let links = parts.links;
+    let mut prover = Prover::default();
+    let reconciler = Reconciler::new("adapt DataPath V2 to the node's firewall", move |round| {
+        if matches!(round.cause, Cause::Pods) && !links.summary().needs_proof {
+            return Ok(());
+        }
         let bypass = links.read(Node::bypass);
-        let unproven = prover.unproven(host, &bypass);
-        links.change(|node| {
-            node.set_unproven(bypass, unproven)?;
-            if prover.take_change() {
-                node.resample()?;
-            }
-            Ok(Vec::new())
-        })
-    }
+        let unproven = prover.unproven(parts.host, &bypass);
+        links.change(|node| node.set_unproven(bypass, unproven))?;
+        if prover.take_change() {
+            links.read(Node::resample)?;
+        }
+        Ok(())
+    });
+    reconciler
+        .every(PROVE_EVERY)
+        .on(Cause::Pods, links.changed())
+        .on_host(Topic::Rules)
+}
 
-    fn interval(&self) -> Option<Duration> {
-        Some(PROVE_EVERY)
-    }
+/// Keeps conntrack's entries for the fast connections.
+fn track(links: &'static Links, bpf_dir: &Path) -> Reconciler {
+    let mut tracker = Tracker::new(bpf_dir);
+    let task = "tell conntrack of fast connections, which needs the module nf_conntrack_netlink and room below nf_conntrack_max";
+    let reconciler = Reconciler::new(task, move |_| {
+        // Under the node's lock, so that no adoption undoes a change of a pod's path.
+        let served = links.read(Node::serve_handovers);
+        tracker.track().and(served)
+    });
+    reconciler.every(TRACK_EVERY)
 }
 
 /// After an ADD, and after the start for the pods that were there. Their packets take the ordinary path until then.

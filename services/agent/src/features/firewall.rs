@@ -2,58 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use berth_datapath::firewall::{self, Firewall, Scope};
-use berth_datapath::{Error, Problem, SourceWatch};
+use berth_datapath::SourceWatch;
+use berth_datapath::firewall::{Firewall, Scope};
 
-use super::{Feature, Parts};
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use super::Parts;
+use crate::runner::{Cause, Reconciler};
 
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        let drops = Drops(parts, Firewall::default());
-        vec![
-            Box::new(drops),
-            Box::new(Sources(parts, SourceWatch::default())),
-        ]
-    },
-    remove: firewall::remove,
-};
-
-struct Drops(&'static Parts, Firewall);
-
-struct Sources(&'static Parts, SourceWatch);
-
-impl Reconciler for Drops {
-    fn task(&self) -> &'static str {
-        "check the node's firewall"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on(Signal::Cluster, self.0.cluster.check_now.subscribe())
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Self(
-            Parts {
-                host,
-                cluster,
-                links,
-                ..
-            },
-            firewall,
-        ) = self;
-        let has_overlay = cluster.settings.overlay.is_some();
-        let subnets = if has_overlay {
-            cluster.overlay_subnets()
-        } else {
-            let named = BTreeSet::from_iter(cluster.settings.pod_cidrs.clone());
-            Vec::from_iter(&links.summary().subnets | &named)
-        };
-        let scope = Scope {
-            subnets,
-            shared: cluster.ranges().shared,
-            may_open: has_overlay,
-        };
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let Parts {
+        host,
+        cluster,
+        links,
+        ..
+    } = parts;
+    let mut firewall = Firewall::default();
+    let drops = Reconciler::new("check the node's firewall", move |round| {
         let is_node = |address| {
             cluster
                 .mirror()
@@ -61,17 +24,32 @@ impl Reconciler for Drops {
                 .node_addresses()
                 .any(|own| own == address)
         };
-        firewall.check(host, &scope, is_node)
-    }
+        round.problems = firewall.check(host, &scope(parts), is_node)?;
+        Ok(())
+    });
+    let mut watch = SourceWatch::default();
+    let sources = Reconciler::new("check the pods' source addresses", move |round| {
+        round.problems = watch.check(host, &links.summary().own_sources);
+        Ok(())
+    });
+    vec![
+        drops.on(Cause::Cluster, cluster.check_now.subscribe()),
+        sources,
+    ]
 }
 
-impl Reconciler for Sources {
-    fn task(&self) -> &'static str {
-        "check whether the node translates the pods' addresses"
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Self(parts, watch) = self;
-        Ok(watch.check(parts.host, &parts.links.summary().own_sources))
+fn scope(parts: &Parts) -> Scope {
+    let cluster = parts.cluster;
+    let has_overlay = cluster.settings.overlay.is_some();
+    let subnets = if has_overlay {
+        cluster.overlay_subnets()
+    } else {
+        let named = BTreeSet::from_iter(cluster.settings.pod_cidrs.clone());
+        Vec::from_iter(&parts.links.summary().subnets | &named)
+    };
+    Scope {
+        subnets,
+        shared: cluster.ranges().shared,
+        may_open: has_overlay,
     }
 }

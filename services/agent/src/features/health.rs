@@ -2,58 +2,49 @@
 
 pub mod limits;
 
-use berth_datapath::{Error, Problem};
+use berth_datapath::Problem;
 use tracing::{info, warn};
 
-use super::{Feature, Parts};
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use super::Parts;
+use crate::runner::{Cause, Reconciler};
 use crate::watch::Resource;
 
 /// See sessions.proto.
 const PROBLEMS_MAX: usize = 20;
 
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| vec![Box::new(Health(parts))],
-    remove: || Ok(()),
-};
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let health = Reconciler::new("report the node's problems", |round| {
+        publish(parts);
+        // A change of these starts the next round, which publishes it.
+        round.problems = Vec::from_iter(
+            Resource::ALL
+                .into_iter()
+                .filter_map(|one| check_age(parts, one)),
+        );
+        Ok(())
+    });
+    vec![health.on(Cause::Signal, parts.findings.subscribe())]
+}
 
-struct Health(&'static Parts);
-
-impl Reconciler for Health {
-    fn task(&self) -> &'static str {
-        "report the node's network problems"
+fn publish(parts: &Parts) {
+    let mut problems = Vec::from_iter(parts.findings.borrow().values().flatten().cloned());
+    limits::save(&parts.state_dir, &problems);
+    // Notes must not crowd out faults.
+    problems.sort_by_key(|one| is_note(one.reason));
+    problems.truncate(PROBLEMS_MAX);
+    let before = parts.cluster.problems.send_replace(problems.clone());
+    for problem in problems.iter().filter(|one| !before.contains(one)) {
+        if is_note(problem.reason) {
+            info!(reason = problem.reason, "{}", problem.message);
+        } else {
+            warn!(reason = problem.reason, "{}", problem.message);
+        }
     }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on(Signal::Other, self.0.findings.subscribe())
+    if problems.is_empty() && !before.is_empty() {
+        info!("all network problems of this node are resolved");
     }
-
-    /// Its own findings are in the next report, which they start.
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let parts = self.0;
-        let mut problems = Vec::from_iter(parts.findings.borrow().values().flatten().cloned());
-        limits::save(&parts.state_dir, &problems);
-        // Notes must not crowd out faults.
-        problems.sort_by_key(|one| is_note(one.reason));
-        problems.truncate(PROBLEMS_MAX);
-        let before = parts.cluster.problems.send_replace(problems.clone());
-        for problem in problems.iter().filter(|one| !before.contains(one)) {
-            if is_note(problem.reason) {
-                info!(reason = problem.reason, "{}", problem.message);
-            } else {
-                warn!(reason = problem.reason, "{}", problem.message);
-            }
-        }
-        if problems.is_empty() && !before.is_empty() {
-            info!("all network problems of this node are resolved");
-        }
-        if problems != before {
-            parts.session.renew_soon();
-        }
-        Ok(Resource::ALL
-            .into_iter()
-            .filter_map(|resource| check_age(parts, resource))
-            .collect())
+    if problems != before {
+        parts.session.renew_soon();
     }
 }
 

@@ -4,55 +4,29 @@ mod diagnose;
 mod probes;
 mod unrouted;
 
-use berth_datapath::{Error, Problem, Uplink};
+use berth_datapath::{Problem, Uplink};
 
-use super::{Feature, Parts};
+use super::Parts;
 use crate::cluster::{Report, mirror};
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler};
 use diagnose::Facts;
 use probes::Probes;
 use unrouted::Unrouted;
 
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        vec![Box::new(Peers {
-            parts,
-            probes: Probes::default(),
-            unrouted: Unrouted::default(),
-        })]
-    },
-    remove: || Ok(()),
-};
-
-struct Peers {
-    parts: &'static Parts,
-    probes: Probes,
-    unrouted: Unrouted,
-}
-
-impl Reconciler for Peers {
-    fn task(&self) -> &'static str {
-        "probe other nodes"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on(Signal::Cluster, self.parts.cluster.check_now.subscribe())
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Parts {
-            cluster,
-            links,
-            session,
-            ..
-        } = self.parts;
-        let mut problems = Vec::from_iter(self.unrouted.check(cluster, links));
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let Parts { cluster, links, .. } = parts;
+    let mut probes = Probes::default();
+    let mut unrouted = Unrouted::default();
+    let peers = Reconciler::new("probe other nodes", move |round| {
+        round.problems = Vec::from_iter(unrouted.check(cluster, links));
         let mut report = Report::default();
         if cluster.is_needed() {
-            match Uplink::find(&cluster.settings) {
-                Ok(uplink) => problems.extend(self.probe(&uplink, &mut report)),
-                Err(reason) => problems.push(Problem::new("NoUplink", reason.to_string())),
-            }
+            round
+                .problems
+                .extend(match Uplink::find(&cluster.settings) {
+                    Ok(uplink) => probe(parts, &mut probes, &uplink, &mut report),
+                    Err(reason) => vec![Problem::new("NoUplink", reason.to_string())],
+                });
         }
         let before = cluster
             .report
@@ -62,44 +36,42 @@ impl Reconciler for Peers {
             links.keep_up_now();
         }
         if report != before {
-            session.renew_soon();
+            parts.session.renew_soon();
         }
-        Ok(problems)
-    }
+        Ok(())
+    });
+    vec![peers.on(Cause::Cluster, cluster.check_now.subscribe())]
 }
 
-impl Peers {
-    fn probe(&mut self, uplink: &Uplink, report: &mut Report) -> Vec<Problem> {
-        let cluster = self.parts.cluster;
-        let pods = self.parts.links.summary();
-        let (settings, ranges) = (&cluster.settings, cluster.ranges());
-        let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
-        let networks = self
-            .parts
-            .host
-            .networks()
-            .ok()
-            .filter(|_| !uplink.addresses.is_empty());
-        report.endpoint =
-            networks.map(|own| mirror::endpoint(&uplink.addresses, port, &own.lans(), &own.macs));
-        let facts = {
-            // With the lock, the paths belong to this state. The facts are a copy, so that no update waits for the probes.
-            let routes = cluster.routes();
-            let (paths, subnets) = match &routes.overlay {
-                Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
-                None => (None, ranges.subnets().collect()),
-            };
-            Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
+fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Report) -> Vec<Problem> {
+    let cluster = parts.cluster;
+    let pods = parts.links.summary();
+    let (settings, ranges) = (&cluster.settings, cluster.ranges());
+    let port = settings.overlay.as_ref().map_or(0, |overlay| overlay.port);
+    let networks = parts
+        .host
+        .networks()
+        .ok()
+        .filter(|_| !uplink.addresses.is_empty());
+    report.endpoint =
+        networks.map(|own| mirror::endpoint(&uplink.addresses, port, &own.lans(), &own.macs));
+    let facts = {
+        // With the lock, the paths belong to this state. The facts are a copy, so that no update waits for the probes.
+        let routes = cluster.routes();
+        let (paths, subnets) = match &routes.overlay {
+            Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
+            None => (None, ranges.subnets().collect()),
         };
-        // During a move to the overlay, routed pods have a larger MTU than the tunnel.
-        let largest = if settings.overlay.is_some() {
-            uplink.overlay_mtu(ranges.subnets().any(|subnet| subnet.addr().is_ipv6()))
-        } else {
-            uplink.pod_mtu(false)
-        };
-        let mtu = pods.mtu.map(|mtu| mtu.min(largest));
-        self.probes.run(&facts.targets(), mtu);
-        report.off_link = facts.off_link(&self.probes, &pods.subnets, &ranges.shared);
-        facts.problems(&self.probes, &report.off_link)
-    }
+        Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
+    };
+    // During a move to the overlay, routed pods have a larger MTU than the tunnel.
+    let largest = if settings.overlay.is_some() {
+        uplink.overlay_mtu(ranges.subnets().any(|subnet| subnet.addr().is_ipv6()))
+    } else {
+        uplink.pod_mtu(false)
+    };
+    let mtu = pods.mtu.map(|mtu| mtu.min(largest));
+    probes.run(&facts.targets(), mtu);
+    report.off_link = facts.off_link(probes, &pods.subnets, &ranges.shared);
+    facts.problems(probes, &report.off_link)
 }

@@ -26,7 +26,7 @@ use crate::kernel::links::Links;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
 use lookup::Lookup;
-pub(super) use upkeep::FEATURE;
+pub(super) use upkeep::reconcilers;
 
 /// The servers take requests of up to 512 KiB, which is enough for 150,000 peers with two addresses each.
 const HELD_BYTES_MAX: usize = 500 << 10;

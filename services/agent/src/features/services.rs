@@ -3,7 +3,7 @@
 mod reconcilers;
 pub mod stream;
 
-pub(super) use reconcilers::FEATURE;
+pub(super) use reconcilers::reconcilers;
 
 use berth_datapath::{Host, Problem, Settings, services};
 use berth_proto::v1::ServiceUpdate;

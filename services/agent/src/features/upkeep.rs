@@ -2,54 +2,37 @@
 
 use std::net::IpAddr;
 
-use berth_datapath::{Error, Held, Node, Problem, cleanup};
-use tracing::warn;
+use berth_datapath::{Error, Held, Node, cleanup};
 
-use super::{Feature, Parts, enis};
+use super::{Parts, enis};
 use crate::cluster::Cluster;
 use crate::pods::Pods;
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler};
 use crate::session::Session;
 use crate::session::state::Right;
 
-pub(super) const FEATURE: Feature = Feature {
-    reconcilers: |parts| {
-        vec![Box::new(Upkeep {
-            parts,
-            is_first: true,
-        })]
-    },
-    remove: cleanup::remove_pods,
-};
-
-/// Restores what was flushed, and removes orphans.
-struct Upkeep {
-    parts: &'static Parts,
-    is_first: bool,
-}
-
-impl Reconciler for Upkeep {
-    fn task(&self) -> &'static str {
-        "check and repair the pods' interfaces and routes"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default()
-            .after(self.parts.cluster.wait_for_report())
-            .on(Signal::Other, self.parts.links.upkeep_requests.subscribe())
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let is_first = std::mem::take(&mut self.is_first);
-        self.parts.links.change(|node| {
-            if is_first && !node.is_used() {
-                cleanup::remove_subnet_routes().unwrap_or_else(|reason| {
-                    warn!(%reason, "cannot remove the routes of an earlier run with --pod-cidr; if the node has any, reboot it");
-                });
-            }
-            repair(self.parts, node).map(|()| Vec::new())
-        })
-    }
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let Parts { links, cluster, .. } = parts;
+    let removal = Reconciler::new(
+        "remove the routes of an earlier run with --pod-cidr",
+        |_| {
+            links.read(|node| {
+                if node.is_used() {
+                    Ok(())
+                } else {
+                    cleanup::remove_subnet_routes()
+                }
+            })
+        },
+    );
+    let upkeep = Reconciler::new("check and repair the pods' interfaces and routes", |_| {
+        links.change(|node| repair(parts, node))
+    });
+    let upkeep = upkeep.after(cluster.wait_for_report());
+    vec![
+        removal.every(None),
+        upkeep.on(Cause::Signal, links.upkeep_requests.subscribe()),
+    ]
 }
 
 /// One more round, for a caller that must know when it has reached the kernel.
@@ -59,6 +42,7 @@ pub async fn round(parts: &'static Parts) {
     drop(parts.links.with(|node| repair(parts, node)).await);
 }
 
+/// Restores what was flushed, and removes orphans.
 fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
     let Parts { links, cluster, .. } = parts;
     let cleared = enis::clear(parts, node);

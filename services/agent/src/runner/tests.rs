@@ -4,36 +4,11 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
 
-/// Each of its rounds waits for the test to say what it finds.
-struct Scripted {
-    outcomes: mpsc::Receiver<Result<&'static str, &'static str>>,
-    signal: watch::Receiver<()>,
-}
-
+/// A reconciler whose rounds wait for the test to say what they find.
 struct Handle {
     outcomes: mpsc::Sender<Result<&'static str, &'static str>>,
     signal: watch::Sender<()>,
     reports: UnboundedReceiver<String>,
-}
-
-impl Reconciler for Scripted {
-    fn task(&self) -> &'static str {
-        "follow its script"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on(Signal::Other, self.signal.clone())
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let outcome = self.outcomes.recv().unwrap_or(Err("the test is over"));
-        let message = outcome.map_err(|cause| Error::Config(cause.into()))?;
-        Ok(vec![Problem::new("Firewall", message.into())])
-    }
-
-    fn interval(&self) -> Option<Duration> {
-        None
-    }
 }
 
 fn start() -> Handle {
@@ -41,12 +16,21 @@ fn start() -> Handle {
     let (outcomes, script) = mpsc::channel();
     let (reported, reports) = unbounded_channel();
     let signal = watch::Sender::new(());
-    let scripted = Scripted {
-        outcomes: script,
-        signal: signal.subscribe(),
+    let scripted = Reconciler::new("follow its script", move |round| {
+        let outcome: Result<&str, &str> = script.recv().unwrap_or(Err("the test is over"));
+        let message = outcome.map_err(|cause| Error::Config(cause.into()))?;
+        round.problems = vec![Problem::new("Firewall", message.into())];
+        Ok(())
+    });
+    let report = move |found: &[Problem]| {
+        drop(reported.send(String::from_iter(found.iter().map(|one| &*one.message))))
     };
-    let report = move |mut found: Vec<Problem>| drop(reported.send(found.remove(0).message));
-    tokio::spawn(run(Box::new(scripted), host, report));
+    tokio::spawn(
+        scripted
+            .every(None)
+            .on(Cause::Signal, signal.subscribe())
+            .run(host, report),
+    );
     Handle {
         outcomes,
         signal,
@@ -69,12 +53,19 @@ async fn a_slow_round_delays_no_other() {
     assert_eq!(slow.reports.recv().await.as_deref(), Some("late"));
 }
 
-/// Promise: a failed round reports nothing, and is repeated without a trigger.
+/// Promise: a failed round leaves the last findings, and is repeated without a trigger.
 #[tokio::test]
 async fn a_failure_is_retried() {
     let mut failing = start();
-    for outcome in [Err("refused"), Ok("repaired")] {
+    for (outcome, finding) in [
+        (Ok("broken"), "broken"),
+        (Err("refused"), "broken"),
+        (Ok("repaired"), "repaired"),
+    ] {
         failing.outcomes.send(outcome).expect("it runs");
+        assert_eq!(failing.reports.recv().await.as_deref(), Some(finding));
+        if outcome.is_ok() {
+            failing.signal.send_replace(());
+        }
     }
-    assert_eq!(failing.reports.recv().await.as_deref(), Some("repaired"));
 }

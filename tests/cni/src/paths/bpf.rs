@@ -225,7 +225,12 @@ impl Node {
     pub fn inspect(&self) -> String {
         let program = self.agent.program();
         let [folder, _] = self.bpf.options();
+        let mut arguments = vec!["inspect", &folder];
+        // The benchmark's other build may be too old for the flag, and only its pods and counters are read.
+        if program == berth_testkit::process::program("berth-agent") {
+            arguments.push("--all");
+        }
         self.namespace
-            .inside(|| run(&program.to_string_lossy(), &["inspect", "--all", &folder]))
+            .inside(|| run(&program.to_string_lossy(), &arguments))
     }
 }

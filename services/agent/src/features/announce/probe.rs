@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use berth_datapath::announce::Interface;
 use berth_datapath::echo::{Echoes, Hops};
-use berth_datapath::{Announce, Error, Problem};
+use berth_datapath::{Announce, Error};
 use berth_proto::v1::AddressProbe;
 use tracing::debug;
 
 use super::{Announcer, Parts};
 use crate::clock::boot_time_ms;
 use crate::features::bgp::is_established;
-use crate::runner::{Cause, Reconciler, Signal, Triggers};
+use crate::runner::{Cause, Reconciler};
 use pinger::Pinger;
 use schedule::Schedule;
 use verdict::{Announced, Setup, Target};
@@ -28,70 +28,41 @@ const TICK: Duration = Duration::from_secs(1);
 const TARGETS_MAX: usize = 4;
 const SWITCHED_OFF: &str = "the probe is switched off (Helm value network.probeAnnounced, or berth-agent --probe-announced)";
 
-/// Keeps the results current. A node that announces no address does not wake up.
-pub struct Prober {
-    announcer: &'static Announcer,
-    is_on: bool,
-    /// The addresses of the last round. None = there was none yet.
-    addresses: Option<BTreeSet<IpAddr>>,
-    /// The addresses have changed, and the next round will act on them.
-    is_woken: bool,
+#[derive(Default)]
+struct Prober {
     schedule: Schedule,
     /// None = the node announces no address.
     pinger: Option<Pinger>,
 }
 
-impl Reconciler for Prober {
-    fn task(&self) -> &'static str {
-        "probe the announced addresses"
-    }
-
-    fn triggers(&self) -> Triggers {
-        Triggers::default().on(Signal::Other, self.announcer.status.subscribe())
-    }
-
-    fn is_concerned(&mut self, _: &Cause) -> bool {
-        self.interval().is_none()
-    }
-
-    fn reconcile(&mut self, cause: &Cause) -> Result<Vec<Problem>, Error> {
+/// Keeps the results current. A node that announces no address does not wake up.
+pub fn reconciler(announcer: &'static Announcer, is_on: bool) -> Reconciler {
+    let mut prober = None;
+    let reconciler = Reconciler::new("probe the announced addresses", move |round| {
+        round.interval = Some(TICK);
         // A change waits for a tick too, so that writing the table delays no ADD.
-        self.is_woken = !matches!(cause, Cause::Timer);
-        if self.is_woken {
-            return Ok(Vec::new());
+        if !matches!(round.cause, Cause::Timer) {
+            return Ok(());
         }
-        let addresses = self.announcer.status.borrow().announced.clone();
-        if self.addresses.replace(addresses.clone()).is_none() {
+        let prober = prober.get_or_insert_with(|| {
             remove_table();
-        }
-        let results = if self.is_on {
-            self.results(self.announcer.parts, &addresses)
+            Prober::default()
+        });
+        let addresses = announcer.status.borrow().announced.clone();
+        let results = if is_on {
+            prober.results(announcer.parts, &addresses)
         } else {
             unverified(&addresses, SWITCHED_OFF)
         };
-        let probes = &self.announcer.probes;
+        let probes = &announcer.probes;
         probes.send_if_modified(|known| std::mem::replace(known, results) != *known);
-        Ok(Vec::new())
-    }
-
-    fn interval(&self) -> Option<Duration> {
-        let is_probing = self.is_on && self.addresses.iter().any(|all| !all.is_empty());
-        (self.is_woken || is_probing).then_some(TICK)
-    }
+        round.interval.take_if(|_| !is_on || addresses.is_empty());
+        Ok(())
+    });
+    reconciler.on(Cause::Signal, announcer.status.subscribe())
 }
 
 impl Prober {
-    pub fn new(announcer: &'static Announcer, is_on: bool) -> Self {
-        Self {
-            announcer,
-            is_on,
-            addresses: None,
-            is_woken: false,
-            schedule: Schedule::default(),
-            pinger: None,
-        }
-    }
-
     fn results(&mut self, parts: Parts, addresses: &BTreeSet<IpAddr>) -> Vec<AddressProbe> {
         self.schedule.keep(addresses);
         if addresses.is_empty() {

@@ -12,7 +12,7 @@ use super::link::LinkAnnouncer;
 use super::plan::{Assigned, Observed, Plan};
 use super::{Parts, Status};
 use crate::clock::boot_time_ms;
-use crate::runner::{Cause, Signal};
+use crate::runner::Cause;
 use crate::session::state::Right;
 use crate::watch::CURRENT_FOR_MS;
 
@@ -61,7 +61,7 @@ impl Rounds {
     pub fn run(&mut self, cause: &Cause, before: &Status) -> Option<Status> {
         let input = self.input();
         // Most updates concern other nodes, and need no look at the kernel.
-        if matches!(cause, Cause::Signal(Signal::Cluster)) && input == self.last {
+        if matches!(cause, Cause::Cluster) && input == self.last {
             return None;
         }
         self.last_ms = boot_time_ms();

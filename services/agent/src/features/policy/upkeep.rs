@@ -1,15 +1,13 @@
 //! Restores filters that another program has changed, and names the pods that are closed or without their filter.
 
-use std::time::Duration;
-
-use berth_datapath::{Error, PolicyMode, Problem, remove_policies};
+use berth_datapath::{Node, PolicyMode, Problem};
 use berth_proto::v1::PolicyPod;
 use tracing::warn;
 
 use super::Policy;
 use crate::clock::boot_time_ms;
-use crate::features::Feature;
-use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+use crate::features::Parts;
+use crate::runner::Reconciler;
 
 /// A filter that is lost twice within this time is a problem, for as long again. One loss is only repaired and logged.
 const LOST_AGAIN_MS: u64 = 30_000;
@@ -23,48 +21,37 @@ struct Findings {
     unfiltered: Option<Problem>,
 }
 
-pub(in crate::features) const FEATURE: Feature = Feature {
-    reconcilers: |parts| vec![Box::new(Filters(parts.policy, Findings::default()))],
-    remove: remove_policies,
-};
-
-struct Filters(&'static Policy, Findings);
-
-impl Reconciler for Filters {
-    fn task(&self) -> &'static str {
-        "check the NetworkPolicy filters"
-    }
-
-    fn reconcile(&mut self, _: &Cause) -> Result<Vec<Problem>, Error> {
-        let Self(policy, findings) = self;
+pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let policy = parts.policy;
+    let mut findings = Findings::default();
+    let filters = Reconciler::new("check the NetworkPolicy filters", move |round| {
         // The policy keeps its own error, because the stream's updates set and clear it too.
         policy.note(policy.links.change(|node| {
             super::tell_bound_pods(policy, node);
             node.keep_up_filters()
         }));
-        if policy.mode != Some(PolicyMode::Enforce) {
-            return Ok(Vec::new());
+        match policy.mode {
+            Some(PolicyMode::Enforce) => round.problems = problems(policy, &mut findings),
+            // The tables of an earlier run are gone.
+            None if policy.error().is_none() => round.interval = None,
+            _ => {}
         }
-        let (closed, unfiltered) = policy
-            .links
-            .read(|node| (node.closed_pods(), node.unfiltered_pods().to_vec()));
-        if !unfiltered.is_empty() && policy.error().is_none() {
-            warn!(
-                "restored the NetworkPolicy filter of {}; keep other programs from changing the nftables table berth-policy",
-                named(&unfiltered)
-            );
-        }
-        let unfiltered = findings.unfiltered(&unfiltered, policy.error(), boot_time_ms());
-        Ok(unfiltered
-            .into_iter()
-            .chain(findings.closed(closed))
-            .collect())
-    }
+        Ok(())
+    });
+    vec![filters]
+}
 
-    /// With policies off, it only removes the tables of an earlier run.
-    fn interval(&self) -> Option<Duration> {
-        (self.0.mode.is_some() || self.0.error().is_some()).then_some(USUAL_INTERVAL)
+fn problems(policy: &Policy, findings: &mut Findings) -> Vec<Problem> {
+    let unfiltered = policy.links.read(|node| node.unfiltered_pods().to_vec());
+    if !unfiltered.is_empty() && policy.error().is_none() {
+        warn!(
+            "restored the NetworkPolicy filter of {}; keep other programs from changing the nftables table berth-policy",
+            named(&unfiltered)
+        );
     }
+    let unfiltered = findings.unfiltered(&unfiltered, policy.error(), boot_time_ms());
+    let closed = findings.closed(policy.links.read(Node::closed_pods));
+    unfiltered.into_iter().chain(closed).collect()
 }
 
 impl Findings {

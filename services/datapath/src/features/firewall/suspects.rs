@@ -215,11 +215,17 @@ fn firewalld_remedy(subnet: IpNet) -> String {
     } else {
         "ipv4"
     };
-    format!(
-        "firewall-cmd --permanent --zone=trusted --add-source={subnet}; firewall-cmd --permanent --new-policy=berth; \
-         firewall-cmd --permanent --policy=berth --add-ingress-zone=ANY --add-egress-zone=ANY \
-         --add-rich-rule='rule family={family} destination address={subnet} accept'; firewall-cmd --reload"
-    )
+    let changes = [
+        &format!("--zone=trusted --add-source={subnet}"),
+        "--new-policy=berth",
+        "--policy=berth --add-ingress-zone=ANY",
+        "--policy=berth --add-egress-zone=ANY",
+        &format!(
+            "--policy=berth --add-rich-rule='rule family={family} destination address={subnet} accept'"
+        ),
+    ];
+    let commands = changes.map(|change| format!("firewall-cmd --permanent {change}; "));
+    commands.concat() + "firewall-cmd --reload"
 }
 
 /// Whether the chain is one of the table `filter` of iptables-nft or iptables-legacy.

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::Lookups;
 use super::extensions::Extension;
-use super::model::{Effect, Rule, Step, Verdict};
+use super::model::{Effect, Field, Rule, Step, Verdict};
 use super::registers::Loaded;
 use super::values::{Values, padded, starting_with};
 use crate::kernel::netlink::{find, find_number, find_text};
@@ -181,15 +181,20 @@ impl Translation<'_> {
     fn look_up(&mut self, data: &[u8]) -> Option<()> {
         let key = find_number(data, &[2])?;
         let result = find_number(data, &[3]);
-        if result != Some(VERDICT_REGISTER) && !self.lookups.reads_sets() {
+        let is_verdict_map = result == Some(VERDICT_REGISTER);
+        if !self.lookups.reads_sets() {
             let parts = self.registers.range(offset(key)..);
             let fields = parts.filter_map(|(_, loaded)| loaded.field());
+            // A verdict map by port only chooses the chain whose rules decide.
+            let tested = fields.filter(|field| !is_verdict_map || *field != Field::DestinationPort);
             self.steps
-                .extend(fields.map(Step::tests).chain([Step::PerPacket]));
-            return Some(());
+                .extend(tested.map(Step::tests).chain([Step::PerPacket]));
+            if !is_verdict_map {
+                return Some(());
+            }
         }
         let elements = self.lookups.set(self.table, find_text(data, &[1])?)?;
-        if result == Some(VERDICT_REGISTER) {
+        if is_verdict_map {
             let mut by_verdict = BTreeMap::<Verdict, Vec<ListedElement>>::new();
             for element in elements {
                 by_verdict
@@ -198,7 +203,11 @@ impl Translation<'_> {
                     .push(element);
             }
             for (verdict, elements) in by_verdict {
-                let conditions = self.is_among(key, &elements);
+                let conditions = if self.lookups.reads_sets() {
+                    self.is_among(key, &elements)
+                } else {
+                    Vec::new()
+                };
                 self.rules
                     .push([self.steps.clone(), conditions, vec![Step::Verdict(verdict)]].concat());
             }

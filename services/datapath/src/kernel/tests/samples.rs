@@ -269,10 +269,6 @@ fn traffic_control() -> Vec<Sample> {
 
 fn tables() -> Vec<Sample> {
     let named = || list().text(1, "berth");
-    let chain = named()
-        .text(3, "forward")
-        .nested(4, list().number(1, 2))
-        .number(5, 0);
     // It serves as the table, its one rule, and its set's one element.
     let all = answer(
         0xa00,
@@ -280,15 +276,6 @@ fn tables() -> Vec<Sample> {
         named().number(2, 0).nested(3, list().nested(1, list())),
     );
     vec![
-        sample(&answer(0xa03, &[1], chain), || {
-            Some(
-                nftables()
-                    .foreign_base_chains()
-                    .ok()?
-                    .pop()?
-                    .has_drop_policy,
-            )
-        }),
         sample(&all, || nftables().has_table(&table()).ok()),
         sample(&all, || {
             let set = Set {
@@ -391,6 +378,11 @@ fn connections() -> Vec<Sample> {
                 .ok()?
                 .pop()?;
             Some(found.destination == (POD, 80).into())
+        }),
+        sample(&established(), || {
+            let mut conntrack = conntrack::Conntrack::open().ok()?;
+            let request = conntrack.established(|_| true).ok()?.pop()?;
+            Some(conntrack.find(request).ok()??.phase == conntrack::Phase::Established)
         }),
         sample(&udp, || {
             Some(conntrack::delete_udp_port(false, 53).is_ok() && REQUESTS.get() == 2)

@@ -10,7 +10,7 @@ use berth_cni_tests::paths::packets::{PORT, connect, listen};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
-use rustix::net::connect_unspec;
+use rustix::net::{AddressFamily, SendFlags, SocketType, connect_unspec, ipproto, sendto, socket};
 
 use super::conntrack::{dial, translate};
 use super::life::exchange;
@@ -96,19 +96,29 @@ fn a_stray_reset_ends_nothing() {
             .lines()
             .any(|line| line.contains(&own) && line.contains("established"))
     };
-    let rule = "table inet stray { chain out { type filter hook output priority 0; tcp sequence set 1 tcp flags set rst counter; }; }";
-    near.inside(|| run("nft", &[rule]));
-    (&stream.1).write_all(&[7]).expect("sent");
-    until("a reset was sent", || {
-        !near
-            .inside(|| run("nft", &["list table inet stray"]))
-            .contains("packets 0")
+    // Its sequence number is 1.
+    let client = stream.0.local_addr().expect("bound");
+    let segment = [
+        &PORT.to_be_bytes()[..],
+        &client.port().to_be_bytes(),
+        &[0, 0, 0, 1, 0, 0, 0, 0, 0x50, 4],
+        &[0; 6],
+    ]
+    .concat();
+    let raw = near.inside(|| socket(AddressFamily::INET, SocketType::RAW, Some(ipproto::TCP)));
+    let before = node.counted("fast path: delivered");
+    sendto(
+        raw.expect("a socket"),
+        &segment,
+        SendFlags::empty(),
+        &client,
+    )
+    .expect("sent");
+    until("it has passed the programs", || {
+        node.counted("fast path: delivered") > before
     });
     assert!(is_open());
-    near.inside(|| run("nft", &["delete table inet stray"]));
-    (&stream.0)
-        .read_exact(&mut [0])
-        .expect("the segment is repeated");
+    exchange(&stream);
     connect_unspec(&stream.1).expect("reset");
     until("the control", || !is_open());
 }
@@ -153,7 +163,7 @@ fn neighbours() -> World {
     let mut world = World::routed(0);
     for number in [1, 2] {
         let host = world.machine_on_link(number);
-        world.join_overlay(host, &["--overlay", "vxlan"]);
+        world.join_overlay(host, &["--overlay=vxlan"]);
     }
     with_v2(world)
 }
