@@ -20,7 +20,7 @@ INLINE bool is_source_higher(const struct packet *packet) {
 }
 
 // Returns the side of the packet's source.
-static __noinline int make_key(const struct packet *restrict packet, struct flow_key *restrict key) {
+INLINE int make_key(const struct packet *restrict packet, struct flow_key *restrict key) {
     bool side = is_source_higher(packet);
     key->addresses[0] = *(side ? &packet->destination : &packet->source);
     key->addresses[1] = *(side ? &packet->source : &packet->destination);

@@ -341,6 +341,18 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
     return to_local_pod(skb, &packet, kind, &ends, to, to->mtu);
 }
 
+// Most packets of the node and of ordinary connections say nothing about any flow. This finds the IPv4 ones
+// without a call.
+INLINE bool is_plain_traffic(const struct __sk_buff *skb) {
+    const struct iphdr *ip = linear(skb, ETH_HLEN, sizeof *ip);
+    if (skb->tc_index || skb->protocol != bpf_htons(ETH_P_IP) || !ip || ip->ihl != sizeof *ip / 4)
+        return false;
+    if (ip->protocol == IPPROTO_UDP)
+        return skb->hash != SAMPLE_HASH;
+    const __u8 *flags = linear(skb, ETH_HLEN + sizeof *ip + TCP_FLAGS_OFFSET + 1, 1);
+    return ip->protocol == IPPROTO_TCP && flags && !(*flags & (TCP_SYN | TCP_FIN | TCP_RST));
+}
+
 // On the egress of all these links. It notes what the node's stack has done to a packet.
 SEC("classifier") int from_stack(struct __sk_buff *skb) {
     if (skb->tc_index == FAST_INDEX || skb->tc_index == DATAGRAM_INDEX) {
@@ -352,6 +364,8 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
         learn_next_hop(skb);
         return TC_ACT_UNSPEC;
     }
+    if (is_plain_traffic(skb))
+        return TC_ACT_UNSPEC;
     struct packet packet = {};
     int kind = parse(skb, ETH_HLEN, skb->protocol, &packet);
     if (kind != KIND_WHOLE && kind != KIND_SPECIAL)
@@ -367,7 +381,6 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
     }
     if (is_unchanged && is_syn(&packet) && skb->ifindex == tunnel_device())
         share_outer_port(skb);
-    // Most packets of the node and of ordinary connections say nothing about any flow.
     if (!is_unchanged && packet.protocol == IPPROTO_TCP &&
         !(packet.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
         return TC_ACT_UNSPEC;

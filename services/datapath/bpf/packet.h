@@ -146,7 +146,7 @@ INLINE enum kind parse_icmp(const union transport *icmp, struct packet *packet, 
     return is_error ? KIND_ICMP_ERROR : KIND_OTHER_PROTOCOL;
 }
 
-static __noinline int parse(struct __sk_buff *skb, __u32 offset, __u32 ether_type, struct packet *packet) {
+INLINE int parse(struct __sk_buff *skb, __u32 offset, __u32 ether_type, struct packet *packet) {
     *packet = (struct packet){.is_ipv6 = ether_type == bpf_htons(ETH_P_IPV6), .transport_bytes = 8};
     enum kind kind = KIND_UNKNOWN;
     if (packet->is_ipv6)

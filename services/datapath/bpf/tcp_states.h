@@ -26,8 +26,8 @@ static __noinline int add_tcp_state(const struct flow_key *key) {
 }
 
 // Notes the segment's numbers. False for a reset that its receiver will ignore.
-static __noinline bool follow_sequence(struct __sk_buff *skb, const struct packet *packet,
-                                       struct tcp_state *state, __u64 side) {
+INLINE bool follow_sequence(struct __sk_buff *skb, const struct packet *packet, struct tcp_state *state,
+                            __u64 side) {
     __be32 numbers[2];
     if (load(skb, packet->transport + TCP_SEQUENCE_OFFSET, numbers, sizeof numbers))
         return true;
