@@ -14,8 +14,6 @@ pub mod socket;
 pub mod spool;
 mod status;
 
-pub use attach::PodNetwork;
-
 use std::time::Duration;
 
 use berth_client::SANDBOX_HEADER;
@@ -26,13 +24,9 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, info_span};
 
-use crate::features::announce::Announcer;
-use crate::kernel::Kernel;
+use crate::features::Parts;
 use crate::metrics::{Metrics, Outcome};
-use crate::pods::Pods;
 use crate::refusal;
-use crate::scan::Scanner;
-use crate::session::Session;
 use call::Call;
 
 /// Bounds of `deadline_ms` on the wire; see allocator.proto.
@@ -43,13 +37,8 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 /// Answers the CNI plugin.
 #[derive(Clone, Copy)]
 pub struct Service {
-    pub session: &'static Session,
-    pub pods: &'static Pods,
-    pub kernel: &'static Kernel,
-    pub scanner: &'static Scanner,
-    pub announcer: &'static Announcer,
+    pub parts: &'static Parts,
     pub metrics: &'static Metrics,
-    pub network: PodNetwork,
 }
 
 impl Service {
@@ -73,14 +62,14 @@ impl Service {
             .or(traceparent.map(str::to_owned));
         let patience = deadline_ms(&message).clamp(DEADLINE_MS.0, DEADLINE_MS.1);
         let deadline = Instant::now() + Duration::from_millis(patience) - ANSWER_WITHIN;
-        let client = self.session.client.until(deadline);
+        let client = self.parts.session.client.until(deadline);
         let call = Call {
-            session: self.session,
-            pods: self.pods,
-            kernel: self.kernel,
-            scanner: self.scanner,
-            cluster: self.network.cluster,
-            announcer: self.announcer,
+            session: self.parts.session,
+            pods: self.parts.pods,
+            kernel: self.parts.kernel,
+            scanner: self.parts.scanner,
+            cluster: self.parts.cluster,
+            announcer: self.parts.announcer,
             client: match &traceparent {
                 Some(traceparent) => client.traced(traceparent),
                 None => client,
@@ -103,8 +92,8 @@ impl Allocator for Service {
         let (call, request) = self.call(request, &span, |request| request.deadline_ms);
         let key = required::key(request.attachment.as_ref())?;
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
-        let work = attach::run(call, self.network, key.clone(), request).instrument(span);
-        let outcome = self.pods.in_flight.run(key, work).await;
+        let work = attach::run(call, self.parts, key.clone(), request).instrument(span);
+        let outcome = self.parts.pods.in_flight.run(key, work).await;
         let outcome = outcome.unwrap_or_else(|| {
             Err(refusal::refusal(
                 RefusalCode::Tombstone,

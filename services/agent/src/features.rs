@@ -22,9 +22,11 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
 use crate::cluster::Cluster;
+use crate::kernel::Kernel;
 use crate::kernel::links::Links;
 use crate::pods::Pods;
 use crate::runner::Reconciler;
+use crate::scan::Scanner;
 use crate::session::Session;
 use crate::watch::Streams;
 
@@ -52,12 +54,15 @@ struct Feature(fn(&'static Parts) -> Vec<Reconciler>, Removal);
 /// Takes a feature out of a node's kernel, whatever the last agent's settings were. No agent runs meanwhile.
 type Removal = fn() -> Result<(), Error>;
 
-/// What the reconcilers read and change.
+/// The agent's parts, which the reconcilers, the session and the CNI calls share.
 pub struct Parts {
     pub host: &'static Host,
     pub session: &'static Session,
     pub pods: &'static Pods,
+    pub kernel: &'static Kernel,
+    /// The kernel's links, which most features need.
     pub links: &'static Links,
+    pub scanner: &'static Scanner,
     pub cluster: &'static Cluster,
     pub streams: &'static Streams,
     pub bgp: &'static bgp::Bgp,

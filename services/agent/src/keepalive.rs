@@ -20,16 +20,11 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
-use crate::cluster::Cluster;
-use crate::features::announce::Announcer;
-use crate::features::upkeep;
+use crate::features::{Parts, upkeep};
 use crate::fencing::Fencing;
-use crate::kernel::Kernel;
 use crate::kernel::fence::Fences;
-use crate::pods::Pods;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
-use crate::scan::Scanner;
 use crate::session::outbox::Pending;
 use crate::session::state::{Grant, News, Right, State, Step};
 use crate::session::warm_pool::List;
@@ -47,14 +42,8 @@ const LIVING_MAX: usize = 1_000;
 /// The session, and the parts whose state each renewal carries.
 #[derive(Clone, Copy)]
 pub struct Keepalive {
-    pub session: &'static Session,
-    pub pods: &'static Pods,
-    pub kernel: &'static Kernel,
-    pub cluster: &'static Cluster,
-    pub scanner: &'static Scanner,
-    pub announcer: &'static Announcer,
     pub recovery: &'static Recovery,
-    pub parts: &'static crate::features::Parts,
+    pub parts: &'static Parts,
     pub fencing: &'static Fencing,
 }
 
@@ -66,6 +55,7 @@ impl Keepalive {
         loop {
             waiting.retain(|one| !one.is_closed());
             let step = self
+                .parts
                 .session
                 .state
                 .borrow()
@@ -92,8 +82,8 @@ impl Keepalive {
     }
 
     async fn open(self, fenced_revision: u64) {
-        self.pods.update(Attachments::expect_list);
-        self.session.warm_pool.expect_list();
+        self.parts.pods.update(Attachments::expect_list);
+        self.parts.session.warm_pool.expect_list();
         let sent_ms = boot_time_ms();
         let outcome = self.ask(fenced_revision).await;
         let now_ms = boot_time_ms();
@@ -107,8 +97,8 @@ impl Keepalive {
                 let revision = response.revision;
                 let has_fenced = self.take_over(response).await;
                 // A few bytes into the kernel's memory: from here on the next boot knows this one.
-                self.session.boot.note(sent_ms);
-                spawn_blocking(move || self.session.boot.sync());
+                self.parts.session.boot.note(sent_ms);
+                spawn_blocking(move || self.parts.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
                 Box::new(move |session| session.opened(grant, sent_ms, revision, has_fenced))
             }
@@ -120,7 +110,7 @@ impl Keepalive {
             }
             Err(Error::Refused(refusal)) => {
                 // Somebody has to do something; until then it is asked again, and said once.
-                if self.session.state.borrow().trouble() != Some(&refusal.message) {
+                if self.parts.session.state.borrow().trouble() != Some(&refusal.message) {
                     warn!(
                         reason = refusal.message,
                         "the servers refused to open a session for this node; retrying, but new pods may not start here until the reason \
@@ -130,12 +120,14 @@ impl Keepalive {
                 let is_restored = refusal.code() == RefusalCode::Recovering;
                 let is_replaced = refusal.field == "boot_id";
                 if is_replaced {
-                    self.kernel.cut_off_all(self.pods).await;
+                    self.parts.kernel.cut_off_all(self.parts.pods).await;
                 }
                 if is_restored || is_replaced || refusal.code() == RefusalCode::InUse {
                     // What the cluster lent before it was restored is perhaps another node's by now; and if another machine is this node, it is that one's.
                     let given_up = spawn_blocking(move || {
-                        self.session.update_warm_pool(self.pods, List::default())
+                        self.parts
+                            .session
+                            .update_warm_pool(self.parts.pods, List::default())
                     });
                     let _ = given_up.await; // a panic ends with the next list
                 }
@@ -147,39 +139,39 @@ impl Keepalive {
                     }
                 })
             }
-            Err(error) => return unanswered(self.session, &error, now_ms),
+            Err(error) => return unanswered(self.parts.session, &error, now_ms),
         };
-        self.session.state.send_modify(change);
+        self.parts.session.state.send_modify(change);
         self.withdraw_lost().await;
     }
 
     /// A node that was removed meanwhile gets no order to block. Its old pods lose their routes before a renewal makes it a peer again.
     async fn withdraw_lost(self) {
-        let mut lost = self.kernel.links.summary().statics;
-        for (key, _) in self.pods.attachments().iter() {
+        let mut lost = self.parts.kernel.links.summary().statics;
+        for (key, _) in self.parts.pods.attachments().iter() {
             lost.remove(&key.owner());
         }
-        if !lost.is_empty() && self.cluster.settings.overlay.is_some() {
+        if !lost.is_empty() && self.parts.cluster.settings.overlay.is_some() {
             upkeep::round(self.parts).await;
         }
     }
 
     /// As the first identity that the servers have for this node.
     async fn ask(self, fenced_revision: u64) -> Result<OpenSessionResponse, Error> {
-        let client = self.session.client.within(PATIENCE);
-        let mut identities = self.session.identity.identities.iter().peekable();
+        let client = self.parts.session.client.within(PATIENCE);
+        let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
             let request = OpenSessionRequest {
-                node: self.session.identity.node.clone(),
+                node: self.parts.session.identity.node.clone(),
                 identity: identities.next().cloned().unwrap_or_default(),
-                boot_id: self.session.identity.boot_id.clone(),
-                can_fence: self.kernel.fences.is_some(),
+                boot_id: self.parts.session.identity.boot_id.clone(),
+                can_fence: self.parts.kernel.fences.is_some(),
                 fenced_revision,
-                machine: self.session.identity.machine.clone(),
-                former: Some(self.session.boot.former()),
-                secondary_only: self.session.identity.secondary_only,
+                machine: self.parts.session.identity.machine.clone(),
+                former: Some(self.parts.session.boot.former()),
+                secondary_only: self.parts.session.identity.secondary_only,
                 can_report: self.recovery.last.can_report(),
-                registration: self.session.ledger.registration(),
+                registration: self.parts.session.ledger.registration(),
             };
             match client.open_session(request).await {
                 Err(Error::Refused(refusal))
@@ -192,14 +184,19 @@ impl Keepalive {
     /// The servers' list, with what an earlier run of the agent wrote down, and the fences that it left. Whether there is something to fence.
     async fn take_over(self, response: OpenSessionResponse) -> bool {
         let taken = spawn_blocking(move || {
-            self.session.ledger.set_registration(response.registration);
+            self.parts
+                .session
+                .ledger
+                .set_registration(response.registration);
             for ended in self.recovery.last.ended_since_backup(&response.allocations) {
-                end_again(self.session, ended);
+                end_again(self.parts.session, ended);
             }
-            let is_pending = |key: &Key, at_ms| self.session.outbox.concern(key, at_ms);
-            self.pods.apply_list(&response.allocations, is_pending);
+            let is_pending = |key: &Key, at_ms| self.parts.session.outbox.concern(key, at_ms);
+            self.parts
+                .pods
+                .apply_list(&response.allocations, is_pending);
             self.fencing.block(&response.block);
-            let mut held = self.pods.attachments().statics();
+            let mut held = self.parts.pods.attachments().statics();
             // A blocked pod is listed until the servers have heard of the block. Its fence must stay closed.
             held.retain(|(_, one)| {
                 response
@@ -208,8 +205,8 @@ impl Keepalive {
                     .all(|order| order.generation != one.generation)
             });
             // A renewal comes next, at once: it says what is returned.
-            self.session.update_warm_pool(
-                self.pods,
+            self.parts.session.update_warm_pool(
+                self.parts.pods,
                 List {
                     lending: response.lending,
                     revision: response.revision,
@@ -217,7 +214,7 @@ impl Keepalive {
             );
             let fenced = held.iter().filter(|(_, allocation)| allocation.is_fenced());
             let fenced: BTreeSet<Key> = fenced.map(|(key, _)| key.clone()).collect();
-            if let Some(fences) = &self.kernel.fences {
+            if let Some(fences) = &self.parts.kernel.fences {
                 let of_held = |key: &Key| held.iter().any(|(held, _)| held == key);
                 fences.retain(of_held);
                 for (key, allocation) in &held {
@@ -241,11 +238,11 @@ impl Keepalive {
     /// Whether it was confirmed. `warnings`: the servers', as they were said last.
     async fn renew(self, grant: Grant, warnings: &mut Vec<String>) -> bool {
         let (absent, living, sent_at_ms) = self.arm(grant).await;
-        let (returned, returned_revision) = self.session.warm_pool.expect_list();
-        let announced = self.kernel.links.summary().statics;
-        let (endpoint, network_problems) = self.cluster.for_renewal();
+        let (returned, returned_revision) = self.parts.session.warm_pool.expect_list();
+        let announced = self.parts.kernel.links.summary().statics;
+        let (endpoint, network_problems) = self.parts.cluster.for_renewal();
         let (open, differences) = {
-            let attachments = self.pods.attachments();
+            let attachments = self.parts.pods.attachments();
             // The node draws the packets of these, so it must hear of their end as with a fence.
             let linked = attachments
                 .iter()
@@ -256,17 +253,18 @@ impl Keepalive {
                     .into_iter()
                     .chain(linked.map(|(_, one)| one.generation))
                     .collect(),
-                self.scanner.drift.of_held(&attachments),
+                self.parts.scanner.drift.of_held(&attachments),
             )
         };
         let unshaped = self
+            .parts
             .kernel
             .links
             .shaping
-            .for_renewal(&self.pods.attachments());
+            .for_renewal(&self.parts.pods.attachments());
         let mut request = RenewSessionRequest {
-            node: self.session.identity.node.clone(),
-            boot_id: self.session.identity.boot_id.clone(),
+            node: self.parts.session.identity.node.clone(),
+            boot_id: self.parts.session.identity.boot_id.clone(),
             epoch: grant.epoch,
             absent,
             returned,
@@ -276,18 +274,19 @@ impl Keepalive {
             differences,
             sent_at_ms,
             living,
-            missing_enis: self.kernel.links.missing_enis(),
+            missing_enis: self.parts.kernel.links.missing_enis(),
             endpoint,
             network_problems,
             scan: None,
             unshaped: Some(unshaped),
-            outside: Some(self.announcer.for_renewal()),
+            outside: Some(self.parts.announcer.for_renewal()),
             fences: Some(self.fencing.for_renewal()),
         };
-        request.scan = self.scanner.for_renewal(request.encoded_len());
+        request.scan = self.parts.scanner.for_renewal(request.encoded_len());
         // Later than the arming: the kernel's time began first.
         let sent_ms = boot_time_ms();
         let outcome = self
+            .parts
             .session
             .client
             .within(PATIENCE)
@@ -296,7 +295,7 @@ impl Keepalive {
         let now_ms = boot_time_ms();
         match outcome {
             Ok(mut response) => {
-                self.kernel.links.set_enis(response.enis.take());
+                self.parts.kernel.links.set_enis(response.enis.take());
                 let before = std::mem::replace(warnings, std::mem::take(&mut response.warnings));
                 for warning in warnings.iter().filter(|one| !before.contains(one)) {
                     warn!(%warning, "the servers report a problem with this node's configuration");
@@ -304,7 +303,8 @@ impl Keepalive {
                 let news = spawn_blocking(move || self.confirm(response));
                 // A panic has left the fences closed; the next renewal opens them.
                 let news = news.await.unwrap_or_default();
-                self.session
+                self.parts
+                    .session
                     .state
                     .send_modify(|session| session.renewed(sent_ms, news));
                 return true;
@@ -317,11 +317,12 @@ impl Keepalive {
                 if refusal.code() == RefusalCode::NotFound {
                     self.silence_all().await;
                 }
-                self.session
+                self.parts
+                    .session
                     .state
                     .send_modify(|session| session.ended(grant.epoch, refusal.message, now_ms));
             }
-            Err(error) => unanswered(self.session, &error, now_ms),
+            Err(error) => unanswered(self.parts.session, &error, now_ms),
         }
         false
     }
@@ -329,7 +330,7 @@ impl Keepalive {
     /// The servers know this node no more: somebody has said that it is dead, and its static addresses go to others.
     async fn silence_all(self) {
         let silenced = spawn_blocking(move || {
-            let fences = self.kernel.fences.iter();
+            let fences = self.parts.kernel.fences.iter();
             fences.for_each(|fences| fences.retain(|_| false));
         });
         if let Err(panic) = silenced.await {
@@ -340,7 +341,11 @@ impl Keepalive {
 
     /// A renewal was confirmed: fenced addresses may speak, and what is lent is known anew.
     fn confirm(self, response: RenewSessionResponse) -> News {
-        let ended = self.pods.attachments().with_generations(&response.ended);
+        let ended = self
+            .parts
+            .pods
+            .attachments()
+            .with_generations(&response.ended);
         for (key, _) in &ended {
             warn!(
                 container = key.container_id,
@@ -349,23 +354,23 @@ impl Keepalive {
             );
         }
         // Before anything is opened.
-        self.kernel.end_blocking(self.pods, &ended);
+        self.parts.kernel.end_blocking(self.parts.pods, &ended);
         let has_blocked = self.fencing.block(&response.block);
         self.fencing.set_silent_nodes(response.silent_nodes);
-        let all_fenced = self.kernel.fences.as_ref().is_some_and(|fences| {
+        let all_fenced = self.parts.kernel.fences.as_ref().is_some_and(|fences| {
             fences.open();
-            let held = self.pods.attachments().statics();
+            let held = self.parts.pods.attachments().statics();
             let fenced = held.iter().filter(|(_, allocation)| allocation.is_fenced());
             fences.are_open(fenced.map(|(key, _)| key))
         });
-        let returns = self.session.update_warm_pool(
-            self.pods,
+        let returns = self.parts.session.update_warm_pool(
+            self.parts.pods,
             List {
                 lending: response.lending,
                 revision: response.revision,
             },
         );
-        let is_asked = self.pods.orphans.listed(&response.doubted);
+        let is_asked = self.parts.pods.orphans.listed(&response.doubted);
         News {
             open_again: response.open_again,
             all_fenced,
@@ -377,10 +382,10 @@ impl Keepalive {
     /// when.
     async fn arm(self, grant: Grant) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
         let looked = spawn_blocking(move || {
-            if let Some(fences) = &self.kernel.fences {
+            if let Some(fences) = &self.parts.kernel.fences {
                 fences.arm(grant.fence_after_ms, grant.renew_every_ms(), boot_time_ms());
             }
-            let held = self.pods.attachments().with_sandbox();
+            let held = self.parts.pods.attachments().with_sandbox();
             let (gone, living): (Vec<_>, Vec<_>) = held.iter().partition(|(_, one)| one.is_gone());
             let living = living.iter().map(|(_, one)| one.generation);
             let living = living.filter(|generation| *generation > 0);
@@ -389,11 +394,11 @@ impl Keepalive {
                 generation: one.generation,
             });
             let is_placed = |key: &Key| held.iter().any(|(held, _)| held == key);
-            let gone = gone.chain(self.pods.orphans.gone(is_placed));
+            let gone = gone.chain(self.parts.pods.orphans.gone(is_placed));
             (
                 gone.take(ABSENT_MAX).collect(),
                 living.take(LIVING_MAX).collect(),
-                self.session.boot.note(boot_time_ms()),
+                self.parts.session.boot.note(boot_time_ms()),
             )
         });
         looked.await.unwrap_or_default()

@@ -16,7 +16,7 @@ use crate::arguments::{Arguments, Command, DataPath, LogFormat};
 use crate::cluster::Cluster;
 use crate::cluster::stream::RouteHandler;
 use crate::cni::spool::Spool;
-use crate::cni::{PodNetwork, Service, socket};
+use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
 use crate::features::health::limits;
@@ -127,41 +127,38 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
-    let (agent, asked) = Agent::open(arguments)?;
+    let (parts, asked) = open(arguments)?;
     // Before a DEL writes the pods' table, which needs the saved settings for masquerading.
-    let saved = agent.parts.cluster.subnets();
-    agent
-        .kernel
+    let saved = parts.cluster.subnets();
+    parts
         .links
         .with(move |node| {
             node.set_cluster(saved);
             Ok(())
         })
         .await?;
-    policy::restore(agent.parts.policy).await;
+    policy::restore(parts.policy).await;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let listener = socket::listen(&arguments.socket)
         .await
         .map_err(at(&arguments.socket))?;
-    let spool = Spool {
-        session: agent.parts.session,
-        pods: agent.parts.pods,
-        kernel: agent.kernel,
-    };
-    spool.begin(&arguments.state_dir, &arguments.socket).await;
+    Spool(parts)
+        .begin(&arguments.state_dir, &arguments.socket)
+        .await;
     // The very first call can begin a recovery.
-    agent.scanner.update_emptiness();
-    info!(socket = %arguments.socket.display(), node = agent.parts.session.identity.node, "ready");
-    let certificates = agent.spawn_streams(arguments)?;
+    parts.scanner.update_emptiness();
+    info!(socket = %arguments.socket.display(), node = parts.session.identity.node, "ready");
+    let metrics = leak(Metrics::new());
+    let certificates = spawn_streams(parts, metrics, arguments)?;
     let mut hangup = signal(SignalKind::hangup())?;
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(certificates, hangups));
-    agent.spawn_features(arguments);
-    agent.spawn_tasks(arguments, asked);
+    spawn_features(parts, metrics, arguments);
+    spawn_tasks(parts, arguments, asked);
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     let serving = Server::builder()
-        .add_service(AllocatorServer::new(agent.cni()))
+        .add_service(AllocatorServer::new(Service { parts, metrics }))
         .serve_with_incoming_shutdown(socket::callers(listener), async move {
             // An error is the end of the sender: stop as well.
             let _ = stopped.wait_for(|stop| *stop).await;
@@ -175,24 +172,16 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     info!("stopping; running pods keep running, and the session resumes at the next start");
     stop.send_replace(true);
     let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
-    if let Err(reason) = agent.parts.session.warm_pool.close() {
+    if let Err(reason) = parts.session.warm_pool.close() {
         warn!(%reason, "cannot save the list of warm addresses; after a restart, some are unusable until the agent reaches the servers. \
             Check the disk that holds --state-dir");
     }
-    agent.parts.pods.flush_or_warn();
-    agent.parts.announcer.stop().await;
+    parts.pods.flush_or_warn();
+    parts.announcer.stop().await;
     match drained {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),
     }
-}
-
-/// All parts. Only this file knows them all; it hands each task those that it uses.
-struct Agent {
-    parts: &'static Parts,
-    kernel: &'static Kernel,
-    scanner: &'static Scanner,
-    metrics: &'static Metrics,
 }
 
 /// Parts live as long as the process, so tasks and threads share them by plain references.
@@ -200,156 +189,134 @@ fn leak<T>(part: T) -> &'static T {
     Box::leak(Box::new(part))
 }
 
-impl Agent {
-    fn open(arguments: &Arguments) -> Result<(Self, RenewalRequests), Error> {
-        let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
-        let host = leak(Host::open()?);
-        let identity = Identity::of_this_node(arguments)?;
-        let (session, asked) = Session::open(state_dir, identity, client(arguments)?)?;
-        let (session, streams) = (leak(session), leak(Streams::default()));
-        let Identity { node, boot_id, .. } = &session.identity;
-        let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
-        let pods = leak(pods.map_err(at(state_dir))?);
-        pods.update(|attachments| session.outbox.replay(boot_id, attachments));
-        let cluster = Cluster::open(host, state_dir, &arguments.socket, node, settings.clone())
-            .map(leak)
-            .map_err(io::Error::other)?;
-        let bgp = leak(Bgp::open(
-            node,
-            settings.clone(),
-            arguments.bgp_route_table,
-        )?);
-        let services = Services::open(host, &settings, arguments, node, streams);
-        let (mode, config) = (settings.policy, eni_config(arguments)?);
-        let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
-        let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
-        let parts = Parts {
-            host,
+fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Error> {
+    let (state_dir, settings) = (&arguments.state_dir, arguments.settings());
+    let host = leak(Host::open()?);
+    let identity = Identity::of_this_node(arguments)?;
+    let (session, asked) = Session::open(state_dir, identity, client(arguments)?)?;
+    let (session, streams) = (leak(session), leak(Streams::default()));
+    let Identity { node, boot_id, .. } = &session.identity;
+    let pods = Pods::open(state_dir, boot_id, session.boot.is_copy());
+    let pods = leak(pods.map_err(at(state_dir))?);
+    pods.update(|attachments| session.outbox.replay(boot_id, attachments));
+    let cluster = Cluster::open(host, state_dir, &arguments.socket, node, settings.clone());
+    let cluster = leak(cluster.map_err(io::Error::from)?);
+    let bgp = leak(Bgp::open(
+        node,
+        settings.clone(),
+        arguments.bgp_route_table,
+    )?);
+    let services = Services::open(host, &settings, arguments, node, streams);
+    let (mode, config) = (settings.policy, eni_config(arguments)?);
+    let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
+    let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
+    let parts = Parts {
+        host,
+        session,
+        pods,
+        kernel,
+        links: &kernel.links,
+        scanner: leak(Scanner::new(pods, session)),
+        cluster,
+        bgp,
+        announcer: leak(Announcer::new(announce::Parts {
             session,
             pods,
-            links: &kernel.links,
+            kernel,
             cluster,
-            bgp,
-            announcer: leak(Announcer::new(announce::Parts {
-                session,
-                pods,
-                kernel,
-                cluster,
-                streams,
-                bgp,
-            })),
-            policy: leak(policy),
-            services: leak(services),
             streams,
-            findings: Default::default(),
-            state_dir: state_dir.clone(),
-            is_auto: arguments.data_path == DataPath::Auto,
-            probes_announced: arguments.probe_announced,
-        };
-        let agent = Self {
-            parts: leak(parts),
-            kernel,
-            scanner: leak(Scanner::new(pods, session)),
-            metrics: leak(Metrics::new()),
-        };
-        Ok((agent, asked))
-    }
+            bgp,
+        })),
+        policy: leak(policy),
+        services: leak(services),
+        streams,
+        findings: Default::default(),
+        state_dir: state_dir.clone(),
+        is_auto: arguments.data_path == DataPath::Auto,
+        probes_announced: arguments.probe_announced,
+    };
+    Ok((leak(parts), asked))
+}
 
-    fn cni(&self) -> Service {
-        Service {
-            session: self.parts.session,
-            pods: self.parts.pods,
-            kernel: self.kernel,
-            scanner: self.scanner,
-            announcer: self.parts.announcer,
-            metrics: self.metrics,
-            network: PodNetwork {
-                cluster: self.parts.cluster,
-                policy: self.parts.policy,
-                services: self.parts.services,
-            },
-        }
+/// Follows routes, policies and Services. Returns the certificates of all clients, for their renewal.
+fn spawn_streams(
+    parts: &'static Parts,
+    metrics: &'static Metrics,
+    arguments: &Arguments,
+) -> Result<Vec<Certificates>, Error> {
+    let Parts {
+        session,
+        streams,
+        links,
+        cluster,
+        policy,
+        services,
+        ..
+    } = *parts;
+    let mut certificates = Vec::from_iter(session.client.certificates());
+    let mut connect = || client(arguments).inspect(|new| certificates.extend(new.certificates()));
+    let (handler, client) = (RouteHandler { cluster, links }, connect()?);
+    tokio::spawn(async move {
+        cluster.wait_until_needed(links).await;
+        watch::run(handler, client, session, streams).await;
+    });
+    if let Some(mode) = policy.mode {
+        tokio::spawn(watch::run(policy, connect()?, session, streams));
+        tokio::spawn(policy::local::run(policy));
+        let count = |denials: &_| metrics.denied(denials);
+        tokio::spawn(policy::report::run(policy, session, count, mode));
     }
-
-    /// Follows routes, policies and Services. Returns the certificates of all clients, for their renewal.
-    fn spawn_streams(&self, arguments: &Arguments) -> Result<Vec<Certificates>, Error> {
-        let (session, streams, links) =
-            (self.parts.session, self.parts.streams, &self.kernel.links);
-        let (cluster, policy, services) =
-            (self.parts.cluster, self.parts.policy, self.parts.services);
-        let mut certificates = Vec::from_iter(session.client.certificates());
-        let mut connect =
-            || client(arguments).inspect(|new| certificates.extend(new.certificates()));
-        let (handler, client) = (RouteHandler { cluster, links }, connect()?);
-        tokio::spawn(async move {
-            cluster.wait_until_needed(links).await;
-            watch::run(handler, client, session, streams).await;
-        });
-        if let Some(mode) = policy.mode {
-            tokio::spawn(watch::run(policy, connect()?, session, streams));
-            tokio::spawn(policy::local::run(policy));
-            let count = |denials: &_| self.metrics.denied(denials);
-            tokio::spawn(policy::report::run(policy, session, count, mode));
-        }
-        if services.is_on() {
-            let handler = ServiceHandler { services, links };
-            tokio::spawn(watch::run(handler, connect()?, session, streams));
-        }
-        Ok(certificates)
+    if services.is_on() {
+        let handler = ServiceHandler(parts);
+        tokio::spawn(watch::run(handler, connect()?, session, streams));
     }
+    Ok(certificates)
+}
 
-    /// Runs the host's monitor and all reconcilers, and serves the metrics.
-    fn spawn_features(&self, arguments: &Arguments) {
-        let parts = self.parts;
-        std::thread::spawn(|| {
-            if let Err(reason) = parts.host.monitor.run() {
-                warn!(%reason, "cannot wait for the kernel's notifications, so the agent needs some seconds to notice other programs' \
+/// Runs the host's monitor and all reconcilers, and serves the metrics.
+fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &Arguments) {
+    std::thread::spawn(|| {
+        if let Err(reason) = parts.host.monitor.run() {
+            warn!(%reason, "cannot wait for the kernel's notifications, so the agent needs some seconds to notice other programs' \
                     changes; restart berth-agent");
-            }
-        });
-        tokio::spawn(features::run(parts));
-        if let Some(address) = arguments.listen {
-            let tls = self.parts.session.client.certificates();
-            let tls = tls.filter(|_| !arguments.is_clear());
-            tokio::spawn(metrics::serve(self.metrics, parts, address, tls));
         }
+    });
+    tokio::spawn(features::run(parts));
+    if let Some(address) = arguments.listen {
+        let tls = parts.session.client.certificates();
+        let tls = tls.filter(|_| !arguments.is_clear());
+        tokio::spawn(metrics::serve(metrics, parts, address, tls));
     }
+}
 
-    /// Keeps the session, and looks after the node's pods.
-    fn spawn_tasks(&self, arguments: &Arguments, asked: RenewalRequests) {
-        let (session, pods, kernel) = (self.parts.session, self.parts.pods, self.kernel);
-        let (cluster, scanner) = (self.parts.cluster, self.scanner);
-        let recovery = leak(Recovery {
-            session,
-            pods,
-            cluster,
-            scanner,
-            last: LastReport::default(),
-        });
-        let fencing = leak(Fencing::new(pods, kernel, cluster));
-        tokio::spawn(fencing.run(session));
-        let keepalive = Keepalive {
-            parts: self.parts,
-            fencing,
-            session,
-            pods,
-            kernel,
-            cluster,
-            scanner,
-            announcer: self.parts.announcer,
-            recovery,
-        };
-        let root = arguments.terway_root.clone();
-        let mut takeover = Takeover::new(root, session, pods, &kernel.links, self.parts.policy);
-        tokio::spawn(async move {
-            takeover.wait_for_import().await;
-            tokio::join!(keepalive.run(asked), takeover.run())
-        });
-        tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
-        tokio::spawn(self.parts.announcer.keep_reported());
-        tokio::spawn(dad::run(&kernel.dad, session));
-        tokio::spawn(scanner.run(&kernel.links));
-    }
+/// Keeps the session, and looks after the node's pods.
+fn spawn_tasks(parts: &'static Parts, arguments: &Arguments, asked: RenewalRequests) {
+    let Parts {
+        session,
+        pods,
+        kernel,
+        ..
+    } = *parts;
+    let recovery = leak(Recovery {
+        parts,
+        last: LastReport::default(),
+    });
+    let fencing = leak(Fencing::new(pods, kernel, parts.cluster));
+    tokio::spawn(fencing.run(session));
+    let keepalive = Keepalive {
+        parts,
+        fencing,
+        recovery,
+    };
+    let mut takeover = Takeover::new(arguments.terway_root.clone(), parts);
+    tokio::spawn(async move {
+        takeover.wait_for_import().await;
+        tokio::join!(keepalive.run(asked), takeover.run())
+    });
+    tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
+    tokio::spawn(parts.announcer.keep_reported());
+    tokio::spawn(dad::run(&kernel.dad, session));
+    tokio::spawn(parts.scanner.run(parts.links));
 }
 
 fn client(arguments: &Arguments) -> Result<Client, Error> {

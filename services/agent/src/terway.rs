@@ -17,13 +17,9 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use crate::clock::boot_time_ms;
-use crate::features::fast_path;
-use crate::features::policy::{self, Policy};
-use crate::kernel::links::Links;
+use crate::features::{Parts, fast_path, policy};
 use crate::kernel::links::options::Asked;
-use crate::pods::Pods;
 use crate::pods::record::{Allocation, Key};
-use crate::session::Session;
 use crate::session::state::State;
 use sandboxes::{Found, Pod};
 
@@ -40,10 +36,7 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 pub struct Takeover {
     /// None = Terway may stay, because Berth serves only secondary networks.
     root: Option<PathBuf>,
-    session: &'static Session,
-    pods: &'static Pods,
-    links: &'static Links,
-    policy: &'static Policy,
+    parts: &'static Parts,
     was_running: bool,
     /// Their links cannot be adopted.
     need_restart: BTreeSet<Owner>,
@@ -53,19 +46,10 @@ pub struct Takeover {
 }
 
 impl Takeover {
-    pub fn new(
-        root: PathBuf,
-        session: &'static Session,
-        pods: &'static Pods,
-        links: &'static Links,
-        policy: &'static Policy,
-    ) -> Self {
+    pub fn new(root: PathBuf, parts: &'static Parts) -> Self {
         Self {
-            root: Some(root).filter(|_| !session.identity.secondary_only),
-            session,
-            pods,
-            links,
-            policy,
+            root: Some(root).filter(|_| !parts.session.identity.secondary_only),
+            parts,
             was_running: false,
             need_restart: BTreeSet::new(),
             unfinished: BTreeSet::new(),
@@ -75,7 +59,7 @@ impl Takeover {
 
     /// Returns when the agent may open a session. Without one the node gets no ENI and no conflist. Berth's own pods need it in any case.
     pub async fn wait_for_import(&mut self) {
-        while self.is_installed() && !self.pods.has_made_links() {
+        while self.is_installed() && !self.parts.pods.has_made_links() {
             let obstacle = match self.report().await {
                 Ok((_, obstacle)) if obstacle.is_empty() => break,
                 Ok((_, obstacle)) => obstacle,
@@ -84,12 +68,13 @@ impl Takeover {
                 ),
             };
             self.warn(obstacle.clone());
-            self.session
+            self.parts
+                .session
                 .state
                 .send_modify(|state| state.refused(obstacle, boot_time_ms()));
             sleep(LOOK_EVERY).await;
         }
-        self.session.state.send_modify(State::hurry);
+        self.parts.session.state.send_modify(State::hurry);
     }
 
     /// Works until nothing is left of Terway, and again if its daemon comes back.
@@ -113,7 +98,7 @@ impl Takeover {
         if !obstacle.is_empty() {
             return Err(obstacle.into());
         }
-        let epoch = self.session.epoch_by(Instant::now() + PATIENCE).await;
+        let epoch = self.parts.session.epoch_by(Instant::now() + PATIENCE).await;
         let Some(epoch) = epoch.filter(|_| !self.was_running) else {
             return Ok(false);
         };
@@ -140,13 +125,14 @@ impl Takeover {
         let mut found = spawn_blocking(move || sandboxes::find(&root)).await??;
         self.leave_out_own(&mut found);
         let report = TerwayReport {
-            node: self.session.identity.node.clone(),
-            boot_id: self.session.identity.boot_id.clone(),
+            node: self.parts.session.identity.node.clone(),
+            boot_id: self.parts.session.identity.boot_id.clone(),
             is_running,
             sandboxes: found.pods.iter().map(Pod::reported).collect(),
             other_addresses: found.others.iter().map(ToString::to_string).collect(),
         };
         match self
+            .parts
             .session
             .client
             .within(PATIENCE)
@@ -164,7 +150,7 @@ impl Takeover {
 
     /// By address, because Terway's file stays when a pod of Berth's has the address by now.
     fn leave_out_own(&self, found: &mut Found) {
-        let attachments = self.pods.attachments();
+        let attachments = self.parts.pods.attachments();
         let requests = attachments.links().map(|link| &link.request);
         let finished = requests.filter(|one| !self.unfinished.contains(&one.owner));
         let own = BTreeSet::from_iter(finished.flat_map(|one| one.ips()));
@@ -184,13 +170,14 @@ impl Takeover {
         let repeat = AllocateRequest {
             attachment: Some((&key).into()),
             pod: Some(pod.identity.clone()),
-            node: self.session.identity.node.clone(),
-            boot_id: self.session.identity.boot_id.clone(),
+            node: self.parts.session.identity.node.clone(),
+            boot_id: self.parts.session.identity.boot_id.clone(),
             session_epoch: epoch,
             deadline_ms: PATIENCE_MS,
             ..AllocateRequest::default()
         };
         let given = self
+            .parts
             .session
             .client
             .within(PATIENCE)
@@ -201,7 +188,7 @@ impl Takeover {
             return Err("the servers have other addresses for it; re-create the pod".into());
         }
         allocation.sandbox = Some(pod.sandbox.clone());
-        self.pods.update(|all| {
+        self.parts.pods.update(|all| {
             all.get(&key)
                 .is_some()
                 .then(|| all.insert(key.clone(), allocation))
@@ -213,19 +200,28 @@ impl Takeover {
         }
         request.adopted_veth.clone_from(&pod.veth);
         if let Some(named) = policy::pod(Some(&pod.identity)) {
-            let rules = policy::look_up_rules(self.policy, Some(&named)).await;
-            policy::wait_for_rules(self.policy, self.session, &named, given.generation, rules)
-                .await;
+            let rules = policy::look_up_rules(self.parts.policy, Some(&named)).await;
+            policy::wait_for_rules(
+                self.parts.policy,
+                self.parts.session,
+                &named,
+                given.generation,
+                rules,
+            )
+            .await;
         }
-        self.links.with(move |node| node.adopt(request)).await?;
-        fast_path::hook_soon(self.links);
+        self.parts
+            .links
+            .with(move |node| node.adopt(request))
+            .await?;
+        fast_path::hook_soon(self.parts.links);
         info!(pod = pod.name(), "adopted a pod from Terway");
         Ok(())
     }
 
     /// Its key in the ledger.
     fn imported(&self, owner: &Owner) -> Option<Key> {
-        let attachments = self.pods.attachments();
+        let attachments = self.parts.pods.attachments();
         let mut keys = attachments.iter().map(|(key, _)| key);
         keys.find(|key| key.is_of(owner)).cloned()
     }

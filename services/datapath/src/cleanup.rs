@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use crate::ProxyFence;
 use crate::features::{announce, egress, firewall, route_export};
-use crate::kernel::nftables::{ListedRule, ManagedTable, Nftables, Transaction};
+use crate::kernel::nftables::{ListedRule, ManagedTable, Nftables};
 use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::model::error::{During, Error};
 use crate::pods::netfilter;
@@ -77,20 +77,10 @@ fn narrow_rules(pods: &[IpNet]) -> Result<(), Error> {
 }
 
 fn close_host_ports(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
-    const STEP: &str = "close the host ports of ended pods";
-    let (mut nftables, table) = (Nftables::open()?, netfilter::id());
-    let rules = nftables
-        .rules(&table, Some(netfilter::HOST_PORTS))
-        .during(STEP)?;
-    let is_stale = |rule: &&ListedRule| ended.iter().any(|pod| rule.has_constant(&octets(*pod)));
-    let mut changes = Transaction::default();
-    for handle in rules.iter().filter(is_stale).filter_map(ListedRule::handle) {
-        changes.delete_rule(&table, netfilter::HOST_PORTS, handle);
-    }
-    match changes.is_empty() {
-        true => Ok(()),
-        false => nftables.commit(changes).during(STEP),
-    }
+    let is_stale = |rule: &ListedRule| ended.iter().any(|pod| rule.has_constant(&octets(*pod)));
+    Nftables::open()?
+        .delete_rules(&netfilter::id(), netfilter::HOST_PORTS, is_stale)
+        .during("close the host ports of ended pods")
 }
 
 /// From now on the node answers ARP and ND for its static addresses without a lease.

@@ -18,7 +18,7 @@ use ipnet::IpNet;
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::monitor::Source;
 use crate::kernel::nftables::ForeignChain;
-use crate::kernel::{ChangedLinks, Kernel, Link};
+use crate::kernel::{ChangedLinks, IPVS_LINK, Kernel, Link};
 use crate::{Error, Mac};
 use monitor::Monitor;
 use networks::NodeNetworks;
@@ -72,6 +72,11 @@ impl Host {
     pub fn addresses(&self) -> Result<Arc<Vec<(u32, IpNet)>>, Error> {
         let version = self.monitor.version(Source::Links);
         self.addresses.get(version, || Kernel::open()?.addresses())
+    }
+
+    /// The index of kube-proxy's link, which has the Services' addresses in its mode `ipvs`.
+    pub(crate) fn ipvs_link(&self) -> Result<Option<u32>, Error> {
+        Ok(Kernel::open()?.link(IPVS_LINK)?.map(|link| link.index))
     }
 
     /// Other programs' routing rules.

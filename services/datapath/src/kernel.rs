@@ -9,7 +9,6 @@ pub mod foreign;
 mod item;
 mod link;
 mod list;
-pub mod listeners;
 mod marks;
 mod message;
 pub mod monitor;
@@ -36,9 +35,12 @@ pub use namespace::Namespace;
 pub use wiring::Wiring;
 
 use std::io;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage as Message;
+use netlink_packet_route::route::{RouteAttribute, RouteMessage};
 use netlink_sys::protocols::NETLINK_ROUTE;
 use rustix::io::Errno;
 
@@ -83,6 +85,38 @@ impl Kernel {
             listed => listed,
         }
     }
+
+    /// Lists the routes of both families that fit the question.
+    fn dump_routes<T>(
+        &mut self,
+        mut question: RouteMessage,
+        mut read: impl FnMut(RouteMessage) -> Option<T>,
+    ) -> Result<Vec<T>, Error> {
+        let mut all = Vec::new();
+        for is_ipv6 in [false, true] {
+            question.header.address_family = message::family(is_ipv6);
+            let request = Message::GetRoute(question.clone());
+            all.extend(self.dump(request, |one| read(as_route(one)?))?);
+        }
+        Ok(all)
+    }
+
+    /// Looks up the route to one address. `question` has whatever else is known of the packet.
+    fn get_route(&mut self, to: IpAddr, mut question: RouteMessage) -> Option<RouteMessage> {
+        question.header.address_family = message::family(to.is_ipv6());
+        question.header.destination_prefix_length = IpNet::from(to).prefix_len();
+        question
+            .attributes
+            .push(RouteAttribute::Destination(to.into()));
+        as_route(self.ask(Message::GetRoute(question), 0).ok()?.pop()?)
+    }
+}
+
+fn as_route(message: Message) -> Option<RouteMessage> {
+    match message {
+        Message::NewRoute(route) => Some(route),
+        _ => None,
+    }
 }
 
 fn encode(message: Message, flags: u16) -> Vec<u8> {
@@ -107,11 +141,17 @@ fn decode(bytes: &[u8]) -> Option<Message> {
 }
 
 /// An address in network order.
-pub fn octets(address: std::net::IpAddr) -> Vec<u8> {
+pub fn octets(address: IpAddr) -> Vec<u8> {
     match address {
-        std::net::IpAddr::V4(address) => address.octets().into(),
-        std::net::IpAddr::V6(address) => address.octets().into(),
+        IpAddr::V4(address) => address.octets().into(),
+        IpAddr::V6(address) => address.octets().into(),
     }
+}
+
+/// The reverse of [`octets`]. None for another length.
+pub fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv6 = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
+    ipv6.or(<[u8; 4]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ pub use features::fast_path::foreign_rules::{Bypass, Prover, Unproven};
 pub use features::fast_path::limits::{Limit, Source, Traffic};
 pub use features::fast_path::steering::{FastTraffic, Steering};
 pub use features::fast_path::{
-    HOOK_PODS_AFTER, Tracker, describe as describe_fast_path, remove as remove_fast_path, verdicts,
+    HOOK_PODS_AFTER, Tracker, describe as describe_fast_path, remove as remove_fast_path, resample,
+    serve_handovers, verdicts,
 };
 pub use features::fence::{Fence, ProxyFence, Side};
 pub use features::overlay::{Overlay, Path};

@@ -35,7 +35,7 @@ use tracing::warn;
 use crate::features::fast_path::limits::Limits;
 use crate::host::bridged::Bridges;
 use crate::kernel::nftables::ManagedTable;
-use crate::kernel::{IPVS_LINK, Item, Kernel, Mark, Namespace, setting};
+use crate::kernel::{Item, Kernel, Mark, Namespace, setting};
 use crate::model::attachment::{Attachment, MAIN_PREFIX, Mac, Mode, Owner, Request, SIDE_PREFIX};
 use crate::model::error::During;
 use crate::model::records::Records;
@@ -132,9 +132,7 @@ impl Node {
             fast_path: fast_path::State::default(),
         };
         if node.is_used() || node.settings.policy.is_some() {
-            Kernel::open()
-                .and_then(|mut kernel| node.plan_all(&mut kernel))
-                .map_err(io::Error::other)?;
+            Kernel::open().and_then(|mut kernel| node.plan_all(&mut kernel))?;
         }
         Ok(node)
     }
@@ -273,7 +271,7 @@ impl Node {
         let items = plan::on_node(attachment, &links);
         alias::write(kernel, request, &links);
         self.addresses = kernel.addresses()?;
-        self.ipvs_link = kernel.link(IPVS_LINK)?.map(|link| link.index);
+        self.ipvs_link = self.host.ipvs_link()?;
         self.on_link
             .extend(upkeep::on_link(request, &links, &self.addresses));
         self.links.insert(request.owner.clone(), links);

@@ -14,9 +14,7 @@ use tracing::{info, warn};
 use super::call::Call;
 use super::{allocate, outside, release};
 use crate::cluster::Cluster;
-use crate::features::fast_path;
-use crate::features::policy::{self, Policy};
-use crate::features::services::{self, Services};
+use crate::features::{Parts, fast_path, policy, services};
 use crate::kernel::links::migration;
 use crate::kernel::links::options::{self, Asked};
 use crate::kernel::neighbour;
@@ -30,17 +28,9 @@ const UNDO_WITHIN: Duration = Duration::from_millis(1_500);
 /// With less time for an ENI to appear, its absence says nothing about it.
 const APPEARS_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a new pod's link needs beside its addresses.
-#[derive(Clone, Copy)]
-pub struct PodNetwork {
-    pub cluster: &'static Cluster,
-    pub policy: &'static Policy,
-    pub services: &'static Services,
-}
-
 pub(super) async fn run(
     mut call: Call,
-    network: PodNetwork,
+    parts: &'static Parts,
     key: Key,
     mut request: AllocateRequest,
 ) -> Result<AllocateResponse, Box<Refusal>> {
@@ -63,31 +53,24 @@ pub(super) async fn run(
         invoked_at_ms: request.invoked_at_ms,
         options: *options,
     };
-    let rules = async { Ok(policy::look_up_rules(network.policy, pod.as_ref()).await) };
+    let rules = async { Ok(policy::look_up_rules(parts.policy, pod.as_ref()).await) };
     let (mut response, rules) = tokio::try_join!(allocate::run(call.clone(), key, request), rules)?;
-    if let Some(refusal) = migration::obstacle(network.cluster.is_needed(), &asked, &response) {
+    if let Some(refusal) = migration::obstacle(parts.cluster.is_needed(), &asked, &response) {
         give_back(&call, asked.key).await;
         return Err(refusal);
     }
     if asked.options.vlan_only && response.vlan_id == 0 {
         return Ok(response);
     }
-    if let Err(refusal) = outside::admit(network.cluster, &response).await {
+    if let Err(refusal) = outside::admit(parts.cluster, &response).await {
         give_back(&call, asked.key).await;
         return Err(refusal);
     }
     if let Some(pod) = pod {
-        policy::wait_for_rules(
-            network.policy,
-            call.session,
-            &pod,
-            response.generation,
-            rules,
-        )
-        .await;
+        policy::wait_for_rules(parts.policy, call.session, &pod, response.generation, rules).await;
     }
     let attached = match asked.request(&call.kernel.links.defaults, &response) {
-        Ok(request) => attach(&call, network.cluster, &asked.key, request).await,
+        Ok(request) => attach(&call, parts.cluster, &asked.key, request).await,
         Err(error) => Err(of_link(error)),
     };
     if let Err(refusal) = &attached {
@@ -100,7 +83,7 @@ pub(super) async fn run(
     }
     let attachment = attached?;
     call.announcer.refresh(&assigned(&response)).await;
-    services::update_pods(network.services, &call.kernel.links).await;
+    services::update_pods(parts.services, &call.kernel.links).await;
     response.link = Some(Box::new(options::made(&attachment)));
     fast_path::hook_soon(&call.kernel.links);
     announce(attachment);

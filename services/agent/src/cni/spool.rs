@@ -15,10 +15,8 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::release::released;
-use crate::kernel::Kernel;
-use crate::pods::Pods;
+use crate::features::Parts;
 use crate::pods::record::Key;
-use crate::session::Session;
 use crate::session::outbox::{Error, Pending};
 
 const FOLDER: &str = "dels";
@@ -27,11 +25,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Moves those DELs to the outbox.
 #[derive(Clone, Copy)]
-pub struct Spool {
-    pub session: &'static Session,
-    pub pods: &'static Pods,
-    pub kernel: &'static Kernel,
-}
+pub struct Spool(pub &'static Parts);
 
 impl Spool {
     /// Takes what is there before anybody is answered: an ADD of the same pod comes after it. Then looks again and again.
@@ -84,27 +78,28 @@ impl Spool {
         let Some(key) = release.attachment.as_ref().map(Key::from) else {
             return Ok(());
         };
-        if release.boot_id != self.session.identity.boot_id {
+        if release.boot_id != self.0.session.identity.boot_id {
             // The session says that nothing of another boot lives. A container that was started again since has the same name.
             return Ok(());
         }
-        self.kernel
+        self.0
+            .kernel
             .links
             .detach_here(&key, release.invoked_at_ms)
             .map_err(io::Error::other)?;
-        let meant = self.pods.attachments().matching(&key);
+        let meant = self.0.pods.attachments().matching(&key);
         for key in meant {
-            let known = self.pods.attachments().get(&key).cloned();
+            let known = self.0.pods.attachments().get(&key).cloned();
             if known.is_some_and(|known| known.invoked_at_ms > release.invoked_at_ms) {
                 continue; // the sandbox was attached again since
             }
             let release = ReleaseRequest {
                 attachment: Some(AttachmentKey::from(&key)),
-                node: self.session.identity.node.clone(),
+                node: self.0.session.identity.node.clone(),
                 ..release.clone()
             };
             let invoked_at_ms = release.invoked_at_ms;
-            self.session.outbox.push(Pending {
+            self.0.session.outbox.push(Pending {
                 release: Some(release),
                 ..Pending::default()
             })?;
@@ -112,7 +107,13 @@ impl Spool {
                 container = key.container_id,
                 "processing a DEL request that berth-cni queued while the agent was unreachable"
             );
-            released(self.session, self.pods, self.kernel, &key, invoked_at_ms);
+            released(
+                self.0.session,
+                self.0.pods,
+                self.0.kernel,
+                &key,
+                invoked_at_ms,
+            );
         }
         Ok(())
     }

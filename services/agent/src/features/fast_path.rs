@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use berth_datapath::{Error, HOOK_PODS_AFTER, Node, Prover, Topic, Tracker};
+use berth_datapath::{
+    Error, HOOK_PODS_AFTER, Node, Prover, Topic, Tracker, resample, serve_handovers,
+};
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -24,7 +26,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         hook_soon(parts.links);
         all.extend([
             follow_routing(parts.links),
-            follow_rules(parts),
+            follow_rules(parts, bpf_dir),
             track(parts.links, bpf_dir),
         ]);
     }
@@ -62,7 +64,7 @@ fn follow_routing(links: &'static Links) -> Reconciler {
 }
 
 /// Obeys other programs' netfilter rules.
-fn follow_rules(parts: &'static Parts) -> Reconciler {
+fn follow_rules(parts: &'static Parts, bpf_dir: &'static Path) -> Reconciler {
     let links = parts.links;
     let mut prover = Prover::default();
     let reconciler = Reconciler::new("adapt DataPath V2 to the node's firewall", move |round| {
@@ -73,7 +75,7 @@ fn follow_rules(parts: &'static Parts) -> Reconciler {
         let unproven = prover.unproven(parts.host, &bypass);
         links.change(|node| node.set_unproven(bypass, unproven))?;
         if prover.take_change() {
-            links.read(Node::resample)?;
+            resample(bpf_dir)?;
         }
         Ok(())
     });
@@ -84,12 +86,12 @@ fn follow_rules(parts: &'static Parts) -> Reconciler {
 }
 
 /// Keeps conntrack's entries for the fast connections.
-fn track(links: &'static Links, bpf_dir: &Path) -> Reconciler {
+fn track(links: &'static Links, bpf_dir: &'static Path) -> Reconciler {
     let mut tracker = Tracker::new(bpf_dir);
     let task = "tell conntrack of fast connections, which needs the module nf_conntrack_netlink and room below nf_conntrack_max";
     let reconciler = Reconciler::new(task, move |_| {
         // Under the node's lock, so that no adoption undoes a change of a pod's path.
-        let served = links.read(Node::serve_handovers);
+        let served = links.read(|_| serve_handovers(bpf_dir));
         tracker.track().and(served)
     });
     reconciler.every(TRACK_EVERY)

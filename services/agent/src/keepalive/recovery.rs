@@ -11,13 +11,10 @@ use tracing::{info, warn};
 
 use super::report::Survey;
 use crate::clock::boot_time_ms;
-use crate::cluster::Cluster;
+use crate::features::Parts;
 use crate::mutex::Mutex;
-use crate::pods::Pods;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
-use crate::scan::Scanner;
-use crate::session::Session;
 
 /// One report is one commit.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -66,10 +63,7 @@ fn may_be(live: &LiveSandbox, listed: &NodeAllocation) -> bool {
 
 /// Reports the node's pods to a restored cluster.
 pub struct Recovery {
-    pub session: &'static Session,
-    pub pods: &'static Pods,
-    pub cluster: &'static Cluster,
-    pub scanner: &'static Scanner,
+    pub parts: &'static Parts,
     pub last: LastReport,
 }
 
@@ -80,14 +74,18 @@ impl Recovery {
         drop(
             timeout(
                 PATIENCE,
-                self.cluster.report.subscribe().wait_for(Option::is_some),
+                self.parts
+                    .cluster
+                    .report
+                    .subscribe()
+                    .wait_for(Option::is_some),
             )
             .await,
         );
         let at_ms = boot_time_ms();
-        self.session.reports.fetch_add(1, Ordering::SeqCst);
+        self.parts.session.reports.fetch_add(1, Ordering::SeqCst);
         let looked = spawn_blocking(move || {
-            let attachments = self.pods.attachments().clone();
+            let attachments = self.parts.pods.attachments().clone();
             self.survey(&attachments).report(&attachments)
         });
         // After a panic the servers ask again.
@@ -101,7 +99,7 @@ impl Recovery {
             *self.last.0.lock() = Some(Sent { live, at_ms });
         }
         if is_final && outcome.is_err() {
-            self.session.ledger.forget();
+            self.parts.session.ledger.forget();
         }
         match &outcome {
             Ok(said) => info!(
@@ -126,7 +124,7 @@ impl Recovery {
         {
             return outcome;
         }
-        if !self.pods.attachments().is_exhaustive() {
+        if !self.parts.pods.attachments().is_exhaustive() {
             warn!(
                 "this agent has no list of the node's pods, and the servers are too old to take what it has found; upgrade the servers"
             );
@@ -143,15 +141,15 @@ impl Recovery {
 
     /// As the first identity that the servers have for this node.
     async fn send(&self, live: Vec<LiveSandbox>) -> Result<ConfirmNodeResponse, Error> {
-        let client = self.session.client.within(PATIENCE);
-        let mut identities = self.session.identity.identities.iter().peekable();
+        let client = self.parts.session.client.within(PATIENCE);
+        let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
             let request = NodeReportRequest {
-                node: self.session.identity.node.clone(),
+                node: self.parts.session.identity.node.clone(),
                 identity: identities.next().cloned().unwrap_or_default(),
-                boot_id: self.session.identity.boot_id.clone(),
+                boot_id: self.parts.session.identity.boot_id.clone(),
                 live: live.clone(),
-                endpoint: self.cluster.for_renewal().0,
+                endpoint: self.parts.cluster.for_renewal().0,
             };
             match client.node_report(request).await {
                 Err(Error::Refused(refusal))
@@ -166,7 +164,7 @@ impl Recovery {
         let mut survey = Survey {
             // Without them the pods' addresses are still reported, from their namespaces.
             links: berth_datapath::pod_links().unwrap_or_default(),
-            addresses: self.scanner.unrecorded(),
+            addresses: self.parts.scanner.unrecorded(),
             ..Survey::default()
         };
         for (key, record) in attachments.records() {
@@ -178,7 +176,7 @@ impl Recovery {
                 !link
                     .request
                     .ips()
-                    .all(|address| self.cluster.is_here(address))
+                    .all(|address| self.parts.cluster.is_here(address))
             }) {
                 survey.standbys.insert(key.clone());
             }

@@ -146,5 +146,6 @@ pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
 
 /// The gateways of the node's default routes.
 pub fn routers() -> Result<Vec<IpAddr>, Error> {
-    Ok(Kernel::open()?.default_gateways())
+    let ways = Kernel::open()?.default_ways().into_iter();
+    Ok(ways.filter_map(|way| way.gateway).collect())
 }

@@ -18,6 +18,7 @@ pub mod steering;
 mod tcx;
 mod tracking;
 
+pub use handover::serve_handovers;
 pub use hooks::HOOK_PODS_AFTER;
 pub use inspect::{describe, verdicts};
 pub use layout::{Config, OnDenied, Pod, PodMode};
@@ -69,6 +70,11 @@ pub struct FastPath {
 
 pub fn folder(bpf_dir: &Path) -> PathBuf {
     bpf_dir.join(FOLDERS[0])
+}
+
+/// After the node's rules have changed: the next datagram or ping of every flow passes them.
+pub fn resample(bpf_dir: &Path) -> Result<(), Error> {
+    flows::end_datagrams(&folder(bpf_dir))
 }
 
 /// Removes all of DataPath V2 from the calling thread's network namespace, and its pins. Whether there was something.
@@ -236,16 +242,6 @@ impl FastPath {
             .filter(|pod| self.is_enabled && pod.mode() != PodMode::Ordinary);
         let fast = fast.map(|pod| (pod.address, pod.link)).collect();
         self.adoption.update(&self.folder, &fast, own);
-    }
-
-    /// Does what the programs have asked for since the last call.
-    pub fn serve_handovers(&self) -> Result<(), Error> {
-        handover::requested(&self.folder)
-    }
-
-    /// After the node's rules have changed: the next datagram or ping of every flow passes them.
-    pub fn resample(&self) -> Result<(), Error> {
-        flows::end_datagrams(&self.folder)
     }
 
     /// Whether anything has changed. No pod ever points to a list that is not there.

@@ -66,12 +66,12 @@ impl Fence {
             addresses: vec![IpAddr::from([198, 51, 100, 1])],
             sees_frames: false,
         };
-        nftables()?.check(fence.tables(fence.families()))
+        Nftables::open()?.check(fence.tables(fence.families()))
     }
 
     /// Replaces all tables. The addresses are silent then.
     pub fn install(&self) -> io::Result<()> {
-        nftables()?.commit(self.tables(self.families()))
+        Nftables::open()?.commit(self.tables(self.families()))
     }
 
     /// Adds the `netdev` table. It has no rules until a side is opened, because the pod may be sending already.
@@ -79,7 +79,7 @@ impl Fence {
     pub fn install_for_frames(&mut self) -> io::Result<()> {
         let mut changes = self.tables(&[Family::Netdev]);
         changes.flush_chain(&self.id(Family::Netdev), CHAIN);
-        nftables()?.commit(changes)?;
+        Nftables::open()?.commit(changes)?;
         self.sees_frames = true;
         Ok(())
     }
@@ -112,17 +112,13 @@ impl Fence {
 
     /// Removes whatever tables it has.
     pub fn lift(&self) -> io::Result<()> {
-        let (mut nftables, mut changes) = (nftables()?, Transaction::default());
+        let (mut nftables, mut changes) = (Nftables::open()?, Transaction::default());
         for table in FAMILIES.map(|family| self.id(family)) {
             if nftables.has_table(&table)? {
                 changes.delete_table(&table);
             }
         }
-        if changes.is_empty() {
-            Ok(())
-        } else {
-            nftables.commit(changes)
-        }
+        nftables.commit(changes)
     }
 
     /// Removes an interface's fence unless its lease has expired. Whether the interface can send afterwards.
@@ -136,7 +132,10 @@ impl Fence {
             return Ok(true);
         };
         for is_ipv6 in [false, true] {
-            if nftables()?.element_count(&fence.id(Family::Inet), side.set(is_ipv6))? > 0 {
+            if !Nftables::open()?
+                .element_keys(&fence.id(Family::Inet), side.set(is_ipv6))?
+                .is_empty()
+            {
                 return fence.lift().map(|()| true);
             }
         }
@@ -145,12 +144,12 @@ impl Fence {
 
     /// Whether an interface has a fence, open or closed.
     pub fn exists(interface: &str) -> io::Result<bool> {
-        nftables()?.has_table(&TableId::new(Family::Inet, &format!("berth-{interface}")))
+        Nftables::open()?.has_table(&TableId::new(Family::Inet, &format!("berth-{interface}")))
     }
 
     /// Takes over what an earlier run installed, and returns the side that its rules name.
     pub fn adopt(&mut self) -> io::Result<Option<Side>> {
-        let mut nftables = nftables()?;
+        let mut nftables = Nftables::open()?;
         self.sees_frames = nftables.has_table(&self.id(Family::Netdev))?;
         let rules = nftables.rules(&self.id(Family::Inet), None)?;
         Ok(named_side(&rules))
@@ -174,7 +173,7 @@ impl Fence {
         for family in self.families() {
             each(&mut changes, &self.id(*family));
         }
-        nftables()?.commit(changes)
+        Nftables::open()?.commit(changes)
     }
 
     fn tables(&self, families: &[Family]) -> Transaction {
@@ -239,10 +238,6 @@ fn sets() -> impl Iterator<Item = Set> {
         })
     };
     [Side::A, Side::B].into_iter().flat_map(both)
-}
-
-fn nftables() -> io::Result<Nftables> {
-    Nftables::open().map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ use std::time::Instant;
 use aya::programs::links::FdLink;
 use berth_proto::v1::ServiceUpdate;
 
+use crate::kernel::conntrack::TCP;
+use crate::kernel::tcp_sockets::{self, LISTEN, Port};
 use crate::kernel::{bpf, sockets};
 use crate::model::error::{During, Error};
 use crate::{Attachment, Host, Problem};
@@ -153,7 +155,7 @@ impl Services {
             host,
             plain_pods: PlainPods::open(host, folder)?,
             expiry: Mutex::new(Expiry::load(folder)),
-            can_reset_tcp: sockets::has_tcp_listener(0).is_ok(),
+            can_reset_tcp: tcp_sockets::by_netlink(TCP, LISTEN, Port::Local(0)).is_ok(),
             _unpinned_link: link,
         })
     }

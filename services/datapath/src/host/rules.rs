@@ -84,7 +84,7 @@ impl Host {
             host: self,
             family,
             depth,
-            nftables: Nftables::open().map_err(io::Error::other)?,
+            nftables: Nftables::open()?,
             legacy: BTreeMap::new(),
             chains: BTreeMap::new(),
             error: None,

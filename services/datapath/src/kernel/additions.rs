@@ -5,7 +5,6 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, Ro
 use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
 
 use super::foreign::LOCAL_TABLE;
-use super::message::family;
 use super::{Kernel, Message, Protocol};
 use crate::Error;
 
@@ -15,19 +14,9 @@ const EXPECTED_PROTOCOLS: [u8; 4] = [1, 2, 9, Protocol::Pods as u8];
 impl Kernel {
     /// What the namespace delivers to itself, except by this link: its addresses, and routes of type `local`.
     pub fn local_networks(&mut self, except: Option<u32>) -> Result<Vec<IpNet>, Error> {
-        let mut networks = Vec::new();
-        for is_ipv6 in [false, true] {
-            let mut question = RouteMessage::default();
-            question.header.address_family = family(is_ipv6);
-            question.attributes = vec![RouteAttribute::Table(LOCAL_TABLE)];
-            networks.extend(
-                self.dump(Message::GetRoute(question), |message| match message {
-                    Message::NewRoute(route) => local_network(route, except),
-                    _ => None,
-                })?,
-            );
-        }
-        Ok(networks)
+        let mut question = RouteMessage::default();
+        question.attributes = vec![RouteAttribute::Table(LOCAL_TABLE)];
+        self.dump_routes(question, |route| local_network(route, except))
     }
 
     /// Whether it has a rule beside the kernel's three, or another program's route. For pods: it lists all routes.

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
-use super::netlink::{Attributes, Socket, find, netfilter_body, netfilter_message};
-use super::octets;
+use super::netlink::{Attributes, Socket, find, find_number, netfilter_body, netfilter_message};
+use super::{from_octets, octets};
 
 // See linux/netfilter/nfnetlink_conntrack.h.
 const GET: u16 = 0x101;
@@ -82,17 +82,13 @@ pub fn delete_translated_datagrams(
 
 /// The source and the destination of one direction.
 fn ends(entry: &[u8], direction: u16) -> Option<[IpAddr; 2]> {
-    let address = |ipv4, ipv6| match find(entry, &[direction, ADDRESSES, ipv4]) {
-        Some(bytes) => Some(IpAddr::from(*bytes.first_chunk::<4>()?)),
-        None => Some(IpAddr::from(
-            *find(entry, &[direction, ADDRESSES, ipv6])?.first_chunk::<16>()?,
-        )),
-    };
+    let addresses = find(entry, &[direction, ADDRESSES])?;
+    let address = |ipv4, ipv6| from_octets(find(addresses, &[ipv4]).or(find(addresses, &[ipv6]))?);
     Some([address(1, 3)?, address(2, 4)?])
 }
 
 fn flow(entry: &[u8]) -> Option<Flow> {
-    let status = u32::from_be_bytes(*find(entry, &[STATUS])?.first_chunk()?);
+    let status = find_number(entry, &[STATUS])?;
     let [source, destination] = ends(entry, ORIGINAL)?;
     (status & DESTINATION_TRANSLATED == 0).then_some(Flow {
         source,

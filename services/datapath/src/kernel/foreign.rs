@@ -10,7 +10,7 @@ use netlink_packet_route::route::{
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
 
 use super::message::{family, ip, protocol, read};
-use super::{Kernel, MAIN, Mark, Message, POD_TABLE, Protocol};
+use super::{Kernel, MAIN, Mark, Message, POD_TABLE, Protocol, as_route};
 use crate::Transport;
 use crate::model::error::Error;
 
@@ -114,13 +114,9 @@ impl Kernel {
         };
         for maker in makers {
             question.header.protocol = *maker;
-            self.dump(
-                Message::GetRoute(question.clone()),
-                |message| match message {
-                    Message::NewRoute(route) => read_route(route).map(&mut visit),
-                    _ => None,
-                },
-            )?;
+            self.dump(Message::GetRoute(question.clone()), |one| {
+                read_route(as_route(one)?).map(&mut visit)
+            })?;
         }
         Ok(())
     }
@@ -131,30 +127,25 @@ impl Kernel {
         link: u32,
         is_meant: impl Fn(u32, IpNet) -> bool,
     ) -> Result<(), Error> {
-        for is_ipv6 in [false, true] {
-            let mut question = RouteMessage::default();
-            question.header.address_family = family(is_ipv6);
-            question.attributes = vec![RouteAttribute::Oif(link)];
-            let routes = self.dump(Message::GetRoute(question), |message| match message {
-                Message::NewRoute(route) => Some((read_route(route.clone())?, route)),
-                _ => None,
-            })?;
-            for (route, mut message) in routes {
-                if route.links == [link] && is_meant(table(&message), route.to) {
-                    // The kernel refuses some of the flags and attributes that it lists.
-                    message.header.flags = RouteFlags::empty();
-                    message.attributes.retain(|attribute| {
-                        use RouteAttribute::*;
-                        matches!(
-                            attribute,
-                            Destination(_) | Gateway(_) | Oif(_) | Priority(_) | Table(_)
-                        )
-                    });
-                    self.delete(
-                        Message::DelRoute(message),
-                        format_args!("route {}", route.to),
-                    )?;
-                }
+        let mut question = RouteMessage::default();
+        question.attributes = vec![RouteAttribute::Oif(link)];
+        let routes =
+            self.dump_routes(question, |route| Some((read_route(route.clone())?, route)))?;
+        for (route, mut message) in routes {
+            if route.links == [link] && is_meant(table(&message), route.to) {
+                // The kernel refuses some of the flags and attributes that it lists.
+                message.header.flags = RouteFlags::empty();
+                message.attributes.retain(|attribute| {
+                    use RouteAttribute::*;
+                    matches!(
+                        attribute,
+                        Destination(_) | Gateway(_) | Oif(_) | Priority(_) | Table(_)
+                    )
+                });
+                self.delete(
+                    Message::DelRoute(message),
+                    format_args!("route {}", route.to),
+                )?;
             }
         }
         Ok(())
@@ -168,23 +159,16 @@ impl Kernel {
             mark,
             wants_entry,
         } = probe;
-        let length = IpNet::from(from).prefix_len();
         let mut question = RouteMessage::default();
         question.header.flags.set(RouteFlags::FibMatch, wants_entry);
-        question.header.address_family = family(from.is_ipv6());
-        question.header.source_prefix_length = length;
-        question.header.destination_prefix_length = length;
+        question.header.source_prefix_length = IpNet::from(from).prefix_len();
         question.attributes = vec![
             RouteAttribute::Source(from.into()),
-            RouteAttribute::Destination(to.ip().into()),
             RouteAttribute::IpProto(Transport::Udp as u8),
             RouteAttribute::Dport(to.port()),
             RouteAttribute::Mark(mark),
         ];
-        match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
-            Message::NewRoute(route) => read_any_route(&route),
-            _ => None,
-        }
+        read_any_route(&self.get_route(to.ip(), question)?)
     }
 }
 

@@ -74,16 +74,25 @@ impl Kernel {
 
     /// Those that `keep` accepts. It may see a route twice, if the list has to be read again.
     pub fn routes(&mut self, mut keep: impl FnMut(&Item) -> bool) -> Result<Vec<Item>, Error> {
-        let (own, mut routes) = (self.protocol, Vec::new());
-        for is_ipv6 in [false, true] {
-            let mut question = RouteMessage::default();
-            question.header.address_family = family(is_ipv6);
-            question.header.protocol = protocol(own);
-            routes.extend(self.dump(Message::GetRoute(question), |message| {
-                read(message, own).filter(&mut keep)
-            })?);
-        }
-        Ok(routes)
+        let own = self.protocol;
+        let mut question = RouteMessage::default();
+        question.header.protocol = protocol(own);
+        self.dump_routes(question, |route| {
+            read(Message::NewRoute(route), own).filter(&mut keep)
+        })
+    }
+
+    /// The other ends of a VXLAN device's tunnels. The kernel has them before the agent has heard from a server.
+    pub fn tunnel_peers(&mut self, device: u32) -> Result<BTreeSet<IpAddr>, Error> {
+        let node = |entry| match entry {
+            Item::Fdb { node, .. } => Some(node),
+            _ => None,
+        };
+        Ok(self
+            .neighbours(device)?
+            .into_iter()
+            .filter_map(node)
+            .collect())
     }
 
     /// The permanent neighbours and the FDB of one link.
@@ -156,25 +165,13 @@ impl Kernel {
 
     fn route_to(&mut self, address: IpAddr, link: Option<u32>) -> Option<RouteMessage> {
         let mut question = RouteMessage::default();
-        question.header.address_family = family(address.is_ipv6());
-        question.header.destination_prefix_length = IpNet::from(address).prefix_len();
-        question.attributes = vec![RouteAttribute::Destination(address.into())];
         question.attributes.extend(link.map(RouteAttribute::Oif));
-        match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
-            Message::NewRoute(route) => Some(route),
-            _ => None,
-        }
+        self.get_route(address, question)
     }
 
     /// For IPv4 and for IPv6.
     pub fn has_default_routes(&mut self) -> [bool; 2] {
         FAR_AWAY.map(|address| self.way_to(address).is_some())
-    }
-
-    /// At most one of each family.
-    pub fn default_gateways(&mut self) -> Vec<IpAddr> {
-        let ways = self.default_ways().into_iter();
-        ways.filter_map(|way| way.gateway).collect()
     }
 
     /// At most one for each family.

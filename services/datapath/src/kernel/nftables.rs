@@ -14,7 +14,7 @@ pub mod update;
 
 pub use field::Field;
 pub use foreign::{ForeignChain, IpSet, ListedElement, foreign_table};
-pub use listing::ListedRule;
+pub use listing::{ListedRule, RecordedFlow};
 pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
 pub use set::{Element, Key, Set, SetKind, link_key};
@@ -150,6 +150,9 @@ impl Nftables {
 
     /// All of it takes effect at once, or none.
     pub fn commit(&mut self, transaction: Transaction) -> io::Result<()> {
+        if transaction.is_empty() {
+            return Ok(());
+        }
         self.0.send_batch(&transaction.encode(true))
     }
 

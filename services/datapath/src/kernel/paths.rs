@@ -11,7 +11,7 @@ use netlink_packet_route::route::{
 };
 
 use super::foreign::{OWN, table, unspecified};
-use super::message::{any_route, family, ip, protocol};
+use super::message::{any_route, ip, protocol};
 use super::{Kernel, MAIN, Message};
 use crate::model::error::{During, Error};
 
@@ -45,8 +45,8 @@ impl Kernel {
         let own = protocol(self.protocol);
         let mut question = RouteMessage::default();
         question.header.protocol = own;
-        self.list_paths(question, |route| {
-            read(route).filter(|_| route.header.protocol == own)
+        self.dump_routes(question, |route| {
+            read(&route).filter(|_| route.header.protocol == own)
         })
     }
 
@@ -57,54 +57,28 @@ impl Kernel {
     ) -> Result<Vec<Paths>, Error> {
         let mut question = RouteMessage::default();
         question.attributes = vec![RouteAttribute::Table(MAIN)];
-        self.list_paths(question, |route| {
+        self.dump_routes(question, |route| {
             let is_own = OWN.map(protocol).contains(&route.header.protocol);
-            read(route).filter(|paths| !is_own && keep(paths))
+            read(&route).filter(|paths| !is_own && keep(paths))
         })
-    }
-
-    fn list_paths(
-        &mut self,
-        mut question: RouteMessage,
-        mut read: impl FnMut(&RouteMessage) -> Option<Paths>,
-    ) -> Result<Vec<Paths>, Error> {
-        let mut all = Vec::new();
-        for is_ipv6 in [false, true] {
-            question.header.address_family = family(is_ipv6);
-            all.extend(self.dump(
-                Message::GetRoute(question.clone()),
-                |message| match message {
-                    Message::NewRoute(route) => read(&route),
-                    _ => None,
-                },
-            )?);
-        }
-        Ok(all)
     }
 
     /// The route that a packet would take; without an origin, one of the node's own. It sends none.
     pub fn paths_to(&mut self, to: IpAddr, origin: Option<Origin>) -> Option<Paths> {
-        let length = IpNet::from(to).prefix_len();
         let mut question = RouteMessage::default();
         question.header.flags = RouteFlags::FibMatch | RouteFlags::LookupTable;
         if to.is_ipv6() {
             // IPv6 always names the table, and refuses this flag.
             question.header.flags.remove(RouteFlags::LookupTable);
         }
-        question.header.address_family = family(to.is_ipv6());
-        question.header.destination_prefix_length = length;
-        question.attributes = vec![RouteAttribute::Destination(to.into())];
         if let Some(Origin { address, link }) = origin {
-            question.header.source_prefix_length = length;
+            question.header.source_prefix_length = IpNet::from(address).prefix_len();
             question.attributes.extend([
                 RouteAttribute::Source(address.into()),
                 RouteAttribute::Iif(link),
             ]);
         }
-        match self.ask(Message::GetRoute(question), 0).ok()?.pop()? {
-            Message::NewRoute(route) => read(&route),
-            _ => None,
-        }
+        read(&self.get_route(to, question)?)
     }
 
     /// Adds the route, or replaces all its next hops at once.

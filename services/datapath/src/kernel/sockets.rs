@@ -1,4 +1,4 @@
-//! Disconnects UDP sockets of a namespace, and finds its TCP listeners, by sock_diag.
+//! Disconnects UDP sockets of a namespace by sock_diag.
 
 use std::io;
 
@@ -6,6 +6,7 @@ use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use rustix::io::Errno;
 
+use super::conntrack::UDP;
 use super::netlink::{self, HEADER_BYTES, Socket};
 
 // See linux/sock_diag.h and linux/inet_diag.h.
@@ -13,12 +14,8 @@ pub(super) const LIST: u16 = 20;
 const DESTROY: u16 = 21;
 /// AF_INET, AF_INET6
 pub(super) const FAMILIES: [u8; 2] = [2, 10];
-pub(super) const TCP: u8 = 6;
-const UDP: u8 = 17;
 /// The bit of TCP_ESTABLISHED.
 const CONNECTED: u32 = 1 << 1;
-/// The bit of TCP_LISTEN.
-const LISTENING: u32 = 1 << 10;
 /// Of struct inet_diag_sockid: addresses, ports and the socket's cookie.
 pub(super) const ID_BYTES: usize = 48;
 /// In struct inet_diag_msg.
@@ -47,26 +44,6 @@ pub fn disconnect_udp(is_meant: impl Fn(u64) -> bool) -> io::Result<usize> {
         }
     }
     Ok(count)
-}
-
-/// Unlike a read of /proc/net/tcp, it does not walk the machine's whole table of connections. Needs the module tcp_diag.
-pub fn has_tcp_listener(port: u16) -> io::Result<bool> {
-    let (mut socket, mut ports) = (Socket::open(NETLINK_SOCK_DIAG)?, Vec::new());
-    for family in FAMILIES {
-        let body = [
-            &[family, TCP, 0, 0],
-            &LISTENING.to_ne_bytes(),
-            &[0; ID_BYTES][..],
-        ]
-        .concat();
-        ports.extend(
-            socket.exchange(&netlink::request(LIST, NLM_F_DUMP, &body), |message| {
-                let own = message.get(HEADER_BYTES + ID_OFFSET..)?.first_chunk()?;
-                Some(u16::from_be_bytes(*own))
-            })?,
-        );
-    }
-    Ok(ports.contains(&port))
 }
 
 /// False if there is no such socket any more.

@@ -1,21 +1,24 @@
-//! Lists the TCP sockets of the calling thread's namespace that have a given port.
+//! Lists the TCP sockets of the calling thread's namespace that have a given port, and the addresses at which its programs listen.
 
-use std::fs;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 
-use super::listeners::parse;
+use super::conntrack::TCP;
+use super::from_octets;
 use super::netlink::{self, HEADER_BYTES, Socket};
-use super::sockets::{FAMILIES, ID_BYTES, LIST, TCP};
+use super::sockets::{FAMILIES, ID_BYTES, LIST};
 use super::tcp::Ends;
 
 /// States, as bits.
 pub const ESTABLISHED: u32 = 1 << 1;
 pub const SYN_SENT: u32 = 1 << 2;
+/// A UDP socket that is not connected has this state.
+const CLOSE: u32 = 1 << 7;
 pub const LISTEN: u32 = 1 << 10;
 
 #[derive(Clone, Copy, Debug)]
@@ -44,8 +47,7 @@ impl TcpSocket {
 }
 
 pub fn list(states: u32, port: Port) -> Vec<TcpSocket> {
-    let mut all = by_netlink(states, port).unwrap_or_else(|_| from_proc());
-    all.retain(|one| states & 1 << one.state != 0);
+    let mut all = by_netlink(TCP, states, port).unwrap_or_else(|_| from_proc(TCP, states));
     all.retain(|one| match port {
         Port::Local(port) => one.ends.local.port() == port,
         Port::Peer(port) => one.ends.peer.port() == port,
@@ -53,7 +55,16 @@ pub fn list(states: u32, port: Port) -> Vec<TcpSocket> {
     all
 }
 
-fn by_netlink(states: u32, port: Port) -> io::Result<Vec<TcpSocket>> {
+/// The addresses at which programs take TCP connections, or else UDP datagrams.
+pub fn listeners(protocol: u8) -> Vec<SocketAddr> {
+    let states = if protocol == TCP { LISTEN } else { CLOSE };
+    let all = by_netlink(protocol, states, Port::Local(0))
+        .unwrap_or_else(|_| from_proc(protocol, states));
+    all.iter().map(|one| one.ends.local).collect()
+}
+
+/// Needs the module tcp_diag or udp_diag. Port 0 stands for any.
+pub fn by_netlink(protocol: u8, states: u32, port: Port) -> io::Result<Vec<TcpSocket>> {
     let mut id = [0; ID_BYTES];
     match port {
         Port::Local(port) => id[..2].copy_from_slice(&port.to_be_bytes()),
@@ -62,7 +73,7 @@ fn by_netlink(states: u32, port: Port) -> io::Result<Vec<TcpSocket>> {
     let mut socket = Socket::open(NETLINK_SOCK_DIAG)?;
     let mut all = Vec::new();
     for family in FAMILIES {
-        let body = [&[family, TCP, 0, 0], &states.to_ne_bytes(), &id[..]].concat();
+        let body = [&[family, protocol, 0, 0], &states.to_ne_bytes(), &id[..]].concat();
         all.extend(socket.exchange(&netlink::request(LIST, NLM_F_DUMP, &body), read_message)?);
     }
     Ok(all)
@@ -71,16 +82,10 @@ fn by_netlink(states: u32, port: Port) -> io::Result<Vec<TcpSocket>> {
 /// From struct inet_diag_msg.
 fn read_message(message: &[u8]) -> Option<TcpSocket> {
     let body: &[u8; 72] = message.get(HEADER_BYTES..)?.first_chunk()?;
+    let address_bytes = if body[0] == FAMILIES[0] { 4 } else { 16 };
     let end = |port: &[u8], address: &[u8]| {
-        let address = if body[0] == FAMILIES[0] {
-            IpAddr::from(*address.first_chunk::<4>()?)
-        } else {
-            IpAddr::from(*address.first_chunk::<16>()?).to_canonical()
-        };
-        Some(SocketAddr::new(
-            address,
-            u16::from_be_bytes(*port.first_chunk()?),
-        ))
+        let address = from_octets(&address[..address_bytes])?.to_canonical();
+        Some((address, u16::from_be_bytes(*port.first_chunk()?)).into())
     };
     Some(TcpSocket {
         ends: Ends {
@@ -92,12 +97,27 @@ fn read_message(message: &[u8]) -> Option<TcpSocket> {
     })
 }
 
-/// Slower; for a kernel without tcp_diag.
-fn from_proc() -> Vec<TcpSocket> {
-    let files =
-        ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/thread-self/net/{name}")));
-    let lines = files.iter().flatten().flat_map(|text| text.lines());
-    lines.filter_map(read_line).collect()
+/// For a kernel without those modules. It is slower, because it walks the machine's whole table of connections.
+fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
+    let name = if protocol == TCP { "tcp" } else { "udp" };
+    let is_wanted = |one: &TcpSocket| states & 1 << one.state != 0;
+    let mut all = Vec::new();
+    for suffix in ["", "6"] {
+        let file = File::open(format!("/proc/thread-self/net/{name}{suffix}"));
+        let lines = file
+            .into_iter()
+            .flat_map(|file| BufReader::new(file).lines());
+        let sockets = lines
+            .map_while(Result::ok)
+            .filter_map(|line| read_line(&line));
+        // The listening sockets come first, and the rest may be long.
+        all.extend(
+            sockets
+                .take_while(|one| states != LISTEN || is_wanted(one))
+                .filter(is_wanted),
+        );
+    }
+    all
 }
 
 fn read_line(line: &str) -> Option<TcpSocket> {
@@ -112,6 +132,18 @@ fn read_line(line: &str) -> Option<TcpSocket> {
     })
 }
 
+/// The kernel prints each four bytes of an address as a number.
+fn parse(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..address.len()).step_by(8) {
+        let word = u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let port = u16::from_str_radix(port, 16).ok()?;
+    Some((from_octets(&bytes)?.to_canonical(), port).into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,7 +153,7 @@ mod tests {
     fn proc_has_the_socket() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let local = listener.local_addr().unwrap();
-        let found = from_proc()
+        let found = from_proc(TCP, LISTEN)
             .into_iter()
             .find(|one| one.ends.local == local)
             .unwrap();

@@ -44,6 +44,12 @@ impl<T, E: Into<io::Error>> During<T> for Result<T, E> {
     }
 }
 
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
+    }
+}
+
 impl Error {
     pub(crate) fn is(&self, errno: rustix::io::Errno) -> bool {
         matches!(self, Self::System { source, .. } if source.raw_os_error() == Some(errno.raw_os_error()))

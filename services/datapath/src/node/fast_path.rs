@@ -70,22 +70,6 @@ impl Node {
         fault.or_else(|| self.limits.problem())
     }
 
-    /// Moves the connections between the fast path and conntrack that the programs have named.
-    pub fn serve_handovers(&self) -> Result<(), Error> {
-        self.fast_path
-            .loaded
-            .iter()
-            .try_for_each(FastPath::serve_handovers)
-    }
-
-    /// After the node's rules have changed: the next datagram or ping of every flow passes them.
-    pub fn resample(&self) -> Result<(), Error> {
-        self.fast_path
-            .loaded
-            .iter()
-            .try_for_each(FastPath::resample)
-    }
-
     /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
     pub fn hook_new_pods(&mut self) -> Result<(), Error> {
         self.hook(&mut Kernel::open()?, &ChangedLinks::default())?;

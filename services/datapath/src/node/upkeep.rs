@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use super::Node;
 use super::connections::forget_transit;
 use crate::host::bridged::Bridges;
-use crate::kernel::{IPVS_LINK, Item, Kernel, Link, sysctls};
+use crate::kernel::{Item, Kernel, Link, sysctls};
 use crate::model::attachment::{Attachment, Mac, Mode, Owner, Request};
 use crate::pods::plan::{self, Items, NodeLinks};
 use crate::pods::survey;
@@ -140,8 +140,7 @@ impl Node {
             .iter()
             .map(|rule| rule.mark)
             .collect();
-        let ipvs_link = links.iter().find(|link| link.name == IPVS_LINK);
-        self.ipvs_link = ipvs_link.map(|link| link.index);
+        self.ipvs_link = self.host.ipvs_link()?;
         self.enis
             .retain(|mac, _| links.iter().any(|link| link.is_eni(*mac)));
         let recorded: BTreeSet<Mac> = self.attachments.keys().map(Owner::node_mac).collect();

@@ -7,17 +7,13 @@ use berth_proto::v1::{ServiceUpdate, WatchServicesRequest};
 use tokio::task::JoinError;
 use tonic::Streaming;
 
-use crate::features::services::Services;
-use crate::kernel::links::Links;
+use crate::features::Parts;
 use crate::watch::{Batch, CURRENT_FOR_MS, Handler, Resource};
 
 /// The servers send something every second. The kernel's limit is rounded down to whole seconds.
 const SILENT_AT_MOST: Duration = Duration::from_secs(3);
 
-pub struct ServiceHandler {
-    pub services: &'static Services,
-    pub links: &'static Links,
-}
+pub struct ServiceHandler(pub &'static Parts);
 
 impl Handler for ServiceHandler {
     type Update = ServiceUpdate;
@@ -32,18 +28,19 @@ impl Handler for ServiceHandler {
     }
 
     async fn apply(&self, updates: Batch<ServiceUpdate>) -> Result<(), JoinError> {
-        super::apply(self.services, self.links, updates).await
+        super::apply(self.0.services, self.0.links, updates).await
     }
 
     fn confirmed(&self, sent_at_ms: u64, confirmed_at_ms: Option<u64>) {
         let silent_at_ms = sent_at_ms + fail_open_limit(SILENT_AT_MOST).as_millis() as u64;
         let outdated_at_ms = confirmed_at_ms.map_or(0, |at_ms| at_ms + CURRENT_FOR_MS);
-        self.services
+        self.0
+            .services
             .translate_until(silent_at_ms.min(outdated_at_ms));
     }
 
     fn interrupted(&self) {
-        self.services.translate_until(0);
+        self.0.services.translate_until(0);
     }
 
     fn age_ms(update: &ServiceUpdate) -> Option<u64> {

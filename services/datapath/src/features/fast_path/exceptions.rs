@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::layout::{BlockKey, EXCEPTIONS, FlowKey};
 use super::policy::block;
-use super::{FastPath, handover};
+use super::{FastPath, flows, handover};
 use crate::Error;
 use crate::features::fast_path::limits::{Exception, Protocol};
 
@@ -95,6 +95,6 @@ impl FastPath {
             |key, _| changed.iter().any(|one| one.covers(key)),
             write,
         )?;
-        self.resample()
+        flows::end_datagrams(&self.folder)
     }
 }

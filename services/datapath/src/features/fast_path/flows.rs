@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::layout::{CONNECTIONS, FlowKey, FlowValue, RECENT, TCP_STATES, UDP_LEASES};
 use crate::Error;
-use crate::kernel::bpf;
+use crate::kernel::bpf::{self, Layout, Map};
 use crate::kernel::conntrack::{TCP, Tuple};
 
 const NEARLY_FULL: usize = (1 << 17) / 10 * 9;
@@ -122,13 +122,16 @@ pub fn all(
 
 /// Ends all UDP leases and ping flows, so that their next packets pass the node's stack.
 pub fn end_datagrams(folder: &Path) -> Result<(), Error> {
-    let mut leases = UDP_LEASES.open(folder)?;
-    let keys = Vec::from_iter(leases.keys().take(WALK_MAX));
-    keys.iter().try_for_each(|key| leases.remove(key))?;
-    let mut recent = RECENT.open(folder)?;
-    let keys = recent.keys().take(WALK_MAX);
-    let pings = Vec::from_iter(keys.filter(|key| key.protocol != u32::from(TCP)));
-    pings.iter().try_for_each(|key| recent.remove(key))
+    retain(UDP_LEASES.open(folder)?, |_| false)?;
+    retain(RECENT.open(folder)?, |key| key.protocol == u32::from(TCP))
+}
+
+fn retain<V: Layout>(
+    mut map: Map<FlowKey, V>,
+    stays: impl Fn(&FlowKey) -> bool,
+) -> Result<(), Error> {
+    let keys = Vec::from_iter(map.keys().take(WALK_MAX).filter(|key| !stays(key)));
+    keys.iter().try_for_each(|key| map.remove(key))
 }
 
 /// Those on the fast path. Each direction of UDP is one.
@@ -188,8 +191,7 @@ pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
         bpf::count_refused_entry(CONNECTIONS.name);
     }
     ended.iter().try_for_each(|key| connections.remove(key))?;
-    let mut states = TCP_STATES.open(folder)?;
-    let keys = Vec::from_iter(states.keys().take(WALK_MAX));
-    let mut orphans = keys.iter().filter(|key| connections.get(key).is_none());
-    orphans.try_for_each(|key| states.remove(key))
+    retain(TCP_STATES.open(folder)?, |key| {
+        connections.get(key).is_some()
+    })
 }

@@ -7,12 +7,11 @@ pub use proof::{Group, Tunnel, Unproven};
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::net::IpAddr;
 
 use crate::host::rules::model::{BaseChain, Table};
 use crate::host::rules::{Depth, FAMILIES, RuleReader};
+use crate::kernel::Kernel;
 use crate::kernel::nftables::Family;
-use crate::kernel::{Item, Kernel};
 use crate::{Host, Pace};
 
 const FILTER_TABLES: [&str; 4] = ["raw", "mangle", "filter", "security"];
@@ -143,12 +142,10 @@ impl Bypass {
         reader: &mut RuleReader,
         unproven: &mut Unproven,
     ) -> io::Result<u64> {
-        let nodes = self
-            .tunnel
-            .as_ref()
-            .map(nodes)
-            .transpose()?
-            .unwrap_or_default();
+        let nodes = match &self.tunnel {
+            Some(tunnel) => Vec::from_iter(Kernel::open()?.tunnel_peers(tunnel.device)?),
+            None => Vec::new(),
+        };
         let mut digest = DefaultHasher::new();
         Vec::from_iter(bases.iter().map(|base| base.has_drop_policy)).hash(&mut digest);
         let mut hashed = BTreeSet::new();
@@ -185,20 +182,6 @@ impl LastProof {
         }
         read.or_else(|error| self.get(bypass).ok_or(error))
     }
-}
-
-/// The addresses of the tunnel's other ends.
-fn nodes(tunnel: &Tunnel) -> io::Result<Vec<IpAddr>> {
-    let entries = Kernel::open().and_then(|mut kernel| kernel.neighbours(tunnel.device));
-    let node = |entry| match entry {
-        Item::Fdb { node, .. } => Some(node),
-        _ => None,
-    };
-    Ok(entries
-        .map_err(io::Error::other)?
-        .into_iter()
-        .filter_map(node)
-        .collect())
 }
 
 #[cfg(test)]

@@ -46,7 +46,8 @@ pub fn around<T>(
 }
 
 /// Hands over the connections that the programs have named, and adopts the candidates among them. One failure does not stop the others.
-pub fn requested(folder: &Path) -> Result<(), Error> {
+pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
+    let folder = &super::folder(bpf_dir);
     let mut requests = HANDOVERS.open(folder)?;
     let keys = Vec::from_iter(requests.keys().take(1 << 14));
     if keys.is_empty() {

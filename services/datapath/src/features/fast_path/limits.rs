@@ -105,12 +105,9 @@ impl Limit {
 }
 
 impl Limits {
-    /// Whether they differ from that source's last ones.
-    pub fn set(&mut self, source: Source, limits: Vec<Limit>) -> bool {
-        let known = self.0.entry(source).or_default();
-        let has_changed = *known != limits;
-        *known = limits;
-        has_changed
+    /// Replaces that source's last ones.
+    pub fn set(&mut self, source: Source, limits: Vec<Limit>) {
+        self.0.insert(source, limits);
     }
 
     pub fn has(&self, traffic: Traffic) -> bool {

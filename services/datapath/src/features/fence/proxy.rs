@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 
-use super::{CHAIN, Side, named_side, nftables, sets};
+use super::{CHAIN, Side, named_side, sets};
 use crate::kernel::nftables::{
     Chain, Element, Family, Field, Hook, Key, Nftables, Rule, Set, SetKind, Step, Table, TableId,
     Transaction,
 };
-use crate::kernel::octets;
+use crate::kernel::{from_octets, octets};
 
 /// The addresses that the node answers for only while the named side has them.
 const FENCED: &str = "fenced";
@@ -32,7 +32,7 @@ impl ProxyFence {
     /// In the calling thread's network namespace. It changes nothing yet.
     pub fn new() -> io::Result<Self> {
         Ok(Self {
-            nftables: nftables()?,
+            nftables: Nftables::open()?,
             pending: None,
         })
     }
@@ -67,7 +67,7 @@ impl ProxyFence {
             confirmed.flush_chain(&id, CHAIN);
             confirmed.add_rule(&id, CHAIN, &rule(is_ipv6, side), None);
         }
-        self.commit(now)?;
+        self.nftables.commit(now)?;
         self.pending = Some(confirmed);
         Ok(())
     }
@@ -75,7 +75,7 @@ impl ProxyFence {
     /// The renewal was confirmed: the rules use the timer that was started for it.
     pub fn confirm(&mut self) -> io::Result<()> {
         let changes = self.pending.take().unwrap_or_default();
-        self.commit(changes)
+        self.nftables.commit(changes)
     }
 
     /// The fenced addresses, and whether the lease of each still runs. The kernel knows that also after the agent's restart.
@@ -88,21 +88,10 @@ impl ProxyFence {
             };
             let armed = self.nftables.element_keys(&id, side.set(is_ipv6))?;
             for key in self.nftables.element_keys(&id, FENCED)? {
-                let address = match is_ipv6 {
-                    true => key.first_chunk::<16>().copied().map(IpAddr::from),
-                    false => key.first_chunk::<4>().copied().map(IpAddr::from),
-                };
-                leases.extend(address.map(|address| (address, armed.contains(&key))));
+                leases.extend(from_octets(&key).map(|address| (address, armed.contains(&key))));
             }
         }
         Ok(leases)
-    }
-
-    fn commit(&mut self, changes: Transaction) -> io::Result<()> {
-        match changes.is_empty() {
-            true => Ok(()),
-            false => self.nftables.commit(changes),
-        }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::kernel::conntrack::{TCP, UDP};
 use crate::kernel::nftables::{
     Chain, Family, Field, Hook, Key, ManagedTable, Rule, Set, SetKind, Step, Table, TableId,
 };
-use crate::kernel::{IPVS_LINK, listeners};
+use crate::kernel::tcp_sockets::listeners;
 use crate::model::error::{During, Error};
 use crate::pods::netfilter::{LOCAL, NEW, POD_LINKS, REPLY};
 
@@ -148,9 +148,13 @@ impl Recorder {
         }
         if direction == Direction::ToNode {
             // A call that nobody would answer is no loss.
-            let tcp = listeners::tcp();
-            let udp = listeners::udp();
-            let services = ipvs_addresses(host)?;
+            let tcp = listeners(TCP);
+            let udp = listeners(UDP);
+            // Under IPVS, calls to Services pass the input hook too.
+            let ipvs = host.ipvs_link()?;
+            let addresses = host.addresses()?;
+            let services = addresses.iter().filter(|(link, _)| Some(*link) == ipvs);
+            let services = BTreeSet::from_iter(services.map(|(_, own)| own.addr()));
             dropped.retain(|call, _| {
                 let open = if call.protocol == TCP { &tcp } else { &udp };
                 open.iter().any(|listener| answers(listener, call))
@@ -175,10 +179,17 @@ impl Recorder {
         let mut all = BTreeMap::new();
         for is_ipv6 in [false, true] {
             let set = set_name(&name(stage, direction, priority), is_ipv6);
-            let elements = self.table.socket()?.counted_elements(&id(), &set);
-            let decode = if is_ipv6 { decode::<16> } else { decode::<4> };
-            for (key, packets) in elements.during("read which connections the firewall drops")? {
-                all.extend(decode(&key, direction, priority).map(|call| (call, packets)));
+            let flows = self.table.socket()?.recorded_flows(&id(), &set);
+            for (flow, packets) in flows.during("read which connections the firewall drops")? {
+                let call = Call {
+                    direction,
+                    priority,
+                    port: flow.port,
+                    protocol: flow.protocol,
+                    client: flow.source,
+                    server: flow.destination,
+                };
+                all.insert(call, packets);
             }
         }
         Ok(all)
@@ -306,35 +317,6 @@ fn record(direction: Direction, subnet: IpNet, is_shared: bool, set: &str) -> Ve
     rules
 }
 
-/// Each field of a key is padded to four bytes.
-fn decode<const N: usize>(key: &[u8], direction: Direction, priority: i32) -> Option<Call>
-where
-    IpAddr: From<[u8; N]>,
-{
-    let (client, rest) = key.split_first_chunk::<N>()?;
-    let (server, rest) = rest.split_first_chunk::<N>()?;
-    Some(Call {
-        direction,
-        priority,
-        port: u16::from_be_bytes(*rest.get(4..)?.first_chunk()?),
-        protocol: *rest.first()?,
-        client: IpAddr::from(*client),
-        server: IpAddr::from(*server),
-    })
-}
-
 fn answers(listener: &SocketAddr, call: &Call) -> bool {
     listener.port() == call.port && (listener.ip().is_unspecified() || listener.ip() == call.server)
-}
-
-/// Under IPVS, calls to Services pass the input hook too.
-fn ipvs_addresses(host: &Host) -> Result<BTreeSet<IpAddr>, Error> {
-    let ipvs = host
-        .links()?
-        .iter()
-        .find(|link| link.name == IPVS_LINK)
-        .map(|link| link.index);
-    let addresses = host.addresses()?;
-    let on_it = addresses.iter().filter(|(link, _)| Some(*link) == ipvs);
-    Ok(on_it.map(|(_, own)| own.addr()).collect())
 }

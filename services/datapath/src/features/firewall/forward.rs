@@ -46,7 +46,7 @@ pub fn open(
         changes.add_rule(table, CHAIN, &rule, refusal.map(|at| listed.origins[at].id));
     }
     tracing::info!(%table, ?subnets, "the firewall's FORWARD chain drops packets; adding rules that accept the pods' traffic");
-    Nftables::open().map_err(io::Error::other)?.commit(changes)
+    Nftables::open()?.commit(changes)
 }
 
 /// If this fails, the chain drops packets and is reported.
@@ -81,18 +81,9 @@ pub fn close(subnet: IpNet) -> Result<(), Error> {
             ));
         }
     }
-    let step = format!("remove the firewall's rules for {subnet}");
-    let mut nftables = Nftables::open()?;
-    let rules = nftables.rules(&table, Some(CHAIN)).during(&step)?;
-    let own = rules.iter().filter(|rule| rule.mentions(&comment(&subnet)));
-    let mut changes = Transaction::default();
-    for handle in own.filter_map(ListedRule::handle) {
-        changes.delete_rule(&table, CHAIN, handle);
-    }
-    if changes.is_empty() {
-        return Ok(());
-    }
-    nftables.commit(changes).during(&step)
+    let is_own = |rule: &ListedRule| rule.mentions(&comment(&subnet));
+    let deleted = Nftables::open()?.delete_rules(&table, CHAIN, is_own);
+    deleted.during(format_args!("remove the firewall's rules for {subnet}"))
 }
 
 /// Whether the rule drops or rejects every packet that reaches it.

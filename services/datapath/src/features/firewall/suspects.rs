@@ -179,7 +179,7 @@ pub fn blame<'a>(
 
 /// The call's first packet or its answer, between any of the links that carry pods' packets.
 fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
-    let networks = host.networks().map_err(io::Error::other)?;
+    let networks = host.networks()?;
     let cards = networks
         .all
         .iter()

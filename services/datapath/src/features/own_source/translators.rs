@@ -14,7 +14,7 @@ use crate::host::rules::model::{
 };
 use crate::host::rules::values::Values;
 use crate::host::rules::{Depth, RuleReader};
-use crate::kernel::nftables::Family;
+use crate::kernel::nftables::{Family, RecordedFlow};
 use crate::model::attachment::MAIN_PREFIX;
 use crate::{Host, PodRanges};
 
@@ -34,17 +34,6 @@ const LEGACY_NAT_PRIORITY: i32 = 100;
 /// More would not fit into a message.
 const SUSPECTS_MAX: usize = 3;
 
-/// The first packet of a pod's connection.
-#[derive(Debug)]
-pub struct Call {
-    pub pod: IpAddr,
-    pub to: IpAddr,
-    pub protocol: u8,
-    pub port: u16,
-    /// By which it left.
-    pub link: String,
-}
-
 /// A rule that changes the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translator {
@@ -56,17 +45,24 @@ pub struct Translator {
 }
 
 /// The rule that has translated this packet, or else those that may have. NAT chains behind `last_priority` have had no say.
-pub fn of_call(host: &Host, call: &Call, last_priority: i32) -> io::Result<Vec<Translator>> {
-    let packets = first_packets([call.pod])
-        .with(Field::Destination, Values::of_networks([call.to.into()]))
+pub fn of_call(
+    host: &Host,
+    call: &RecordedFlow,
+    last_priority: i32,
+) -> io::Result<Vec<Translator>> {
+    let packets = first_packets([call.source])
+        .with(
+            Field::Destination,
+            Values::of_networks([call.destination.into()]),
+        )
         .with(Field::Protocol, Values::of([call.protocol]))
         .with(Field::DestinationPort, Values::of([call.port]))
         .with(Field::OutLink, Values::of_links([&call.link]));
-    let mut search = Search::open(host, call.pod, last_priority)?;
+    let mut search = Search::open(host, call.source, last_priority)?;
     if last_priority >= LEGACY_NAT_PRIORITY {
         search.add_legacy("nat");
     }
-    if call.pod.is_ipv6() {
+    if call.source.is_ipv6() {
         // For SNPT.
         search.add_legacy("mangle");
     }
@@ -89,7 +85,7 @@ pub fn of_pods(
         return Ok(Vec::new());
     };
     let mut search = Search::open(host, pod, last_priority)?;
-    let mut links = host.links().map_err(io::Error::other)?.to_vec();
+    let mut links = host.links()?.to_vec();
     links.retain(|link| link.is_up && !link.is_loopback && !link.is_berths());
     let listed = peers.pods.iter().copied().map(IpNet::from);
     let inside = listed.chain(peers.exclusive.iter().copied());

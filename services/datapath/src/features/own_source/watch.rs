@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use tracing::debug;
 
-use super::translators::{self, ALLOW_COMMENT, Call, Translator};
+use super::translators::{self, ALLOW_COMMENT, Translator};
 use super::{Ground, OwnSources, PRIORITY, Scope, TRANSLATED};
-use crate::kernel::nftables::Nftables;
+use crate::kernel::nftables::{Nftables, RecordedFlow};
 use crate::pods::netfilter;
 use crate::{Host, Problem};
 
@@ -22,7 +21,7 @@ const UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
 #[derive(Debug, Default)]
 pub struct SourceWatch {
     /// The kernel's records at the last round, with their packets.
-    records: BTreeSet<(Vec<u8>, u64)>,
+    records: BTreeSet<(RecordedFlow, u64)>,
     seen: BTreeMap<Scope, Sighting>,
     /// From the rules alone: no record shows untracked packets, or what happens at a link's egress.
     foreseen: BTreeMap<Scope, Translator>,
@@ -31,7 +30,7 @@ pub struct SourceWatch {
 #[derive(Debug)]
 struct Sighting {
     /// The first one, so that the message stays the same.
-    call: Call,
+    call: RecordedFlow,
     suspects: Vec<Translator>,
     last_at: Instant,
 }
@@ -40,7 +39,8 @@ impl SourceWatch {
     /// One round. Blocks.
     pub fn check(&mut self, host: &Host, sources: &OwnSources) -> Vec<Problem> {
         self.seen.retain(|scope, seen| {
-            sources.scope_of(seen.call.pod, seen.call.to) == Some(scope) && !seen.has_expired()
+            sources.scope_of(seen.call.source, seen.call.destination) == Some(scope)
+                && !seen.has_expired()
         });
         self.foreseen
             .retain(|scope, _| sources.scopes.contains_key(scope));
@@ -80,15 +80,14 @@ impl SourceWatch {
     }
 
     fn read_records(&mut self, host: &Host, sources: &OwnSources) -> io::Result<()> {
-        let mut nftables = Nftables::open().map_err(io::Error::other)?;
+        let mut nftables = Nftables::open()?;
         let mut records = BTreeSet::new();
         for is_ipv6 in sources.families() {
             let set = TRANSLATED[usize::from(is_ipv6)];
-            records.extend(nftables.counted_elements(&netfilter::id(), set)?);
+            records.extend(nftables.recorded_flows(&netfilter::id(), set)?);
         }
-        let fresh = records.difference(&self.records);
-        for call in fresh.filter_map(|(key, _)| decode::<16>(key).or_else(|| decode::<4>(key))) {
-            let Some(scope) = sources.scope_of(call.pod, call.to) else {
+        for (call, _) in records.difference(&self.records) {
+            let Some(scope) = sources.scope_of(call.source, call.destination) else {
                 continue;
             };
             let last_at = Instant::now();
@@ -96,8 +95,8 @@ impl SourceWatch {
                 .entry(scope.clone())
                 .and_modify(|seen| seen.last_at = last_at)
                 .or_insert_with(|| Sighting {
-                    suspects: suspects(host, scope, &call).unwrap_or_default(),
-                    call,
+                    suspects: suspects(host, scope, call).unwrap_or_default(),
+                    call: call.clone(),
                     last_at,
                 });
         }
@@ -108,7 +107,8 @@ impl SourceWatch {
     /// A fault goes before a note, and then what was seen before what was read.
     fn problem(&self, scope: &Scope) -> Option<Problem> {
         let seen = self.seen.get(scope).map(|seen| {
-            let Call { pod, to, .. } = seen.call;
+            let pod = seen.call.source;
+            let to = seen.call.destination;
             let evidence = format!(
                 "a connection from {pod} to {to} left this node with another source, set by"
             );
@@ -135,7 +135,7 @@ impl Sighting {
     }
 }
 
-fn suspects(host: &Host, scope: &Scope, call: &Call) -> io::Result<Vec<Translator>> {
+fn suspects(host: &Host, scope: &Scope, call: &RecordedFlow) -> io::Result<Vec<Translator>> {
     let last_priority = if scope.is_enforced() {
         PRIORITY
     } else {
@@ -172,23 +172,4 @@ fn describe(scope: &Scope, evidence: &str, rules: &[Translator]) -> Problem {
         places.join(" or ")
     );
     Problem::new(reason, message)
-}
-
-/// Each field of a key is padded to four bytes. None for the other family's.
-fn decode<const N: usize>(key: &[u8]) -> Option<Call>
-where
-    IpAddr: From<[u8; N]>,
-{
-    let (pod, rest) = key.split_first_chunk::<N>()?;
-    let (to, rest) = rest.split_first_chunk::<N>()?;
-    let (&[protocol, _, _, _, high, low, _, _], link) = rest.split_first_chunk::<8>()?;
-    Some(Call {
-        pod: IpAddr::from(*pod),
-        to: IpAddr::from(*to),
-        protocol,
-        port: u16::from_be_bytes([high, low]),
-        link: String::from_utf8_lossy(link)
-            .trim_end_matches('\0')
-            .to_owned(),
-    })
 }

@@ -4,13 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 
 use berth_proto::v1::Denial;
 
 use super::{Direction, id};
 use crate::Transport;
-use crate::kernel::nftables::{Field, Key, Nftables, Rule, Set, SetKind, Step};
+use crate::kernel::nftables::{Field, Key, Nftables, RecordedFlow, Rule, Set, SetKind, Step};
 
 /// What the kernel has denied since the last look.
 #[derive(Debug, Default)]
@@ -23,7 +22,7 @@ pub struct Denials {
 
 /// One table's counters at the last look.
 #[derive(Debug, Default)]
-pub struct Counters(BTreeMap<Direction, (u64, BTreeMap<Vec<u8>, u64>)>);
+pub struct Counters(BTreeMap<Direction, (u64, BTreeMap<RecordedFlow, u64>)>);
 
 #[derive(Clone, Copy)]
 struct Shape {
@@ -84,29 +83,6 @@ impl Shape {
         fields.extend(self.has_port.then_some(Field::DestinationPort));
         Step::Record(fields, self.set(direction))
     }
-
-    /// Each field of a key is padded to four bytes.
-    fn decode(self, key: &[u8]) -> Option<Denial> {
-        let (source, rest) = self.address(key)?;
-        let (destination, rest) = self.address(rest)?;
-        let port = rest.get(4..).and_then(<[u8]>::first_chunk);
-        Some(Denial {
-            source: source.to_string(),
-            destination: destination.to_string(),
-            protocol: protocol_name(*rest.first()?),
-            port: port.map_or(0, |port| u16::from_be_bytes(*port).into()),
-            ..Denial::default()
-        })
-    }
-
-    fn address(self, bytes: &[u8]) -> Option<(IpAddr, &[u8])> {
-        if self.is_ipv6 {
-            let (address, rest) = bytes.split_first_chunk::<16>()?;
-            return Some(((*address).into(), rest));
-        }
-        let (address, rest) = bytes.split_first_chunk::<4>()?;
-        Some(((*address).into(), rest))
-    }
 }
 
 fn protocol_name(number: u8) -> String {
@@ -140,15 +116,18 @@ impl Counters {
             };
             *sum = sum.saturating_add(packets);
             for shape in shapes() {
-                for (key, count) in nftables.counted_elements(&id(), &shape.set(direction))? {
-                    let packets = increase(before.get(&key).copied().unwrap_or(0), count);
-                    let denial = shape.decode(&key).filter(|_| packets > 0);
-                    into.recent.extend(denial.map(|denial| Denial {
+                for (flow, count) in nftables.recorded_flows(&id(), &shape.set(direction))? {
+                    let packets = increase(before.get(&flow).copied().unwrap_or(0), count);
+                    into.recent.extend((packets > 0).then(|| Denial {
+                        source: flow.source.to_string(),
+                        destination: flow.destination.to_string(),
+                        protocol: protocol_name(flow.protocol),
+                        port: flow.port.into(),
                         egress: direction == Direction::Egress,
                         packets,
-                        ..denial
+                        ..Denial::default()
                     }));
-                    last_counts.insert(key, count);
+                    last_counts.insert(flow, count);
                 }
             }
         }

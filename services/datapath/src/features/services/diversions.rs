@@ -14,9 +14,9 @@ use crate::host::rules::evaluate::Chains;
 use crate::host::rules::model::{BaseChain, Effect, Field, Hook, LOCAL, Rule, Step};
 use crate::host::rules::values::Values;
 use crate::host::rules::{Depth, FAMILIES, RuleReader};
+use crate::kernel::Kernel;
 use crate::kernel::conntrack::TCP;
 use crate::kernel::nftables::Family;
-use crate::kernel::{IPVS_LINK, Kernel};
 use crate::model::error::{During, Error};
 
 const LEGACY_TABLES: [&str; 4] = ["raw", "mangle", "nat", "filter"];
@@ -42,7 +42,7 @@ struct Tested {
 impl Diversions {
     /// Reads the sources, and makes the map equal to them.
     pub fn update(&mut self, host: &Host, folder: &Path) -> Result<(), Error> {
-        let ipvs = Kernel::open()?.link(IPVS_LINK)?.map(|link| link.index);
+        let ipvs = host.ipvs_link()?;
         let in_nftables = in_rules(host, ipvs.is_some(), |reader| reader.nftables_chains());
         let in_legacy = in_rules(host, ipvs.is_some(), |reader| {
             reader.legacy_chains(&LEGACY_TABLES)

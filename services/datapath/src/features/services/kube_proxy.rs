@@ -6,7 +6,7 @@ use crate::Host;
 use crate::host::rules::model::{Step, Table};
 use crate::host::rules::{Depth, FAMILIES, RuleReader};
 use crate::kernel::nftables::{Nftables, TableId};
-use crate::kernel::{IPVS_LINK, Kernel, listeners, sockets};
+use crate::kernel::tcp_sockets::{self, LISTEN, Port};
 use crate::model::error::{During, Error};
 
 pub const NFTABLES_TABLE: &str = "kube-proxy";
@@ -19,14 +19,9 @@ const STEP: &str = "look for kube-proxy's rules";
 pub fn has_kube_proxy(host: &Host) -> Result<bool, Error> {
     let tables = Nftables::open()?.foreign_tables().during(STEP)?;
     Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE)
-        || Kernel::open()?.link(IPVS_LINK)?.is_some()
-        || has_metrics_port()
+        || host.ipvs_link()?.is_some()
+        || !tcp_sockets::list(LISTEN, Port::Local(METRICS_PORT)).is_empty()
         || is_in_iptables(host).during(STEP)?)
-}
-
-fn has_metrics_port() -> bool {
-    sockets::has_tcp_listener(METRICS_PORT)
-        .unwrap_or_else(|_| listeners::tcp().iter().any(|at| at.port() == METRICS_PORT))
 }
 
 fn is_in_iptables(host: &Host) -> io::Result<bool> {

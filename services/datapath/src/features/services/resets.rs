@@ -129,7 +129,7 @@ impl Services {
             };
             let Some(progress) = inspector.progress(ends, *socket)? else {
                 // The kernel's own sockets skip the hook that does this.
-                connections.remove(socket).map_err(io::Error::other)?;
+                connections.remove(socket)?;
                 continue;
             };
             if suspect.judge(progress) {

@@ -6,8 +6,8 @@ use super::{BGP_PORT, OWN_PRIORITY, Peering};
 use crate::kernel::nftables::{
     Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
 };
-use crate::kernel::octets;
 use crate::kernel::tcp::Ends;
+use crate::kernel::{from_octets, octets};
 
 const TCP: u8 = 6;
 const SYN: u8 = 0x02;
@@ -197,10 +197,7 @@ pub fn read_key(key: &[u8]) -> Option<Ends> {
     let (local, peer) = addresses.split_at(addresses.len() / 2);
     let end = |address: &[u8], port: &[u8]| {
         let port = u16::from_be_bytes(*port.first_chunk()?);
-        Some(match address.first_chunk::<16>() {
-            Some(address) => SocketAddr::from((*address, port)),
-            None => SocketAddr::from((*address.first_chunk::<4>()?, port)),
-        })
+        Some(SocketAddr::new(from_octets(address)?, port))
     };
     Some(Ends {
         local: end(local, ports)?,

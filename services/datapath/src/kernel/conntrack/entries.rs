@@ -1,14 +1,15 @@
 //! Lists, finds, adds and removes single tracked connections.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::{
-    ADDRESSES, DELETE, DESTINATION_PORT, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, TCP, ZONE,
+    ADDRESSES, DELETE, DESTINATION_PORT, GET, ORIGINAL, PORTS, PROTOCOL, REPLY, STATUS, TCP, ZONE,
+    ends,
 };
 use crate::kernel::netlink::{
     Attributes, Socket, find, find_number, netfilter_body, netfilter_message,
@@ -17,7 +18,6 @@ use crate::kernel::octets;
 
 // See linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and nf_conntrack_tcp.h.
 const NEW: u16 = 0x100;
-const STATUS: u16 = 3;
 const PROTOCOL_INFO: u16 = 4;
 const HELPER: u16 = 5;
 const TIMEOUT: u16 = 7;
@@ -86,19 +86,15 @@ impl Tuple {
             .nested(PORTS, ports)
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let end = |ipv4: u16, port: u16| {
-            let address = match find(bytes, &[ADDRESSES, ipv4]) {
-                Some(address) => IpAddr::from(*address.first_chunk::<4>()?),
-                None => IpAddr::from(*find(bytes, &[ADDRESSES, ipv4 + 2])?.first_chunk::<16>()?),
-            };
-            let port = u16::from_be_bytes(*find(bytes, &[PORTS, port])?.first_chunk()?);
-            Some(SocketAddr::new(address, port))
-        };
+    /// Reads one direction of an entry.
+    fn decode(entry: &[u8], direction: u16) -> Option<Self> {
+        let [source, destination] = ends(entry, direction)?;
+        let ports = find(entry, &[direction, PORTS])?;
+        let port = |kind| Some(u16::from_be_bytes(*find(ports, &[kind])?.first_chunk()?));
         Some(Self {
-            protocol: *find(bytes, &[PORTS, PROTOCOL])?.first()?,
-            source: end(1, SOURCE_PORT)?,
-            destination: end(2, DESTINATION_PORT)?,
+            protocol: *find(ports, &[PROTOCOL])?.first()?,
+            source: SocketAddr::new(source, port(SOURCE_PORT)?),
+            destination: SocketAddr::new(destination, port(DESTINATION_PORT)?),
         })
     }
 }
@@ -124,8 +120,8 @@ impl Conntrack {
             {
                 return None;
             }
-            let tuple = Tuple::decode(find(entry, &[ORIGINAL])?)?;
-            let is_translated = Tuple::decode(find(entry, &[REPLY])?)?.reversed() != tuple;
+            let tuple = Tuple::decode(entry, ORIGINAL)?;
+            let is_translated = Tuple::decode(entry, REPLY)?.reversed() != tuple;
             (!is_translated && is_wanted(tuple)).then_some(tuple)
         })
     }
@@ -135,14 +131,14 @@ impl Conntrack {
         let key = Attributes::new().nested(ORIGINAL, request.encode());
         let found = self.0.exchange(&message(GET, 0, request, &key), |message| {
             let (_, entry) = netfilter_body(message)?;
-            Tuple::decode(find(entry, &[ORIGINAL])?).filter(|original| *original == request)?;
+            Tuple::decode(entry, ORIGINAL).filter(|original| *original == request)?;
             Some(Entry {
                 phase: match find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE]) {
                     Some([ESTABLISHED]) => Phase::Established,
                     Some([state]) if CLOSING.contains(state) => Phase::Closing,
                     _ => Phase::Opening,
                 },
-                is_translated: Tuple::decode(find(entry, &[REPLY])?)? != request.reversed(),
+                is_translated: Tuple::decode(entry, REPLY)? != request.reversed(),
                 mark: find_number(entry, &[MARK]).unwrap_or(0),
             })
         });

@@ -1,13 +1,13 @@
 //! Reads other programs' base chains, sets and ipsets.
 
 use std::io;
-use std::net::IpAddr;
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 
-use super::listing::{DORMANT, GET_CHAIN, GET_ELEMENTS, GET_TABLE};
+use super::listing::{DORMANT, GET_CHAIN, GET_TABLE};
 use super::{Family, Nftables, TableId};
+use crate::kernel::from_octets;
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_number, find_text, netfilter_body, netfilter_message,
 };
@@ -110,15 +110,10 @@ impl Nftables {
             find_number(netfilter_body(message)?.1, &[3])
         })?;
         let mut has_key_ends = false;
-        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            Some(Vec::from_iter(attributes(find(list, &[3])?).map(
-                |(_, one)| {
-                    has_key_ends |= find(one, &[10]).is_some();
-                    element(one)
-                },
-            )))
+        let elements = self.list_elements(table, set, |one| {
+            has_key_ends |= find(one, &[10]).is_some();
+            Some(element(one))
         })?;
-        let elements = lists.into_iter().flatten().collect();
         // NFT_SET_CONCAT: each element has both ends.
         let has_boundaries = flags
             .first()
@@ -170,10 +165,8 @@ impl Nftables {
             .filter_map(|part| find(part, &[8]))
             .flat_map(attributes)
         {
-            let host = IpNet::from(match find(entry, &[1, 1]) {
-                Some(bytes) => IpAddr::from(*bytes.first_chunk::<4>()?),
-                None => IpAddr::from(*find(entry, &[1, 2])?.first_chunk::<16>()?),
-            });
+            let address = find(entry, &[1, 1]).or(find(entry, &[1, 2]))?;
+            let host = IpNet::from(from_octets(address)?);
             let bits = find(entry, &[3]).and_then(<[u8]>::first).copied();
             set.networks
                 .push(IpNet::new(host.addr(), bits.unwrap_or(host.prefix_len())).ok()?);

@@ -1,12 +1,14 @@
 //! Reads chains and rules, as far as Berth needs to understand them.
 
 use std::io;
+use std::net::IpAddr;
 
 use netlink_packet_core::NLM_F_DUMP;
 
 use super::rule::data;
 use super::transaction::SUBSYSTEM;
-use super::{Nftables, Set, SetKind, Table, TableId};
+use super::{Nftables, Set, SetKind, Table, TableId, Transaction};
+use crate::kernel::from_octets;
 use crate::kernel::netlink::{
     Attributes, attributes, find, find_text, netfilter_body, netfilter_message,
 };
@@ -14,7 +16,7 @@ use crate::kernel::netlink::{
 pub(super) const GET_TABLE: u16 = 1;
 pub(super) const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
-pub(super) const GET_ELEMENTS: u16 = 13;
+const GET_ELEMENTS: u16 = 13;
 pub(super) const DORMANT: u32 = 1;
 /// The kernel's time to list a set grows with the square of its size.
 const COUNTED_MAX: usize = 1_024;
@@ -22,6 +24,17 @@ const COUNTED_MAX: usize = 1_024;
 /// One rule, still encoded.
 #[derive(Debug)]
 pub struct ListedRule(pub Vec<u8>);
+
+/// The key of a set that a rule fills. The fields that the set lacks are 0 or empty.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecordedFlow {
+    pub source: IpAddr,
+    pub destination: IpAddr,
+    pub protocol: u8,
+    pub port: u16,
+    /// The link by which the packet left.
+    pub link: String,
+}
 
 impl Nftables {
     pub(super) fn list<T>(
@@ -57,8 +70,8 @@ impl Nftables {
         self.rule_count(&table.id) == table.rule_count()
             && !self.is_dormant(&table.id)
             && table.sets.iter().filter(is_counted).all(|set| {
-                self.element_count(&table.id, &set.name)
-                    .is_ok_and(|count| count == set.elements.len())
+                self.list_elements(&table.id, &set.name, |_| Some(()))
+                    .is_ok_and(|all| all.len() == set.elements.len())
             })
     }
 
@@ -66,14 +79,6 @@ impl Nftables {
         let found = self.table(table).ok().flatten().unwrap_or_default();
         let flags = find(&found, &[2]).and_then(|flags| flags.first_chunk());
         flags.is_some_and(|flags| u32::from_be_bytes(*flags) & DORMANT != 0)
-    }
-
-    pub fn element_count(&mut self, table: &TableId, set: &str) -> io::Result<usize> {
-        let filter = Attributes::new().text(1, &table.name).text(2, set);
-        let counts = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            Some(attributes(find(list, &[3])?).count())
-        });
-        Ok(counts?.iter().sum())
     }
 
     /// Those of one chain, or of the whole table. Empty if it does not exist.
@@ -87,33 +92,68 @@ impl Nftables {
         })
     }
 
-    /// The keys of a set's elements that have not expired.
-    pub fn element_keys(&mut self, table: &TableId, set: &str) -> io::Result<Vec<Vec<u8>>> {
-        let filter = Attributes::new().text(1, &table.name).text(2, set);
-        let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            let keys = attributes(find(list, &[3])?).filter_map(|(_, one)| find(one, &[1, 1]));
-            Some(Vec::from_iter(keys.map(<[u8]>::to_vec)))
-        });
-        Ok(lists?.concat())
-    }
-
-    /// The key and the packets of each element that has a counter.
-    pub fn counted_elements(
+    /// Reads each element of a set that has not expired.
+    pub(super) fn list_elements<T>(
         &mut self,
         table: &TableId,
         set: &str,
-    ) -> io::Result<Vec<(Vec<u8>, u64)>> {
+        mut read: impl FnMut(&[u8]) -> Option<T>,
+    ) -> io::Result<Vec<T>> {
         let filter = Attributes::new().text(1, &table.name).text(2, set);
         let lists = self.list(GET_ELEMENTS, table.family as u8, filter, |_, list| {
-            let counted = attributes(find(list, &[3])?).filter_map(|(_, element)| {
-                Some((
-                    find(element, &[1, 1])?.to_vec(),
-                    packets(find(element, &[7])?)?,
-                ))
-            });
-            Some(Vec::from_iter(counted))
+            let elements = attributes(find(list, &[3])?);
+            Some(Vec::from_iter(elements.filter_map(|(_, one)| read(one))))
         });
-        Ok(lists?.concat())
+        Ok(lists?.into_iter().flatten().collect())
+    }
+
+    pub fn element_keys(&mut self, table: &TableId, set: &str) -> io::Result<Vec<Vec<u8>>> {
+        self.list_elements(table, set, |one| Some(find(one, &[1, 1])?.to_vec()))
+    }
+
+    /// The flows that a rule has recorded in a set, each with its packets.
+    pub fn recorded_flows(
+        &mut self,
+        table: &TableId,
+        set: &str,
+    ) -> io::Result<Vec<(RecordedFlow, u64)>> {
+        self.list_elements(table, set, |one| {
+            let flow = RecordedFlow::decode(find(one, &[1, 1])?)?;
+            Some((flow, packets(find(one, &[7])?)?))
+        })
+    }
+
+    /// Deletes the rules of a chain that `is_meant` picks.
+    pub fn delete_rules(
+        &mut self,
+        table: &TableId,
+        chain: &str,
+        is_meant: impl Fn(&ListedRule) -> bool,
+    ) -> io::Result<()> {
+        let mut changes = Transaction::default();
+        let rules = self.rules(table, Some(chain))?.into_iter().filter(is_meant);
+        for handle in rules.filter_map(|rule| rule.handle()) {
+            changes.delete_rule(table, chain, handle);
+        }
+        self.commit(changes)
+    }
+}
+
+impl RecordedFlow {
+    /// Each field of a key is padded to four bytes. An IPv4 key has 12, 16 or 32 bytes, and an IPv6 one more.
+    fn decode(key: &[u8]) -> Option<Self> {
+        let address_bytes = if key.len() > 32 { 16 } else { 4 };
+        let (source, rest) = key.split_at_checked(address_bytes)?;
+        let (destination, rest) = rest.split_at_checked(address_bytes)?;
+        let port = rest.get(4..).and_then(<[u8]>::first_chunk);
+        let link = String::from_utf8_lossy(rest.get(8..).unwrap_or_default());
+        Some(Self {
+            source: from_octets(source)?,
+            destination: from_octets(destination)?,
+            protocol: *rest.first()?,
+            port: port.copied().map_or(0, u16::from_be_bytes),
+            link: link.trim_end_matches('\0').to_owned(),
+        })
     }
 }
 

@@ -26,7 +26,7 @@ impl ManagedTable {
         let socket = self.socket()?;
         let is_done = match known.and_then(|known| update::between(&known, &wanted)) {
             // The changes fail if another program has touched the table.
-            Some(changes) => changes.is_empty() || socket.commit(changes).is_ok(),
+            Some(changes) => socket.commit(changes).is_ok(),
             // Deleting a table makes the kernel wait, even if there was none.
             None => wanted.chains.is_empty() && !socket.has_table(&wanted.id).unwrap_or(false),
         };

@@ -84,7 +84,7 @@ fn errors() -> Vec<Sample> {
         sample(&denied, || Some(kernel().links().is_err())),
         sample(&denied, || Some(sockets::check_support().is_err())),
         sample(&[success, denied].concat(), || {
-            Some(nftables().commit(Transaction::default()).is_err())
+            Some(nftables().check(Transaction::default()).is_err())
         }),
     ]
 }
@@ -391,7 +391,12 @@ fn connections() -> Vec<Sample> {
             Some(sockets::disconnect_udp(|cookie| cookie == 0x1_0000_0005).ok()? == 2)
         }),
         sample(&answer(20, &socket, list()), || {
-            sockets::has_tcp_listener(80).ok()
+            let found = crate::kernel::tcp_sockets::by_netlink(
+                6,
+                0,
+                crate::kernel::tcp_sockets::Port::Local(0),
+            );
+            Some(found.ok()?.pop()?.ends.local.port() == 80)
         }),
     ]
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use super::{LOOPBACK, rules};
 use crate::kernel::foreign::{ForeignRoute, ForeignRule, UdpProbe};
 use crate::kernel::xfrm::{Direction, Policy};
-use crate::kernel::{Item, Kernel, Vxlan, setting};
+use crate::kernel::{Kernel, Vxlan, setting};
 use crate::{Error, Limit, Traffic, Transport};
 
 /// What `bpf/tunnel.h` writes.
@@ -32,7 +32,7 @@ impl Tunnel {
         rules: &[ForeignRule],
         policies: &[Policy],
     ) -> Result<Option<Limit>, Error> {
-        let peers = self.peers(kernel)?;
+        let peers = kernel.tunnel_peers(self.device)?;
         let marks = rules::marks(rules);
         let policy = policies
             .iter()
@@ -50,7 +50,7 @@ impl Tunnel {
 
     /// What the smallest MTU of a route to another node leaves for the pods' packets.
     pub fn inner_mtu(&self, kernel: &mut Kernel) -> Result<Option<u32>, Error> {
-        let peers = self.peers(kernel)?;
+        let peers = kernel.tunnel_peers(self.device)?;
         let mtus = peers.into_iter().filter_map(|peer| {
             let probe = UdpProbe {
                 from: self.vxlan.local,
@@ -61,19 +61,6 @@ impl Tunnel {
             kernel.route_for(probe)?.mtu
         });
         Ok(mtus.min().map(|mtu| mtu.saturating_sub(HEADERS_BYTES)))
-    }
-
-    /// From the kernel, which has them before the agent has heard from a server.
-    fn peers(&self, kernel: &mut Kernel) -> Result<BTreeSet<IpAddr>, Error> {
-        let node = |entry| match entry {
-            Item::Fdb { node, .. } => Some(node),
-            _ => None,
-        };
-        Ok(kernel
-            .neighbours(self.device)?
-            .into_iter()
-            .filter_map(node)
-            .collect())
     }
 
     fn is_covered(&self, policy: &Policy, peers: &BTreeSet<IpAddr>) -> bool {
