@@ -95,8 +95,7 @@ INLINE int follow_segment(struct __sk_buff *skb, const struct packet *packet, co
 
 // Finds or begins the packet's flow, and judges it. Returns ADMITTED, or why not. A packet that is still in
 // VXLAN comes here again behind the driver, unless it is admitted.
-static __noinline int track_connection(struct __sk_buff *skb, const struct packet *packet,
-                                       const struct ends *ends) {
+INLINE int track_connection(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (!settings || !settings->is_enabled)
         return ORDINARY_POD;
@@ -147,7 +146,7 @@ INLINE void leave_fast_path(const struct flow_key *key, const struct flow *flow)
 }
 
 // For a later packet from a peer that has not come by the way on which its answer would leave.
-static __noinline int note_other_way(const struct packet *packet) {
+INLINE int note_other_way(const struct packet *packet) {
     struct flow_key key;
     make_key(packet, &key);
     const struct flow *flow = find_flow(&key, now_seconds());

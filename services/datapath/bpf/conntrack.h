@@ -14,7 +14,7 @@ INLINE bool is_for_conntrack(const struct __sk_buff *skb, const struct packet *p
 }
 
 // Returns the former word.
-static __noinline __be32 swap_tcp_word(struct __sk_buff *skb, __u32 transport, __u32 offset, __be32 word) {
+INLINE __be32 swap_tcp_word(struct __sk_buff *skb, __u32 transport, __u32 offset, __be32 word) {
     __be32 former = 0;
     if (!bpf_skb_load_bytes(skb, transport + offset, &former, sizeof former) &&
         !bpf_skb_store_bytes(skb, transport + offset, &word, sizeof word, 0))
@@ -24,7 +24,7 @@ static __noinline __be32 swap_tcp_word(struct __sk_buff *skb, __u32 transport, _
 
 // For two minutes conntrack remembers a fast connection's SYN as unanswered, and would misjudge other packets
 // with the same ends. A reset with sequence number 0 deletes just such an entry.
-static __noinline int reset_conntrack(struct __sk_buff *skb, __u32 transport) {
+INLINE int reset_conntrack(struct __sk_buff *skb, __u32 transport) {
     __be32 sequence = swap_tcp_word(skb, transport, TCP_SEQUENCE_OFFSET, 0);
     __be32 flags = swap_tcp_word(skb, transport, TCP_FLAGS_OFFSET, bpf_htonl(5 << 28 | TCP_RST << 16));
     skb->tc_index = CONNTRACK_INDEX;
@@ -44,7 +44,7 @@ INLINE void swap_fields(struct __sk_buff *skb, __u32 offset, __u32 bytes) {
     }
 }
 
-static __noinline int reverse(struct __sk_buff *skb, const struct packet *packet) {
+INLINE int reverse(struct __sk_buff *skb, const struct packet *packet) {
     swap_fields(skb, 0, ETH_ALEN);
     if (packet->is_ipv6)
         swap_fields(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, saddr), sizeof(struct address));

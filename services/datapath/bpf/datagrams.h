@@ -91,8 +91,7 @@ INLINE void send_sample(struct __sk_buff *skb) {
 }
 
 // Returns ADMITTED, or why not.
-static __noinline int track_datagram(struct __sk_buff *skb, const struct packet *packet,
-                                     const struct ends *ends) {
+INLINE int track_datagram(struct __sk_buff *skb, const struct packet *packet, const struct ends *ends) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (!settings || !settings->is_enabled)
         return ORDINARY_POD;

@@ -10,7 +10,7 @@
 // In place of a set, the key has the port and the protocol.
 MAP(exceptions, LPM_TRIE, struct block, __u32, 1 << 14, BPF_F_NO_PREALLOC);
 
-static __noinline bool has_exception(const struct packet *packet, __u32 port) {
+INLINE bool has_exception(const struct packet *packet, __u32 port) {
     struct block key = {8 * (sizeof key - 4), {port, packet->protocol}, packet->is_ipv6, packet->source};
     if (bpf_map_lookup_elem(&exceptions, &key))
         return true;

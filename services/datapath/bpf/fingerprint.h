@@ -20,8 +20,7 @@ INLINE __u64 folded(const struct address *address) {
 }
 
 // Never 0.
-static __noinline __u32 fingerprint(struct __sk_buff *skb, const struct packet *packet, __u64 link,
-                                    __u64 hop_limit) {
+INLINE __u32 fingerprint(struct __sk_buff *skb, const struct packet *packet, __u64 link, __u64 hop_limit) {
     // Every SYN gets its mark anyway, and the agent finds the rules that mark later segments.
     __u32 mark = packet->may_open && packet->protocol == IPPROTO_TCP ? 0 : skb->mark;
     __u64 sum = link + 257 * hop_limit + 1031ull * packet->traffic_class + 2053ull * mark +

@@ -90,7 +90,7 @@ INLINE void forget_flow(const struct flow_key *key) {
 
 // Ends a fast flow that must pass the stack from now on. True if conntrack knows it. Otherwise a connection
 // stays fast until the agent has handed it over, and a ping begins anew.
-static __noinline bool return_to_conntrack(const struct flow_key *key) {
+INLINE bool return_to_conntrack(const struct flow_key *key) {
     bool is_known = is_tracked(bpf_map_lookup_elem(&tcp_states, key));
     if (is_known || key->protocol != IPPROTO_TCP)
         forget_flow(key);
@@ -100,7 +100,7 @@ static __noinline bool return_to_conntrack(const struct flow_key *key) {
 }
 
 // Moves a fast flow to the map that its new progress needs.
-static __noinline int set_progress(const struct flow_key *key, struct flow *flow, __u32 before, __u32 after) {
+INLINE int set_progress(const struct flow_key *key, struct flow *flow, __u32 before, __u32 after) {
     flow->progress = after;
     if (is_established(after) && !is_established(before)) {
         if (!bpf_map_update_elem(&connections, key, flow, BPF_ANY))
@@ -148,7 +148,7 @@ struct ends {
     __u8 needs_stack;
 };
 
-static __noinline bool is_allowed(const struct packet *packet, const struct ends *ends, bool is_request) {
+INLINE bool is_allowed(const struct packet *packet, const struct ends *ends, bool is_request) {
     __u64 of_source = is_request ? ends->source_egress : ends->source_ingress;
     __u64 of_destination = is_request ? ends->destination_ingress : ends->destination_egress;
     __be16 port = is_request ? packet->destination_port : packet->source_port;

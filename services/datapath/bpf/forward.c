@@ -117,7 +117,7 @@ INLINE int to_tunnel(struct __sk_buff *skb, const struct packet *packet, __u32 u
 }
 
 // An ICMP error about a fast flow would be invalid to the node's tracking, which knows only its beginning.
-static __noinline int pass_icmp_error(struct __sk_buff *skb, const struct packet *error) {
+INLINE int pass_icmp_error(struct __sk_buff *skb, const struct packet *error) {
     struct packet quoted = {};
     struct flow_key key = {};
     int kind = parse(skb, error->transport + 8, skb->protocol, &quoted);

@@ -21,7 +21,7 @@ INLINE bool is_tracked(const struct tcp_state *state) {
     return state && state->tracked_until_seconds > now_seconds();
 }
 
-static __noinline int add_tcp_state(const struct flow_key *key) {
+INLINE int add_tcp_state(const struct flow_key *key) {
     return bpf_map_update_elem(&tcp_states, key, &(struct tcp_state){}, BPF_NOEXIST);
 }
 

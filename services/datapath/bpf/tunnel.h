@@ -45,7 +45,7 @@ enum encapsulated {
 };
 
 // Puts the headers between the Ethernet header and the packet.
-static __noinline int encapsulate(struct __sk_buff *skb, const struct route *route, __u32 traffic_class) {
+INLINE int encapsulate(struct __sk_buff *skb, const struct route *route, __u32 traffic_class) {
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     __u32 length = skb->len - ETH_HLEN + TUNNEL_BYTES, ecn = traffic_class & ECN_CONGESTED;
     if (!settings || !settings->tunnel_source || length > 0xffff)
