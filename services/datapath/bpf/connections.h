@@ -81,10 +81,11 @@ INLINE enum verdict leave_to_stack(struct __sk_buff *skb, const struct packet *p
 // Follows a segment of an answered connection. Returns the flags that count, or -1 if the connection ends and
 // conntrack knows it. Conntrack then sees the end itself, and so its entry ends as that of any connection.
 INLINE int follow_segment(struct __sk_buff *skb, const struct packet *packet, const struct flow_key *key,
-                          __u32 side) {
+                          __u32 side, __u8 progress) {
     __u8 flags = packet->tcp_flags;
-    struct tcp_state *state = bpf_map_lookup_elem(&tcp_states, key);
-    if (!state && !(flags & (TCP_SYN | TCP_RST)) && !add_tcp_state(key))
+    // Before the handshake's end, a state can only be that of an earlier connection with these ends.
+    struct tcp_state *state = progress & SEEN_HANDSHAKE ? bpf_map_lookup_elem(&tcp_states, key) : NULL;
+    if (!state && !(flags & (TCP_SYN | TCP_RST)) && !begin_tcp_state(key))
         state = bpf_map_lookup_elem(&tcp_states, key);
     if (!state || flags & TCP_SYN)
         return flags;
@@ -125,7 +126,7 @@ INLINE int track_connection(struct __sk_buff *skb, const struct packet *packet, 
     }
     int flags = packet->tcp_flags;
     if (packet->protocol == IPPROTO_TCP && flow->progress && is_open(flow->progress))
-        flags = follow_segment(skb, packet, &key, side);
+        flags = follow_segment(skb, packet, &key, side, flow->progress);
     if (flags < 0) {
         forget_flow(&key);
         return ORDINARY_CONNECTION;

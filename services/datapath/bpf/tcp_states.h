@@ -21,8 +21,8 @@ INLINE bool is_tracked(const struct tcp_state *state) {
     return state && state->tracked_until_seconds > now_seconds();
 }
 
-INLINE int add_tcp_state(const struct flow_key *key) {
-    return bpf_map_update_elem(&tcp_states, key, &(struct tcp_state){}, BPF_NOEXIST);
+INLINE int begin_tcp_state(const struct flow_key *key) {
+    return bpf_map_update_elem(&tcp_states, key, &(struct tcp_state){}, BPF_ANY);
 }
 
 // Notes the segment's numbers. False for a reset that its receiver will ignore.

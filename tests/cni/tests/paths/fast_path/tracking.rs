@@ -1,9 +1,9 @@
 //! Conntrack's entries for fast connections that last, and what happens to flows whose packets take another way or get stuck.
 
 use std::io::{Read, Write};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 
-use berth_cni_tests::admin::until;
+use berth_cni_tests::admin::{PATIENCE, until};
 use berth_cni_tests::paths::node::Node;
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::{PORT, connect, listen};
@@ -61,10 +61,7 @@ fn a_lasting_connection_has_a_true_entry() {
         let state = entry(&world.nodes[0], young.0.local_addr().expect("bound"));
         assert_eq!(state.expect("an entry").1, "SYN_SENT", "the control");
 
-        closed
-            .0
-            .shutdown(std::net::Shutdown::Write)
-            .expect("closed");
+        closed.0.shutdown(Shutdown::Write).expect("closed");
         assert_eq!((&closed.1).read(&mut [0]).expect("the FIN arrives"), 0);
         connect_unspec(&reset.0).expect("reset");
         for node in &world.nodes {
@@ -76,6 +73,59 @@ fn a_lasting_connection_has_a_true_entry() {
         (&closed.0)
             .read_exact(&mut [0])
             .expect("the other half lives");
+    });
+}
+
+/// Promise: a connection does not inherit what the agent has noted too late for an earlier one with the same ends. Its FIN would be
+/// invalid to conntrack, as it is if the note comes after its handshake (control).
+#[test]
+fn a_late_note_of_the_agent_is_not_inherited() {
+    let mut world = with_v2(World::routed(1));
+    let [pod, near] = ["pod", "near"].map(|name| world.nodes[0].run(name));
+    let node = &mut world.nodes[0];
+    node.wait_for_fast_path();
+    node.agent.stop();
+    node.nft(DROP_INVALID);
+    let states = node.bpf.folder().join("forward/tcp_states");
+    let bpftool = |line: String| run("bpftool", &Vec::from_iter(line.split_whitespace()));
+    let listener = near.inside(listen);
+    let call = || {
+        let own = SocketAddr::new(pod.addresses[0], 20_000);
+        let client = dial(&pod, own, SocketAddr::new(near.addresses[0], PORT));
+        let ends = (client, listener.accept().expect("a call").0);
+        exchange(&ends);
+        ends
+    };
+    let first = call();
+    let dump = bpftool(format!("-j map dump pinned {}", states.display()));
+    let dump: serde_json::Value = serde_json::from_str(&dump).expect("JSON");
+    let key = dump[0]["key"]
+        .to_string()
+        .replace(['[', ']', '"', ','], " ");
+    // The state has no sequence numbers, and is tracked for ever.
+    let value = "0 ".repeat(16) + "255 255 255 255";
+    let note = || {
+        bpftool(format!(
+            "map update pinned {} key {key} value {value}",
+            states.display()
+        ))
+    };
+    connect_unspec(&first.0).expect("reset");
+    drop(first);
+    note();
+    let second = call();
+    second
+        .1
+        .set_read_timeout(Some(PATIENCE))
+        .expect("an option");
+    second.0.shutdown(Shutdown::Write).expect("closed");
+    assert_eq!((&second.1).read(&mut [0]).expect("the FIN arrives"), 0);
+
+    note();
+    let before = node.counted("ordinary path: a flow's first packet");
+    second.1.shutdown(Shutdown::Write).expect("closed");
+    until("the control", || {
+        node.counted("ordinary path: a flow's first packet") > before
     });
 }
 
