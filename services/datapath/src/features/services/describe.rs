@@ -34,7 +34,7 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     callers.sort();
     if callers.is_empty() {
         callers.push("no pod".into());
-    } else if !lists_all {
+    } else if !lists_all && callers.len() > 1 {
         callers = vec![format!("{} callers", callers.len())];
     }
     let mut services = BTreeMap::<String, String>::new();
