@@ -72,11 +72,9 @@ watch_load() { # SECONDS busy|all
     "        \(.broken) open connections are broken\(.questions | causes), and the slowest answer took \(.questions.slowest_s) s"' <<<"$report"
   [ "$(jq .broken <<<"$report")" = 0 ] || fail "open connections have broken"
 }
-# An agent here is back within a call's time-out, unlike one that pulls its image. So a call that stalls until then counts too.
-check_calls() {
-  [ "$(jq .calls.failed <<<"$report")" = 0 ] || fail "calls have failed"
-  [ "$(jq .calls.stalled <<<"$report")" = 0 ] || fail "calls have stalled for a second or more, because their SYN was lost"
-}
+# Stalled calls are only shown. A call through kube-proxy may meet the server's TIME_WAIT socket of a direct one, whose timestamps
+# differ. TCP then repeats the SYN, nearly always at once.
+check_calls() { [ "$(jq .calls.failed <<<"$report")" = 0 ] || fail "calls have failed"; }
 # Without the fast path, the other checks would prove little.
 check_fast_path() { in_parallel "n1 n2" retry "$PATIENCE" counts_fast_packets; }
 
