@@ -30,7 +30,7 @@ use crate::scan::Scanner;
 use crate::session::Session;
 use crate::watch::Streams;
 
-/// In the order of their findings, of which the servers get only the first.
+/// All features, in the order of their findings. The servers get only the first twenty findings.
 const FEATURES: [Feature; 12] = [
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),

@@ -53,7 +53,7 @@ pub struct Round {
 /// Why a round begins.
 #[derive(Clone, Debug)]
 pub enum Cause {
-    /// It is the first, or the interval has passed.
+    /// The round is the first, or the interval has passed.
     Timer,
     Host(HostChanges),
     /// An update from the servers.

@@ -50,7 +50,7 @@ struct Reading<T> {
 }
 
 impl Host {
-    /// It reads nothing yet.
+    /// Opens the view, and reads nothing yet.
     pub fn open() -> io::Result<Self> {
         Ok(Self {
             monitor: Monitor::open()?,

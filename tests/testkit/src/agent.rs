@@ -41,7 +41,7 @@ impl Agent {
         Self::with_program(program("berth-agent"), node, identity, endpoint, options)
     }
 
-    /// The same with the `berth-agent` of any build.
+    /// An agent that runs the `berth-agent` of any build.
     pub fn with_program(
         program: PathBuf,
         node: &str,

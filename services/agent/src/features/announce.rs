@@ -63,7 +63,7 @@ struct Status {
 }
 
 impl Announcer {
-    /// It changes nothing yet, so what an earlier run announced stands.
+    /// A new announcer changes nothing yet, so what an earlier run announced stands.
     pub fn new(parts: Parts) -> Self {
         let defender = Defender::new(parts);
         Self {

@@ -16,7 +16,7 @@ use crate::runner::{Cause, Reconciler, Round};
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
 /// After a start, a peer keeps its routes this long without a session.
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(60);
-/// The same after a session has ended. It outlasts the speaker's pause for another program that listens.
+/// A peer keeps its routes this long after its session has ended. That outlasts the speaker's pause for another program that listens.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// Follows the ledger, the BGP sessions and the routers.
@@ -27,7 +27,7 @@ struct Egress {
     input: Input,
     /// When the first round began.
     started_at: Option<Instant>,
-    /// For the peers that have had a session in this run. None = it is up.
+    /// When each peer lost the session that it had in this run. None = the session is up.
     lost_at: BTreeMap<String, Option<Instant>>,
 }
 

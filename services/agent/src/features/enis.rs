@@ -10,7 +10,7 @@ use crate::runner::{Cause, Reconciler};
 /// Another plugin's veths come and go with its pods.
 const UNKNOWN_LINKS_MAX: usize = 1_024;
 
-/// It does nothing until the node is in a pool. The upkeep clears the ENIs too, so it needs no regular rounds.
+/// The reconciler does nothing until the node is in a pool. The upkeep clears the ENIs too, so this needs no regular rounds.
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let enis = &parts.links.enis;
     let mut unknown = BTreeSet::new();

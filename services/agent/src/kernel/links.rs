@@ -142,7 +142,7 @@ impl Links {
         })
     }
 
-    /// The same as [`Self::with`], on a thread that may block.
+    /// Changes the node as [`Self::with`] does, from a thread that may block.
     pub fn change<T>(&self, work: impl FnOnce(&mut Node) -> T) -> T {
         let mut node = self.node.blocking_lock();
         let done = work(&mut node);

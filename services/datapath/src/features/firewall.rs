@@ -30,7 +30,7 @@ use suspects::Suspect;
 #[derive(Debug, Default)]
 pub struct Scope {
     pub subnets: Vec<IpNet>,
-    /// Those of the subnets that have other hosts too.
+    /// The subnets that have other hosts too.
     pub shared: BTreeSet<IpNet>,
     /// Whether Berth may add rules to iptables' chain FORWARD.
     pub may_open: bool,

@@ -48,7 +48,7 @@ pub struct Monitor {
 
 struct Subscription {
     socket: Socket,
-    /// It grows with each change that matters.
+    /// A counter that grows with each change that matters.
     version: Mutex<u64>,
 }
 

@@ -43,9 +43,9 @@ pub trait Lookups {
 pub enum Depth {
     /// Nothing, since a set may be a blocklist of any length.
     Chains,
-    /// It reads the sets too.
+    /// The reader reads the sets too.
     Sets,
-    /// It also has the monitor announce changes of all that it has read.
+    /// The reader also has the monitor announce changes of all that it has read.
     Watched,
 }
 
@@ -134,7 +134,7 @@ impl RuleReader<'_> {
         Ok(bases)
     }
 
-    /// The same for one table, which counts as empty if the program is missing.
+    /// The base chains in one table of iptables-legacy, which counts as empty if the program is missing.
     pub fn readable_legacy_chains(&mut self, table: &str) -> io::Result<Vec<BaseChain>> {
         match self.legacy_chains(&[table]) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -142,7 +142,7 @@ impl RuleReader<'_> {
         }
     }
 
-    /// It is empty if there is no such chain.
+    /// A chain's rules, or none if there is no such chain.
     pub fn chain(&mut self, table: &Table, name: &str) -> io::Result<ListedChain> {
         let key = (table.clone(), name.to_owned());
         if let Some(known) = self.chains.get(&key) {

@@ -46,9 +46,9 @@ pub struct ChangedLinks(BTreeSet<u32>);
 pub struct HostChanges {
     /// The links that have come, gone or changed.
     pub links: ChangedLinks,
-    /// Those, and the links whose addresses have changed.
+    /// All of `links`, and the links whose addresses have changed.
     pub addresses: ChangedLinks,
-    /// Those of `links`, and the links whose qdiscs, filters or forwarding settings have changed.
+    /// All of `links`, and the links whose qdiscs, filters or forwarding settings have changed.
     pub settings: ChangedLinks,
     /// The watched pods whose routes or rules have changed.
     pub namespaces: BTreeSet<u64>,
@@ -59,7 +59,7 @@ pub struct HostChanges {
 pub struct RuleFilter {
     /// The base chains as last listed, and those that were announced since.
     pub bases: Vec<ForeignChain>,
-    /// It grows with each change of a table or a base chain.
+    /// A counter that grows with each change of a table or a base chain.
     pub bases_version: u64,
     /// The chains and sets whose changes somebody waits for.
     pub watched: BTreeMap<TableId, BTreeSet<String>>,

@@ -97,7 +97,7 @@ fn read_message(message: &[u8]) -> Option<TcpSocket> {
     })
 }
 
-/// For a kernel without those modules. It is slower, because it walks the machine's whole table of connections.
+/// Lists the sockets on a kernel without sock_diag's modules. That is slower, because it walks the machine's whole table of connections.
 fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
     let name = if protocol == TCP { "tcp" } else { "udp" };
     let is_wanted = |one: &TcpSocket| states & 1 << one.state != 0;

@@ -92,7 +92,7 @@ fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
     reconciler.every(LOOK_EVERY).after(sleep(LOOK_EVERY))
 }
 
-/// It looks a second time after each change, for a `connect` that had just chosen the old backend.
+/// The reconciler looks a second time after each change, for a `connect` that had just chosen the old backend.
 fn disconnect_udp(parts: &Parts, kernel: &'static Services) -> Reconciler {
     let reconciler = Reconciler::new("disconnect UDP sockets from deleted backends", |round| {
         let is_new = matches!(round.cause, Cause::Signal);

@@ -35,7 +35,7 @@ pub struct Prover {
     has_changed: bool,
 }
 
-/// It stands in while the rules cannot be read, as when another program holds the lock of iptables-legacy.
+/// The last proof stands in while the rules cannot be read, as when another program holds the lock of iptables-legacy.
 #[derive(Debug, Default)]
 struct LastProof {
     proof: Option<(Bypass, Unproven)>,

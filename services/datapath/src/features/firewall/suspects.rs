@@ -37,7 +37,7 @@ pub struct Suspect {
     /// Some rule names these subnets as the source, so the administrator has decided which outside hosts their pods may call.
     named: Vec<IpNet>,
     is_ufw: bool,
-    /// It shows that the firewall has changed.
+    /// The number of rules that the chain leads to. Another number shows that the firewall has changed.
     rule_count: usize,
 }
 

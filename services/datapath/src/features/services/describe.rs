@@ -18,7 +18,7 @@ pub fn is_in_use(bpf_dir: &Path) -> bool {
 }
 
 /// The Services that this node translates, their backends, and for whom. Unless `lists_all`, they are only counted.
-/// It needs no running agent.
+/// Describes the Services in the pinned maps, also without a running agent.
 pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     if !is_in_use(bpf_dir) {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());

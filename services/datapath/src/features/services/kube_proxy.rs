@@ -11,7 +11,7 @@ use crate::model::error::{During, Error};
 
 pub const NFTABLES_TABLE: &str = "kube-proxy";
 const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
-/// It shows a running kube-proxy before its first sync, and after a flush of its rules. Replacements serve its health port too.
+/// This port shows a running kube-proxy before its first sync, and after a flush of its rules. Replacements serve its health port too.
 const METRICS_PORT: u16 = 10249;
 const STEP: &str = "look for kube-proxy's rules";
 

@@ -23,9 +23,9 @@ const PROXIED: &str = "hosts with kube-proxy";
 const DEFAULT: &str = "default";
 const V1: &str = "V1";
 const BASELINE: &str = "baseline";
-/// For calls from and to outside hosts, against V1.
+/// The target for calls from and to outside hosts, against V1.
 const CLOSE_TO_V1: Target = AtMost(1.05);
-/// For a new connection, against the baseline.
+/// The target for a new connection, against the baseline.
 const NO_SLOWER: Target = AtMost(1.0);
 
 /// IPv4 only.

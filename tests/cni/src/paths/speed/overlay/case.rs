@@ -72,7 +72,7 @@ impl<'a> Case<'a> {
     }
 }
 
-/// For each case, so many bytes there and back.
+/// Each case's time for so many bytes there and back.
 pub fn exchange_us(cases: &[Case<'_>], bytes: usize) -> Vec<f64> {
     let mut buffer = vec![0; bytes];
     medians(cases, |case| {
@@ -80,7 +80,7 @@ pub fn exchange_us(cases: &[Case<'_>], bytes: usize) -> Vec<f64> {
     })
 }
 
-/// For each case, a connection that makes one round trip.
+/// Each case's time for a connection that makes one round trip.
 pub fn connection_us(cases: &[Case<'_>]) -> Vec<f64> {
     // The thread moves between network namespaces.
     apart(|| {

@@ -32,7 +32,7 @@ pub enum Backend {
 
 pub struct Pair<'a> {
     pub name: &'static str,
-    /// It has the client, and its node ports are called.
+    /// The node that has the client, and whose node ports are called.
     pub node: &'a Node,
     /// The index of that node in the world. The other one is next.
     first: usize,
