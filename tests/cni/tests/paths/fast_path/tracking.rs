@@ -176,13 +176,19 @@ fn a_stray_reset_ends_nothing() {
 pub fn nat_avoids_untracked_ports(world: World) {
     let mut world = with_v2(world);
     let [pod, near, far] = three_pods(&world);
-    talks_and_pings(&pod, &near);
-    talks_and_pings(&pod, &far);
+    let backends = [(&near, 0), (&far, 0), (&far, 1)];
     let node = &mut world.nodes[0];
-    node.agent.kill();
+    // The kernel may still have an earlier run's route to a pod, while the programs get theirs only from the servers.
+    for (backend, family) in backends {
+        until("calls of the backend are fast", || {
+            node.carries_fast(&connect(&pod, backend, (backend.addresses[family], PORT)))
+        });
+    }
+    // A killed agent could leave a change of the maps half done.
+    node.agent.stop();
     let services =
         ["172.16.0.10", "fd00:16::10"].map(|ip| ip.parse::<IpAddr>().expect("an address"));
-    for ((backend, family), port) in [(&near, 0), (&far, 0), (&far, 1)].into_iter().zip(20_000..) {
+    for ((backend, family), port) in backends.into_iter().zip(20_000..) {
         let direct = SocketAddr::new(backend.addresses[family], PORT);
         let service = SocketAddr::new(services[family], port);
         translate(node, service, direct);
