@@ -158,13 +158,12 @@ impl Ran {
         // It holds our ends of the pipe.
         drop(command);
         let lines = lines_of(reader);
-        let (mut tally, mut output) = (Tally::default(), Vec::new());
+        let mut output = Vec::new();
         let (mut has_ended, mut is_left) = (false, false);
         loop {
             match lines.recv_timeout(QUIET_FOR) {
                 Ok(line) => {
                     let line = line.map_err(|error| cannot(&error))?;
-                    tally.read(&String::from_utf8_lossy(&line));
                     output.extend_from_slice(&line);
                     output.push(b'\n');
                 }
@@ -197,7 +196,7 @@ impl Ran {
                 processor,
             },
             success: status.success() && !is_left,
-            tally,
+            tally: Tally::of(&String::from_utf8_lossy(&output)),
             output,
         })
     }

@@ -119,9 +119,10 @@ impl Stage {
         let name = &self.cost.name;
         match &self.tally {
             Some(tally) if tally.failed > 0 => Some(format!(
-                "{name}: {} tests failed, see above: {}",
+                "{name}: {} tests failed, see above: {}\n{}",
                 tally.failed,
-                tally.failures.join(", ")
+                tally.failures.join(", "),
+                tally.panics.join("\n")
             )),
             _ if !self.success => Some(format!("{name}: failed, see above")),
             Some(tally) if tally.ignored > 0 => Some(format!(
