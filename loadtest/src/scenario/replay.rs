@@ -1,6 +1,7 @@
 //! Turns the output of `berthctl history` into a scenario.
 
 mod export;
+mod limits;
 #[cfg(test)]
 mod tests;
 mod trace;

@@ -2,12 +2,18 @@
 
 use std::io::{BufRead, BufReader, Cursor, Read};
 
-use serde::Deserialize;
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use super::limits::{ShortLines, check_rows};
 
 /// The first columns of CSV and of the wide table.
 const COLUMNS: [&str; 7] = [
     "REVISION", "TIME", "CAUSE", "KIND", "KEY", "BEFORE", "AFTER",
 ];
+
+/// The format shows within so many bytes.
+const HEAD_BYTES: u64 = 64 << 10;
 
 /// The revision of the rows that say who had an address at the start of the period.
 pub(super) const STANDING: u64 = 0;
@@ -25,7 +31,8 @@ pub(super) struct Row {
 
 #[derive(Deserialize)]
 struct Document {
-    events: Vec<Rows>,
+    #[serde(deserialize_with = "rows_of_events")]
+    events: Vec<Row>,
     since: Option<String>,
     standing: Option<Vec<Holding>>,
 }
@@ -59,17 +66,25 @@ struct Change {
 }
 
 /// Tells the format from the first line.
-pub(super) fn read(mut input: impl BufRead) -> Result<Vec<Row>, String> {
-    let (mut head, mut first) = (String::new(), String::new());
-    while first.trim().is_empty() {
-        first.clear();
-        if input.read_line(&mut first).map_err(text)? == 0 {
-            return Err("the file is empty".to_owned());
-        }
-        head += &first;
-    }
+pub(super) fn read(input: impl BufRead) -> Result<Vec<Row>, String> {
+    let mut input = ShortLines {
+        input,
+        run_bytes: 0,
+    };
+    let mut head = Vec::new();
+    input
+        .by_ref()
+        .take(HEAD_BYTES)
+        .read_to_end(&mut head)
+        .map_err(text)?;
+    let lines = String::from_utf8_lossy(&head).into_owned();
+    let first = lines
+        .trim_start()
+        .lines()
+        .next()
+        .ok_or("the file is empty")?
+        .trim();
     let input = BufReader::new(Cursor::new(head).chain(input));
-    let first = first.trim();
     let after_word =
         first.trim_start_matches(|letter: char| letter.is_alphanumeric() || "\"_".contains(letter));
     match after_word.trim_start().bytes().next() {
@@ -88,9 +103,10 @@ pub(super) fn read(mut input: impl BufRead) -> Result<Vec<Row>, String> {
 fn json(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
     for document in serde_json::Deserializer::from_reader(input).into_iter::<Document>() {
-        let document =
-            document.map_err(|error| format!("this is not a complete history: {error}"))?;
-        rows.extend(document.events.into_iter().flat_map(|event| event.0));
+        let document = document
+            .map_err(|error| format!("this is not a complete history, or too large: {error}"))?;
+        check_rows(rows.len() + document.events.len())?;
+        rows.extend(document.events);
         let since_ms = document.since.as_deref().map_or(Ok(0), time_ms)?;
         rows.extend(
             document
@@ -103,6 +119,28 @@ fn json(input: impl BufRead) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
+/// Keeps only the rows of each event, and stops at their limit.
+fn rows_of_events<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Row>, D::Error> {
+    struct Events;
+    impl<'de> Visitor<'de> for Events {
+        type Value = Vec<Row>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a list of events")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<Vec<Row>, A::Error> {
+            let mut rows = Vec::new();
+            while let Some(Rows(more)) = events.next_element()? {
+                rows.extend(more);
+                check_rows(rows.len()).map_err(A::Error::custom)?;
+            }
+            Ok(rows)
+        }
+    }
+    input.deserialize_seq(Events)
+}
+
 /// Parses one item of a list at a time, because the parser limits the size of a document.
 fn yaml(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
@@ -112,6 +150,7 @@ fn yaml(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut since_ms = 0;
     for (at, line) in input.lines().enumerate() {
         let line = line.map_err(text)?;
+        check_rows(rows.len())?;
         let content = line.trim_start();
         let indent = line.len() - content.len();
         if content.is_empty() || content.starts_with('#') {
@@ -171,6 +210,7 @@ fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
     let (mut rows, mut places) = (Vec::new(), [0, 1, 2, 3, 4, 5, 6]);
     for record in reader.records() {
         let record = record.map_err(text)?;
+        check_rows(rows.len())?;
         let line = record.position().map_or(0, csv::Position::line);
         let column = |name: &str| {
             record
@@ -196,6 +236,7 @@ fn table(input: impl BufRead) -> Result<Vec<Row>, String> {
     let (mut change, mut change_indent) = (String::new(), 0);
     for (at, line) in input.lines().enumerate() {
         let line = line.map_err(text)?;
+        check_rows(rows.len())?;
         let indent = line.len() - line.trim_start().len();
         if !change.is_empty() && indent > change_indent {
             change.extend([" ", line.trim()]);
@@ -330,8 +371,6 @@ impl TryFrom<Event> for Rows {
                 .map(|cell| cell.as_deref().unwrap_or_default());
             row.with([&change.kind, key, before, after]).if_needed()
         });
-        let mut rows: Vec<Row> = rows.collect();
-        rows.shrink_to_fit();
-        Ok(Self(rows))
+        Ok(Self(rows.collect()))
     }
 }

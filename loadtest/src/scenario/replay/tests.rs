@@ -110,3 +110,11 @@ fn other_files_are_refused() {
         );
     }
 }
+
+/// Promise: an endless file is refused before it fills the memory, whether it has no line ends or too many pods.
+#[test]
+fn an_endless_export_is_refused() {
+    let refusal = export::read(std::io::BufReader::new(std::io::repeat(b'x'))).unwrap_err();
+    assert!(refusal.contains("more than 1 MiB"), "{refusal}");
+    assert!(limits::check_rows(1_000_000).is_ok() && limits::check_rows(1_000_001).is_err());
+}
