@@ -1842,6 +1842,10 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
             - name: BERTH_AGENT_NETWORK_POLICY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_NETWORK_POLICY, optional: true}}
+            - name: BERTH_AGENT_FLOWS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_FLOWS, optional: true}}
+            - name: BERTH_AGENT_FLOWS_SIZE_MIB
+              value: "64"
             - name: BERTH_RECORDED_DATA_PATH
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_DATA_PATH, optional: true}}
             - name: BERTH_AGENT_IPAM_ONLY

@@ -160,6 +160,13 @@ backup:
     endpoint: ""                   # https://HOST; default: AWS
     region: ""                     # default: us-east-1
 
+# Who calls whom, for `berthctl flows`, `enrich` and `whohas` (../docs/flows.md).
+flows:
+  # Whether the nodes record it. Default: a new cluster does, and an existing one keeps its setting.
+  #   enabled: false
+  # The most that the records take of each node's disk.
+  sizeMiB: 64
+
 agent:
   # Name of a copy of Terway's ConfigMap eni-config in this namespace.
   eniConfig: ""

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 18] = [
+const FILES: [&str; 19] = [
     "berth/v1/nouns.proto",
     "berth/v1/allocator.proto",
     "berth/v1/network.proto",
@@ -20,6 +20,7 @@ const FILES: [&str; 18] = [
     "berth/v1/network_policy.proto",
     "berth/v1/services.proto",
     "berth/v1/history.proto",
+    "berth/v1/flows.proto",
     "berth/v1/reckoning.proto",
     "berth/v1/admin.proto",
     "berth/v1/recovery.proto",

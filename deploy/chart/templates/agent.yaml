@@ -173,6 +173,7 @@ spec:
             {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
             {{- end }}
             {{- include "berth.policyVariable" . | nindent 12 }}
+            {{- include "berth.flowsVariables" . | nindent 12 }}
             {{- include "berth.dataPathVariables" . | nindent 12 }}
             {{- include "berth.bpfDirVariable" . | nindent 12 }}
             - name: BERTH_AGENT_CGROUP

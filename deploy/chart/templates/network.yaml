@@ -40,6 +40,9 @@ data:
   {{- with include "berth.dataPath" . }}
   dataPath: {{ . }}
   {{- end }}
+  {{- with include "berth.flows" . }}
+  flows: {{ quote . }}
+  {{- end }}
   network.json: |
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}
     {{- if ne .Values.operator.cluster "default" }}

@@ -3127,12 +3127,13 @@ pub struct TraceRequest {
     /// "NAMESPACE/POD", or an address.
     #[prost(string, tag = "2")]
     pub from: ::prost::alloc::string::String,
+    /// The same, or a Service: its address, "NAMESPACE/svc/NAME", its DNS name, or "NAMESPACE/NAME" if no pod is called so.
     #[prost(string, tag = "3")]
     pub to: ::prost::alloc::string::String,
     /// Unspecified = TCP.
     #[prost(enumeration = "IpProtocol", tag = "4")]
     pub protocol: i32,
-    /// A number, or the name of one of the destination pod's ports.
+    /// A number, or the name of one of the destination's ports.
     #[prost(string, tag = "5")]
     pub port: ::prost::alloc::string::String,
 }
@@ -3824,6 +3825,566 @@ pub struct HistoryGap {
     #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
 }
+/// One end of a flow must meet all of `address` to `workload` that are set. They are read as in ListHoldingsRequest.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFlowsRequest {
+    /// Wall clock, ms since 1970, both included. 0 = an hour before the end, and now.
+    #[prost(uint64, tag = "1")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_wall_ms: u64,
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub workload: ::prost::alloc::string::String,
+    /// Only what this node has recorded.
+    #[prost(string, tag = "7")]
+    pub node: ::prost::alloc::string::String,
+    /// The destination's port; 0 = any.
+    #[prost(uint32, tag = "8")]
+    pub port: u32,
+    /// Only the verdicts "denied" and "audited".
+    #[prost(bool, tag = "9")]
+    pub denied: bool,
+    /// Sums up the pods of each workload, and leaves their names and addresses out.
+    #[prost(bool, tag = "10")]
+    pub by_workload: bool,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFlowsResponse {
+    /// The latest first.
+    #[prost(message, repeated, tag = "1")]
+    pub flows: ::prost::alloc::vec::Vec<Flow>,
+    /// What the answer lacks.
+    #[prost(message, repeated, tag = "2")]
+    pub gaps: ::prost::alloc::vec::Vec<FlowGap>,
+    /// The period as it was understood.
+    #[prost(uint64, tag = "3")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub until_wall_ms: u64,
+}
+/// The connections of one caller to one port of one destination, with one verdict.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Flow {
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<FlowEnd>,
+    /// After a Service's translation, so it is the backend.
+    #[prost(message, optional, tag = "2")]
+    pub destination: ::core::option::Option<FlowEnd>,
+    /// As in Denial.
+    #[prost(string, tag = "3")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub port: u32,
+    /// "allowed", "denied" by a NetworkPolicy, or "audited": it would be denied, but policies are only audited.
+    #[prost(string, tag = "5")]
+    pub verdict: ::prost::alloc::string::String,
+    /// Attempts to connect. A repeated first packet counts again.
+    #[prost(uint64, tag = "6")]
+    pub calls: u64,
+    #[prost(uint64, tag = "7")]
+    #[cfg_attr(feature = "json", serde(rename = "first"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub first_wall_ms: u64,
+    #[prost(uint64, tag = "8")]
+    #[cfg_attr(feature = "json", serde(rename = "last"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub last_wall_ms: u64,
+    /// The address that a node gave the source; empty = the destination saw the source's own.
+    #[prost(string, tag = "9")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub seen_as: ::prost::alloc::string::String,
+}
+/// An address, with the names that its holder had at the time of the calls.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlowEnd {
+    #[prost(string, tag = "1")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub address: ::prost::alloc::string::String,
+    /// "pod", "node", or "outside" for any other host.
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
+    pub node: ::prost::alloc::string::String,
+}
+/// A part of the period for which records are missing.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlowGap {
+    /// Empty = the gap is not that of particular nodes.
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Both included.
+    #[prost(uint64, tag = "2")]
+    #[cfg_attr(feature = "json", serde(rename = "from"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "3")]
+    #[cfg_attr(feature = "json", serde(rename = "until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub until_wall_ms: u64,
+    /// "no_answer", "removed", "not_recorded", "full", "denials_full", "clock" or "cut". Later releases may add causes.
+    #[prost(string, tag = "4")]
+    pub cause: ::prost::alloc::string::String,
+    /// The calls that a full set missed, or that were cut from the answer; 0 = unknown.
+    #[prost(uint64, tag = "5")]
+    pub missed: u64,
+    /// The cause, and what to do.
+    #[prost(string, tag = "6")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCallersRequest {
+    /// Up to 1,000.
+    #[prost(message, repeated, tag = "1")]
+    pub sightings: ::prost::alloc::vec::Vec<Sighting>,
+    /// How far the log's clock may differ from the cluster's.
+    #[prost(uint64, tag = "2")]
+    pub margin_ms: u64,
+    /// The most candidates to list for one sighting; 0 = all.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+    /// Any replica answers, but only the leader can narrow the candidates by flows.
+    #[prost(bool, tag = "4")]
+    pub stale: bool,
+}
+/// What a log says about one use of an address. Flows narrow the candidates only if it has a peer or a port.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sighting {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    /// Wall clock, ms since 1970, both included; 0 = now.
+    #[prost(uint64, tag = "2")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub until_wall_ms: u64,
+    /// The connection's other end is one of these, and its port one of those; empty = any. Up to 8 of each.
+    #[prost(string, repeated, tag = "4")]
+    pub peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, repeated, tag = "5")]
+    pub ports: ::prost::alloc::vec::Vec<u32>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListCallersResponse {
+    /// One for each sighting, in the same order.
+    #[prost(message, repeated, tag = "1")]
+    pub callers: ::prost::alloc::vec::Vec<Callers>,
+    /// Why flows could not narrow the candidates.
+    #[prost(message, repeated, tag = "2")]
+    pub gaps: ::prost::alloc::vec::Vec<FlowGap>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Callers {
+    /// Empty = the address was no node's. Those that made a matching call come first, but after the node.
+    #[prost(message, repeated, tag = "1")]
+    pub candidates: ::prost::alloc::vec::Vec<Candidate>,
+    /// How many there are, with those beyond the limit. 1 = no doubt is left.
+    #[prost(uint32, tag = "2")]
+    pub count: u32,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Candidate {
+    /// That of the node's address, or that of a pod's own.
+    #[prost(message, optional, tag = "1")]
+    pub holding: ::core::option::Option<Holding>,
+    /// A node had the address at that very time, or a pod is the only one that can have used it.
+    #[prost(bool, tag = "2")]
+    pub certain: bool,
+    /// Its node has recorded a matching call.
+    #[prost(bool, tag = "3")]
+    pub called: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WatchFlowQueriesRequest {
+    /// The caller's node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+}
+/// The agent sums up the records that each selector matches.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowQuery {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub selectors: ::prost::alloc::vec::Vec<FlowSelector>,
+    /// No sum spans one of these moments for its source or destination.
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<AddressChange>,
+    /// The most sums to answer with.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
+/// A record must meet all fields that are set. Addresses have 4 or 16 bytes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowSelector {
+    /// Both included.
+    #[prost(uint64, tag = "1")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_wall_ms: u64,
+    /// Either end lies in one of these.
+    #[prost(message, repeated, tag = "3")]
+    pub ends: ::prost::alloc::vec::Vec<AddressSpan>,
+    /// The destination saw one of these as the source.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub seen_as: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint32, repeated, tag = "6")]
+    pub ports: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressSpan {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub first: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub last: ::prost::bytes::Bytes,
+}
+/// An address got or lost a holder.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddressChange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub address: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub wall_ms: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowAnswer {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
+    /// The node's clock when it answered. The records' ages count back from it.
+    #[prost(uint64, tag = "3")]
+    pub now_wall_ms: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub records: ::prost::alloc::vec::Vec<FlowRecord>,
+    /// Without nodes and messages.
+    #[prost(message, repeated, tag = "5")]
+    pub gaps: ::prost::alloc::vec::Vec<FlowGap>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlowAnswerResponse {}
+/// What an agent appends to its disk after each reading of the kernel's counters.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowWindow {
+    /// The end of the window before, and its own. The records' ages count back from its end.
+    #[prost(uint64, tag = "1")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub until_wall_ms: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub records: ::prost::alloc::vec::Vec<FlowRecord>,
+    /// The kernel did not record during all of it.
+    #[prost(bool, tag = "4")]
+    pub is_incomplete: bool,
+    /// The allowed and the denied calls that full sets had no room for.
+    #[prost(uint64, tag = "5")]
+    pub missed: u64,
+    #[prost(uint64, tag = "6")]
+    pub missed_denials: u64,
+}
+/// The calls of one address to one port of another.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlowRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub source: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub destination: ::prost::bytes::Bytes,
+    /// Empty = the source was not translated.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub seen_as: ::prost::bytes::Bytes,
+    #[prost(string, tag = "4")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "5")]
+    pub port: u32,
+    #[prost(enumeration = "FlowStage", tag = "6")]
+    pub stage: i32,
+    #[prost(uint64, tag = "7")]
+    pub calls: u64,
+    /// The age of the last call, and how long before it the first one may have been.
+    #[prost(uint64, tag = "8")]
+    pub age_ms: u64,
+    #[prost(uint64, tag = "9")]
+    pub span_ms: u64,
+    /// In an answer: the place of the selector that it matched.
+    #[prost(uint32, tag = "10")]
+    pub selector: u32,
+}
+/// Where on its way a call was counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FlowStage {
+    /// Behind all rules of the node, or of the destination pod.
+    Passed = 0,
+    /// On its way to a pod that may yet deny it by the rules inside it.
+    Sent = 1,
+    Denied = 2,
+    Audited = 3,
+}
+impl FlowStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Passed => "FLOW_STAGE_PASSED",
+            Self::Sent => "FLOW_STAGE_SENT",
+            Self::Denied => "FLOW_STAGE_DENIED",
+            Self::Audited => "FLOW_STAGE_AUDITED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FLOW_STAGE_PASSED" => Some(Self::Passed),
+            "FLOW_STAGE_SENT" => Some(Self::Sent),
+            "FLOW_STAGE_DENIED" => Some(Self::Denied),
+            "FLOW_STAGE_AUDITED" => Some(Self::Audited),
+            _ => None,
+        }
+    }
+}
+pub mod flows_client {
+    use crate::rpc;
+    #[derive(Clone, Debug)]
+    pub struct FlowsClient<T>(tonic::client::Grpc<T>);
+    impl<T: rpc::Transport> FlowsClient<T> {
+        pub fn new(channel: T) -> Self {
+            Self(tonic::client::Grpc::new(channel))
+        }
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.max_decoding_message_size(bytes))
+        }
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.max_encoding_message_size(bytes))
+        }
+        /// The connections of a period, summed up by their ends, port and verdict. Only the leader answers.
+        pub async fn list_flows(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFlowsRequest>,
+        ) -> rpc::Reply<super::ListFlowsResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Flows/ListFlows",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        /// Who may have been behind a node's address in a line of a log: the node, or a pod that it masqueraded.
+        pub async fn list_callers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListCallersRequest>,
+        ) -> rpc::Reply<super::ListCallersResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Flows/ListCallers",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+        /// The leader's questions to an agent that records flows.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::WatchFlowQueriesRequest>,
+        ) -> rpc::Reply<tonic::Streaming<super::FlowQuery>> {
+            rpc::ready(&mut self.0).await?;
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Flows/Watch",
+            );
+            self.0
+                .server_streaming(
+                    request.into_request(),
+                    path,
+                    tonic_prost::ProstCodec::default(),
+                )
+                .await
+        }
+        /// The agent's answer to one of them.
+        pub async fn answer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FlowAnswer>,
+        ) -> rpc::Reply<super::FlowAnswerResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Flows/Answer",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+    }
+}
+pub mod flows_server {
+    use crate::rpc;
+    use tonic::codegen::*;
+    #[async_trait]
+    pub trait Flows: Send + Sync + 'static {
+        async fn list_flows(
+            &self,
+            request: tonic::Request<super::ListFlowsRequest>,
+        ) -> rpc::Reply<super::ListFlowsResponse>;
+        async fn list_callers(
+            &self,
+            request: tonic::Request<super::ListCallersRequest>,
+        ) -> rpc::Reply<super::ListCallersResponse>;
+        type WatchStream: tokio_stream::Stream<
+                Item = Result<super::FlowQuery, tonic::Status>,
+            >
+            + Send
+            + 'static;
+        async fn watch(
+            &self,
+            request: tonic::Request<super::WatchFlowQueriesRequest>,
+        ) -> rpc::Reply<Self::WatchStream>;
+        async fn answer(
+            &self,
+            request: tonic::Request<super::FlowAnswer>,
+        ) -> rpc::Reply<super::FlowAnswerResponse>;
+    }
+    #[derive(Debug)]
+    pub struct FlowsServer<T>(Arc<T>, rpc::Limits);
+    impl<T> FlowsServer<T> {
+        pub fn new(service: T) -> Self {
+            Self(Arc::new(service), rpc::Limits::default())
+        }
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.1.decoding = Some(bytes);
+            self
+        }
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.1.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for FlowsServer<T> {
+        fn clone(&self) -> Self {
+            Self(Arc::clone(&self.0), self.1)
+        }
+    }
+    impl<T> tonic::server::NamedService for FlowsServer<T> {
+        const NAME: &'static str = "berth.v1.Flows";
+    }
+    impl<T: Flows> Service<http::Request<tonic::body::Body>> for FlowsServer<T> {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = rpc::HttpFuture;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
+            let Self(service, limits) = self.clone();
+            match request.uri().path() {
+                "/berth.v1.Flows/ListFlows" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_flows(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/ListCallers" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_callers(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/Watch" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.watch(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
+                }
+                "/berth.v1.Flows/Answer" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .answer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                _ => rpc::unimplemented(),
+            }
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CapacityRequest {
     /// "ecs.g7.4xlarge". Refused if it is in no catalogue; the refusal names near ones.
@@ -4293,6 +4854,9 @@ pub struct Node {
     /// Where other nodes send the packets for its pods. Absent = its agent has not reported one.
     #[prost(message, optional, tag = "180")]
     pub endpoint: ::core::option::Option<NodeEndpoint>,
+    /// Those of its endpoint, and on the leader also those that Kubernetes reports.
+    #[prost(string, repeated, tag = "730")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetVSwitchRequest {
@@ -5227,7 +5791,7 @@ pub struct WhoHasRequest {
     pub stale: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WhoHasResponse {
     #[prost(string, tag = "1")]
     pub address: ::prost::alloc::string::String,
@@ -5269,6 +5833,9 @@ pub struct WhoHasResponse {
     /// Of a cooling or held address: the holding that ended when this state began, if that event is kept.
     #[prost(message, optional, tag = "580")]
     pub last_holding: ::core::option::Option<Holding>,
+    /// Set if it is, or was, a node's address: the node, and the pods that it masqueraded. Flows/ListCallers narrows them.
+    #[prost(message, optional, tag = "730")]
+    pub callers: ::core::option::Option<Callers>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {

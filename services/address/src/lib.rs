@@ -7,7 +7,7 @@ pub mod parse;
 mod range;
 mod subnet;
 
-pub use number::{MAPPED_LAST, address, number};
+pub use number::{MAPPED_LAST, address, from_octets, number, octets};
 pub use range::{merge, without};
 
 use ipnet::IpNet;

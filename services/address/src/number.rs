@@ -20,6 +20,21 @@ pub fn address(number: u128) -> IpAddr {
     }
 }
 
+/// The address' 4 or 16 bytes, in network order.
+pub fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(v4) => v4.octets().into(),
+        IpAddr::V6(v6) => v6.octets().into(),
+    }
+}
+
+/// None unless there are 4 or 16 bytes.
+pub fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
+    let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

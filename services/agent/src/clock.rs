@@ -1,7 +1,8 @@
-//! The one clock of a node that goes on while it sleeps, and the id of the boot in which it counts.
+//! The node's clocks, and the id of its boot.
 
 use std::fs;
 use std::io;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -14,6 +15,12 @@ pub fn boot_time_ms() -> u64 {
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0); // the boot-time clock is never negative
     let milliseconds = u64::try_from(now.tv_nsec / 1_000_000).unwrap_or(0); // nor is its fraction
     seconds * 1_000 + milliseconds
+}
+
+/// The wall clock, in ms since 1970.
+pub fn wall_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.unwrap_or_default().as_millis() as u64
 }
 
 pub fn boot_id() -> io::Result<String> {

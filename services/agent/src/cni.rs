@@ -70,6 +70,7 @@ impl Service {
             scanner: self.parts.scanner,
             cluster: self.parts.cluster,
             announcer: self.parts.announcer,
+            flows: self.parts.flows,
             client: match &traceparent {
                 Some(traceparent) => client.traced(traceparent),
                 None => client,

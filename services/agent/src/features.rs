@@ -6,6 +6,7 @@ mod egress;
 mod enis;
 pub mod fast_path;
 mod firewall;
+pub mod flows;
 pub mod health;
 mod overlay;
 mod peers;
@@ -31,7 +32,7 @@ use crate::session::Session;
 use crate::watch::Streams;
 
 /// All features, in the order of their findings. The servers get only the first twenty findings.
-const FEATURES: [Feature; 12] = [
+const FEATURES: [Feature; 13] = [
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
     Feature(upkeep::reconcilers, cleanup::remove_pods),
@@ -43,6 +44,7 @@ const FEATURES: [Feature; 12] = [
     Feature(bgp::reconcilers, bgp::remove),
     Feature(announce::reconcilers, announce::remove),
     Feature(egress::reconcilers, berth_datapath::egress::remove),
+    Feature(flows::reconcilers, berth_datapath::flows::remove),
     Feature(health::reconcilers, NOTHING),
     Feature(peers::reconcilers, NOTHING),
 ];
@@ -69,6 +71,8 @@ pub struct Parts {
     pub announcer: &'static announce::Announcer,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
+    /// None = the node records no flows.
+    pub flows: Option<&'static flows::Flows>,
     /// The last problems of each reconciler, by its place in the list.
     pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,
     pub state_dir: PathBuf,

@@ -83,6 +83,16 @@ impl Journal {
         Ok((journal, records))
     }
 
+    /// The length of the file.
+    pub fn bytes(&self) -> u64 {
+        self.length
+    }
+
+    /// False once somebody has deleted the file.
+    pub fn is_on_disk(&self) -> bool {
+        self.path.exists()
+    }
+
     /// One record more, on the disk when this returns. After an error it is not there.
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
         self.add(record, File::sync_data)

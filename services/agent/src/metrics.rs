@@ -158,8 +158,8 @@ impl Metrics {
 
     /// Adds what the kernel has counted.
     pub fn denied(&self, denials: &Denials) {
-        self.denied.with(&["ingress"]).add(denials.ingress_packets);
-        self.denied.with(&["egress"]).add(denials.egress_packets);
+        self.denied.with(&["ingress"]).add(denials.ingress.total);
+        self.denied.with(&["egress"]).add(denials.egress.total);
     }
 
     fn text(&self, parts: &'static Parts) -> String {

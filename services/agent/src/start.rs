@@ -19,6 +19,7 @@ use crate::cni::spool::Spool;
 use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
+use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
 use crate::features::policy::{self, Policy};
 use crate::features::services::Services;
@@ -178,6 +179,9 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
     parts.pods.flush_or_warn();
     parts.announcer.stop().await;
+    if let Some(flows) = parts.flows {
+        flows.stop().await;
+    }
     match drained {
         Ok(ended) => Ok(ended?),
         Err(_) => Ok(()),
@@ -207,7 +211,16 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
         arguments.bgp_route_table,
     )?);
     let services = Services::open(host, &settings, arguments, node, streams);
-    let (mode, config) = (settings.policy, eni_config(arguments)?);
+    let open_flows = || {
+        leak(Flows::open(
+            state_dir,
+            arguments.flows_size_mib << 20,
+            &settings,
+        ))
+    };
+    let flows = arguments.flows.then(open_flows);
+    let mode = settings.policy;
+    let config = eni_config(arguments)?;
     let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
     let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
     let parts = Parts {
@@ -230,6 +243,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
         policy: leak(policy),
         services: leak(services),
         streams,
+        flows,
         findings: Default::default(),
         state_dir: state_dir.clone(),
         is_auto: arguments.data_path == DataPath::Auto,
@@ -238,7 +252,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     Ok((leak(parts), asked))
 }
 
-/// Follows routes, policies and Services. Returns the certificates of all clients, for their renewal.
+/// Follows routes, policies, Services and the queries for flows. Returns the certificates of all clients, for their renewal.
 fn spawn_streams(
     parts: &'static Parts,
     metrics: &'static Metrics,
@@ -263,12 +277,20 @@ fn spawn_streams(
     if let Some(mode) = policy.mode {
         tokio::spawn(watch::run(policy, connect()?, session, streams));
         tokio::spawn(policy::local::run(policy));
-        let count = |denials: &_| metrics.denied(denials);
+        let count = |denials: &_| {
+            metrics.denied(denials);
+            if let Some(flows) = parts.flows {
+                flows.add_denials(denials);
+            }
+        };
         tokio::spawn(policy::report::run(policy, session, count, mode));
     }
     if services.is_on() {
         let handler = ServiceHandler(parts);
         tokio::spawn(watch::run(handler, connect()?, session, streams));
+    }
+    if let Some(flows) = parts.flows {
+        tokio::spawn(flows::queries::serve(flows, connect()?, session));
     }
     Ok(certificates)
 }

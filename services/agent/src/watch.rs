@@ -24,10 +24,10 @@ use crate::session::state::Right;
 use status::Status;
 use updates::Updates;
 
-const OPENED_WITHIN: Duration = Duration::from_secs(5);
+pub const OPENED_WITHIN: Duration = Duration::from_secs(5);
 /// Between two tries to open a stream.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
+pub const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
 /// What differs between the resources.
 pub trait Handler {
@@ -106,7 +106,7 @@ pub async fn run<H: Handler>(
 }
 
 /// A new node is registered only by its first session.
-async fn wait_for_session(session: &Session) {
+pub async fn wait_for_session(session: &Session) {
     let mut state = session.state.subscribe();
     let opened = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
     drop(timeout(OPENED_WITHIN, opened).await);

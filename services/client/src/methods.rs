@@ -6,6 +6,7 @@ use berth_proto::v1::admin_client::AdminClient;
 use berth_proto::v1::allocator_client::AllocatorClient;
 use berth_proto::v1::checks_client::ChecksClient;
 use berth_proto::v1::facts_client::FactsClient;
+use berth_proto::v1::flows_client::FlowsClient;
 use berth_proto::v1::network_client::NetworkClient;
 use berth_proto::v1::network_policies_client::NetworkPoliciesClient;
 use berth_proto::v1::recovery_client::RecoveryClient;
@@ -373,6 +374,8 @@ streams! {
     watch_policies = NetworkPoliciesClient.watch(WatchPoliciesRequest) -> PolicyUpdate;
     /// The cluster's Services, then their changes. The deadline is for the first answer, not for the stream.
     watch_services = ServicesClient.watch(WatchServicesRequest) -> ServiceUpdate;
+    /// The leader's queries for a node's flows. The deadline is for the stream's beginning.
+    watch_flow_queries = FlowsClient.watch(WatchFlowQueriesRequest) -> FlowQuery;
 }
 
 impl Client {
@@ -386,6 +389,15 @@ impl Client {
         })
         .boxed()
     }
+}
+
+calls! { Flows:
+    /// The connections of a period.
+    list_flows = ListFlows(ListFlowsRequest) -> ListFlowsResponse, REPEATABLE;
+    /// Who may have been behind nodes' addresses.
+    list_callers = ListCallers(ListCallersRequest) -> ListCallersResponse, REPEATABLE;
+    /// An agent's answer to a query.
+    answer_flow_query = Answer(FlowAnswer) -> FlowAnswerResponse, REPEATABLE;
 }
 
 calls! { NetworkPolicies:

@@ -4,15 +4,18 @@ use prost_reflect::{DescriptorPool, MethodDescriptor};
 use std::sync::LazyLock;
 
 /// Nodes and the operator speak gRPC.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "Admin",
     "Usage",
     "Claims",
     "Policies",
     "Checks",
     "NetworkPolicies",
+    "Flows",
 ];
-const NODES_METHODS: [&str; 2] = [
+const NODES_METHODS: [&str; 4] = [
+    "berth.v1.Flows.Watch",
+    "berth.v1.Flows.Answer",
     "berth.v1.NetworkPolicies.Watch",
     "berth.v1.NetworkPolicies.Report",
 ];

@@ -3,6 +3,7 @@ import { call, pause, repeat, request, session, takeToken } from "./api.js";
 import { bgp } from "./bgp.js";
 import { denials } from "./denials.js";
 import { fill, go, h, say, section } from "./dom.js";
+import { flows } from "./flows.js";
 import { historyPage } from "./history.js";
 import { holdingsPage } from "./holdings.js";
 import { attention, claims, cluster, nodes, search } from "./lists.js";
@@ -28,6 +29,7 @@ const PAGES = {
   cluster,
   denials,
   eni,
+  flows,
   node,
   nodes,
   pod,

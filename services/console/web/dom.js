@@ -1,7 +1,7 @@
 // The parts that pages are made of. A string always becomes a text node, never markup.
 import { read, repeat } from "./api.js";
 
-const SVG = ["svg", "rect", "line", "polyline", "polygon", "text", "title"];
+const SVG = ["svg", "rect", "line", "polyline", "polygon", "path", "g", "text", "title"];
 
 const nodes = (children) => children.flat(Infinity).filter((child) => child || child === 0);
 
@@ -56,6 +56,8 @@ export function time(ms) {
   const local = new Date(+ms - new Date(+ms).getTimezoneOffset() * 60_000);
   return (+ms && local.toJSON()?.slice(0, 19).replace("T", " ")) || "";
 }
+
+export const utc = (ms) => (+ms ? new Date(+ms).toISOString() : null);
 
 export const moment = (text) => (text ? Math.max(1, new Date(text).getTime()) : undefined);
 

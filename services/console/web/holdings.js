@@ -2,10 +2,26 @@
 import { parseRange } from "./address.js";
 import { read } from "./api.js";
 import { download, save } from "./csv.js";
-import { button, count, field, fill, form, go, h, href, link, moment, section, table, time, timeField } from "./dom.js";
+import {
+  button,
+  count,
+  field,
+  fill,
+  form,
+  go,
+  h,
+  href,
+  link,
+  moment,
+  section,
+  table,
+  time,
+  timeField,
+  utc,
+} from "./dom.js";
 import { hints, sentence } from "./hints.js";
 import { compare } from "./inventory.js";
-import { addressLink, beginning, chart, holder, holderLink } from "./lanes.js";
+import { addressLink, beginning, chart, holder, holderLink, workload } from "./lanes.js";
 
 const HOLDINGS_MAX = 50_000;
 const STANDING_MAX = 200;
@@ -23,6 +39,13 @@ const FILTERS = {
   vswitch: ["Subnet"],
   cluster: ["Cluster"],
 };
+// What a lane may stand for.
+const LANES_BY = {
+  __proto__: null,
+  address: { plural: "Addresses", key: (one) => one.address },
+  holder: { plural: "Holders", key: (one) => `${one.cluster}/${holder(one)}` },
+  workload: { plural: "Workloads", key: (one) => `${one.cluster}/${workload(one)}` },
+};
 const COLUMNS = {
   Address: addressLink,
   Kind: (one) => one.kind,
@@ -38,7 +61,6 @@ const EXPORTED = `address kind holder node vswitch from until end_cause cluster 
 const { compare: byName } = new Intl.Collator("en", { numeric: true });
 
 const warnings = (sentences) => [...new Set(sentences)].map((text) => h("p.warn", text));
-const utc = (ms) => (+ms ? new Date(+ms).toISOString() : null);
 
 export function holdingsLink({ from_wall_ms: from, until_wall_ms: until, ...names }, text) {
   return h("a", { href: href("holdings", { ...names, from, until }) }, text);
@@ -89,10 +111,11 @@ function exportButtons(filter, { holdings }, leftOut) {
   return [button("Export CSV", csv), button("Export JSON", json)];
 }
 
-function lanesOf(holdings, byHolder) {
-  const lanes = [...Map.groupBy(holdings, (one) => (byHolder ? `${one.cluster}/${holder(one)}` : one.address))];
-  const keyed = lanes.map(([name, lane]) => ({ lane, key: byHolder ? name : parseRange(name).first }));
-  return keyed.sort((one, other) => (byHolder ? byName : compare)(one.key, other.key)).map(({ lane }) => lane);
+function lanesOf(holdings, by) {
+  const isByAddress = by === "address";
+  const lanes = [...Map.groupBy(holdings, LANES_BY[by].key)];
+  const keyed = lanes.map(([name, lane]) => ({ lane, key: isByAddress ? parseRange(name).first : name }));
+  return keyed.sort((one, other) => (isByAddress ? compare : byName)(one.key, other.key)).map(({ lane }) => lane);
 }
 
 // What the axis spans. The server's clock may be ahead of the browser's.
@@ -103,27 +126,27 @@ function periodOf(filter, holdings) {
 }
 
 // The chart and the table show some lanes at a time. The export has all.
-function view(filter, answer, byHolder) {
+function view(filter, answer, by) {
   const { holdings, gaps, isCut } = answer;
   const leftOut = gaps.map((gap) => gap.message);
   if (isCut) leftOut.push("more holdings match than the console reads; narrow the question, or use berthctl holdings");
-  const lanes = lanesOf(holdings, byHolder);
+  const lanes = lanesOf(holdings, by);
   const period = periodOf(filter, holdings);
   const content = h("div");
   const status = h("span", { role: "status" });
   const previous = button("Previous", () => turn(-LANES));
   const next = button("Next", () => turn(LANES));
   let start = 0;
-  function turn(by) {
-    start += by;
+  function turn(step) {
+    start += step;
     const shown = lanes.slice(start, start + LANES);
     const rows = shown.flat();
     const more = rows.length > ROWS_MAX && h("p.warn", `The table ends after ${ROWS_MAX} rows. The export has all.`);
-    fill(content, chart(shown, { period, gaps, byHolder }), table(COLUMNS, rows.slice(0, ROWS_MAX)), more);
+    fill(content, chart(shown, { period, gaps, by }), table(COLUMNS, rows.slice(0, ROWS_MAX)), more);
     previous.disabled = start === 0;
     next.disabled = start + LANES >= lanes.length;
     const range = `${count(start + 1)} to ${count(start + shown.length)} of ${count(lanes.length)}`;
-    fill(status, `${byHolder ? "Holders" : "Addresses"} ${range}`);
+    fill(status, `${LANES_BY[by].plural} ${range}`);
   }
   turn(0);
   const total = h("b", `${count(holdings.length)} ${holdings.length === 1 ? "holding" : "holdings"}`);
@@ -135,7 +158,12 @@ function view(filter, answer, byHolder) {
 export function holdingsPage({ from, until, lanes, ...query }) {
   const names = Object.fromEntries(Object.keys(FILTERS).map((name) => [name, query[name]?.trim()]));
   const filter = { ...names, from_wall_ms: from, until_wall_ms: until };
-  const choices = ["address", "holder"].map((one) => h("option", { selected: one === lanes }, one));
+  // A workload's pods take ever new addresses, so a page of their lanes would show only a part of its time.
+  const by = LANES_BY[lanes] ? lanes : names.workload ? "workload" : "address";
+  const choices = [
+    h("option", { value: "" }, "automatic"),
+    Object.keys(LANES_BY).map((one) => h("option", { selected: one === lanes }, one)),
+  ];
   const span = ([text, ms]) =>
     button(text, ({ target }) =>
       go("holdings", { ...Object.fromEntries(new FormData(target.form)), from: Date.now() - ms, until: "" }),
@@ -153,7 +181,7 @@ export function holdingsPage({ from, until, lanes, ...query }) {
   );
   question.lastChild.before(...Object.entries(SPANS).map(span));
   const render = async (answer) => {
-    if (answer.holdings.length > 0) return view(filter, answer, lanes === "holder");
+    if (answer.holdings.length > 0) return view(filter, answer, by);
     const gaps = answer.gaps.map((gap) => sentence(gap.message));
     return [h("p.muted", "No holding matches."), warnings([...gaps, ...(await hints(filter))])];
   };
@@ -168,7 +196,7 @@ export function holdingsPage({ from, until, lanes, ...query }) {
 export function holdingsOf(filter, title) {
   const render = (answer) =>
     answer.holdings.length > 0
-      ? [view(filter, answer, false), holdingsLink(filter, "Choose a period")]
+      ? [view(filter, answer, "address"), holdingsLink(filter, "Choose a period")]
       : h("p.muted", "The retained history has none.");
   return section(title, loaded(filter, HOLDINGS_MAX, render));
 }

@@ -10,7 +10,7 @@ const PARTS_MAX = 256;
 export const compare = (one, other) => (one < other ? -1 : one > other ? 1 : 0);
 
 // `get` is `read`, or fails once nobody waits for the answer.
-async function everyPage(get, method, fields, key) {
+export async function everyPage(get, method, fields, key) {
   let [items, page_token] = [[], ""];
   do {
     const page = await get(method, { ...fields, page_size: PAGE_SIZE, page_token });

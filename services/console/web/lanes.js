@@ -9,11 +9,14 @@ const STEPS = [
   [DAY, [1, 2, 7, 14, 30, 90]],
 ].flatMap(([unit, counts]) => counts.map((count) => count * unit));
 const TICKS_MAX = 7;
+const BARS_MAX = 300;
 const LEGEND = { pod: "pod", claim: "kept for a claim", reservation: "reservation", node: "node", gap: "no history" };
 
 export function holder({ kind, namespace, pod, container_id, claim, owner, node }) {
   return { claim, reservation: owner, node }[kind] ?? (pod ? `${namespace}/${pod}` : container_id.slice(0, 12));
 }
+
+export const workload = (one) => (one.workload ? `${one.namespace}/${one.workload}` : holder(one));
 
 function holderPage(one) {
   const name = { pod: one.pod && `${one.cluster}/${holder(one)}`, claim: one.claim, node: one.node }[one.kind];
@@ -52,24 +55,40 @@ function rows(holdings) {
   return all;
 }
 
-// Each lane is a list of holdings, oldest first.
-export function chart(lanes, { period, gaps, byHolder }) {
+// Joins the holdings of a row that are too short to be seen, so that a busy workload needs few bars.
+function runs(row, shortestMs) {
+  const all = [];
+  for (const one of row) {
+    const run = all.at(-1);
+    if (run && end(one) - run[0].from_wall_ms < shortestMs) run.push(one);
+    else all.push([one]);
+  }
+  return all;
+}
+
+// Each lane is a list of holdings, oldest first. `by` is what they share: "address", "holder" or "workload".
+export function chart(lanes, { period, gaps, by }) {
   const percent = (ms) => 100 * Math.min(1, Math.max(0, (ms - period.from) / (period.until - period.from)));
   const place = (from, until) => ({ left: `${percent(from)}%`, width: `${percent(until) - percent(from)}%` });
-  const bar = (one) => {
-    const until = time(one.until_wall_ms);
-    const ending = until ? `until ${until} (${one.end_cause})` : "still held";
-    const title = `${one.address}: ${one.kind} ${holder(one)}, from ${beginning(one)}, ${ending}`;
+  const bar = (run) => {
+    const { until_wall_ms, end_cause } = run.at(-1);
+    const one = { ...run[0], until_wall_ms };
+    const until = time(until_wall_ms);
+    const ending = until ? `until ${until} (${end_cause})` : "still held";
+    const others = run.length > 1 ? ` and ${run.length - 1} more` : "";
+    const title = `${one.address}: ${one.kind} ${holder(one)}${others}, from ${beginning(one)}, ${ending}`;
     const earlier = one.began_earlier || +one.from_wall_ms < period.from ? ".earlier" : "";
     const later = end(one) > period.until ? ".later" : "";
     const style = place(+one.from_wall_ms, end(one));
     // The table has the same links for the keyboard.
     const attributes = { href: holderPage(one), tabindex: -1, title, style, "data-kind": one.kind };
-    return h(`a.holding${earlier}${later}`, attributes, byHolder ? one.address : holder(one));
+    return h(`a.holding${earlier}${later}`, attributes, by === "holder" ? one.address : holder(one));
   };
   const lane = (holdings) => {
-    const tracks = rows(holdings).map((row) => h("div.track", row.map(bar)));
-    return h("div.lane", h("div", (byHolder ? holderLink : addressLink)(holdings[0])), h("div", tracks));
+    const shortestMs = by === "workload" ? (period.until - period.from) / BARS_MAX : 0;
+    const tracks = rows(holdings).map((row) => h("div.track", runs(row, shortestMs).map(bar)));
+    const name = { address: addressLink, holder: holderLink, workload }[by](holdings[0]);
+    return h("div.lane", h("div", name), h("div", tracks));
   };
   const missing = gaps.filter((gap) => +gap.until_wall_ms > period.from);
   const axis = h(

@@ -1,7 +1,9 @@
 // The pages that are one table.
-import { call, readLeader } from "./api.js";
-import { count, facts, h, link, links, live, paged, section, table, time } from "./dom.js";
+import { call, read, readLeader } from "./api.js";
+import { count, facts, h, link, live, paged, section, table, time, utc } from "./dom.js";
 import { timeline } from "./history.js";
+import { everyPage } from "./inventory.js";
+import { liveList, rangesOf } from "./list.js";
 import { refusals } from "./refusals.js";
 import { claimEnd } from "./things.js";
 
@@ -61,53 +63,91 @@ export function attention() {
 }
 
 const CLAIMS = {
-  Claim: (one) => link("claim", one.name),
-  Addresses: (one) => links("address", one.addresses),
-  State: (one) => one.state,
-  Node: (one) => link("node", one.node),
-  "Release policy": (one) => one.policy,
-  Ends: claimEnd,
+  Claim: ["name", (one) => link("claim", one.name)],
+  Addresses: ["first", (one) => addressLinks(one.addresses)],
+  Subnet: ["vswitch", (one) => link("vswitch", one.vswitch)],
+  State: ["state", (one) => one.state],
+  Node: ["node", (one) => link("node", one.node)],
+  "Release policy": ["policy", (one) => one.policy],
+  Ends: ["ends", claimEnd],
 };
 
+const NODES = {
+  Node: ["name", (one) => link("node", one.name)],
+  Addresses: ["first", (one) => addressLinks(one.addresses)],
+  Health: ["rank", ({ level, health }) => h(`span.${level}`, health)],
+  Zone: ["zone", (one) => one.zone],
+  Pool: ["pool", (one) => one.pool],
+  Pods: ["pods", (one) => count(one.pods)],
+  "Warm addresses": ["warm", (one) => count(one.warm)],
+};
+// The worst first.
+const LEVELS = ["bad", "warn", "muted", "good"];
+
+const addressLinks = (addresses) => addresses.map((address) => h("div.address", link("address", address)));
+
+// Adds what a list sorts and filters addresses by.
+function withAddresses(row) {
+  const ranges = rangesOf(row.addresses);
+  return { ...row, ranges, first: ranges[0]?.first };
+}
+
 function expiring() {
+  const cells = Object.fromEntries(Object.entries(CLAIMS).map(([name, [, cell]]) => [name, cell]));
   const soonestFirst = (all) =>
     table(
-      CLAIMS,
+      cells,
       all.sort((one, other) => one.ends_in_ms - other.ends_in_ms),
       "None.",
     );
   return section(
     "Claims that end within a week",
-    paged("Admin/ListClaims", { ending_within_ms: WEEK_MS }, "claims", soonestFirst),
+    h("div.names", paged("Admin/ListClaims", { ending_within_ms: WEEK_MS }, "claims", soonestFirst)),
   );
 }
 
 export function claims() {
-  return [
-    "Claims",
-    expiring(),
-    section(
-      "All claims",
-      paged("Admin/ListClaims", {}, "claims", (all) => table(CLAIMS, all, "No pod has a static address.")),
-    ),
-  ];
+  const options = {
+    fileName: "claims",
+    columns: CLAIMS,
+    exported: ["name", "addresses", "vswitch", "state", "node", "policy", "ends", "description"],
+    none: "No pod has a static address.",
+  };
+  const row = (one) => withAddresses({ ...one, ends: one.ends_in_ms && utc(Date.now() + +one.ends_in_ms) });
+  const load = async () => ({ rows: (await everyPage(read, "Admin/ListClaims", {}, "claims")).map(row) });
+  return ["Claims", expiring(), section("All claims", liveList(options, load))];
+}
+
+// Only the leader hears the agents, so a follower calls no node healthy.
+function health(findings = [], session, isKnown) {
+  const reasons = [...new Set(findings.map(({ reason }) => reason))].join(", ");
+  if (findings.some(({ severity }) => severity === "error")) return ["bad", reasons];
+  if (reasons) return ["warn", reasons];
+  if (!session) return ["muted", "no agent"];
+  if (session.state !== "open") return ["bad", "agent silent"];
+  return isKnown ? ["good", "healthy"] : ["muted", "unknown"];
+}
+
+async function nodeRows() {
+  const [all, sessions, { warnings, complete, reports_pending }] = await Promise.all([
+    everyPage(readLeader, "Admin/ListNodes", {}, "nodes"),
+    everyPage(read, "Admin/ListSessions", {}, "sessions"),
+    readLeader("Usage/ListWarnings"),
+  ]);
+  const findings = Map.groupBy(warnings, ({ kind, name }) => kind === "Node" && name);
+  const sessionOf = new Map(sessions.map((session) => [session.node, session]));
+  const rows = all.map(({ name, addresses, zone, pool, allocations, idle }) => {
+    const [level, text] = health(findings.get(name), sessionOf.get(name), complete && !reports_pending);
+    const rank = `${LEVELS.indexOf(level)} ${text}`;
+    return withAddresses({ name, addresses, level, health: text, rank, zone, pool, pods: allocations, warm: idle });
+  });
+  return { rows };
 }
 
 export function nodes() {
-  const columns = {
-    Node: (one) => link("node", one.name),
-    Zone: (one) => one.zone,
-    Pool: (one) => one.pool,
-    Pods: (one) => one.allocations,
-    "Warm addresses": (one) => one.idle,
-  };
-  return [
-    "Nodes",
-    section(
-      "",
-      paged("Admin/ListNodes", {}, "nodes", (all) => table(columns, all, "No node is registered.")),
-    ),
-  ];
+  const exported = ["name", "addresses", "health", "zone", "pool", "pods", "warm"];
+  const options = { fileName: "nodes", columns: NODES, exported, none: "No node is registered." };
+  return ["Nodes", section("", liveList(options, nodeRows))];
 }
 
 async function members() {

@@ -81,7 +81,7 @@ function follow({ vswitch, subnet }, list, show) {
   refusal.ariaBusy = true;
   repeat(refusal, 2000, async () => {
     const begun = performance.now();
-    if (begun < restsUntil || list.body.querySelector(":focus-visible")) return;
+    if (begun < restsUntil || list.list.body.querySelector(":focus-visible")) return;
     try {
       const { revision } = await call("Admin/ClusterStatus");
       if (revision !== shownRevision) show(await inventory(vswitch, subnet, isWanted));

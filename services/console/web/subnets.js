@@ -1,10 +1,35 @@
 // The first page: all subnets, fullest first.
 import { read, readLeader, session } from "./api.js";
-import { count, h, href, live, section, table, tags } from "./dom.js";
+import { count, h, href, live, section, tags } from "./dom.js";
 import { bar, part, runsOut } from "./forecast.js";
+import { liveList, rangesOf } from "./list.js";
+
+const COLUMNS = {
+  Subnet: [
+    "subnet",
+    ({ forecast, vswitch, cidr }) => [
+      h("a", { href: href("vswitch", { name: vswitch, cidr }) }, vswitch),
+      h("small", part(forecast) || cidr),
+    ],
+  ],
+  Zone: ["zone", (one) => one.zone],
+  Used: ["used_percent", bar],
+  "Runs out": ["full_in_days", (one) => runsOut(one, one.indexing)],
+  Tags: ["tags", (one) => tags(one.forecast.tags)],
+};
 
 export function subnets() {
-  return ["Subnets", live(warnings, 15_000), section("", live(bars, 3000))];
+  const creator = session.may_change ? "Create" : "An administrator can create";
+  const options = {
+    fileName: "subnets",
+    columns: COLUMNS,
+    key: "used_percent",
+    direction: -1,
+    exported: ["subnet", "cidr", "zone", "used", "usable", "used_percent", "full_in_days", "tags"],
+    text: ({ subnet, cidr, zone, tags }) => [subnet, cidr, zone, tags].join(" "),
+    none: `There is no subnet yet. ${creator} one with: berthctl vswitch create NAME --zone ZONE --cidr CIDR`,
+  };
+  return ["Subnets", live(warnings, 15_000), section("", liveList(options, rows, 3000))];
 }
 
 async function warnings() {
@@ -22,20 +47,15 @@ async function warnings() {
   );
 }
 
-async function bars() {
+async function rows() {
   const { forecasts, indexing } = await read("Usage/ListForecasts");
-  const columns = {
-    Subnet: (one) => [
-      h("a", { href: href("vswitch", { name: one.vswitch, cidr: one.cidr }) }, one.vswitch),
-      h("small", part(one) || one.cidr),
-    ],
-    Zone: (one) => one.zone,
-    Used: bar,
-    "Runs out": (one) => runsOut(one, indexing),
-    Tags: (one) => tags(one.tags),
-  };
-  return table(columns, forecasts, [
-    `There is no subnet yet. ${session.may_change ? "Create" : "An administrator can create"} one with `,
-    h("code", "berthctl vswitch create NAME --zone ZONE --cidr CIDR"),
-  ]);
+  const row = (one) => ({
+    ...one,
+    forecast: one,
+    indexing,
+    subnet: one.vswitch,
+    ranges: rangesOf([one.cidr]),
+    tags: Object.entries(one.tags).map((tag) => tag.join("=")).sort().join(" "),
+  });
+  return { rows: forecasts.map(row) };
 }

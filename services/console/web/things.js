@@ -1,6 +1,7 @@
 // The pages of one address, pod, node, claim or ENI: what is true now, and its timeline.
 import { around, parseCidr } from "./address.js";
 import { read, readLeader } from "./api.js";
+import { callers, narrowing } from "./callers.js";
 import { recentDenials } from "./denials.js";
 import {
   facts,
@@ -29,22 +30,31 @@ import { refusals } from "./refusals.js";
 
 const MARKS = { good: "✓ ", warn: "Waits: ", muted: "Then: " };
 
-export async function address({ name, at }) {
-  const { address } = await read("Admin/WhoHas", { address: name });
+export async function address({ name, at, peer, port }) {
+  const first = await readLeader("Admin/WhoHas", { address: name, at_wall_ms: at });
+  const { address } = first;
+  const question = { address, at, peer, port };
   const ask = form(timeField("Who had it at", "at", at), "Ask", (said) =>
-    go("address", { name: address, at: moment(said.at) }),
+    go("address", { name: address, at: moment(said.at), peer, port }),
   );
   return [
     address,
     section(
       at ? `At ${time(at)}` : "Now",
-      live(() => holder(address, at)),
+      live(() => (first.callers ? behindNode(question) : holder(address, at))),
       ask,
+      first.callers && narrowing(question),
     ),
     !at && outsideOfAddress(address),
     holdingsOf({ address }, "Its holders"),
     timeline({ address }),
   ];
+}
+
+// Only the leader knows the addresses that Kubernetes reports.
+async function behindNode(question) {
+  const answer = await readLeader("Admin/WhoHas", { address: question.address, at_wall_ms: question.at });
+  return answer.callers ? callers(question, answer.callers) : holder(question.address, question.at);
 }
 
 async function holder(address, at) {
@@ -131,6 +141,7 @@ export function node({ name }) {
     const one = await readLeader("Admin/GetNode", { name });
     const pods = one.pod_capacity ? `${one.allocations} of ${one.pod_capacity}` : one.allocations;
     return facts({
+      Addresses: links("address", one.addresses),
       Zone: one.zone,
       Identity: one.identity,
       Type: one.instance_type,

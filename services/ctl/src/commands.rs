@@ -15,6 +15,7 @@ mod eni;
 mod enrich;
 mod facts;
 mod finding;
+mod flows;
 mod forecast;
 mod history;
 mod holdings;
@@ -171,6 +172,8 @@ pub enum Noun {
     Enrich(enrich::Enrich),
     /// Work out whether NetworkPolicies allow a connection, and by which rule; sends no packet
     Trace(trace::Trace),
+    /// List who called whom, on which port, how often, and with which verdict
+    Flows(flows::Flows),
     /// List the connections that NetworkPolicies blocked. For pods without an address, see refusals
     Denials(denials::Denials),
     /// Serve the web console on this machine, using your credentials
@@ -264,6 +267,7 @@ impl Noun {
             Self::Whohas(command) => command.run(session).await,
             Self::Enrich(command) => command.run(session).await,
             Self::Trace(command) => command.run(session).await,
+            Self::Flows(command) => command.run(session).await,
             Self::Denials(command) => command.run(session).await,
             Self::Capacity(command) => command.run(session).await,
             Self::Plan(command) => command.run(session).await,

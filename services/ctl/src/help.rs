@@ -14,7 +14,10 @@ const GROUPS: &[(&str, &str)] = &[
         "vswitch allocation claim reservation quota policy import",
     ),
     ("Plan capacity", "top forecast capacity plan"),
-    ("Route and test traffic", "bgp connectivity trace denials"),
+    (
+        "Route and test traffic",
+        "bgp connectivity trace flows denials",
+    ),
     (
         "Manage nodes and the cloud",
         "node session pool eni job cloud facts",

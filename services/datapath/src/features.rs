@@ -1,11 +1,13 @@
 //! One module for each feature, with its plan, its repair, its findings and its removal.
 
 pub mod announce;
+pub mod counter;
 pub mod echo;
 pub mod egress;
 pub mod fast_path;
 pub mod fence;
 pub mod firewall;
+pub mod flows;
 pub mod overlay;
 pub mod own_source;
 pub mod policy;

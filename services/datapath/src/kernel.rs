@@ -26,6 +26,7 @@ pub mod tcp_sockets;
 mod wiring;
 pub mod xfrm;
 
+pub use berth_address::{from_octets, octets};
 pub use item::{Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, setting};
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use list::FAR_AWAY;
@@ -138,20 +139,6 @@ fn decode(bytes: &[u8]) -> Option<Message> {
             None
         }
     }
-}
-
-/// An address in network order.
-pub fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(address) => address.octets().into(),
-        IpAddr::V6(address) => address.octets().into(),
-    }
-}
-
-/// The reverse of [`octets`]. None for another length.
-pub fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
-    let ipv6 = <[u8; 16]>::try_from(bytes).map(IpAddr::from);
-    ipv6.or(<[u8; 4]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 #[cfg(test)]

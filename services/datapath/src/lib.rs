@@ -17,6 +17,7 @@ mod node;
 
 pub mod cleanup;
 
+pub use features::counter::CountedFlow;
 pub use features::fast_path::foreign_rules::{Bypass, Prover, Unproven};
 pub use features::fast_path::limits::{Limit, Source, Traffic};
 pub use features::fast_path::steering::{FastTraffic, Steering};
@@ -27,9 +28,9 @@ pub use features::fast_path::{
 pub use features::fence::{Fence, ProxyFence, Side};
 pub use features::overlay::{Overlay, Path};
 pub use features::own_source::{OwnSources, SourceWatch};
-pub use features::policy::denials::Denials;
+pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
-pub use features::{announce, echo, egress, firewall, route_export, services, speakers};
+pub use features::{announce, echo, egress, firewall, flows, route_export, services, speakers};
 pub use host::Host;
 pub use host::monitor::Topic;
 pub use host::networks::NodeNetworks;

@@ -141,6 +141,7 @@ impl Network {
         let mut data = values.record(&choice, policy, &service_cidrs);
         data.extend(values.choose_scheduling(&before, self.is_decided));
         data.extend(values.choose_data_path(&before, self.is_decided));
+        data.extend(values.choose_flows(&before, self.is_decided, &choice));
         if stored.as_ref() != Some(&data) {
             write(&maps, record, &data).await?;
             info!(%choice, ?policy, ?service_cidrs, "wrote the nodes' network configuration");

@@ -14,7 +14,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-domain", &["berth-address"]),
     ("berth-planning", &["berth-domain", "berth-proto"]),
     ("berth-policy", &["berth-proto"]),
-    ("berth-datapath", &["berth-policy", "berth-proto"]),
+    (
+        "berth-datapath",
+        &["berth-address", "berth-policy", "berth-proto"],
+    ),
     ("berth-bgp", &[]),
     ("berth-actors", &[]),
     ("berth-raft", &[]),

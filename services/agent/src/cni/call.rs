@@ -5,6 +5,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::features::announce::Announcer;
+use crate::features::flows::Flows;
 use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::scan::Scanner;
@@ -19,6 +20,7 @@ pub struct Call {
     pub scanner: &'static Scanner,
     pub cluster: &'static Cluster,
     pub announcer: &'static Announcer,
+    pub flows: Option<&'static Flows>,
     /// The way to the servers, in the caller's trace and time.
     pub client: Client,
     /// When the caller stops waiting.

@@ -1,8 +1,6 @@
 //! An ADD while no leader answers: a pod that is certainly an ordinary one gets an address that this node was lent. It is written down, and
 //! told to the servers when they are back, in order with the DELs.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use berth_address::parse;
 use berth_proto::v1::{
     AllocateRequest, AllocateResponse, LentSet, MainPlugin, Refusal, RefusalCode,
@@ -100,14 +98,13 @@ fn vswitch(request: &AllocateRequest) -> &str {
 }
 
 fn offline_add(request: &AllocateRequest, response: &AllocateResponse) -> Pending {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
     let given = OfflineAdd {
         request: Some(AllocateRequest {
             offered_addresses: Vec::new(),
             ..request.clone()
         }),
         response: Some(response.clone()),
-        wall_time_ms: now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0)),
+        wall_time_ms: crate::clock::wall_ms(),
     };
     Pending {
         given: Some(given),

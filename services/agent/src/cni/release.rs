@@ -21,6 +21,9 @@ pub(super) async fn run(
 ) -> Result<ReleaseResponse, Box<Refusal>> {
     // What this DEL overtakes must not be finished after it.
     call.pods.in_flight.end(&key);
+    if let Some(flows) = call.flows {
+        flows.read_before_del(&call.kernel.links, &key).await;
+    }
     // The link goes before its address is anybody else's.
     call.kernel
         .links

@@ -1,18 +1,24 @@
 //! `berthctl enrich`
 //!
-//! `input` hands on batches of the records that `parser` finds. `cache` says what to ask about a batch, and `annotation` inserts
-//! the answers. A log is never decoded and encoded again, so all its bytes stay. Parsing, caching and annotating are sans-IO.
+//! `input` hands on batches of the records that `parser` finds. `cache` says what to ask about a batch, and `callers` what to ask
+//! about the nodes' addresses in it. `annotation` inserts the answers. A log is never decoded and encoded again, so all its bytes stay.
+//! Only `input` and `servers` do any I/O.
 
-mod addresses;
+pub(super) mod addresses;
 mod annotation;
 mod cache;
 mod calendar;
+mod callers;
+mod connection;
 mod event_time;
+mod events;
 mod fields;
 mod holder;
 mod input;
+mod keys;
 mod parser;
 mod servers;
+mod session;
 mod stamp;
 mod summary;
 mod table;
@@ -32,11 +38,13 @@ use jiff::civil::Date;
 use self::annotation::Writer;
 use self::cache::Cache;
 use self::calendar::{Calendar, DateOrder};
+use self::callers::Callers;
 use self::input::{Batch, Input};
 use self::parser::{InputFormat, Layout, Parser};
 use self::servers::Servers;
 use self::summary::Summary;
 use crate::commands::options::freshness::Freshness;
+use crate::commands::options::peer::Peer;
 use crate::error::Error;
 use crate::output::{Document, Format};
 use crate::session::Session;
@@ -53,6 +61,7 @@ Examples:
 
 Text gets a suffix such as [berth 10.0.3.7=shop/web-0], a table gets a column, and JSON the member \"berth\". Nothing else
 changes. Near a hand-over, shop/web-0?|shop/web-1 names both holders; ? marks one that is only within the margin.
+A node's address stands for the pod that made the line's call, as far as the node's flows tell, and else for all that may have.
 Assumptions and counts go to stderr.";
 
 /// Add to each line of a log the pods that had its addresses at that line's time
@@ -73,6 +82,9 @@ pub struct Enrich {
     /// How far the log's clock may differ from the servers'. Holders within it are named too
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = time::parse_distance)]
     margin: Duration,
+    /// What the lines' clients have called, if the log does not say, as in a web server's. It tells a node's masqueraded pods apart
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    peer: Option<Peer>,
     /// The first line's year, for times without one [default: the most recent that fits]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1970..=2099), conflicts_with = "date")]
     year: Option<i16>,
@@ -110,8 +122,9 @@ impl Enrich {
         let margin_ms = u64::try_from(self.margin.as_millis()).unwrap_or(u64::MAX);
         let mut cache = Cache::new(margin_ms, CACHE_BYTES);
         let servers = Servers {
-            client: session.client(),
+            client: &session.patient_client(),
             stale: self.freshness.stale,
+            margin_ms,
         };
         servers.read_gaps(&mut cache).await?;
         let mut summary = Summary::default();
@@ -119,14 +132,13 @@ impl Enrich {
             for (line, doubt) in &batch.doubts {
                 note_about(*line, &summary::explain(*doubt, &zone, &self.address_field));
             }
-            if let Err(error) = servers
-                .ask(cache.questions(&batch.records), &mut cache)
-                .await
-            {
-                note_about(batch.records[0].line, "the output ends before this line");
-                return Err(error);
-            }
-            match self.print(batch, &cache, &mut summary) {
+            let callers = self
+                .look_up(batch, &servers, &mut cache, &mut summary)
+                .await;
+            let callers = callers.inspect_err(|_| {
+                note_about(batch.records[0].line, "the output ends before this line")
+            })?;
+            match self.print(batch, &cache, &callers, &mut summary) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => {
                     return Ok(Box::new(Summary::default()));
                 }
@@ -155,14 +167,40 @@ impl Enrich {
         Ok(Parser::new(layout, calendar))
     }
 
-    fn print(&self, batch: &Batch, cache: &Cache, summary: &mut Summary) -> io::Result<()> {
+    /// Asks all that the batch needs.
+    async fn look_up(
+        &self,
+        batch: &Batch,
+        servers: &Servers<'_>,
+        cache: &mut Cache,
+        summary: &mut Summary,
+    ) -> Result<Callers, Error> {
+        servers.ask(cache.questions(&batch.records), cache).await?;
+        let mut callers = Callers::questions(batch, cache, self.peer.unwrap_or_default());
+        for gap in servers.ask_callers(&mut callers).await? {
+            if let Some(text) = summary.flow_gap(gap) {
+                note(&format!("berthctl: {text}"));
+            }
+        }
+        Ok(callers)
+    }
+
+    fn print(
+        &self,
+        batch: &Batch,
+        cache: &Cache,
+        callers: &Callers,
+        summary: &mut Summary,
+    ) -> io::Result<()> {
         let mut writer = Writer {
             output: BufWriter::with_capacity(WRITE_BYTES, io::stdout().lock()),
             address_fields: &self.address_field,
+            cache,
+            callers,
         };
         let mut start = 0;
         for record in &batch.records {
-            let outcome = writer.write(&batch.bytes[start..], record, cache)?;
+            let outcome = writer.write(&batch.bytes[start..], record)?;
             start += record.length;
             let gap = record.period.and_then(|period| cache.gap(period));
             if let Some(text) = summary.count(record, outcome, gap) {

@@ -126,19 +126,7 @@ impl Holdings {
     }
 
     fn into_request(mut self, period: Period) -> Result<v1::ListHoldingsRequest, Error> {
-        if let Some(subject) = self.subject {
-            let option = if is_name(&subject) {
-                &mut self.pod
-            } else {
-                &mut self.ip
-            };
-            if let Some(other) = option.replace(subject.clone()) {
-                return Err(Error::with_remedy(
-                    format!("both {subject} and {other} were given"),
-                    "omit one of them",
-                ));
-            }
-        }
+        place_subject(self.subject, &mut self.pod, &mut self.ip)?;
         Ok(v1::ListHoldingsRequest {
             from_wall_ms: period.since_wall_ms(),
             until_wall_ms: period.until_wall_ms(),
@@ -154,6 +142,25 @@ impl Holdings {
             stale: self.freshness.stale,
             ..Default::default()
         })
+    }
+}
+
+/// Makes the argument ADDRESS_OR_POD the value of `--pod` or `--ip`.
+pub fn place_subject(
+    subject: Option<String>,
+    pod: &mut Option<String>,
+    ip: &mut Option<String>,
+) -> Result<(), Error> {
+    let Some(subject) = subject else {
+        return Ok(());
+    };
+    let option = if is_name(&subject) { pod } else { ip };
+    match option.replace(subject.clone()) {
+        Some(other) => Err(Error::with_remedy(
+            format!("both {subject} and {other} were given"),
+            "omit one of them",
+        )),
+        None => Ok(()),
     }
 }
 

@@ -5,5 +5,6 @@ pub mod change;
 pub mod description;
 pub mod field_mask;
 pub mod freshness;
+pub mod peer;
 pub mod period;
 pub mod resettable;

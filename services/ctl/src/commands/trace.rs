@@ -14,8 +14,9 @@ Examples:
   berthctl trace shop/web-0 shop/db-0 --port 5432
   berthctl trace shop/web-0 10.0.0.2 --port 53/udp
   berthctl trace 203.0.113.9 shop/web-0 --port http
+  berthctl trace shop/web-0 shop/svc/db --port 5432
 
-This only evaluates the policies, and sends no packets. For a Service, give one of its pods and the target port.
+This only evaluates the policies, and sends no packets. For a Service it evaluates each ready backend.
 The exit status is 1 if the policies deny the connection.";
 
 /// Show whether NetworkPolicies allow a connection, and which rule decides
@@ -24,7 +25,7 @@ The exit status is 1 if the policies deny the connection.";
 pub struct Trace {
     /// The source: a pod as NAMESPACE/NAME, or an IP address
     from: String,
-    /// The destination: a pod as NAMESPACE/NAME, or an IP address
+    /// The destination: a pod as NAMESPACE/NAME, a Service as NAMESPACE/svc/NAME or by its DNS name, or an IP address
     to: String,
     /// The destination's port, by number or name: 5432, 53/udp, UDP/53, http. The default protocol is TCP
     #[arg(short, long)]

@@ -7,6 +7,7 @@ use berth_proto::v1;
 use clap::Args;
 
 use crate::commands::options::freshness::Freshness;
+use crate::commands::options::peer::Peer;
 use crate::error::Error;
 use crate::output::Document;
 use crate::output::view::holder::Holder;
@@ -14,10 +15,13 @@ use crate::output::view::holders::Holders;
 use crate::session::Session;
 use crate::time::{self, Moment};
 
+/// The default margin of `enrich`.
+const MARGIN_MS: u64 = 2_000;
+
 /// Show who has an address or the addresses of a CIDR, now or at a past time
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  berthctl whohas 10.0.3.7\n  berthctl whohas 10.0.3.7 --at 14:02:11\n  berthctl whohas 10.0.3.0/28 -o csv"
+    after_help = "Examples:\n  berthctl whohas 10.0.3.7\n  berthctl whohas 10.0.3.7 --at 14:02:11\n  berthctl whohas 192.168.0.5 --at 14:02:11 --peer 203.0.113.9:443\n  berthctl whohas 10.0.3.0/28 -o csv"
 )]
 pub struct WhoHas {
     /// An address, a CIDR, or a range such as 10.0.3.10-20. For a CIDR or range, all addresses that are not free are listed
@@ -25,6 +29,9 @@ pub struct WhoHas {
     /// Show the state at this past time [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::parse_past)]
     at: Option<Moment>,
+    /// For a node's address: what it called, as an address, a port or both. The node's flows then tell which pod that was
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    peer: Option<Peer>,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -37,6 +44,12 @@ impl WhoHas {
             return Err(name::refusal(session, &self).await);
         }
         if range::is_range(&self.address) {
+            if self.peer.is_some() {
+                return Err(Error::with_remedy(
+                    "--peer needs one address",
+                    "give the node's address, or leave out --peer",
+                ));
+            }
             return Ok(Box::new(Holders(range::holders(session, self).await?)));
         }
         let request = v1::WhoHasRequest {
@@ -44,7 +57,34 @@ impl WhoHas {
             at_wall_ms: self.at.map_or(0, |moment| moment.0),
             stale: self.freshness.stale,
         };
-        let response = session.client().who_has(request).await?;
-        Ok(Box::new(Holder::new(response, self.at)))
+        let mut holder = Holder::new(session.client().who_has(request.clone()).await?, self.at);
+        if let Some(peer) = self.peer.filter(|_| holder.answer.callers.is_some()) {
+            let mut answer = session
+                .patient_client()
+                .list_callers(call(request, peer))
+                .await?;
+            holder.answer.callers = answer.callers.pop();
+            holder.gaps = answer.gaps;
+        }
+        Ok(Box::new(holder))
+    }
+}
+
+/// Asks as `enrich` does about a line with this time, so a whole second stands for all of it.
+fn call(request: v1::WhoHasRequest, peer: Peer) -> v1::ListCallersRequest {
+    let at_ms = request.at_wall_ms;
+    let is_whole_second = at_ms != 0 && at_ms.is_multiple_of(1_000);
+    let sighting = v1::Sighting {
+        address: request.address,
+        from_wall_ms: at_ms,
+        until_wall_ms: if is_whole_second { at_ms + 999 } else { at_ms },
+        peers: peer.address.iter().map(ToString::to_string).collect(),
+        ports: peer.port.into_iter().map(u32::from).collect(),
+    };
+    v1::ListCallersRequest {
+        sightings: vec![sighting],
+        margin_ms: MARGIN_MS,
+        limit: 0,
+        stale: request.stale,
     }
 }

@@ -14,8 +14,8 @@ pub use filter::Filter;
 pub use sheet::Rows;
 use sheet::Sheet;
 
-const LISTS: [&str; 7] = [
-    "list", "holdings", "sessions", "forecast", "top", "denials", "refusals",
+const LISTS: [&str; 8] = [
+    "list", "holdings", "sessions", "forecast", "top", "flows", "denials", "refusals",
 ];
 const LOOKS: [&str; 5] = ["show", "status", "explain", "whohas", "trace"];
 

@@ -14,6 +14,7 @@ pub mod event;
 pub mod explanation;
 pub mod facts;
 pub mod finding;
+pub mod flow;
 pub mod holder;
 pub mod holders;
 pub mod holding;

@@ -17,7 +17,7 @@ pub use foreign::{ForeignChain, IpSet, ListedElement, foreign_table};
 pub use listing::{ListedRule, RecordedFlow};
 pub use managed::ManagedTable;
 pub use rule::{Rule, Step};
-pub use set::{Element, Key, Set, SetKind, link_key};
+pub use set::{Element, Key, RECENT_FOR_MS, RECENT_MAX, Set, SetKind, link_key};
 pub use transaction::Transaction;
 
 use std::io;

@@ -106,10 +106,7 @@ impl Node {
         for pod in self.filters.pods.values_mut() {
             pod.read(&mut denials)?;
         }
-        let is_audited = self.settings.policy == Some(PolicyMode::Audit);
-        for denial in &mut denials.recent {
-            denial.audited = is_audited;
-        }
+        denials.is_audited = self.settings.policy == Some(PolicyMode::Audit);
         Ok(denials)
     }
 

@@ -16,7 +16,7 @@ use crate::pods::plan::is_like;
 pub const HOST_PORTS: &str = "host_ports";
 pub const POD_LINKS: &str = "berth*";
 pub const SIDE_LINKS: &str = "bside*";
-const TERWAY_LINKS: &str = "cali*";
+pub const TERWAY_LINKS: &str = "cali*";
 /// Bits of a connection's status.
 pub const SNAT: u32 = 0x10;
 pub const DNAT: u32 = 0x20;

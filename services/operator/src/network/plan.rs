@@ -23,6 +23,8 @@ const POLICY: &str = "BERTH_AGENT_NETWORK_POLICY";
 const SCHEDULING: &str = "scheduling";
 /// Absent in a cluster that an older release installed, until somebody chooses. The agents' default is v1.
 const DATA_PATH: &str = "BERTH_AGENT_DATA_PATH";
+/// "true" or "false". Absent in a cluster that an older release installed, until somebody chooses. The agents' default is false.
+const FLOWS: &str = "BERTH_AGENT_FLOWS";
 /// Present under another main plugin.
 const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 const OUR_PLUGIN: &str = "berth-cni";
@@ -70,6 +72,8 @@ pub struct Values {
     /// A key of its own, for the same reason as [`SCHEDULING`].
     #[serde(skip)]
     data_path: Option<String>,
+    #[serde(skip)]
+    flows: Option<String>,
 }
 
 /// The Service CIDRs that were found last.
@@ -193,6 +197,7 @@ impl Values {
             pod_cidrs: cidrs.filter_map(Value::as_str).map(str::to_owned).collect(),
             scheduling: data.get(SCHEDULING).cloned(),
             data_path: data.get("dataPath").cloned(),
+            flows: data.get("flows").cloned(),
             ..read_key(data, "network.json")?
         })
     }
@@ -234,6 +239,22 @@ impl Values {
             .map(String::as_str)
             .or((!has_run).then_some("auto"))?;
         Some((DATA_PATH.to_owned(), path.to_owned()))
+    }
+
+    /// The record's entry. The values win, then the record. Only a new cluster whose pods' packets Berth carries records by default.
+    pub fn choose_flows(
+        &self,
+        record: &Data,
+        has_run: bool,
+        choice: &Choice,
+    ) -> Option<(String, String)> {
+        let default = (!has_run && choice.plugin_type() == OUR_PLUGIN).then_some("true");
+        let chosen = self
+            .flows
+            .as_ref()
+            .or(record.get(FLOWS))
+            .map(String::as_str);
+        Some((FLOWS.to_owned(), chosen.or(default)?.to_owned()))
     }
 
     /// What to tell the user about values that do nothing. `helm upgrade` refuses them, but `helm template` cannot know.

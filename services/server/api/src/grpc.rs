@@ -30,7 +30,7 @@ mod queries;
 mod recovery;
 mod sessions;
 
-pub use admin::AdminService;
+pub use admin::{AdminService, WATCH_FLOWS};
 pub use allocator::AllocatorService;
 pub use calls::Calls;
 pub use checks::ChecksService;

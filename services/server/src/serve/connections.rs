@@ -3,13 +3,13 @@
 use berth_client::PeerCertificate;
 use berth_client::http2::Socket;
 use berth_listener::{Acceptor, Connection, Credential, Listener, Slot};
-use berthd_api::grpc::WATCH_POLICIES;
 use berthd_api::grpc::entry::Entry;
 use berthd_api::grpc::limits::{
     HANDSHAKE_TIMEOUT, HEADER_BYTES_MAX, IDLE_TIMEOUT, RESET_STREAMS_MAX,
 };
 use berthd_api::grpc::network::{Closing, WATCH, WATCH_SERVICES};
 use berthd_api::grpc::principal::Caller;
+use berthd_api::grpc::{WATCH_FLOWS, WATCH_POLICIES};
 use futures::FutureExt;
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
 /// The nodes' streams.
-const WATCHES: [&str; 3] = [WATCH, WATCH_POLICIES, WATCH_SERVICES];
+const WATCHES: [&str; 4] = [WATCH, WATCH_POLICIES, WATCH_SERVICES, WATCH_FLOWS];
 
 /// What the other side may send ahead, on one stream and on all together.
 const WINDOW_BYTES: u32 = 1 << 20;

@@ -10,6 +10,7 @@ use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_proto::v1::checks_server::ChecksServer;
 use berth_proto::v1::claims_server::ClaimsServer;
 use berth_proto::v1::facts_server::FactsServer;
+use berth_proto::v1::flows_server::FlowsServer;
 use berth_proto::v1::identities_server::IdentitiesServer;
 use berth_proto::v1::network_policies_server::NetworkPoliciesServer;
 use berth_proto::v1::policies_server::PoliciesServer;
@@ -147,6 +148,7 @@ pub fn services(
     let policies = PoliciesServer::new(admin.clone());
     let claims = ClaimsServer::new(admin.clone());
     let identities = IdentitiesServer::new(admin.clone());
+    let flows = FlowsServer::new(admin.clone());
     let admin = AdminServer::new(admin);
     Routes::default()
         .add_service(allocator.max_decoding_message_size(MESSAGE_BYTES_MAX))
@@ -155,6 +157,7 @@ pub fn services(
         .add_service(admin.max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(policies.max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(network_policies.max_decoding_message_size(POLICY_REPORT_BYTES_MAX))
+        .add_service(flows.max_decoding_message_size(FLOW_ANSWER_BYTES_MAX))
         .add_service(claims.max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(identities.max_decoding_message_size(MESSAGE_BYTES_MAX))
         .add_service(checks.max_decoding_message_size(MESSAGE_BYTES_MAX))

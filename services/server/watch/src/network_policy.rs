@@ -11,6 +11,7 @@ mod feed;
 mod hub;
 mod nodes;
 mod revocation;
+mod service;
 mod stale_peers;
 #[cfg(feature = "planted")]
 pub mod stepped;

@@ -430,3 +430,17 @@ fn announcing_restarts_no_agent() {
         assert!(refused.contains(named), "{refused}");
     }
 }
+
+/// Promise: default values leave flows to the cluster's record, and one value turns them off for the agents and in that record.
+#[test]
+fn one_value_turns_flows_off() {
+    let plain = plain();
+    assert!(
+        plain.contains("key: BERTH_AGENT_FLOWS, optional: true") && !plain.contains("  flows:")
+    );
+    let off = rendered(&[PLAIN[0], "flows.enabled=false"]).expect("it renders");
+    assert!(
+        off.contains("BERTH_AGENT_FLOWS\n              value: \"false\"")
+            && off.contains("  flows: \"false\"")
+    );
+}

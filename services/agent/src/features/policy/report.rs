@@ -5,8 +5,8 @@ use crate::session::Session;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use berth_datapath::{Denials, PolicyMode};
-use berth_proto::v1::{NetworkPolicyMode, PolicyReport};
+use berth_datapath::{CountedFlow, Denials, PolicyMode};
+use berth_proto::v1::{Denial, NetworkPolicyMode, PolicyReport};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
@@ -59,7 +59,7 @@ async fn look(
         (Denials::default(), Vec::new())
     });
     count(&denials);
-    let mut denials = denials.recent;
+    let mut denials = listed(&denials);
     denials.sort_by_key(|denial| std::cmp::Reverse(denial.packets));
     denials.truncate(LISTED_MAX);
     unenforced.truncate(LISTED_MAX);
@@ -75,4 +75,20 @@ async fn look(
         applied_serial: policy.applied_serial.load(Ordering::Relaxed),
         error: policy.error().unwrap_or_default(),
     }
+}
+
+fn listed(denials: &Denials) -> Vec<Denial> {
+    let denial = |flow: &CountedFlow, egress| Denial {
+        source: flow.source.to_string(),
+        destination: flow.destination.to_string(),
+        protocol: flow.protocol_name(),
+        port: flow.port.into(),
+        egress,
+        packets: flow.packets,
+        audited: denials.is_audited,
+        ..Denial::default()
+    };
+    let ingress = denials.ingress.flows.iter().map(|flow| denial(flow, false));
+    let egress = denials.egress.flows.iter().map(|flow| denial(flow, true));
+    ingress.chain(egress).collect()
 }

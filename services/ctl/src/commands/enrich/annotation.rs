@@ -3,13 +3,17 @@
 use std::io::{self, Write};
 
 use super::cache::{Cache, Candidate};
+use super::callers::Callers;
 use super::holder::FACTS;
 use super::parser::{Kind, Mention, Record};
 use super::table::Dialect;
+use crate::time::Moment;
 
 struct Named<'a> {
-    mention: Mention,
+    mention: &'a Mention,
     candidates: Vec<Candidate<'a>>,
+    /// The further pods behind a node's address, which would make the line too long.
+    unlisted: usize,
 }
 
 /// How sure the names in a record are.
@@ -18,25 +22,40 @@ pub enum Outcome {
     Nobody,
     Certain,
     Uncertain,
+    /// Several candidates are left behind a node's address.
+    Masqueraded,
 }
 
 pub struct Writer<'a, W> {
     pub output: W,
     /// A table gets a column for each, or else one for all addresses.
     pub address_fields: &'a [String],
+    pub cache: &'a Cache,
+    pub callers: &'a Callers,
 }
 
 impl<W: Write> Writer<'_, W> {
     /// `bytes` begin with the record's.
-    pub fn write(&mut self, bytes: &[u8], record: &Record, cache: &Cache) -> io::Result<Outcome> {
-        let look_up = |mention: &Mention| {
-            let candidates = cache.candidates(mention.address, record.period?);
+    pub fn write(&mut self, bytes: &[u8], record: &Record) -> io::Result<Outcome> {
+        let Self { cache, callers, .. } = *self;
+        let look_up = |(place, mention): (usize, _)| {
+            let &Mention {
+                address, period, ..
+            } = mention;
+            let mut candidates = cache.candidates(address, period?);
+            let unlisted = callers.resolve(record, place, &mut candidates);
             (!candidates.is_empty()).then_some(Named {
-                mention: *mention,
+                mention,
                 candidates,
+                unlisted,
             })
         };
-        let named: Vec<Named> = record.mentions.iter().filter_map(look_up).collect();
+        let named: Vec<Named> = record
+            .mentions
+            .iter()
+            .enumerate()
+            .filter_map(look_up)
+            .collect();
         self.output.write_all(&bytes[..record.insert_at])?;
         match record.kind {
             Kind::Header(dialect) => self.header(dialect)?,
@@ -54,7 +73,7 @@ impl<W: Write> Writer<'_, W> {
                 }
                 self.row(dialect, &named)?;
             }
-            Kind::Json if !named.is_empty() => self.member(&named)?,
+            Kind::Json if !named.is_empty() => self.member(record, &named)?,
             Kind::Text if !named.is_empty() => {
                 write!(self.output, " [berth {}]", pairs(&named, " "))?
             }
@@ -75,6 +94,12 @@ impl<W: Write> Writer<'_, W> {
             Outcome::Nobody
         } else if named.iter().all(is_certain) {
             Outcome::Certain
+        } else if named
+            .iter()
+            .flat_map(|one| &one.candidates)
+            .any(|one| one.is_masqueraded && !one.is_certain)
+        {
+            Outcome::Masqueraded
         } else {
             Outcome::Uncertain
         })
@@ -118,30 +143,55 @@ impl<W: Write> Writer<'_, W> {
     }
 
     /// A list, since addresses as keys would give a search index a field for each.
-    fn member(&mut self, named: &[Named]) -> io::Result<()> {
+    fn member(&mut self, record: &Record, named: &[Named]) -> io::Result<()> {
         let mut before = ",\"berth\":[";
         for one in named {
-            for Candidate { holder, is_certain } in &one.candidates {
-                let address = one.mention.address;
-                write!(
-                    self.output,
-                    r#"{before}{{"address":"{address}","name":"{}","certain":{is_certain}"#,
-                    holder.name()
-                )?;
-                let field = self
-                    .address_fields
-                    .get(one.mention.field)
-                    .map(|field| ("field", field.as_str()));
-                for (key, value) in FACTS.into_iter().zip(holder.facts()).chain(field) {
-                    if !value.is_empty() {
-                        write!(self.output, ",\"{key}\":")?;
-                        serde_json::to_writer(&mut self.output, value)?;
-                    }
+            for candidate in &one.candidates {
+                write!(self.output, "{before}")?;
+                self.candidate(one, candidate)?;
+                // An address may come in several of the record's events.
+                if let Some(period) = one
+                    .mention
+                    .period
+                    .filter(|_| one.mention.period != record.period)
+                {
+                    let [from, until] =
+                        [period.from_ms, period.until_ms].map(|ms| Moment(ms).rfc3339());
+                    write!(self.output, r#","from":"{from}","until":"{until}""#)?;
                 }
                 before = "},";
             }
         }
         self.output.write_all(b"}]")
+    }
+
+    /// Writes an object without its closing brace.
+    fn candidate(&mut self, named: &Named, candidate: &Candidate) -> io::Result<()> {
+        write!(
+            self.output,
+            r#"{{"address":"{}","name":"{}","certain":{},"candidates":{}"#,
+            named.mention.address,
+            candidate.holder.name(),
+            candidate.is_certain,
+            named.candidates.len() + named.unlisted
+        )?;
+        for (key, is_set) in [
+            ("masqueraded", candidate.is_masqueraded),
+            ("called", candidate.has_called),
+        ] {
+            if is_set {
+                write!(self.output, ",\"{key}\":true")?;
+            }
+        }
+        let field = self.address_fields.get(named.mention.field);
+        let field = field.map(|field| ("field", field.as_str()));
+        for (key, value) in FACTS.into_iter().zip(candidate.holder.facts()).chain(field) {
+            if !value.is_empty() {
+                write!(self.output, ",\"{key}\":")?;
+                serde_json::to_writer(&mut self.output, value)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -154,5 +204,6 @@ fn names(named: &Named) -> String {
     let name = |candidate: &Candidate| {
         candidate.holder.name() + if candidate.is_certain { "" } else { "?" }
     };
-    Vec::from_iter(named.candidates.iter().map(name)).join("|")
+    let unlisted = (named.unlisted > 0).then(|| format!("+{}", named.unlisted));
+    Vec::from_iter(named.candidates.iter().map(name).chain(unlisted)).join("|")
 }

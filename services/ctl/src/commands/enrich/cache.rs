@@ -2,7 +2,7 @@
 //!
 //! A pod's holding answers for its whole length, so later lines rarely need a question.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
 use berth_proto::v1;
@@ -10,6 +10,7 @@ use berth_proto::v1;
 use super::calendar::AHEAD_MS;
 use super::holder::Holder;
 use super::parser::Record;
+use super::session::LAG_MS_MAX;
 use super::stamp::Period;
 
 /// The table's slot and the allocator's overhead, roughly.
@@ -21,6 +22,10 @@ pub struct Candidate<'a> {
     pub holder: &'a Holder,
     /// Otherwise it is only within the margin, or events of that time were lost.
     pub is_certain: bool,
+    /// It is a pod behind its node's address.
+    pub is_masqueraded: bool,
+    /// Its node has recorded a call that matches the line.
+    pub has_called: bool,
 }
 
 pub struct Question {
@@ -42,6 +47,8 @@ struct Entry {
 
 pub struct Cache {
     entries: HashMap<IpAddr, Entry>,
+    /// The addresses that a node has had at some time.
+    nodes: HashSet<IpAddr>,
     gaps: Vec<v1::HistoryGap>,
     margin_ms: u64,
     used_bytes: usize,
@@ -52,6 +59,7 @@ impl Cache {
     pub fn new(margin_ms: u64, budget_bytes: usize) -> Self {
         Self {
             entries: HashMap::new(),
+            nodes: HashSet::new(),
             gaps: Vec::new(),
             margin_ms,
             used_bytes: 0,
@@ -66,16 +74,12 @@ impl Cache {
         }
         let mut needs =
             Vec::with_capacity(records.iter().map(|record| record.mentions.len()).sum());
-        for record in records {
-            if let Some(period) = record.period {
-                let period = period.widened(self.margin_ms);
-                needs.extend(
-                    record
-                        .mentions
-                        .iter()
-                        .map(|mention| (mention.address, period)),
-                );
-            }
+        for mention in records.iter().flat_map(|record| &record.mentions) {
+            needs.extend(
+                mention
+                    .period
+                    .map(|period| (mention.address, self.searched(period))),
+            );
         }
         needs.sort_unstable();
         let groups = needs.chunk_by(|one, other| one.0 == other.0);
@@ -148,6 +152,9 @@ impl Cache {
                 .take_while(|question| question.address <= last)
             {
                 let holder = Holder::of(holding);
+                if holder.is_node() {
+                    self.nodes.insert(question.address);
+                }
                 if self.used_bytes <= self.budget_bytes || question.needs(holder.period) {
                     self.used_bytes += bytes(&holder);
                     question.answer.push(holder);
@@ -192,29 +199,52 @@ impl Cache {
         }
     }
 
-    /// The earliest first.
+    /// The period with its margins, and the time before it in which a last holder counts.
+    fn searched(&self, period: Period) -> Period {
+        let near = period.widened(self.margin_ms);
+        Period {
+            from_ms: near.from_ms.min(period.from_ms.saturating_sub(LAG_MS_MAX)),
+            ..near
+        }
+    }
+
+    pub fn is_node(&self, address: IpAddr) -> bool {
+        self.nodes.contains(&address)
+    }
+
+    /// The earliest first. Without a holder it is the last pod, because the line may have been logged after its session.
     pub fn candidates(&self, address: IpAddr, period: Period) -> Vec<Candidate<'_>> {
         let Some(entry) = self.entries.get(&address) else {
             return Vec::new();
         };
         let near = period.widened(self.margin_ms);
+        let searched = self.searched(period);
         let start = entry
             .holders
-            .partition_point(|(_, latest_ms)| *latest_ms < near.from_ms);
+            .partition_point(|(_, latest_ms)| *latest_ms < searched.from_ms);
         let holders = entry.holders[start..].iter().map(|(holder, _)| holder);
         let holders = holders.take_while(|holder| holder.period.from_ms <= near.until_ms);
         let is_used = holders
             .clone()
             .any(|holder| holder.uses_address() && holder.period.overlaps(period));
         let is_lost = self.gap(period).is_some_and(|gap| gap.cause == "recovery");
-        holders
+        let candidate = |holder| Candidate {
+            holder,
+            is_certain: !is_lost && holder.period.overlaps(period),
+            is_masqueraded: false,
+            has_called: false,
+        };
+        let mut candidates: Vec<Candidate> = holders
+            .clone()
             .filter(|holder| holder.period.overlaps(near))
             .filter(|holder| holder.uses_address() || (!is_used && holder.period.overlaps(period)))
-            .map(|holder| Candidate {
-                holder,
-                is_certain: !is_lost && holder.period.overlaps(period),
-            })
-            .collect()
+            .map(candidate)
+            .collect();
+        if candidates.is_empty() {
+            let pods = holders.filter(|holder| holder.is_pod() && holder.period.overlaps(searched));
+            candidates.extend(pods.last().map(candidate));
+        }
+        candidates
     }
 
     /// The part of the history that is missing at that time. Before the cluster's creation, nothing happened.

@@ -8,6 +8,8 @@ pub struct Field<'a> {
     pub value: &'a [u8],
     /// The index of the JSON member that contains it.
     pub parent: Option<usize>,
+    /// The value is a JSON array.
+    pub is_list: bool,
 }
 
 impl<'a> Field<'a> {
@@ -16,17 +18,29 @@ impl<'a> Field<'a> {
             name,
             value,
             parent: None,
+            is_list: false,
         }
     }
 }
 
 /// The value that the user means: by its name, its path in JSON, or its number from 1.
 pub fn select<'a>(fields: &[Field<'a>], wanted: &str) -> Option<&'a [u8]> {
-    let named = fields
+    select_all(fields, wanted).first().copied()
+}
+
+/// A path into a list has a value in each of its items.
+pub fn select_all<'a>(fields: &[Field<'a>], wanted: &str) -> Vec<&'a [u8]> {
+    let mut named = fields
         .iter()
-        .find(|field| has_path(fields, field, wanted.as_bytes()));
+        .filter(|field| has_path(fields, field, wanted.as_bytes()));
     let numbered = || fields.get(wanted.parse::<usize>().ok()?.checked_sub(1)?);
-    named.or_else(numbered).map(|field| field.value)
+    let first = named.next().or_else(numbered);
+    let others = named.filter(|field| field.parent.is_some());
+    first
+        .into_iter()
+        .chain(others)
+        .map(|field| field.value)
+        .collect()
 }
 
 fn has_path(fields: &[Field], field: &Field, path: &[u8]) -> bool {
@@ -114,6 +128,32 @@ pub fn words(line: &[u8]) -> Vec<Field<'_>> {
     fields
 }
 
+/// The strings and objects of a JSON array, also those of arrays in it. A string comes without its quotes.
+pub fn items(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let start = at
+            + list
+                .get(at..)?
+                .iter()
+                .position(|byte| matches!(byte, b'"' | b'{'))?;
+        let mut depth = 0_usize;
+        at = start;
+        loop {
+            match list.get(at)? {
+                b'"' => at = string_end(list, at)? - 1,
+                b'{' => depth += 1,
+                b'}' => depth -= 1,
+                _ => {}
+            }
+            at += 1;
+            if depth == 0 {
+                return Some(unquoted(&list[start..at]));
+            }
+        }
+    })
+}
+
 /// The members at every depth. None: the text is not one whole object.
 pub fn members(object: &[u8]) -> Option<Vec<Field<'_>>> {
     struct Open {
@@ -147,6 +187,7 @@ pub fn members(object: &[u8]) -> Option<Vec<Field<'_>>> {
                 }
                 if let Some(member) = closed.member {
                     fields[member].value = &object[closed.start..at];
+                    fields[member].is_list = object[closed.start] == b'[';
                 }
                 parent = closed.outer;
             }

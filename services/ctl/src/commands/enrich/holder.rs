@@ -62,6 +62,10 @@ impl Holder {
         self.facts.starts_with("pod\t")
     }
 
+    pub fn is_node(&self) -> bool {
+        self.facts.starts_with("node\t")
+    }
+
     /// A claim or a reservation only keeps an address from others.
     pub fn uses_address(&self) -> bool {
         !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")

@@ -1,10 +1,13 @@
 //! Cuts a log into records, and finds each one's addresses, its time and the place for the names.
 
 use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
 
 use clap::ValueEnum;
 
 use super::calendar::{AHEAD_MS, Calendar, Doubt};
+use super::events::{Part, Splitter, place};
 use super::fields::{self, Field};
 use super::stamp::Period;
 use super::table::{Dialect, Table};
@@ -56,11 +59,15 @@ pub enum Kind {
     },
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mention {
     pub address: IpAddr,
     /// Its place among the layout's address fields; 0 without any.
     pub field: usize,
+    /// That of the event that mentions it.
+    pub period: Option<Period>,
+    /// The place of that event in the record's [`content`].
+    pub event: Range<usize>,
 }
 
 #[derive(Debug)]
@@ -75,12 +82,14 @@ pub struct Record {
     /// In place of the period. Such a time was probably read in the wrong zone, and today's holder would be a guess.
     pub future_ms: Option<u64>,
     pub mentions: Vec<Mention>,
+    /// The table whose row it is.
+    pub table: Option<Arc<Table>>,
 }
 
 pub struct Parser {
     pub calendar: Calendar,
     layout: Layout,
-    table: Option<Table>,
+    table: Option<Arc<Table>>,
     lines: u64,
     has_seen_address: bool,
     is_in_long_line: bool,
@@ -114,6 +123,7 @@ impl Parser {
             period: None,
             future_ms: None,
             mentions: Vec::new(),
+            table: None,
         };
         if self.is_in_long_line || length > RECORD_BYTES_MAX {
             if !self.is_in_long_line {
@@ -215,7 +225,7 @@ impl Parser {
         {
             table.check(wanted)?;
         }
-        self.table = Some(table);
+        self.table = Some(Arc::new(table));
         Ok(())
     }
 
@@ -223,7 +233,8 @@ impl Parser {
         let layout = &self.layout;
         let calendar = &mut self.calendar;
         record.kind = Kind::Text;
-        let fields = if let Some(table) = &self.table {
+        let table = self.table.clone();
+        let fields = if let Some(table) = &table {
             let fields = table.fields(text);
             let missing_cells = table.names.len().saturating_sub(fields.len());
             record.kind = Kind::Row {
@@ -237,11 +248,7 @@ impl Parser {
         {
             let object = text.trim_ascii_end();
             let object = object.strip_suffix(b",").unwrap_or(object);
-            // CloudWatch packs many events into one object, and no one time is right for all of them.
-            let is_one_event = |members: &Vec<Field>| {
-                object.ends_with(b"}") && !members.iter().any(|member| member.name == b"logEvents")
-            };
-            let Some(members) = fields::members(object).filter(is_one_event) else {
+            let Some(members) = fields::members(object).filter(|_| object.ends_with(b"}")) else {
                 return calendar.doubt(Doubt::JsonDocument);
             };
             record.kind = Kind::Json;
@@ -257,8 +264,7 @@ impl Parser {
                 calendar.doubt(Doubt::MissingField(index));
             }
         }
-        record.mentions = mentions(text, &fields, &layout.address_fields);
-        record.period = if !layout.time_fields.is_empty() {
+        let logged = if !layout.time_fields.is_empty() {
             event_time::selected(&fields, &layout.time_fields, calendar)
         } else if matches!(record.kind, Kind::Text) {
             // `tcpdump -v` and stack traces go on in indented lines.
@@ -267,11 +273,42 @@ impl Parser {
         } else {
             event_time::of_fields(text, &fields, calendar)
         };
-        self.previous = record.period;
-        let latest_ms = calendar.now.as_millisecond().unsigned_abs() + AHEAD_MS;
-        let future = record.period.take_if(|period| period.from_ms > latest_ms);
-        record.future_ms = future.map(|period| period.from_ms);
+        self.previous = logged;
+        self.split(text, &fields, logged, record);
         self.has_seen_address |= !record.mentions.is_empty();
+        record.table = table;
+    }
+
+    /// Gives each address the period of its event.
+    fn split(
+        &mut self,
+        text: &[u8],
+        fields: &[Field],
+        logged: Option<Period>,
+        record: &mut Record,
+    ) {
+        let latest_ms = self.calendar.now.as_millisecond().unsigned_abs() + AHEAD_MS;
+        let mut splitter = Splitter {
+            text,
+            time_fields: &self.layout.time_fields,
+            calendar: &mut self.calendar,
+            parts: Vec::new(),
+        };
+        record.period = match record.kind {
+            Kind::Json => splitter.add_event(text, fields, logged, 0),
+            Kind::Row { .. } => splitter.add_line(text, fields, logged),
+            _ => splitter.add_line(text, &[], logged),
+        };
+        // A time in the wrong zone stays wrong when a duration is taken from it.
+        record.future_ms = logged
+            .map(|logged| logged.from_ms)
+            .filter(|from_ms| *from_ms > latest_ms);
+        record.period.take_if(|_| record.future_ms.is_some());
+        for part in &mut splitter.parts {
+            part.period
+                .take_if(|period| record.future_ms.is_some() || period.from_ms > latest_ms);
+        }
+        record.mentions = mentions(text, &splitter.parts, fields, &self.layout.address_fields);
     }
 }
 
@@ -288,21 +325,40 @@ fn looks_like_json(text: &[u8]) -> bool {
     }
 }
 
-fn mentions(text: &[u8], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
+/// `parts` are in the text's order.
+fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
     let mut mentions: Vec<Mention> = Vec::with_capacity(2);
-    let mut scan = |value, field| {
-        addresses::scan(value, |address| {
-            let mention = Mention { address, field };
-            if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {
-                mentions.push(mention);
-            }
-        });
+    let mut scan = |value: &[u8], field| {
+        let value = place(text, value);
+        let first = parts.partition_point(|part| part.bytes.end <= value.start);
+        for part in parts[first..]
+            .iter()
+            .take_while(|part| part.bytes.start < value.end)
+        {
+            let bytes = part.bytes.start.max(value.start)..part.bytes.end.min(value.end);
+            addresses::scan(&text[bytes], |address| {
+                let mention = Mention {
+                    address,
+                    field,
+                    period: part.period,
+                    event: part.event.clone(),
+                };
+                if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {
+                    mentions.push(mention);
+                }
+            });
+        }
     };
     if wanted.is_empty() {
         scan(text, 0);
     }
     for (index, name) in wanted.iter().enumerate() {
-        scan(fields::select(fields, name).unwrap_or_default(), index);
+        for value in fields::select_all(fields, name)
+            .into_iter()
+            .filter(|value| !value.is_empty())
+        {
+            scan(value, index);
+        }
     }
     mentions
 }
@@ -359,6 +415,6 @@ fn without_line_end(mut line: &[u8]) -> &[u8] {
     line
 }
 
-fn content(line: &[u8]) -> &[u8] {
+pub fn content(line: &[u8]) -> &[u8] {
     without_line_end(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))
 }

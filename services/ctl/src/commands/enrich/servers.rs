@@ -8,12 +8,18 @@ use berth_client::Client;
 use berth_proto::v1;
 
 use super::cache::{Cache, Question};
+use super::callers::Callers;
+use crate::commands::holdings::pages::is_unknown_call;
 use crate::error::Error;
 use crate::time::Moment;
 
 /// The API's limit. A listing runs on one thread of the server.
 const ADDRESSES_PER_LISTING: usize = 10_000;
 const HOLDINGS_PER_PAGE: u32 = 10_000;
+/// The API's limit.
+const SIGHTINGS_PER_CALL: usize = 1_000;
+/// A line names no more candidates behind a node's address, and counts the others.
+const CANDIDATES_MAX: u32 = 10;
 /// A pipe cannot be read again, so a run that has begun waits for the servers.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -21,6 +27,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 pub struct Servers<'a> {
     pub client: &'a Client,
     pub stale: bool,
+    pub margin_ms: u64,
 }
 
 impl Servers<'_> {
@@ -55,6 +62,30 @@ impl Servers<'_> {
         tokio::try_join!(work(), work()).map(drop)
     }
 
+    /// Asks who was behind the nodes' addresses. Returns why flows could not tell.
+    pub async fn ask_callers(&self, callers: &mut Callers) -> Result<Vec<v1::FlowGap>, Error> {
+        let mut gaps = Vec::new();
+        for sightings in std::mem::take(&mut callers.sightings).chunks(SIGHTINGS_PER_CALL) {
+            let request = v1::ListCallersRequest {
+                sightings: sightings.to_vec(),
+                margin_ms: self.margin_ms,
+                limit: CANDIDATES_MAX,
+                stale: self.stale,
+            };
+            let answer = match patiently(async || {
+                Ok(self.client.list_callers(request.clone()).await?)
+            })
+            .await
+            {
+                Err(error) if is_unknown_call(&error) => return Ok(vec![older_release()]),
+                answer => answer?,
+            };
+            answer.callers.into_iter().for_each(|one| callers.add(one));
+            gaps.extend(answer.gaps);
+        }
+        Ok(gaps)
+    }
+
     async fn list(
         &self,
         questions: &mut [Question],
@@ -78,8 +109,7 @@ impl Servers<'_> {
         questions: &[Question],
         page_token: &str,
     ) -> Result<v1::ListHoldingsResponse, Error> {
-        let began = Instant::now();
-        loop {
+        let list = async || {
             let addresses = questions.iter().map(|question| v1::AddressPeriod {
                 address: question.address.to_string(),
                 from_wall_ms: question.period.from_ms,
@@ -93,12 +123,32 @@ impl Servers<'_> {
                 stale: self.stale,
                 ..Default::default()
             };
-            match self.client.list_holdings(request).await.map_err(explained) {
-                Err(error) if began.elapsed() < OUTAGE_MAX => error.unless_passing()?,
-                answer => return answer,
+            self.client.list_holdings(request).await.map_err(explained)
+        };
+        patiently(list).await
+    }
+}
+
+/// Repeats a call while the servers are away.
+async fn patiently<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let began = Instant::now();
+    loop {
+        match call().await {
+            Err(error) if began.elapsed() < OUTAGE_MAX && !is_unknown_call(&error) => {
+                error.unless_passing()?
             }
-            tokio::time::sleep(RETRY_AFTER).await;
+            answer => return answer,
         }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+fn older_release() -> v1::FlowGap {
+    v1::FlowGap {
+        message:
+            "the server runs an older Berth release, which names only the node; upgrade the servers"
+                .into(),
+        ..Default::default()
     }
 }
 

@@ -1,9 +1,9 @@
 //! A time as a log has it, perhaps without a day, a year or a zone, and the period that it stands for.
 
-use jiff::civil::Time;
+use jiff::civil::{Date, DateTime, Time};
 
 /// Milliseconds since 1970; both ends belong to it. A time in whole seconds is a period of one second.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Period {
     pub from_ms: u64,
     pub until_ms: u64,
@@ -74,6 +74,18 @@ impl Stamp {
 
     pub fn is_complete(&self) -> bool {
         self.has_year() && !matches!(self, Self::Civil(Civil { zone: None, .. }))
+    }
+}
+
+impl Civil {
+    /// As it is written, whatever its zone. None if it lacks its year, or its day is in doubt.
+    pub fn date_time(&self) -> Option<DateTime> {
+        let day = self.day.filter(|day| !day.may_be_swapped)?;
+        Some(
+            Date::new(day.year?, day.month, day.day)
+                .ok()?
+                .to_datetime(self.time),
+        )
     }
 }
 

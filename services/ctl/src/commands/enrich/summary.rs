@@ -11,6 +11,7 @@ use super::annotation::Outcome;
 use super::calendar::Doubt;
 use super::parser::{Kind, Record};
 use crate::output::Document;
+use crate::output::view::holding::with_local_times;
 use crate::time::{Moment, zone};
 
 #[derive(Default, Serialize)]
@@ -18,6 +19,7 @@ pub struct Summary {
     pub lines: u64,
     named: u64,
     uncertain: u64,
+    masqueraded: u64,
     without_holder: u64,
     without_address: u64,
     outside_history: u64,
@@ -26,6 +28,7 @@ pub struct Summary {
     first_unreadable_line: Option<u64>,
     has_noted_missing_time: bool,
     noted_gaps: BTreeSet<u64>,
+    noted_flow_gaps: BTreeSet<String>,
 }
 
 impl Summary {
@@ -61,14 +64,29 @@ impl Summary {
         match outcome {
             Outcome::Nobody if gap.is_some() => self.outside_history += 1,
             Outcome::Nobody => self.without_holder += 1,
-            Outcome::Certain | Outcome::Uncertain => self.named += 1,
+            Outcome::Certain | Outcome::Uncertain | Outcome::Masqueraded => self.named += 1,
         }
         self.uncertain += u64::from(outcome == Outcome::Uncertain);
+        self.masqueraded += u64::from(outcome == Outcome::Masqueraded);
+        if outcome == Outcome::Masqueraded && self.masqueraded == 1 {
+            return Some("it has a node's address, which the node's masqueraded pods share, and several of them may have made this call. If the log does not name the called host or port, give that with --peer".into());
+        }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
         Some(format!(
             "the history does not cover its time: {}",
             gap.message
         ))
+    }
+
+    /// Gives a note about the first gap of each cause.
+    pub fn flow_gap(&mut self, gap: v1::FlowGap) -> Option<String> {
+        let is_news = self.noted_flow_gaps.insert(gap.cause);
+        is_news.then(|| {
+            format!(
+                "flows cannot tell all masqueraded pods apart: {}",
+                with_local_times(&gap.message)
+            )
+        })
     }
 }
 
@@ -88,6 +106,10 @@ impl Document for Summary {
         let mut counts = format!("named holders in {} of {} lines", self.named, self.lines);
         for (count, what) in [
             (self.uncertain, "of them uncertain or near a hand-over"),
+            (
+                self.masqueraded,
+                "of them with several candidates behind a node's address",
+            ),
             (self.without_holder, "with addresses that nobody held"),
             (self.without_address, "without an address"),
             (self.outside_history, "outside the history"),
@@ -120,6 +142,6 @@ pub fn explain(doubt: Doubt, used: &TimeZone, address_fields: &[String]) -> Stri
         Doubt::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
         Doubt::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[index]),
         Doubt::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
-        Doubt::JsonDocument => "this JSON is not one whole event on one line, so it gets no names; split a document first, as with `jq -c '.[]'` or `jq -c '.logEvents[]'`".into(),
+        Doubt::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),
     }
 }

@@ -1,6 +1,7 @@
 //! Whole logs through the parser, the cache and the writer.
 
 mod formats;
+mod sessions;
 
 use berth_proto::v1;
 use jiff::Timestamp;
@@ -10,6 +11,7 @@ use proptest::prelude::*;
 use super::annotation::Writer;
 use super::cache::Cache;
 use super::calendar::Calendar;
+use super::callers::Callers;
 use super::input::take_chunk;
 use super::parser::{Layout, Parser, RECORD_BYTES_MAX};
 
@@ -42,6 +44,9 @@ struct Run {
     cache: Cache,
     history: v1::ListHoldingsResponse,
     questions: usize,
+    /// The answer to every sighting.
+    callers: v1::Callers,
+    sightings: Vec<v1::Sighting>,
 }
 
 impl Run {
@@ -61,14 +66,13 @@ impl Run {
                 ..Default::default()
             },
             questions: 0,
+            callers: v1::Callers::default(),
+            sightings: Vec::new(),
         }
     }
 
     fn bytes(&mut self, log: &[u8], read_bytes: usize) -> Vec<u8> {
-        let mut writer = Writer {
-            output: Vec::new(),
-            address_fields: &self.layout.address_fields,
-        };
+        let mut output = Vec::new();
         let mut pending = Vec::new();
         for piece in log.chunks(read_bytes).chain([&[][..]]) {
             pending.extend(piece);
@@ -84,15 +88,24 @@ impl Run {
                 self.cache.store(asked, NOW_MS);
                 self.questions += 1;
             }
+            let mut callers = Callers::questions(&batch, &self.cache, Default::default());
+            for sighting in std::mem::take(&mut callers.sightings) {
+                callers.add(self.callers.clone());
+                self.sightings.push(sighting);
+            }
+            let mut writer = Writer {
+                output: &mut output,
+                address_fields: &self.layout.address_fields,
+                cache: &self.cache,
+                callers: &callers,
+            };
             let mut start = 0;
             for record in &batch.records {
-                writer
-                    .write(&batch.bytes[start..], record, &self.cache)
-                    .unwrap();
+                writer.write(&batch.bytes[start..], record).unwrap();
                 start += record.length;
             }
         }
-        writer.output
+        output
     }
 
     /// A byte at a time, as the slowest pipe would give it.

@@ -57,6 +57,13 @@ pub fn find(text: &[u8]) -> Option<Stamp> {
     Some(Stamp::Civil(first))
 }
 
+/// The time with which the text begins, if it has a day.
+pub fn leading(text: &[u8]) -> Option<Stamp> {
+    unix(text)
+        .map(Stamp::Unix)
+        .or_else(|| Cursor(text).dated().map(Stamp::Civil))
+}
+
 /// Whether the text is a time that nothing follows.
 pub fn is_whole(text: &[u8]) -> bool {
     let mut rest = Cursor(text);
@@ -166,27 +173,31 @@ impl<'a> Cursor<'a> {
     }
 
     fn next_dated(&mut self) -> Option<Civil> {
-        while let Some(first) = self.0.first() {
-            let forms: &[fn(&mut Self) -> Option<Day>] = match first {
-                b'0'..=b'9' => &[Self::year_first, Self::day_first, Self::numbers],
-                b'a'..=b'z' | b'A'..=b'Z' => &[Self::month_first, Self::klog],
-                _ => &[],
-            };
-            for form in forms {
-                let found = self.attempt(|ahead| {
-                    let day = form(ahead)?;
-                    ahead.run(|byte| b"Tt \t:-_,;@".contains(byte));
-                    ahead.skip_spaces();
-                    ahead.clock(Some(day))
-                });
-                if found.is_some() {
-                    return found;
-                }
+        while !self.0.is_empty() {
+            if let Some(found) = self.dated() {
+                return Some(found);
             }
             self.run(u8::is_ascii_alphanumeric);
             self.0 = self.0.get(separator_length(self.0)..)?;
         }
         None
+    }
+
+    /// A day and a clock time, right here.
+    fn dated(&mut self) -> Option<Civil> {
+        let forms: &[fn(&mut Self) -> Option<Day>] = match self.0.first()? {
+            b'0'..=b'9' => &[Self::year_first, Self::day_first, Self::numbers],
+            b'a'..=b'z' | b'A'..=b'Z' => &[Self::month_first, Self::klog],
+            _ => &[],
+        };
+        forms.iter().find_map(|form| {
+            self.attempt(|ahead| {
+                let day = form(ahead)?;
+                ahead.run(|byte| b"Tt \t:-_,;@".contains(byte));
+                ahead.skip_spaces();
+                ahead.clock(Some(day))
+            })
+        })
     }
 
     /// `2026-01-31`, `2026/1/31`, `2026 Jan 31`

@@ -6,7 +6,9 @@ mod columns;
 mod differences;
 mod entry;
 mod files;
+mod free;
 mod infoblox;
+mod mentions;
 mod prefixes;
 mod sheet;
 mod text;
@@ -112,7 +114,7 @@ impl Csv {
         let collected = self.collect()?;
         let freshness = Freshness { stale: false };
         let subnets = vswitch::list::List { freshness }.all(session).await?.items;
-        let mut all = collected.finish(&subnets);
+        let mut all = collected.finish(&subnets, self.owner.is_some());
         let (reason, request_id) = (self.reason, None);
         let request = v1::ImportRowsRequest {
             reason: Change { reason, request_id }.reason_or_default(),

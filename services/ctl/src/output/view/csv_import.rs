@@ -9,6 +9,9 @@ use crate::output::{Document, Format};
 /// Of the rows that the text names; other formats have all.
 const NAMED_MAX: usize = 50;
 
+/// The cause of a free row. A note sums these rows up, so the text does not name each.
+pub const FREE_ROW: &str = "it has nothing but an address, which stays free";
+
 /// The answer of `berthctl import csv`.
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -134,8 +137,9 @@ impl Report {
             };
             format!("{} row {}{name} {word}: {}", row.file, row.row, row.cause)
         };
-        let mut lines: Vec<String> = self.with(action).take(NAMED_MAX).map(line).collect();
-        let more = self.with(action).count() - lines.len();
+        let rows = || self.with(action).filter(|row| row.cause != FREE_ROW);
+        let mut lines: Vec<String> = rows().take(NAMED_MAX).map(line).collect();
+        let more = rows().count() - lines.len();
         lines.extend((more > 0).then(|| format!("and {more} more; -o wide shows every row")));
         lines
     }

@@ -5,7 +5,7 @@ use berth_proto::v1;
 use serde::Serialize;
 
 use super::allocation::pod_name;
-use super::{holding, moment};
+use super::{flow, holding, moment};
 use crate::output::Document;
 use crate::output::table;
 use crate::time::{Moment, zone};
@@ -18,6 +18,9 @@ pub struct Holder {
     /// What the leader says.
     #[serde(flatten)]
     pub answer: v1::WhoHasResponse,
+    /// Why flows could not narrow the callers behind a node's address.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<v1::FlowGap>,
 }
 
 // === impl Holder ===
@@ -26,7 +29,11 @@ impl Holder {
     /// The answer for the moment `at`.
     pub fn new(answer: v1::WhoHasResponse, at: Option<Moment>) -> Self {
         let at = at.map(Moment::rfc3339);
-        Self { at, answer }
+        Self {
+            at,
+            answer,
+            gaps: Vec::new(),
+        }
     }
 
     fn sentence(&self) -> String {
@@ -35,6 +42,9 @@ impl Holder {
             None => "now".to_owned(),
         };
         let v1::WhoHasResponse { address, host, .. } = &self.answer;
+        if let Some(callers) = &self.answer.callers {
+            return flow::callers(address, callers, &moment);
+        }
         let state = state_name(self.answer.state);
         match (&self.answer.allocation, state) {
             (Some(allocation), _) => {
@@ -105,5 +115,9 @@ impl Document for Holder {
             true => self.sentence(),
             false => format!("{}\n{fields}", self.sentence()),
         }
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        flow::sentences(&self.gaps)
     }
 }

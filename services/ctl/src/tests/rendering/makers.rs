@@ -483,6 +483,7 @@ pub fn history() -> impl Document {
 
 pub fn holder_then() -> impl Document {
     let response = v1::WhoHasResponse {
+        callers: None,
         reservation: None,
         last_holding: None,
         vswitch_description: word("pods of the shop"),

@@ -216,16 +216,21 @@ fn denial_lines() -> Vec<String> {
     drop(
         Nftables::open().map(|mut nftables| Counters::default().read(&mut nftables, &mut denials)),
     );
-    let lines = denials.recent.iter().map(|one| {
-        let whose = if one.egress {
-            "the source's egress"
-        } else {
-            "the destination's ingress"
-        };
-        format!(
-            "{:>12}  {} {} -> {} port {}, by {whose} policies",
-            one.packets, one.protocol, one.source, one.destination, one.port
-        )
-    });
-    lines.collect()
+    let mut lines = Vec::new();
+    for (denied, whose) in [
+        (denials.ingress, "the destination's ingress"),
+        (denials.egress, "the source's egress"),
+    ] {
+        lines.extend(denied.flows.iter().map(|one| {
+            format!(
+                "{:>12}  {} {} -> {} port {}, by {whose} policies",
+                one.packets,
+                one.protocol_name(),
+                one.source,
+                one.destination,
+                one.port
+            )
+        }));
+    }
+    lines
 }

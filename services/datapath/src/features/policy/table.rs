@@ -284,7 +284,7 @@ impl Builder<'_> {
             self.chains.insert(flow.refusal(), rules);
         }
         for direction in Direction::BOTH {
-            let sets = denials::sets(direction);
+            let sets = denials::sets(direction).sets().into_iter();
             self.sets.extend(sets.map(|set| (set.name.clone(), set)));
             let rules = denials::rules(direction);
             self.chains.insert(denials::chain(direction), rules);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::{BGP_PORT, OWN_PRIORITY, Peering};
 use crate::kernel::nftables::{
-    Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
+    Chain, Family, Field, Hook, Key, RECENT_MAX, Rule, Set, SetKind, Step, Table, TableId,
 };
 use crate::kernel::tcp::Ends;
 use crate::kernel::{from_octets, octets};
@@ -56,7 +56,10 @@ impl Seen {
         Set {
             name: self.name(is_ipv6),
             key,
-            kind: SetKind::RecentFor { timeout_ms },
+            kind: SetKind::RecentFor {
+                timeout_ms,
+                size: RECENT_MAX,
+            },
             elements: Default::default(),
         }
     }

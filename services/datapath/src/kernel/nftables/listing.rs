@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use netlink_packet_core::NLM_F_DUMP;
 
@@ -34,6 +35,14 @@ pub struct RecordedFlow {
     pub port: u16,
     /// The link by which the packet left.
     pub link: String,
+}
+
+/// An element of a set that a rule fills.
+#[derive(Debug)]
+pub struct CountedElement {
+    pub key: Vec<u8>,
+    pub packets: u64,
+    pub expires_in: Duration,
 }
 
 impl Nftables {
@@ -117,9 +126,25 @@ impl Nftables {
         table: &TableId,
         set: &str,
     ) -> io::Result<Vec<(RecordedFlow, u64)>> {
+        let elements = self.counted_elements(table, set)?.into_iter();
+        let flows = elements.filter_map(|one| Some((RecordedFlow::decode(&one.key)?, one.packets)));
+        Ok(flows.collect())
+    }
+
+    pub fn counted_elements(
+        &mut self,
+        table: &TableId,
+        set: &str,
+    ) -> io::Result<Vec<CountedElement>> {
         self.list_elements(table, set, |one| {
-            let flow = RecordedFlow::decode(find(one, &[1, 1])?)?;
-            Some((flow, packets(find(one, &[7])?)?))
+            let expiration = find(one, &[5]).and_then(<[u8]>::first_chunk);
+            Some(CountedElement {
+                key: find(one, &[1, 1])?.to_vec(),
+                packets: packets(find(one, &[7])?)?,
+                expires_in: Duration::from_millis(
+                    expiration.copied().map_or(0, u64::from_be_bytes),
+                ),
+            })
         })
     }
 
@@ -141,7 +166,7 @@ impl Nftables {
 
 impl RecordedFlow {
     /// Each field of a key is padded to four bytes. An IPv4 key has 12, 16 or 32 bytes, and an IPv6 one more.
-    fn decode(key: &[u8]) -> Option<Self> {
+    pub fn decode(key: &[u8]) -> Option<Self> {
         let address_bytes = if key.len() > 32 { 16 } else { 4 };
         let (source, rest) = key.split_at_checked(address_bytes)?;
         let (destination, rest) = rest.split_at_checked(address_bytes)?;

@@ -47,6 +47,19 @@ impl ManagedTable {
         self.written.is_some()
     }
 
+    /// Takes an earlier run's table for `wanted`, if it has the same chains with as many rules. Its sets then keep what they have
+    /// counted. Returns whether it did.
+    pub fn adopt(&mut self, wanted: &Table) -> Result<bool, Error> {
+        let socket = self.socket()?;
+        let is_same = socket.is_intact(wanted)
+            && wanted.chains.iter().all(|chain| {
+                let rules = socket.rules(&wanted.id, Some(&chain.name));
+                rules.is_ok_and(|rules| rules.len() == chain.rules.len())
+            });
+        self.written = is_same.then(|| wanted.clone());
+        Ok(is_same)
+    }
+
     /// Writes the table, also if another program has flushed it.
     pub fn repair(&mut self, wanted: Table) -> Result<(), Error> {
         self.verify();

@@ -12,9 +12,10 @@ const MAP: u32 = 0x08;
 const TIMEOUTS: u32 = 0x10;
 const FILLED_BY_RULES: u32 = 0x20;
 const VERDICT_TYPE: u32 = 0xffff_ff00;
-const RECENT_MAX: u32 = 512;
-/// Several times as long as between two looks at the set.
-const RECENT_FOR_MS: u64 = 10_000;
+/// The size of a [`SetKind::Recent`].
+pub const RECENT_MAX: u32 = 512;
+/// Its time-out, which is several times as long as between two readings of the set.
+pub const RECENT_FOR_MS: u64 = 10_000;
 
 /// The types of a key's parts: nft's number, without which it cannot list the set, and the padded length.
 const IPV4: (u32, u32) = (7, 4);
@@ -60,7 +61,12 @@ pub enum Key {
         is_ipv6: bool,
         has_port: bool,
     },
-    /// The same with the port, and then a link's name.
+    /// A flow, and then its source before any translation.
+    TranslatedFlow {
+        is_ipv6: bool,
+        has_port: bool,
+    },
+    /// A flow with its port, and then a link's name.
     FlowAndLink {
         is_ipv6: bool,
     },
@@ -77,9 +83,10 @@ pub enum SetKind {
     Jumps,
     /// Rules add the elements and count their packets. The set is small, and an idle element expires.
     Recent,
-    /// The same with a timeout of its own.
+    /// A recent set with a time-out and a size of its own.
     RecentFor {
         timeout_ms: u64,
+        size: u32,
     },
 }
 
@@ -157,6 +164,11 @@ impl Key {
             Self::FlowAndLink { is_ipv6 } => {
                 vec![address(is_ipv6), address(is_ipv6), PROTOCOL, PORT, LINK]
             }
+            Self::TranslatedFlow { is_ipv6, has_port } => [
+                Self::Flow { is_ipv6, has_port }.parts(),
+                vec![address(is_ipv6)],
+            ]
+            .concat(),
             Self::Flow { is_ipv6, has_port } => {
                 let always = [address(is_ipv6), address(is_ipv6), PROTOCOL];
                 always.into_iter().chain(has_port.then_some(PORT)).collect()
@@ -183,14 +195,14 @@ impl Set {
             SetKind::Expiring => set.number(3, TIMEOUTS),
             SetKind::Ranges => set.number(3, INTERVALS),
             SetKind::Jumps => set.number(3, MAP).number(6, VERDICT_TYPE),
-            SetKind::Recent => recent(set, RECENT_FOR_MS),
-            SetKind::RecentFor { timeout_ms } => recent(set, timeout_ms),
+            SetKind::Recent => recent(set, RECENT_FOR_MS, RECENT_MAX),
+            SetKind::RecentFor { timeout_ms, size } => recent(set, timeout_ms, size),
         }
     }
 }
 
-fn recent(set: Attributes, timeout_ms: u64) -> Attributes {
+fn recent(set: Attributes, timeout_ms: u64, size: u32) -> Attributes {
     set.number(3, TIMEOUTS | FILLED_BY_RULES)
-        .nested(9, Attributes::new().number(1, RECENT_MAX))
+        .nested(9, Attributes::new().number(1, size))
         .bytes(11, &timeout_ms.to_be_bytes())
 }

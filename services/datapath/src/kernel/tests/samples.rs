@@ -323,7 +323,7 @@ fn rules() -> Vec<Sample> {
                     .read(&mut nftables(), &mut denials)
                     .ok()?;
             }
-            Some(denials.egress_packets == 6 && denials.recent.pop()?.protocol == "TCP")
+            Some(denials.egress.total == 6 && denials.egress.flows.pop()?.protocol == 6)
         }),
     ]
 }

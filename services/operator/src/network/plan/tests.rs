@@ -193,3 +193,22 @@ fn only_a_choice_changes_the_data_path() {
     bridge.extend(new);
     assert!(bridge.contains_key(super::IPAM_ONLY));
 }
+
+/// Promise: a new cluster records flows, an upgrade does not turn that on, and a choice in the values outlasts later upgrades.
+#[test]
+fn only_a_new_cluster_records_flows_by_default() {
+    let after = |value: Option<&str>, record: &Data, has_run| {
+        let mut values = values(&json!({})).expect("good values");
+        values.flows = value.map(str::to_owned);
+        Data::from_iter(values.choose_flows(record, has_run, &Choice::overlay()))
+    };
+    let new = after(None, &Data::new(), false);
+    assert_eq!(new["BERTH_AGENT_FLOWS"], "true");
+    assert_eq!(after(None, &new, true), new);
+    assert_eq!(after(None, &Data::new(), true), Data::new());
+    assert_eq!(after(Some("true"), &Data::new(), true), new);
+    assert_eq!(
+        after(None, &after(Some("false"), &new, true), true)["BERTH_AGENT_FLOWS"],
+        "false"
+    );
+}

@@ -11,6 +11,7 @@ mod description;
 mod eni;
 mod explain;
 mod findings;
+mod flows;
 mod give_way;
 mod hints;
 mod history;
@@ -38,6 +39,8 @@ mod version;
 mod view;
 mod vswitch;
 
+pub use flows::{ANSWER_FLOWS, WATCH_FLOWS};
+
 use super::decode;
 use super::principal::Caller;
 use crate::peer::Membership;
@@ -55,6 +58,7 @@ use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_diagnostics::usage::warnings::OwnCertificates;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
+use berthd_watch::flows::Agents;
 use berthd_watch::network_policy::NetworkPolicies;
 use futures::stream::BoxStream;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -75,6 +79,7 @@ pub struct AdminService {
     walking: Arc<Mutex<()>>,
     certificates: OwnCertificates,
     network_policies: NetworkPolicies,
+    flow_agents: Agents,
 }
 
 /// Calls that set something at the same time, as long as their names differ.
@@ -92,6 +97,7 @@ impl AdminService {
     ) -> Self {
         let version = env!("CARGO_PKG_VERSION");
         Self {
+            flow_agents: Agents::new(backend.reads.clone()),
             backend,
             membership,
             version,

@@ -54,6 +54,8 @@ const ANYBODY: &[Role] = &[Local, Node, Operator, Admin, Observer, Member];
 const ALLOCATE: Option<Duration> = Some(Duration::from_secs(121));
 /// Everything else is one commit or one read.
 const USUAL: Option<Duration> = Some(Duration::from_secs(10));
+/// A query for flows may wait twice for the slowest agent.
+const ASKS_AGENTS: Option<Duration> = Some(Duration::from_secs(30));
 /// A replica's stream to another is kept for as long as both run.
 const KEPT: Option<Duration> = None;
 
@@ -80,6 +82,10 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.NetworkPolicies/Report", NODES, USUAL),
     row("/berth.v1.NetworkPolicies/Trace", READERS, USUAL),
     row("/berth.v1.NetworkPolicies/ListDenials", READERS, USUAL),
+    row("/berth.v1.Flows/ListFlows", READERS, ASKS_AGENTS),
+    row("/berth.v1.Flows/ListCallers", READERS, ASKS_AGENTS),
+    row("/berth.v1.Flows/Watch", NODES, USUAL),
+    row("/berth.v1.Flows/Answer", NODES, USUAL),
     row("/berth.v1.Services/Watch", NODES, USUAL),
     row("/berth.v1.Facts/Report", FACTS, USUAL),
     row("/berth.v1.Admin/CreateVSwitch", OPERATORS, USUAL),

@@ -4,6 +4,7 @@
 //! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. So are the nodes' watches of the
 //! network and of Services. Every other call goes to tonic.
 
+use super::admin::ANSWER_FLOWS;
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
 use super::network::{self, Closing, WATCH, WATCH_SERVICES};
@@ -169,7 +170,7 @@ impl Call {
                     (_, Some(policies)) if [WATCH_POLICIES, REPORT_POLICIES].contains(&method) => {
                         policies.runtime().spawn(self.routed(request))
                     }
-                    (Some(queries), _) if Queries::is_query(method) => {
+                    (Some(queries), _) if Queries::is_query(method) || method == ANSWER_FLOWS => {
                         queries.spawn(self.routed(request))
                     }
                     _ => tokio::spawn(self.routed(request)),

@@ -16,6 +16,8 @@ pub const IMPORT_BYTES_MAX: usize = 896 * 1024;
 pub const FACT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// A node's report about NetworkPolicies, with 200 denials and 200 pods.
 pub const POLICY_REPORT_BYTES_MAX: usize = 512 * 1024;
+/// An agent's answer to a query for flows, with 20,000 sums.
+pub const FLOW_ANSWER_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Calls at once on one connection. A load generator has 256 in flight; admission is bounded behind the door as well.
 pub const STREAMS_PER_CONNECTION: u32 = 512;
 /// A request's headers: a trace, a deadline, a user agent.

@@ -30,6 +30,24 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Closing(pub watch::Receiver<()>);
 
+impl Closing {
+    /// Takes it from a watch that tonic serves.
+    pub(super) fn of<T>(request: &mut tonic::Request<T>) -> Result<Self, tonic::Status> {
+        let closing = request.extensions_mut().remove();
+        closing.ok_or_else(|| {
+            tonic::Status::unimplemented("nodes can watch only over gRPC, not through the HTTP API")
+        })
+    }
+
+    /// Waits until the connection is to close, and returns what ends the stream.
+    pub(super) async fn closed(&mut self) -> Failure {
+        drop(self.0.changed().await);
+        Failure::Unavailable {
+            reason: "the server is closing this connection; reconnect and restart the watch".into(),
+        }
+    }
+}
+
 pub(super) enum Watcher {
     Network(network::Watcher),
     Services(services::Watcher),

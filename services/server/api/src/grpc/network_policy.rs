@@ -33,12 +33,7 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         &self,
         mut request: Request<WatchPoliciesRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let closing = request.extensions_mut().remove();
-        let Closing(closing) = closing.ok_or_else(|| {
-            Status::unimplemented(
-                "NetworkPolicies can be watched only over gRPC, not through the HTTP API",
-            )
-        })?;
+        let closing = Closing::of(&mut request)?;
         let (caller, request) = taken(request)?;
         let node = name("node", &request.node, NodeName::said).map_err(Failure::from)?;
         own_node(&caller, &node)?;
@@ -50,9 +45,7 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
         let batches = stream::try_unfold((watcher, closing), |(mut watcher, mut closing)| async {
             let updates = tokio::select! {
                 updates = watcher.next() => updates,
-                _ = closing.changed() => Err(Failure::Unavailable {
-                    reason: "the server is closing this connection; reconnect and restart the watch".into(),
-                }),
+                failure = closing.closed() => Err(failure),
             };
             Ok::<_, Status>(Some((stream::iter(updates?).map(Ok), (watcher, closing))))
         });
@@ -145,10 +138,38 @@ fn query(request: TraceRequest) -> Decoded<TraceQuery> {
     Ok(TraceQuery {
         cluster: optional_name("cluster", &request.cluster, ClusterName::new)?,
         from: target("from", request.from.trim())?,
-        to: target("to", request.to.trim())?,
+        to: service(request.to.trim()).unwrap_or_else(|| target("to", request.to.trim()))?,
         protocol,
         port: request.port.trim().to_owned(),
     })
+}
+
+/// None unless the text is "NAMESPACE/svc/NAME", "svc/NAMESPACE/NAME", or a Service's name in the cluster's DNS.
+fn service(text: &str) -> Option<Decoded<Target>> {
+    let text = text.to_ascii_lowercase();
+    let is_kind = |word: &str| ["svc", "service", "services"].contains(&word);
+    let (namespace, service) = match Vec::from_iter(text.split('/'))[..] {
+        [namespace, kind, service] | [kind, namespace, service] if is_kind(kind) => {
+            (namespace, service)
+        }
+        [host]
+            if host.starts_with(|letter: char| letter.is_ascii_alphabetic())
+                && !host.contains(':') =>
+        {
+            match Vec::from_iter(host.split('.'))[..] {
+                [service, namespace] | [service, namespace, "svc", ..] => (namespace, service),
+                _ => return None,
+            }
+        }
+        _ => return None,
+    };
+    let namespace = name("to", namespace, Namespace::new);
+    Some(namespace.and_then(|namespace| {
+        Ok(Target::Service((
+            namespace,
+            name("to", service, PodName::new)?,
+        )))
+    }))
 }
 
 fn target(field: &'static str, text: &str) -> Decoded<Target> {

@@ -64,6 +64,7 @@ impl Queries {
             Some(("/berth.v1.Admin", name)) => history.contains(&name),
             Some(("/berth.v1.Usage", name)) => usage.contains(&name),
             Some(("/berth.v1.NetworkPolicies", name)) => ["Trace", "ListDenials"].contains(&name),
+            Some(("/berth.v1.Flows", name)) => ["ListFlows", "ListCallers"].contains(&name),
             _ => false,
         }
     }
@@ -127,7 +128,7 @@ mod tests {
     #[test]
     fn only_reads_give_way() {
         let queries = || TABLE.iter().filter(|row| Queries::is_query(row.method));
-        assert_eq!(queries().count(), 13);
+        assert_eq!(queries().count(), 15);
         assert!(queries().all(|row| row.allows(Role::Observer) && !row.allows(Role::Node)));
     }
 }

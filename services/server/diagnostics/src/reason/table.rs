@@ -278,6 +278,9 @@ reasons! {
         DataPathPaused(Node: Warning) alert "",
             "some or all packets take the ordinary path, to obey a rule, route or other setting of the node",
             "acknowledge it if that setting is wanted";
+        FlowsNotRecorded(Node: Warning) alert "",
+            "the agent cannot count connections in the kernel, or cannot write them to its disk",
+            "free space on the node's disk, or do what the message says";
         DataPathLimited(Node: Note) alert "",
             "with the data path `auto`, the node uses only a part of DataPath V2, or none",
             "nothing is broken; for more speed, change what the message names";

@@ -14,10 +14,11 @@ use crate::audit::ExternalAddresses;
 use berth_domain::address::parse;
 use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{PodFact, ScheduledPods, ServiceNode, ServiceOptOut};
+use berth_proto::v1::{PodFact, ScheduledPods, ServiceNode, ServiceOptOut, ServiceUpdate};
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
 use log::{Key, entry};
+use prost::Message;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -90,6 +91,22 @@ impl Facts {
             common: logs.common.subscribe(),
             opt_outs: logs.by_node.entry(node.to_owned()).or_default().subscribe(),
         })
+    }
+
+    /// A cluster's Services and their slices. None if its source does not report them.
+    pub fn services(&self, cluster: &ClusterName) -> Option<ServiceUpdate> {
+        let state = self.state();
+        let entries = state
+            .clusters
+            .get(cluster)?
+            .services
+            .current
+            .as_ref()?
+            .common
+            .borrow()
+            .services();
+        drop(state);
+        ServiceUpdate::decode(entries.concat().as_slice()).ok()
     }
 
     /// The node's pods that need an address, however old the facts are.

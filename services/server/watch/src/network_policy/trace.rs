@@ -2,6 +2,7 @@
 
 use super::addresses::binding;
 use super::enforcement::Enforcement;
+use super::service::{self, Frontend};
 use super::{NetworkPolicies, lock};
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
 use berth_domain::outcome::Refusal;
@@ -13,11 +14,15 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use tokio::time::Instant;
 
+const NO_SERVICES: &str = "berth-operator does not report Services; start it with --services, or give a backend and its target port";
+
 /// One end of a connection, as somebody names it.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// By namespace and name.
+    /// By namespace and name. A destination that no pod is called by may be a Service.
     Pod((Namespace, PodName)),
+    /// By namespace and name.
+    Service((Namespace, PodName)),
     /// Of a pod, a node, or anything else.
     Address(IpAddr),
 }
@@ -67,13 +72,87 @@ impl NetworkPolicies {
 
 impl Tracer<'_> {
     fn trace(&self, query: &TraceQuery) -> Result<TraceResponse, Refusal> {
-        let (from, to) = (self.find(&query.from)?, self.find(&query.to)?);
-        let (protocol, port) = (query.protocol, port_number(query, &to.owner)?);
+        let from = self.find(&query.from)?;
+        let to = self.find(&query.to);
+        let owner = to.as_ref().ok().map(|end| &end.owner);
+        let is_node = matches!(
+            (&query.to, owner),
+            (Target::Address(_), Some(Owner::Node(_)))
+        );
+        let may_be_service = is_node || matches!(owner, None | Some(Owner::Outside));
+        let cluster = &self.enforcement.list.cluster;
+        let catalog = may_be_service.then(|| self.facts.services(cluster));
+        if let Some(Some(catalog)) = &catalog
+            && let Some(frontend) = service::find(catalog, query, is_node)?
+        {
+            return self.trace_service(&from, &frontend, query.protocol);
+        }
+        let lacks_services = catalog == Some(None);
+        if lacks_services && matches!(query.to, Target::Service(_)) {
+            return Err(invalid("to", NO_SERVICES.into()));
+        }
+        let to = to?;
+        let mut answer =
+            self.trace_ends(&from, &to, query.protocol, port_number(query, &to.owner)?)?;
+        if lacks_services && to.owner == Owner::Outside {
+            answer.notes.push(format!(
+                "If this address is a Service's, the result is not valid: {NO_SERVICES}."
+            ));
+        }
+        Ok(answer)
+    }
+
+    /// A caller may get any ready backend, so the connection is allowed only if it is allowed to all of them.
+    fn trace_service(
+        &self,
+        from: &End,
+        frontend: &Frontend,
+        protocol: IpProtocol,
+    ) -> Result<TraceResponse, Refusal> {
+        let mut answers = Vec::new();
+        for &(address, port) in &frontend.backends {
+            let to = End::new(self.owner(address), vec![address]);
+            if !pairs(from, &to).is_empty() {
+                answers.push(self.trace_ends(from, &to, protocol, port)?);
+            }
+        }
+        let name = &frontend.name;
+        let count = answers.len();
+        let denied = answers.iter().filter(|answer| !answer.allowed).count();
+        let Some(mut answer) = answers.into_iter().min_by_key(|answer| answer.allowed) else {
+            let reason = format!(
+                "{name} has no ready backend in the caller's IP family, so every call fails; see its pods with kubectl"
+            );
+            return Err(invalid("to", reason));
+        };
+        let note = match (count, denied) {
+            (1, _) => format!("This is the only ready backend of {name}."),
+            (_, 0) => format!(
+                "This is one of the {count} ready backends of {name}, and the policies allow all of them."
+            ),
+            _ => format!(
+                "This is one of the {count} ready backends of {name}, and the policies deny {denied} of them."
+            ),
+        };
+        answer.notes.insert(0, note);
+        if frontend.is_external {
+            answer.notes.push("kube-proxy may give this call a node's address as its source. Trace from that node's address too.".into());
+        }
+        Ok(answer)
+    }
+
+    fn trace_ends(
+        &self,
+        from: &End,
+        to: &End,
+        protocol: IpProtocol,
+        port: u16,
+    ) -> Result<TraceResponse, Refusal> {
         let namespaces = [from.namespace(), to.namespace()];
         let policies = self.enforcement.list.policies.iter();
         let policies = policies.filter(|fact| namespaces.contains(&Some(fact.namespace.as_str())));
         let policies: Vec<_> = policies.map(|fact| Policy::new(fact)).collect();
-        let mut answers = pairs(&from, &to).into_iter().map(|(from, to)| {
+        let mut answers = pairs(from, to).into_iter().map(|(from, to)| {
             answer(
                 Connection {
                     from: &from,
@@ -105,7 +184,7 @@ impl Tracer<'_> {
                     .notes
                     .extend(self.enforcement.pod_note(pod, &policies));
             }
-            first.notes.extend(end.note);
+            first.notes.extend(end.note.clone());
         }
         first.notes.dedup();
         Ok(first)
@@ -116,6 +195,13 @@ impl Tracer<'_> {
         let key = match target {
             Target::Address(address) => return Ok(End::new(self.owner(*address), vec![*address])),
             Target::Pod(key) => key,
+            Target::Service((namespace, name)) => {
+                let name = format!("{namespace}/{name}");
+                return Err(Refusal::NotFound {
+                    what: "Service",
+                    name,
+                });
+            }
         };
         let name = format!("{}/{}", key.0, key.1);
         let Some((fact, labels)) = self.facts.policy_pod(&list.cluster, key) else {
@@ -281,6 +367,6 @@ fn choose(
     }
 }
 
-fn invalid(field: &'static str, reason: String) -> Refusal {
+pub(super) fn invalid(field: &'static str, reason: String) -> Refusal {
     Refusal::Invalid { field, reason }
 }

@@ -11,7 +11,7 @@ use crate::time::Moment;
 /// Each one happened at 2026-01-31T14:02:11Z. Its other times would name another pod.
 const LINES: &str = r#"Jan 31 14:02:11 fw kernel: [8812.5] [UFW BLOCK] MAC=02:11:22:33:44:55:02:11:22:33:44:66:08:00 SRC=10.0.3.7 DST=192.0.2.1
 <134>1 2026-01-31T15:02:11.250123+01:00 pf filterlog 77 - - 5,,,1700000103,em0,match,block,in,4,6,tcp,60,10.0.3.7,192.0.2.1
-<166>Jan 31 2026 14:02:11: %ASA-6-302014: Teardown TCP connection 9 for inside:10.0.3.7/4431 duration 0:02:14
+<166>Jan 31 2026 14:02:11: %ASA-6-302014: Teardown TCP connection 9 for inside:10.0.3.7/4431 duration 0:00:04
 <189>date=2026-01-31 time=22:02:11 devname="a b" tz="+0800" srcip=10.0.3.7
 Jan 31 22:02:11 fgt date=2026-01-31 time=22:02:11 eventtime=1769868131000000000 srcip=10.0.3.7
 <14>Jan 31 14:02:11 pa 1,2026/01/31 14:02:11,007000000001,TRAFFIC,end,1,2026/01/31 14:02:11,10.0.3.7,192.0.2.1
@@ -55,7 +55,7 @@ fn lines_get_the_pod_of_their_time() {
             &format!("{line}« [berth 10.0.3.7=shop/web]»\r\n"),
         );
     }
-    let member = r#""berth":[{"address":"10.0.3.7","name":"shop/web","certain":true,"kind":"pod","namespace":"shop","pod":"web"}]"#;
+    let member = r#""berth":[{"address":"10.0.3.7","name":"shop/web","certain":true,"candidates":1,"kind":"pod","namespace":"shop","pod":"web"}]"#;
     for object in OBJECTS.lines() {
         adds(
             Layout::default(),
@@ -64,7 +64,7 @@ fn lines_get_the_pod_of_their_time() {
     }
     for log in [
         "14:02:11.25 IP (ttl 64)\n    10.0.3.7.80 > x« [berth 10.0.3.7=shop/web]»\n10.0.3.7 took 14:02:11\n",
-        r#"{"logEvents":[{"timestamp":1769868131000,"message":"10.0.3.7"}]}"#,
+        r#"[{"timestamp":1769868131000,"message":"10.0.3.7"}]"#,
         r#"{"ts":1769868131,"cut":"10.0.3.7"#,
     ] {
         adds(Layout::default(), log);

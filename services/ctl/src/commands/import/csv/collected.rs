@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
+use std::rc::Rc;
 
 use berth_proto::v1;
 
@@ -9,10 +10,11 @@ use super::columns::{self, Mapping};
 use super::differences::{self, ImpliedValues};
 use super::entry::{Entry, Reader, implied, skipped};
 use super::infoblox::{self, Object};
-use super::prefixes;
+use super::mentions::Mentions;
 use super::sheet::{COUNTED_MAX, Sheet};
 use super::text::Unreadable;
 use super::within::Within;
+use super::{free, prefixes};
 use crate::output::view::csv_import::Row;
 
 /// What the servers take at once.
@@ -37,6 +39,7 @@ pub(super) struct Collected {
     /// The names of all columns, in the form in which they are compared.
     pub headers: HashSet<String>,
     implied: ImpliedValues,
+    mentions: Mentions,
     request_bytes: usize,
     report_bytes: usize,
 }
@@ -72,6 +75,7 @@ impl Collected {
         let mut readers: BTreeMap<String, Reader> = BTreeMap::new();
         let (mut unused, mut other_types) = (Vec::new(), BTreeMap::<String, usize>::new());
         let rows_before = self.rows_read;
+        let mut places = HashMap::new();
         while let Some((number, cells)) = sheet.next_row()? {
             let (is_header, kind) = match (sheet.is_infoblox, infoblox::header_type(&cells)) {
                 (false, _) => (readers.is_empty(), String::new()),
@@ -109,8 +113,10 @@ impl Collected {
                 );
                 self.add_row(file, number, Err(cause));
             }
+            self.add_mentions(file, &mut sheet, &mut places);
             self.check_size(number, &mut sheet)?;
         }
+        self.add_mentions(file, &mut sheet, &mut places);
         if self.rows_read == rows_before
             && let Some(subnet) = implied::of_title(&sheet.titles)
         {
@@ -121,6 +127,25 @@ impl Collected {
             .extend(sheet.note().map(|note| format!("{file} {note}")));
         self.note_left_out(file, unused, &other_types);
         Ok(())
+    }
+
+    /// `places`: the description of each column that has had an address.
+    fn add_mentions(
+        &mut self,
+        file: &str,
+        sheet: &mut Sheet<impl Read>,
+        places: &mut HashMap<Option<usize>, Rc<str>>,
+    ) {
+        for mention in std::mem::take(&mut sheet.mentions) {
+            let describe = || match mention.column.map(|column| sheet.heading(column)) {
+                None | Some("") => file.into(),
+                Some(heading) => format!("{file}, column {heading:?},").into(),
+            };
+            if self.within.admits(mention.range) {
+                let place = || Rc::clone(places.entry(mention.column).or_insert_with(describe));
+                self.mentions.add(mention.range, mention.row, place);
+            }
+        }
     }
 
     fn check_size(&self, number: usize, sheet: &mut Sheet<impl Read>) -> Result<(), Unreadable> {
@@ -239,7 +264,8 @@ impl Collected {
         self.rows.push((row, entry));
     }
 
-    pub fn finish(mut self, existing: &[v1::VSwitch]) -> Prepared {
+    /// `has_default_owner`: the user has given `--owner`.
+    pub fn finish(mut self, existing: &[v1::VSwitch], has_default_owner: bool) -> Prepared {
         if self.rows_outside > 0 {
             self.notes.push(format!(
                 "--within leaves out {} of {} rows",
@@ -252,6 +278,10 @@ impl Collected {
             .extend(prefixes::resolve(&mut self.rows, existing));
         self.notes
             .extend(self.implied.warnings(&self.rows, existing));
+        self.notes
+            .extend(free::skip(&mut self.rows, existing, has_default_owner));
+        self.notes
+            .extend(self.mentions.warnings(&self.rows, existing));
         let mut prepared = Prepared {
             notes: self.notes,
             ..Prepared::default()
@@ -307,6 +337,7 @@ fn merge(first: &mut Entry, second: Entry) -> bool {
             append(&mut one.owner, ", ", &other.owner);
             append(&mut one.comment, "; ", &other.comment);
             first.is_dns_record &= second.is_dns_record;
+            first.is_bare &= second.is_bare;
             true
         }
         _ => false,

@@ -23,6 +23,17 @@ use subnet::{label, subnet};
 /// Each gets a copy of the row's texts.
 const ADDRESSES_PER_ROW_MAX: usize = 256;
 
+/// What people write beside a free address, as its status, host or comment.
+const FREE_WORDS: [&str; 7] = [
+    "free",
+    "available",
+    "unused",
+    "unassigned",
+    "vacant",
+    "not in use",
+    "not used",
+];
+
 /// What a row stands for.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Entry {
@@ -53,6 +64,8 @@ pub(super) struct Reservation {
     pub is_dns_record: bool,
     /// Its mask is that of a loopback or a point-to-point link.
     pub is_link: bool,
+    /// It is a single address, and its row has no status and no text in a column that is not imported.
+    pub is_bare: bool,
 }
 
 /// The program that wrote a file, where that matters.
@@ -239,14 +252,18 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
 fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     let is_dns_record = cells.source == Source::Infoblox(Object::DnsRecord);
     let written = cells.peek(Column::Address).unwrap_or_default();
-    let ranges = match is_dns_record {
-        true => {
-            parse::ranges(&cells.all(Column::Address).join(",")).map_err(|why| why.to_string())?
-        }
-        false => vec![range(
+    let ranges = if is_dns_record {
+        parse::ranges(&cells.all(Column::Address).join(",")).map_err(|why| why.to_string())?
+    } else if cells.has(Column::Last) {
+        vec![range(
             cells.one(Column::Address)?,
             cells.one(Column::Last)?,
-        )?],
+        )?]
+    } else {
+        // A host may have a column for each of its addresses.
+        let all = cells.all(Column::Address).into_iter();
+        all.map(|address| range(address, ""))
+            .collect::<Result<_, _>>()?
     };
     if ranges.len() > ADDRESSES_PER_ROW_MAX {
         return Err(format!(
@@ -264,16 +281,42 @@ fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
         Around::Unknown => (Vec::new(), false),
     };
     let status = cells.one(Column::Status)?.to_lowercase();
-    if ["free", "available", "unused"].contains(&status.as_str()) {
-        entries.push(skipped(
-            "reservation",
-            ranges[0].to_string(),
-            format!("its status is {status}"),
-        ));
+    let texts = [
+        Column::Owner,
+        Column::Host,
+        Column::Name,
+        Column::Description,
+    ]
+    .map(|column| cells.peek(column));
+    let texts = Vec::from_iter(texts.into_iter().flatten().map(str::to_lowercase));
+    let is_free = |text: &String| FREE_WORDS.contains(&text.as_str());
+    let cause = if is_free(&status) {
+        Some(format!("its status is {status}"))
+    } else {
+        texts
+            .first()
+            .filter(|_| texts.iter().all(is_free))
+            .map(|text| format!("it is marked as {text}"))
+    };
+    if let Some(cause) = cause {
+        entries.extend(
+            ranges
+                .iter()
+                .map(|range| skipped("reservation", range.to_string(), cause.clone())),
+        );
         return Ok(entries);
     }
     let is_exclusive = cells.has(Column::Owner) && !cells.has(Column::Tag) && !is_dns_record;
     let request = reservation(cells)?;
+    // A number in an unknown column only counts the rows, or names their VLAN.
+    let has_other_text = cells
+        .left
+        .iter()
+        .any(|(heading, cell)| heading.column == Column::Unknown && cell.parse::<u32>().is_err());
+    let is_bare = cells.source == Source::Other
+        && status.is_empty()
+        && !has_other_text
+        && request.until_wall_ms.is_none();
     entries.extend(ranges.into_iter().map(|range| {
         let request = v1::ImportReservationRequest {
             range: range.to_string(),
@@ -285,6 +328,7 @@ fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
             is_exclusive,
             is_dns_record,
             is_link,
+            is_bare: is_bare && range.size() == 1,
         })
     }));
     Ok(entries)

@@ -8,6 +8,7 @@ use icu_normalizer::ComposingNormalizerBorrowed;
 
 use super::columns::{self, Column, Heading, Mapping};
 use super::infoblox::{self, Object};
+use super::mentions::{self, MENTIONS_MAX, Mention};
 use super::text::{Text, Unreadable};
 use super::titles::Titles;
 
@@ -33,6 +34,8 @@ pub(super) struct Sheet<R> {
     pub titles: Titles,
     /// The first rows below the header.
     pub sample: Vec<Vec<String>>,
+    /// The addresses in the cells that were read, until the caller takes them.
+    pub mentions: Vec<Mention>,
 }
 
 impl<R: Read> Sheet<R> {
@@ -77,6 +80,7 @@ impl<R: Read> Sheet<R> {
             is_ragged: false,
             titles: Titles::default(),
             sample: head.flat_map(|(_, rows)| rows).skip(place + 1).collect(),
+            mentions: Vec::new(),
         };
         let mut is_in_table = false;
         for _ in 0..place {
@@ -190,7 +194,35 @@ impl<R: Read> Sheet<R> {
             );
             return Err(Unreadable::new(what, "close it, or remove it"));
         }
-        Ok(Some((self.number, record.iter().map(cell).collect())))
+        let cells = Vec::from_iter(record.iter().map(cell));
+        self.note_mentions(&cells);
+        Ok(Some((self.number, cells)))
+    }
+
+    fn note_mentions(&mut self, cells: &[String]) {
+        let is_in_table = self.header.is_some() && !self.is_infoblox && !cells[0].starts_with('#');
+        for (column, cell) in cells.iter().enumerate() {
+            let room = (MENTIONS_MAX + 1).saturating_sub(self.mentions.len());
+            self.mentions
+                .extend(
+                    mentions::in_cell(cell)
+                        .into_iter()
+                        .take(room)
+                        .map(|range| Mention {
+                            row: self.number,
+                            column: is_in_table.then_some(column),
+                            range,
+                        }),
+                );
+        }
+    }
+
+    /// The text above a column; empty if there is none.
+    pub fn heading(&self, column: usize) -> &str {
+        self.header
+            .as_ref()
+            .and_then(|header| header.get(column))
+            .map_or("", String::as_str)
     }
 }
 

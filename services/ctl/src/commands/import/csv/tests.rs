@@ -1,6 +1,7 @@
 mod exports;
 mod fuzz;
 mod layouts;
+mod mentions;
 mod workbooks;
 
 use std::io::Read;
@@ -30,7 +31,7 @@ fn collect(
 fn read(bytes: impl AsRef<[u8]>) -> Prepared {
     collect(bytes.as_ref(), None, &[])
         .expect("readable")
-        .finish(&[])
+        .finish(&[], false)
 }
 
 /// Promise: no row is kept beyond the limit, and the refusal names the whole file's size.
@@ -95,7 +96,7 @@ fn saved_forms_give_the_same_rows() {
         assert_eq!(
             collect(&form[..], None, &[])
                 .expect("readable")
-                .finish(&[exports::existing("10.0.3.0/24")])
+                .finish(&[exports::existing("10.0.3.0/24")], false)
                 .request,
             expected,
             "{}",

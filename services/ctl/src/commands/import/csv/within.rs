@@ -19,6 +19,10 @@ impl Within {
         !ranges.is_empty() && !ranges.iter().any(overlaps)
     }
 
+    pub fn admits(&self, range: AddressRange) -> bool {
+        self.0.is_empty() || !self.is_outside(&[range])
+    }
+
     /// What remains of a row. One that cannot be read is judged by the addresses in any of its cells.
     pub fn select(
         &self,

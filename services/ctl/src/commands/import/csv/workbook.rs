@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::io::{Cursor, Read};
+use std::io::{self, Cursor, Read};
 
 use calamine::{
     CellErrorType, Data, Dimensions, Reader, SheetType, SheetVisible, Xls, Xlsx, XlsxError,
 };
+use zip::ZipArchive;
 
 use super::text::Unreadable;
 
@@ -20,6 +21,10 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 const SHEET_BYTES_MAX: usize = 128 << 20;
 /// What a cell takes in memory beside its text.
 const CELL_BYTES: usize = 96;
+/// The XML of one sheet, unpacked.
+const SHEET_XML_BYTES_MAX: u64 = 128 << 20;
+/// Any other unpacked part, such as the texts of all cells. The reader keeps such a part in memory.
+const PART_BYTES_MAX: u64 = 64 << 20;
 const SAVE_AS_CSV: &str =
     "save the sheet as \"CSV UTF-8\", and import a part of it with --within CIDR";
 
@@ -48,6 +53,28 @@ fn check_size(bytes: usize) -> Result<(), Unreadable> {
     Ok(())
 }
 
+/// Unpacks each part without keeping it, because a small archive may hold gigabytes, whatever sizes it declares.
+fn check_unpacked_size(archive: &[u8]) -> Result<(), Unreadable> {
+    let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(damaged)?;
+    for index in 0..archive.len() {
+        let part = archive.by_index(index).map_err(damaged)?;
+        let is_sheet = part.name_raw().starts_with(b"xl/worksheets/");
+        let limit = if is_sheet {
+            SHEET_XML_BYTES_MAX
+        } else {
+            PART_BYTES_MAX
+        };
+        if io::copy(&mut part.take(limit + 1), &mut io::sink()).map_err(damaged)? > limit {
+            let what = format!(
+                "has a part that exceeds the limit of {} MiB when it is unpacked",
+                limit >> 20
+            );
+            return Err(Unreadable::new(what, SAVE_AS_CSV));
+        }
+    }
+    Ok(())
+}
+
 impl Workbook {
     pub fn open(input: impl Read) -> Result<Self, Unreadable> {
         let mut bytes = Vec::new();
@@ -56,6 +83,9 @@ impl Workbook {
                 "exceeds the limit of 32 MiB for a workbook",
                 SAVE_AS_CSV,
             ));
+        }
+        if bytes.starts_with(ZIP) {
+            check_unpacked_size(&bytes)?;
         }
         match Xlsx::new(Cursor::new(bytes.clone())) {
             // An .xls may hold its theme as a ZIP archive.

@@ -1,7 +1,7 @@
 //! The history: pages of event groups, who held an address, and a watch.
 
 use super::history_filter::{Conditions, Selection, is_bookkeeping};
-use super::{AdminService, history_imports, holdings, view};
+use super::{AdminService, flows, history_imports, holdings, view};
 use crate::grpc::decode::{self, Decoded, name};
 use crate::grpc::event;
 use crate::grpc::principal::Caller;
@@ -150,8 +150,26 @@ fn query(request: &v1::ListHistoryRequest) -> Decoded<Query> {
 
 pub(super) async fn who_has(
     service: &AdminService,
-    _caller: &Caller,
+    caller: &Caller,
     request: v1::WhoHasRequest,
+) -> Result<v1::WhoHasResponse, Failure> {
+    let mut answer = state(service, &request).await?;
+    // A node's address lies in no subnet, or is kept from the pods of one.
+    let others = [
+        v1::AddressState::Unspecified,
+        v1::AddressState::Excluded,
+        v1::AddressState::Foreign,
+    ];
+    if others.contains(&answer.state()) {
+        answer.callers = flows::callers::at(service, caller, &request).await?;
+    }
+    Ok(answer)
+}
+
+/// What an address' vSwitch says about it.
+pub(super) async fn state(
+    service: &AdminService,
+    request: &v1::WhoHasRequest,
 ) -> Result<v1::WhoHasResponse, Failure> {
     let address = decode::address("address", &request.address)?;
     let at = decode::moment("at_wall_ms", request.at_wall_ms)?;
@@ -230,6 +248,7 @@ pub(super) async fn who_has(
         revision,
         host,
         last_holding,
+        callers: None,
         reservation: vswitch
             .reservation_of(address)
             .map(|one| view::reservation(&vswitch, one)),

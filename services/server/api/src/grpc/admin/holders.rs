@@ -27,7 +27,7 @@ type Rows = BTreeMap<VSwitchId, Arc<VSwitch>>;
 
 pub(super) async fn list(
     service: &AdminService,
-    caller: &Caller,
+    _caller: &Caller,
     request: v1::ListHoldersRequest,
 ) -> Result<v1::ListHoldersResponse, Failure> {
     let range = range(&request)?;
@@ -50,7 +50,7 @@ pub(super) async fn list(
         rows = then;
     }
     let entries = blocking(move || Ok(entries(&rows, &phases, range, at.is_some()))).await?;
-    answer.holders = look_up(service, caller, &entries, request.at_wall_ms).await?;
+    answer.holders = look_up(service, &entries, request.at_wall_ms).await?;
     if let Some(next) = entries.get(answer.holders.len()) {
         answer.next_page_token = next.first.to_string();
     }
@@ -62,7 +62,6 @@ pub(super) async fn list(
 /// The holders of the first entries, in order: at least one, and at most a page.
 async fn look_up(
     service: &AdminService,
-    caller: &Caller,
     entries: &[AddressRange],
     at_wall_ms: u64,
 ) -> Result<Vec<v1::WhoHasResponse>, Failure> {
@@ -74,7 +73,7 @@ async fn look_up(
             // This replica has applied at least the revision that the entries are from.
             stale: true,
         };
-        let mut holder = history::who_has(service, caller, asked).await?;
+        let mut holder = history::state(service, &asked).await?;
         holder.address = entry.to_string();
         Ok::<_, Failure>(holder)
     };
@@ -117,7 +116,7 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
 }
 
 /// The vSwitches as they were at a wall time.
-async fn rewind(
+pub(super) async fn rewind(
     service: &AdminService,
     mut rows: Rows,
     (wall_ms, revision): (u64, Revision),

@@ -121,6 +121,20 @@ pub(super) async fn remove(
     service.propose_end(caller, change, command).await
 }
 
+/// The ledger has a node's addresses only if other nodes route to it.
+fn add_reported_addresses(service: &AdminService, node: &mut v1::Node) {
+    let name = NodeName::said(&node.name);
+    for address in name
+        .iter()
+        .flat_map(|name| service.backend.reads.facts().node_addresses(name))
+    {
+        let address = address.to_string();
+        if !node.addresses.contains(&address) {
+            node.addresses.push(address);
+        }
+    }
+}
+
 pub(super) async fn get(
     service: &AdminService,
     _caller: &Caller,
@@ -128,6 +142,7 @@ pub(super) async fn get(
 ) -> Result<v1::Node, Failure> {
     let name = name("name", &request.name, NodeName::said)?;
     let mut node = find(service, name, request.stale).await?;
+    add_reported_addresses(service, &mut node);
     if !node.pool.is_empty() {
         let trouble = service.backend.cloud.node_error(NodeId(node.id)).await;
         let missing = service
@@ -150,7 +165,10 @@ pub(super) async fn list(
     let page = service.look(request.stale, move |ledger| {
         view::nodes(ledger, after, size)
     });
-    let (nodes, next_page_token, revision) = page.await?;
+    let (mut nodes, next_page_token, revision) = page.await?;
+    nodes
+        .iter_mut()
+        .for_each(|node| add_reported_addresses(service, node));
     Ok(v1::ListNodesResponse {
         nodes,
         next_page_token,

@@ -56,6 +56,17 @@ impl Log {
         self.entries.len() - self.removals.len()
     }
 
+    /// The entries of the Services and their slices.
+    pub(super) fn services(&self) -> Vec<Bytes> {
+        let existing = self
+            .entries
+            .iter()
+            .filter(|(position, _)| !self.removals.contains(position));
+        let wanted =
+            existing.filter(|(_, (key, _))| matches!(key, Key::Service(..) | Key::Slice(..)));
+        wanted.map(|(_, (_, entry))| entry.clone()).collect()
+    }
+
     /// None removes the object. Returns whether that is a change.
     pub(super) fn set(&mut self, key: Key, object: Option<Bytes>) -> bool {
         if self.get(&key) == object.as_ref() {

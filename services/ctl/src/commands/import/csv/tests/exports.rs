@@ -46,7 +46,7 @@ pub(super) fn existing(cidr: &str) -> v1::VSwitch {
 pub(super) fn read_beside(file: &str, subnet: &v1::VSwitch) -> Prepared {
     collect(file.as_bytes(), None, &[])
         .expect("readable")
-        .finish(std::slice::from_ref(subnet))
+        .finish(std::slice::from_ref(subnet), false)
 }
 
 pub(super) fn rows(all: &Prepared, action: &str) -> Vec<usize> {
@@ -117,7 +117,10 @@ fn phpipam() {
     assert_eq!(sent(&read(file)), expected);
     assert_eq!(sent(&read(format!("{file},10.3.0.0/24,\n"))), expected);
     let all = collect(file.as_bytes(), None, &[]).expect("readable");
-    assert_eq!(sent(&all.finish(&[existing("10.3.0.0/16")])), expected[1..]);
+    assert_eq!(
+        sent(&all.finish(&[existing("10.3.0.0/16")], false)),
+        expected[1..]
+    );
 }
 
 /// Promise: parents and the addresses that only they have are skipped; an address in no prefix is left for the server to refuse.
@@ -127,7 +130,7 @@ fn parent_prefixes() {
         "prefix,ip\n10.1.0.0/24\n10.1.0.0/16\n10.2.0.0/16\n,10.1.9.9\n,10.2.3.9\n,10.9.9.9\n";
     let all = collect(file.as_bytes(), None, &[])
         .expect("readable")
-        .finish(&[existing("10.2.3.0/24")]);
+        .finish(&[existing("10.2.3.0/24")], false);
     assert_eq!(sent(&all), ["10.1.0.0/24", "10.2.3.9 ()", "10.9.9.9 ()"]);
     assert_eq!(rows(&all, "skip"), [3, 4, 5]);
     assert!(all.rows[2].cause.contains("parent of 10.2.3.0/24"));
@@ -157,7 +160,7 @@ fn mapped_columns() {
         .map(|text| Mapping::parse(text).expect(text));
     let all = collect(file, None, &mappings)
         .expect("readable")
-        .finish(&[]);
+        .finish(&[], false);
     assert_eq!(sent(&all), ["10.4.0.0/24 b"]);
     assert_eq!(all.request.subnets[0].tags["team"], "shop");
     assert!(all.notes[0].contains("not imported: Zone;"));

@@ -52,7 +52,7 @@ fn check(bytes: &[u8], encoding: Option<&'static Encoding>) {
     let Ok(all) = collect(bytes, encoding, &[]) else {
         return;
     };
-    let all = all.finish(&[]);
+    let all = all.finish(&[], false);
     let request = &all.request;
     let sent = request.subnets.len() + request.reservations.len() + request.claims.len();
     let explained = all.rows.iter().filter(|row| !row.cause.is_empty());

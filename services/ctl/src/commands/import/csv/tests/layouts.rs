@@ -104,7 +104,7 @@ fn within_takes_whole_subnets() {
     ));
     let sheet = Sheet::open(file.as_bytes(), None, &[]).expect("readable");
     all.add("f", sheet, "default", &[]).expect("readable");
-    let all = all.finish(&[]);
+    let all = all.finish(&[], false);
     assert_eq!(sent(&all), ["10.1.0.0/24", "10.1.0.7 ()"]);
     assert_eq!(rows(&all, "refuse"), [8]);
     assert_eq!(all.notes, ["--within leaves out 2 of 7 rows"]);

@@ -14,7 +14,7 @@ fn import(file: &str, flags: &[&str]) -> Result<Prepared, String> {
     Ok(command
         .collect()
         .map_err(|error| error.sentence())?
-        .finish(&[]))
+        .finish(&[], false))
 }
 
 /// Promise: a workbook with dates and merged cells gives what its CSV gives, under its own row numbers.

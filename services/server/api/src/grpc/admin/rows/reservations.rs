@@ -151,7 +151,7 @@ fn wanted(
     if reservation.owner.as_str().is_empty() {
         return Err(invalid(
             "owner",
-            "is empty; fill it in, or set a default owner with --owner",
+            "is empty; fill it in, or set a default owner with --owner. If the address is free, give its row the status free",
         ));
     }
     if reservation.is_due(now_wall_ms()) {

@@ -70,6 +70,12 @@ fn node(ledger: &Ledger, row: &Node) -> v1::Node {
             .map_or_else(String::new, |pool| pool.name.to_string()),
         trouble: String::new(),
         joined: row.joined,
+        addresses: row
+            .endpoint
+            .iter()
+            .flat_map(|endpoint| &endpoint.addresses)
+            .map(ToString::to_string)
+            .collect(),
         endpoint: row.endpoint.as_ref().map(berthd_watch::network::endpoint),
     }
 }

@@ -1,0 +1,50 @@
+// Who may have been behind a node's address.
+import { call, read } from "./api.js";
+import { count, field, form, go, h, link, table } from "./dom.js";
+import { sentence } from "./hints.js";
+import { holderLink } from "./lanes.js";
+
+// The default margin of `berthctl enrich`.
+const MARGIN_MS = 2000;
+const TIMEOUT_MS = 35_000;
+
+const COLUMNS = {
+  Candidate: (one) => holderLink(one.holding),
+  Kind: (one) => one.holding.kind,
+  Address: (one) => link("address", one.holding.address),
+  "Made this call": (one) => one.called && "yes",
+};
+
+// The page's time is a whole second, and stands for all of it.
+async function narrowed({ address, at, peer, port }) {
+  const sighting = {
+    address,
+    from_wall_ms: at,
+    until_wall_ms: at && +at + 999,
+    peers: peer ? [peer] : [],
+    ports: port ? [port] : [],
+  };
+  const request = { sightings: [sighting], margin_ms: MARGIN_MS };
+  const asked = call("Flows/ListCallers", request, TIMEOUT_MS);
+  const { callers, gaps } = await asked.catch(() => read("Flows/ListCallers", request));
+  return { ...callers[0], gaps };
+}
+
+// `known` is what WhoHas has said about the address.
+export async function callers(question, known) {
+  const { candidates, count: left, gaps = [] } = question.peer || question.port ? await narrowed(question) : known;
+  const verdict = left === 1 ? "One candidate is left." : `${count(left)} candidates are left.`;
+  return [
+    h("p", `${question.address} is a node's address, which its masqueraded pods share. `, h("b", verdict)),
+    gaps.map((gap) => h("p.warn", sentence(gap.message))),
+    table(COLUMNS, candidates),
+  ];
+}
+
+export function narrowing({ address, at, peer, port }) {
+  const fields = [
+    field("It called the address", "peer", { value: peer, placeholder: "203.0.113.9" }),
+    field("On the port", "port", { value: port, type: "number", min: 1, max: 65535 }),
+  ];
+  return form(fields, "Find the pod", (said) => go("address", { name: address, at, ...said, peer: said.peer.trim() }));
+}

@@ -1,0 +1,155 @@
+//! Finds the other end of the connection that an event is about. Flows tell the pods behind a node's address apart by it.
+
+use std::net::IpAddr;
+
+use super::addresses;
+use super::fields::Field;
+use super::keys::{self, Key};
+
+/// The API's limit.
+const LISTED_MAX: usize = 8;
+const WELL_KNOWN_BELOW: u16 = 1_024;
+/// Linux gives clients the ports from here on.
+const EPHEMERAL_FROM: u16 = 32_768;
+
+/// The other end has one of these addresses and one of these ports. Empty = the event does not say.
+#[derive(Debug, Default, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OtherEnd {
+    pub addresses: Vec<IpAddr>,
+    pub ports: Vec<u16>,
+}
+
+/// One end of a connection, as far as the event names it.
+#[derive(Clone, Copy, Default)]
+struct End {
+    address: Option<IpAddr>,
+    port: Option<u16>,
+}
+
+/// None if `own` is the connection's server, and so stands for no pod.
+pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr) -> Option<OtherEnd> {
+    let ends = [
+        by_keys(event, columns),
+        by_place(event),
+        of_palo_alto(event),
+    ]
+    .concat();
+    let (own_ends, others): (Vec<&End>, Vec<&End>) =
+        ends.iter().partition(|end| end.address == Some(own));
+    let mut other = OtherEnd {
+        addresses: Vec::new(),
+        ports: others
+            .iter()
+            .filter_map(|end| end.port)
+            .take(LISTED_MAX)
+            .collect(),
+    };
+    let has_client_port =
+        !other.ports.is_empty() && other.ports.iter().all(|port| *port >= EPHEMERAL_FROM);
+    let is_service =
+        |port: u16| port < WELL_KNOWN_BELOW || port < EPHEMERAL_FROM && has_client_port;
+    if own_ends.iter().filter_map(|end| end.port).any(is_service) {
+        return None;
+    }
+    if !other.ports.is_empty()
+        || !own_ends.is_empty() && others.iter().any(|end| end.address.is_some())
+    {
+        addresses::scan(event, |address| {
+            let is_other =
+                address != own && address.is_ipv4() == own.is_ipv4() && !address.is_unspecified();
+            if is_other && !other.addresses.contains(&address) && other.addresses.len() < LISTED_MAX
+            {
+                other.addresses.push(address);
+            }
+        });
+    }
+    Some(other)
+}
+
+fn by_keys(event: &[u8], columns: &[Field]) -> Vec<End> {
+    let mut ends = vec![End::default(); 2];
+    keys::scan(event, columns, |key, value| {
+        let word = value
+            .split(|byte| b" \t,;".contains(byte))
+            .next()
+            .unwrap_or_default();
+        let digits = word
+            .split(|byte| b"\"\\}".contains(byte))
+            .next()
+            .unwrap_or_default();
+        match key {
+            Key::Source | Key::Originator => {
+                ends[0].address = ends[0].address.or_else(|| address(word))
+            }
+            Key::Destination => ends[1].address = ends[1].address.or_else(|| address(word)),
+            Key::SourcePort => ends[0].port = ends[0].port.or_else(|| port(digits)),
+            Key::DestinationPort => ends[1].port = ends[1].port.or_else(|| port(digits)),
+            Key::Port => ends.push(End {
+                address: None,
+                port: port(digits),
+            }),
+            _ => {}
+        }
+    });
+    ends
+}
+
+/// A port at its address, or two addresses and two ports side by side, as in flow logs.
+fn by_place(event: &[u8]) -> Vec<End> {
+    let words = event.split(|byte| !byte.is_ascii_alphanumeric() && !b".:/(#[]".contains(byte));
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    let mut ends = Vec::from_iter(words.iter().filter_map(|word| with_port(word)));
+    for four in words.windows(4) {
+        let orders = [[0, 2, 1, 3], [0, 1, 2, 3]].map(|order| order.map(|place| four[place]));
+        ends.extend(orders.into_iter().find_map(pair).into_iter().flatten());
+    }
+    ends
+}
+
+/// Palo Alto's rows have no header, and name their type in the fourth cell.
+fn of_palo_alto(event: &[u8]) -> Vec<End> {
+    let cells = event.split(|byte| *byte == b',');
+    let cells = Vec::from_iter(cells.skip_while(|cell| !matches!(*cell, b"TRAFFIC" | b"THREAT")));
+    let ends = pair([4, 21, 5, 22].map(|place| cells.get(place).copied().unwrap_or_default()));
+    ends.into_iter().flatten().collect()
+}
+
+/// The words are the source, its port, the destination and its port.
+fn pair(words: [&[u8]; 4]) -> Option<[End; 2]> {
+    let end = |at: usize| {
+        Some(End {
+            port: Some(port(words[at + 1])?),
+            address: Some(address(words[at])?),
+        })
+    };
+    Some([end(0)?, end(2)?])
+}
+
+/// `10.0.3.7:80`, `[fd00::7]:80`, Cisco's `inside:10.0.3.7/443`, tcpdump's `10.0.3.7.80:` and the like.
+fn with_port(word: &[u8]) -> Option<End> {
+    let last_digit = word.iter().rposition(u8::is_ascii_digit)?;
+    let separator = word[..last_digit]
+        .iter()
+        .rposition(|byte| !byte.is_ascii_digit())?;
+    let number = port(&word[separator + 1..=last_digit])?;
+    let host = address(&word[..separator]).filter(|host| Some(*host) == address(word))?;
+    // A slash may also begin a prefix length.
+    (word[separator] != b'/' || number > 32 && (host.is_ipv4() || number > 128)).then_some(End {
+        address: Some(host),
+        port: Some(number),
+    })
+}
+
+fn address(word: &[u8]) -> Option<IpAddr> {
+    let mut first = None;
+    addresses::scan(word, |address| first = first.or(Some(address)));
+    first
+}
+
+fn port(word: &[u8]) -> Option<u16> {
+    str::from_utf8(word)
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|port| *port != 0)
+}

@@ -1,0 +1,181 @@
+//! Finds the keys that describe a connection, whatever the log's syntax: columns, `key=value`, JSON, or JSON inside a string.
+
+use super::fields::Field;
+
+const NAME_LETTERS_MAX: usize = 32;
+
+/// What a key says about a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Key {
+    Start,
+    End,
+    /// With the nanoseconds of its unit, if the name has one.
+    Duration(Option<u64>),
+    Source,
+    Destination,
+    SourcePort,
+    DestinationPort,
+    /// The port of either end.
+    Port,
+    /// The Elastic Common Schema's, which has durations in nanoseconds.
+    Event,
+    /// Zeek's source. Zeek dates a connection by its start.
+    Originator,
+}
+
+/// Calls `found` for each known key, in order. Outside a table, the value runs on to the end of the text.
+pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key, &'a [u8])) {
+    for column in columns {
+        if let Some(key) = key(column.name) {
+            found(key, column.value);
+        }
+    }
+    let mut at = 0;
+    while at < text.len() {
+        let start = at;
+        while at < text.len()
+            && matches!(text[at], b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'_' | b'.' | b'-')
+        {
+            at += 1;
+        }
+        if at - start >= 3
+            && text[start].is_ascii_alphabetic()
+            && let Some(value) = value(&text[start..at], &text[at..])
+            && let Some(key) = key(&text[start..at])
+        {
+            found(key, value);
+        }
+        at += 1;
+    }
+}
+
+/// What follows a name and its separator. Cisco writes `duration 0:02:14`, and sshd `port 22`.
+fn value<'a>(name: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
+    let skip = |mut bytes: &'a [u8], skipped: &[u8]| {
+        while let [first, more @ ..] = bytes
+            && skipped.contains(first)
+        {
+            bytes = more;
+        }
+        bytes
+    };
+    match skip(rest, b"\\\"") {
+        [b'=' | b':', value @ ..] => Some(skip(value, b" \\\"")),
+        [b' ', value @ ..] if name.eq_ignore_ascii_case(b"duration") || name == b"port" => {
+            Some(value)
+        }
+        _ => None,
+    }
+}
+
+/// A dotted name such as `netflow.first_switched` also counts by its last part.
+fn key(name: &[u8]) -> Option<Key> {
+    let last_part = || {
+        name.rsplit(|byte| *byte == b'.')
+            .next()
+            .filter(|part| part.len() < name.len())
+    };
+    by_letters(name).or_else(|| by_letters(last_part()?))
+}
+
+fn by_letters(name: &[u8]) -> Option<Key> {
+    let mut letters = [0; NAME_LETTERS_MAX];
+    let mut length = 0;
+    for letter in name {
+        if letter.is_ascii_alphabetic() {
+            *letters.get_mut(length)? = letter.to_ascii_lowercase();
+            length += 1;
+        }
+    }
+    Some(match &letters[..length] {
+        b"start"
+        | b"starttime"
+        | b"starttimestamp"
+        | b"startedat"
+        | b"begin"
+        | b"begintime"
+        | b"stime"
+        | b"sessionstart"
+        | b"sessionstarttime"
+        | b"panossessionstarttime"
+        | b"flowstart"
+        | b"flowstarttime"
+        | b"flowstartseconds"
+        | b"flowstartmilliseconds"
+        | b"timeflowstart"
+        | b"timeflowstartns"
+        | b"timeflowstartms"
+        | b"first"
+        | b"firstseen"
+        | b"firstswitched"
+        | b"firstpacketsecond"
+        | b"firstpackettime"
+        | b"requestcreationtime" => Key::Start,
+        b"end"
+        | b"endtime"
+        | b"endtimestamp"
+        | b"stoptime"
+        | b"etime"
+        | b"flowend"
+        | b"flowendtime"
+        | b"flowendseconds"
+        | b"flowendmilliseconds"
+        | b"timeflowend"
+        | b"timeflowendns"
+        | b"timeflowendms"
+        | b"last"
+        | b"lastseen"
+        | b"lastswitched" => Key::End,
+        b"duration"
+        | b"dur"
+        | b"elapsed"
+        | b"elapsedtime"
+        | b"connectionduration"
+        | b"sessionduration"
+        | b"flowduration"
+        | b"cdur" => Key::Duration(None),
+        b"durations" | b"durationsec" | b"durationseconds" | b"elapsedtimesec" | b"sessiontime"
+        | b"acctsessiontime" | b"requesttime" => Key::Duration(Some(1_000_000_000)),
+        b"durationms" | b"durationmsec" | b"durationmillis" | b"elapsedms" => {
+            Key::Duration(Some(1_000_000))
+        }
+        b"durationns" | b"eventduration" => Key::Duration(Some(1)),
+        b"src" | b"srcip" | b"srcaddr" | b"source" | b"sourceip" | b"sourceaddress"
+        | b"sourceipvaddress" | b"saddr" => Key::Source,
+        b"dst"
+        | b"dstip"
+        | b"dstaddr"
+        | b"dest"
+        | b"destip"
+        | b"destination"
+        | b"destinationip"
+        | b"destinationaddress"
+        | b"destinationipvaddress"
+        | b"daddr"
+        | b"idresph" => Key::Destination,
+        b"spt" | b"sport" | b"srcport" | b"sourceport" | b"sourcetransportport" | b"idorigp" => {
+            Key::SourcePort
+        }
+        b"dpt"
+        | b"dport"
+        | b"dstport"
+        | b"destport"
+        | b"destinationport"
+        | b"destinationtransportport"
+        | b"idrespp" => Key::DestinationPort,
+        b"port" | b"serverport" | b"localport" | b"service" => Key::Port,
+        b"event" => Key::Event,
+        b"idorigh" => Key::Originator,
+        _ => return None,
+    })
+}
+
+/// The number with which a value begins, and the rest.
+pub fn number(value: &[u8]) -> Option<(f64, &[u8])> {
+    let length = value
+        .iter()
+        .take_while(|byte| byte.is_ascii_digit() || **byte == b'.')
+        .count();
+    let (digits, rest) = value.split_at(length);
+    Some((str::from_utf8(digits).ok()?.parse().ok()?, rest))
+}

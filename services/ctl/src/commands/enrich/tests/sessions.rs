@@ -1,0 +1,179 @@
+//! Made-up lines about sessions, in the layouts of real programs: when they began, and whom they called.
+
+use berth_proto::v1;
+
+use super::super::parser::Layout;
+use super::{Run, THEN_MS, pod};
+
+/// Each session began at 2026-01-31T14:02:11Z, when `web` had the address, and was logged five minutes later.
+const LATE: &str = r#"date=2026-01-31 time=14:07:11 tz="+0000" srcip=10.0.3.7 dstip=192.0.2.1 action="timeout" duration=300
+Jan 31 2026 14:07:11 fw : %ASA-6-302014: Teardown TCP connection 7 for outside:192.0.2.1/443 to inside:10.0.3.7/40000 duration 0:05:00 bytes 0
+Jan 31 2026 14:07:11 %ASA-4-113019: IP = 10.0.3.7, Session disconnected. Duration: 0h:05m:00s, Bytes xmt: 1
+2026-01-31T14:07:11Z %FTD-1-430003: SrcIP: 10.0.3.7, DstIP: 192.0.2.1, ConnectionDuration: 300
+<14>1 2026-01-31T14:07:11Z srx RT_FLOW_SESSION_CLOSE [junos source-address="10.0.3.7" destination-address="192.0.2.1" elapsed-time="300"]
+<14>1 2026-01-31T15:07:11+01:00 pa - - - 1,2026/01/31 15:07:11,0001,TRAFFIC,end,1,2026/01/31 15:07:11,10.0.3.7,192.0.2.1,2026/01/31 15:02:11,1
+1,2026/01/31 14:07:11,0001,TRAFFIC,end,1,2026/01/31 14:07:11,10.0.3.7,192.0.2.1,2026/01/31 14:02:11,1
+CEF:0|a|b|1|2|end|5|rt=1769868431000 src=10.0.3.7 dst=192.0.2.1 start=Jan 31 2026 14:02:11 GMT
+Jan 31 14:07:11 lb haproxy[7]: 10.0.3.7:40000 [31/Jan/2026:14:02:11.250] in out/db 0/0/300000 212 --
+1769868431.250 300000 10.0.3.7 TCP_TUNNEL/200 4512 CONNECT example.org:443 - HIER_DIRECT/192.0.2.1 -
+2026-01-31T14:07:11Z level=info peer=10.0.3.7 duration=4m59.5s
+{"jsonPayload":{"connection":{"dest_ip":"192.0.2.1","src_ip":"10.0.3.7"},"end_time":"2026-01-31T14:02:12Z","start_time":"2026-01-31T14:02:11Z"},"timestamp":"2026-01-31T14:07:11Z"}
+{"@timestamp":"2026-01-31T14:07:11Z","event":{"duration":300000000000},"source":{"ip":"10.0.3.7"}}
+{"time":"2026-01-31T14:07:11Z","log":"{\"src_addr\":\"10.0.3.7\",\"dst_addr\":\"192.0.2.1\",\"time_flow_start_ns\":1769868131000000000}"}
+{"time":"2026-01-31T14:07:11Z","flowRecords":{"flows":[{"flowGroups":[{"flowTuples":["1769868131000,10.0.3.7,192.0.2.1,40000,443,6,O,B"]}]}]}}"#;
+
+/// Each was logged five minutes after `web` had gone, and its other times and numbers say nothing about its address.
+const ON_TIME: &str = r#"2026-01-31T14:07:11Z level=info peer=10.0.3.7 duration=300
+2026-01-31T14:07:11Z srcip=10.0.3.7 dstip=192.0.2.1 duration=300ms
+{"ts":1769868431.2,"id.orig_h":"10.0.3.7","id.resp_h":"192.0.2.1","duration":300}
+{"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","object":{"startTime":"2026-01-31T14:02:11Z"}}
+{"time":"2026-01-31T14:07:11Z","certificates":[{"address":"10.0.3.7","issued":"2026-01-31T14:02:11Z"}]}"#;
+
+/// Promise: a session that was logged after its pod had gone names that pod. A line that is about no session does not (control).
+#[test]
+fn a_late_line_names_the_pod_that_began_its_session() {
+    let table = "Receive Time,Source address,Destination address,Elapsed Time (sec)\n2026/01/31 14:07:11,10.0.3.7,192.0.2.1,300";
+    for log in LATE.lines().chain([table]) {
+        let output = Run::new(Layout::default()).text(log);
+        assert!(
+            output.contains("shop/web") && !output.contains("shop/old"),
+            "{output}"
+        );
+    }
+    for log in ON_TIME.lines() {
+        let output = Run::new(Layout::default()).text(log);
+        assert!(
+            output.contains("shop/new") && !output.contains("shop/web"),
+            "{output}"
+        );
+    }
+}
+
+/// Promise: each event of a record has its own time, also where the user names the fields.
+#[test]
+fn packed_events_have_their_own_times() {
+    let named = |time: &str, address: &str| Layout {
+        format: None,
+        time_fields: vec![time.into()],
+        address_fields: vec![address.into()],
+    };
+    for (layout, log) in [
+        (
+            Layout::default(),
+            r#"{"logEvents":[{"timestamp":1769868131000,"message":"10.0.3.7"},{"timestamp":1769868431000,"message":"10.0.3.7"}]}"#,
+        ),
+        (
+            Layout::default(),
+            r#"{"time":1769869000,"records":[{"tuples":["1769868131,10.0.3.7,192.0.2.1","1769868431,10.0.3.7,192.0.2.1"]}]}"#,
+        ),
+        (
+            named("all.at", "all.who"),
+            r#"{"all":[{"at":1769868131,"who":"10.0.3.7"},{"at":1769868431,"who":"10.0.3.7"}]}"#,
+        ),
+    ] {
+        let output: serde_json::Value =
+            serde_json::from_str(&Run::new(layout).text(log)).expect("JSON");
+        let names = output["berth"].as_array().expect(log).iter();
+        let names =
+            Vec::from_iter(names.map(|one| format!("{} {}", one["name"], one["candidates"])));
+        assert_eq!(names, [r#""shop/web" 1"#, r#""shop/new" 1"#], "{log}");
+        assert_eq!(output["berth"][1]["from"], "2026-01-31T14:07:11.000Z");
+    }
+}
+
+/// Promise: an address without a holder names its last pod, as uncertain. After ten minutes it names nobody (control).
+#[test]
+fn the_last_holder_is_named_for_a_while() {
+    let mut run = Run::new(Layout::default());
+    run.history.holdings.remove(0);
+    assert_eq!(run.names_at(THEN_MS + 300_000), "shop/web?");
+    assert_eq!(run.names_at(THEN_MS + 620_000), "");
+}
+
+fn behind_a_node() -> Run {
+    let mut run = Run::new(Layout::default());
+    run.history.holdings = vec![v1::Holding {
+        kind: "node".into(),
+        node: "worker-1".into(),
+        ..pod("", 1, 0)
+    }];
+    run
+}
+
+/// Promise: the servers are asked about a node's address with the other end that the line names, and not at all if the node is the server.
+#[test]
+fn the_other_end_is_found() {
+    for (line, expected) in [
+        (
+            "fw ACCEPT SRC=10.0.3.7 DST=192.0.2.1 LEN=60 SPT=40000 DPT=443",
+            "192.0.2.1 443",
+        ),
+        (
+            "fw DROP SRC=192.0.2.1 DST=10.0.3.7 SPT=443 DPT=40000",
+            "192.0.2.1 443",
+        ),
+        (
+            "fw DROP SRC=10.0.3.7 DST=192.0.2.1 PROTO=ICMP",
+            "192.0.2.1 ",
+        ),
+        ("fw ACCEPT SRC=10.0.3.7 DPT=8080", " 8080"),
+        (
+            "Built for outside:192.0.2.1/80 to inside:10.0.3.7/40000",
+            "192.0.2.1 80",
+        ),
+        (
+            "IP 10.0.3.7.40000 > 192.0.2.1.443: Flags [S]",
+            "192.0.2.1 443",
+        ),
+        (
+            "2 1 eni-1 10.0.3.7 192.0.2.1 40000 443 6 1 60",
+            "192.0.2.1 443",
+        ),
+        (
+            "1 vsw-1 eni-1 10.0.3.7 40000 192.0.2.1 443 6 out",
+            "192.0.2.1 443",
+        ),
+        (
+            r#"{"src_ip":"10.0.3.7","src_port":40000,"dest_ip":"192.0.2.1","dest_port":"443"}"#,
+            "192.0.2.1 443",
+        ),
+        (r#"10.0.3.7 - - "GET /?host=192.0.2.1" 200 443"#, " "),
+        ("fw DROP SRC=192.0.2.1 DST=10.0.3.7 DPT=22", "the server"),
+        ("192.0.2.1:40000 -> 10.0.3.7:10250", "the server"),
+    ] {
+        let mut run = behind_a_node();
+        run.text(&format!("{THEN_MS} {line}"));
+        let asked = run.sightings.pop().map(|one| {
+            let ports = Vec::from_iter(one.ports.iter().map(ToString::to_string));
+            format!("{} {}", one.peers.join(","), ports.join(","))
+        });
+        assert_eq!(asked.as_deref().unwrap_or("the server"), expected, "{line}");
+    }
+    let mut run = behind_a_node();
+    run.text(&format!("time,dst_port,src_ip\n{THEN_MS},443,10.0.3.7"));
+    assert_eq!(run.sightings[0].ports, [443]);
+}
+
+/// Promise: a line shows how many candidates are behind a node's address, also those that it does not list.
+#[test]
+fn candidates_behind_a_node_are_counted() {
+    let mut run = behind_a_node();
+    let candidate = |holding, certain| v1::Candidate {
+        holding: Some(holding),
+        certain,
+        called: false,
+    };
+    run.callers = v1::Callers {
+        candidates: vec![
+            candidate(run.history.holdings[0].clone(), true),
+            candidate(pod("web", 2, 0), false),
+        ],
+        count: 30,
+    };
+    assert_eq!(run.names_at(THEN_MS), "node:worker-1|shop/web?|+28");
+    let object = run.text(&format!(r#"{{"ts":{THEN_MS},"src":"10.0.3.7"}}"#));
+    assert!(
+        object.contains(r#""name":"shop/web","certain":false,"candidates":30,"masqueraded":true,"#),
+        "{object}"
+    );
+}

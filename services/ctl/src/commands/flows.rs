@@ -1,0 +1,140 @@
+//! `berthctl flows`
+
+use berth_proto::v1;
+use clap::{Args, ValueEnum};
+
+use crate::commands::history::not_empty;
+use crate::commands::holdings::pages;
+use crate::commands::holdings::place_subject;
+use crate::commands::options::period::Period;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::flow;
+use crate::session::Session;
+use crate::time::{self, Moment};
+
+const EXAMPLES: &str = "\
+Examples:
+  berthctl flows --namespace shop --by workload
+  berthctl flows shop/db-0 --port 5432 --since 1d -o csv
+  berthctl flows 203.0.113.9 --since 'yesterday 09:00' --until 'yesterday 17:00'
+  berthctl flows --denied --watch
+
+A line sums up the attempts of one caller to connect to one port. One of its two ends must match all names and addresses that you give.
+Pods have the names of that moment, and a call of a Service shows its backend. What the answer lacks goes to stderr.";
+
+/// List who called whom, on which port, how often, and with which verdict
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Flows {
+    /// Short for --ip or --pod
+    #[arg(value_name = "ADDRESS_OR_POD", value_parser = not_empty)]
+    subject: Option<String>,
+    /// Only calls from or to this address, CIDR or range; several may be separated by commas
+    #[arg(long, visible_aliases = ["address", "cidr"], value_name = "ADDRESSES", value_parser = not_empty)]
+    ip: Option<String>,
+    /// Only calls from or to this namespace's pods
+    #[arg(short, long, value_name = "NAME", value_parser = not_empty)]
+    namespace: Option<String>,
+    /// Only calls from or to these pods, as NAME or NAMESPACE/NAME; * stands for any text
+    #[arg(long, value_name = "PATTERN", value_parser = not_empty)]
+    pod: Option<String>,
+    /// Only calls from or to this workload's pods, as NAME or NAMESPACE/NAME
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    workload: Option<String>,
+    /// Only what this node has recorded
+    #[arg(long, value_name = "NAME", value_parser = not_empty)]
+    node: Option<String>,
+    /// Only calls to this port
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    port: Option<u16>,
+    /// Only calls that NetworkPolicies denied, or would deny in an audit
+    #[arg(long)]
+    denied: bool,
+    /// What one line sums up
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Grouping::Pod)]
+    by: Grouping,
+    /// The start of the period [default: an hour before its end]
+    #[arg(long, value_name = "TIME", value_parser = time::parse_past)]
+    since: Option<Moment>,
+    /// The end of the period [default: now]
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    until: Option<Moment>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Grouping {
+    /// The calls between two pods or addresses
+    Pod,
+    /// The calls of all pods of a workload
+    Workload,
+}
+
+impl Flows {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let request = self.into_request()?;
+        let answer = match session
+            .patient_client()
+            .list_flows(request.clone())
+            .await
+            .map_err(Error::from)
+        {
+            Err(error) if pages::is_unknown_call(&error) => {
+                return Err(Error::with_remedy(
+                    "the server runs an older release, which has no flows",
+                    "upgrade Berth",
+                ));
+            }
+            answer => answer?,
+        };
+        // A period that ends now moves all the time, which --watch would take for a change.
+        let shown = |wall_ms| (!session.listing().watch).then(|| Moment(wall_ms).rfc3339());
+        let mut flows = flow::Flows {
+            items: answer.flows,
+            since: shown(answer.from_wall_ms),
+            until: shown(answer.until_wall_ms),
+            gaps: answer.gaps,
+            hints: Vec::new(),
+        };
+        if flows.items.is_empty() {
+            let names = v1::ListHintsRequest {
+                namespace: request.namespace,
+                pod: request.pod,
+                workload: request.workload,
+                ..Default::default()
+            };
+            if names != v1::ListHintsRequest::default() {
+                flows.hints = pages::hints(session, names).await;
+            }
+            if request.from_wall_ms == 0 {
+                flows
+                    .hints
+                    .push("only one hour was searched; go further back with --since".into());
+            }
+        }
+        Ok(Box::new(flows))
+    }
+
+    fn into_request(mut self) -> Result<v1::ListFlowsRequest, Error> {
+        let period = Period {
+            since: self.since,
+            until: self.until,
+        };
+        if let Some(reversal) = period.reversal() {
+            return Err(Error::Period(reversal));
+        }
+        place_subject(self.subject, &mut self.pod, &mut self.ip)?;
+        Ok(v1::ListFlowsRequest {
+            from_wall_ms: period.since_wall_ms(),
+            until_wall_ms: period.until_wall_ms(),
+            address: self.ip.map(pages::plain_address).unwrap_or_default(),
+            namespace: self.namespace.unwrap_or_default(),
+            pod: self.pod.unwrap_or_default(),
+            workload: self.workload.unwrap_or_default(),
+            node: self.node.unwrap_or_default(),
+            port: self.port.unwrap_or(0).into(),
+            denied: self.denied,
+            by_workload: self.by == Grouping::Workload,
+        })
+    }
+}

@@ -1,0 +1,91 @@
+//! Addresses that no row reserves: those in other cells, and the free ones.
+
+use std::io::{Cursor, Write};
+
+use zip::ZipWriter;
+use zip::write::SimpleFileOptions;
+
+use super::super::columns::Mapping;
+use super::super::workbook::Workbook;
+use super::{Prepared, collect, read};
+
+const PLAN: &str = "Subnet:,10.7.0.0/24\nGateway:,10.7.0.1\nDNS:,10.7.0.2\n\nHostname,IP Address,iLO IP,Notes\n\
+    db1,10.7.0.4,10.7.0.3,\"VIP 10.7.0.9, pool 10.7.0.20 - 10.7.0.29; see 192.0.2.1\"\n# old,10.7.0.5\n";
+
+fn reserved(all: &Prepared) -> Vec<&str> {
+    all.request
+        .reservations
+        .iter()
+        .map(|one| one.range.as_str())
+        .collect()
+}
+
+/// Promise: each address in any cell that pods can get is named. With the remedy, a column's addresses are reserved instead (control).
+#[test]
+fn an_address_in_any_cell_is_named() {
+    let named = |all: &Prepared| {
+        let lists = all
+            .notes
+            .iter()
+            .filter_map(|note| note.split_once("can get them: ")?.1.split_once(" ("));
+        Vec::from_iter(lists.map(|(addresses, _)| addresses.to_owned()))
+    };
+    let others = ["10.7.0.2, 10.7.0.5", "10.7.0.9, 10.7.0.20-10.7.0.29"];
+    assert_eq!(named(&read(PLAN)), [others[0], others[1], "10.7.0.3"]);
+    let mappings = ["IP Address=address", "iLO IP=address"]
+        .map(|text| Mapping::parse(text).expect("a mapping"));
+    let mapped = collect(PLAN.as_bytes(), None, &mappings)
+        .expect("readable")
+        .finish(&[], false);
+    assert_eq!(reserved(&mapped), ["10.7.0.4", "10.7.0.3"]);
+    assert_eq!(named(&mapped), others);
+}
+
+/// Promise: the rows of free addresses reserve nothing, also with a default owner if the sheet lists its whole subnet. A list of
+/// nothing but addresses, and a row with a MAC, are still reserved (control).
+#[test]
+fn free_rows_stay_free() {
+    let import = |text: &str, has_owner| {
+        collect(text.as_bytes(), None, &[])
+            .expect("readable")
+            .finish(&[], has_owner)
+    };
+    let sheet = |last: u8| {
+        let free = String::from_iter((5..=last).map(|host| format!("{host},10.4.0.{host},,\n")));
+        format!(
+            "10.4.0.0/24\nNo,IP,Hostname,MAC\n2,10.4.0.2,db1,\n3,10.4.0.3,,02:00:00:00:00:03\n4,10.4.0.4,Free,\n{free}"
+        )
+    };
+    for (last, has_owner) in [(254, false), (254, true), (6, false)] {
+        let all = import(&sheet(last), has_owner);
+        assert_eq!(reserved(&all), ["10.4.0.2", "10.4.0.3"]);
+        assert!(
+            all.notes
+                .concat()
+                .contains(&format!("stay free for pods: 10.4.0.5-10.4.0.{last}.")),
+            "{:?}",
+            all.notes
+        );
+    }
+    assert_eq!(reserved(&import(&sheet(6), true)).len(), 4);
+    assert_eq!(
+        reserved(&import("10.4.0.0/24\nIP\n10.4.0.2\n10.4.0.3\n", false)).len(),
+        2
+    );
+}
+
+/// Promise: a small workbook that unpacks to too much is refused before it is read.
+#[test]
+fn a_workbook_is_measured_unpacked() {
+    let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
+    let quickly = SimpleFileOptions::default().compression_level(Some(1));
+    archive
+        .start_file("xl/sharedStrings.xml", quickly)
+        .expect("in memory");
+    archive.write_all(&vec![0; 65 << 20]).expect("in memory");
+    let bytes = archive.finish().expect("in memory").into_inner();
+    let why = Workbook::open(bytes.as_slice())
+        .err()
+        .expect("it is refused");
+    assert!(why.what.contains("64 MiB when it is unpacked"), "{why}");
+}

@@ -1,0 +1,124 @@
+//! The service for flows: the agents' streams and answers, and the two questions of administrators.
+
+pub(super) mod callers;
+mod listing;
+
+use super::{AdminService, holdings};
+use crate::grpc::allocator::own_node;
+use crate::grpc::decode::name;
+use crate::grpc::network::Closing;
+use crate::grpc::principal::Caller;
+use crate::grpc::taken;
+use berth_domain::id::NodeName;
+use berth_proto::v1::{self, flows_server};
+use berthd_replica::failure::Failure;
+use berthd_watch::flows::holders::Holders;
+use futures::stream::{self, BoxStream, StreamExt};
+use tonic::{Request, Response, Status};
+
+/// The path of the agents' stream.
+pub const WATCH_FLOWS: &str = "/berth.v1.Flows/Watch";
+pub const ANSWER_FLOWS: &str = "/berth.v1.Flows/Answer";
+
+/// The most sums that an agent answers with. They fit one message.
+const RECORDS_MAX: usize = 20_000;
+/// Bounds the memory of one question.
+const HOLDINGS_MAX: usize = 200_000;
+/// The most addresses, and the most holdings, of one call of ListHoldings.
+const PAGE_SIZE: usize = 10_000;
+
+#[tonic::async_trait]
+impl flows_server::Flows for AdminService {
+    type WatchStream = BoxStream<'static, Result<v1::FlowQuery, Status>>;
+
+    async fn list_flows(
+        &self,
+        request: Request<v1::ListFlowsRequest>,
+    ) -> Result<Response<v1::ListFlowsResponse>, Status> {
+        let (caller, request) = taken(request)?;
+        Ok(Response::new(listing::list(self, &caller, request).await?))
+    }
+
+    async fn list_callers(
+        &self,
+        request: Request<v1::ListCallersRequest>,
+    ) -> Result<Response<v1::ListCallersResponse>, Status> {
+        let (caller, request) = taken(request)?;
+        Ok(Response::new(callers::list(self, &caller, request).await?))
+    }
+
+    async fn watch(
+        &self,
+        mut request: Request<v1::WatchFlowQueriesRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let closing = Closing::of(&mut request)?;
+        let (caller, request) = taken(request)?;
+        let watcher = self
+            .flow_agents
+            .watch(calling_node(&caller, &request.node)?.as_str())?;
+        let queries = stream::try_unfold((watcher, closing), |(mut watcher, mut closing)| async {
+            let query = tokio::select! {
+                query = watcher.next() => query,
+                failure = closing.closed() => Err(failure),
+            };
+            Ok(Some((query?, (watcher, closing))))
+        });
+        Ok(Response::new(queries.boxed()))
+    }
+
+    async fn answer(
+        &self,
+        request: Request<v1::FlowAnswer>,
+    ) -> Result<Response<v1::FlowAnswerResponse>, Status> {
+        let (caller, answer) = taken(request)?;
+        let node = calling_node(&caller, &answer.node)?;
+        self.flow_agents.answered(node.as_str(), answer).await;
+        Ok(Response::new(v1::FlowAnswerResponse {}))
+    }
+}
+
+fn calling_node(caller: &Caller, said: &str) -> Result<NodeName, Failure> {
+    let node = name("node", said, NodeName::said)?;
+    own_node(caller, &node)?;
+    Ok(node)
+}
+
+/// All pages of these listings, with the history's gaps.
+async fn holders(
+    service: &AdminService,
+    caller: &Caller,
+    listings: impl IntoIterator<Item = v1::ListHoldingsRequest>,
+) -> Result<(Holders, Vec<v1::HistoryGap>), Failure> {
+    let mut all = Vec::new();
+    let mut gaps = Vec::new();
+    for mut request in listings {
+        request.page_size = PAGE_SIZE as u32;
+        loop {
+            let page = holdings::list(service, caller, request.clone()).await?;
+            all.extend(page.holdings);
+            if all.len() > HOLDINGS_MAX {
+                let reason = format!(
+                    "the period has more than {HOLDINGS_MAX} holders of these addresses; ask for a shorter one"
+                );
+                return Err(crate::grpc::decode::invalid("from_wall_ms", reason).into());
+            }
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() {
+                gaps.extend(page.gaps);
+                break;
+            }
+        }
+    }
+    Ok((all.into_iter().collect(), gaps))
+}
+
+/// The listings of the pods and nodes that had these addresses.
+fn of_addresses(addresses: &[v1::AddressPeriod], stale: bool) -> Vec<v1::ListHoldingsRequest> {
+    let listing = |addresses: &[v1::AddressPeriod]| v1::ListHoldingsRequest {
+        addresses: addresses.to_vec(),
+        with_nodes: true,
+        stale,
+        ..Default::default()
+    };
+    addresses.chunks(PAGE_SIZE).map(listing).collect()
+}

@@ -1,0 +1,227 @@
+//! Lists who may have been behind nodes' addresses. `enrich`, `whohas` and the console all get their answer here.
+
+use super::{AdminService, RECORDS_MAX, holders, of_addresses};
+use crate::grpc::admin::holders::rewind;
+use crate::grpc::decode::{self, Decoded, invalid, name};
+use crate::grpc::principal::Caller;
+use berth_domain::Ledger;
+use berth_domain::address::NetworkKind;
+use berth_domain::id::{NodeName, VSwitchId};
+use berth_domain::row::VSwitch;
+use berth_proto::v1;
+use berthd_allocator::sessions::Expected;
+use berthd_leader::wall_clock::now_wall_ms;
+use berthd_replica::failure::Failure;
+use berthd_watch::flows::callers::{NodeView, Sighting};
+use berthd_watch::flows::{NodeFlows, gaps};
+use futures::stream::{self, StreamExt, TryStreamExt};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// See flows.proto.
+const SIGHTINGS_MAX: usize = 1_000;
+const PEERS_MAX: usize = 8;
+const MARGIN_MS_MAX: u64 = 31 * 24 * 3_600_000;
+/// The margin of `whohas`, which is the default of `enrich`.
+const USUAL_MARGIN_MS: u64 = 2_000;
+const CONCURRENT_NODES: usize = 16;
+
+/// One node, and the place of each sighting's selector in the query to it.
+struct Asked {
+    view: NodeView,
+    selectors: HashMap<usize, usize>,
+}
+
+/// The node that had an address at a moment, with its masqueraded pods. None if it was no node's.
+pub(in crate::grpc::admin) async fn at(
+    service: &AdminService,
+    caller: &Caller,
+    request: &v1::WhoHasRequest,
+) -> Result<Option<v1::Callers>, Failure> {
+    let request = v1::ListCallersRequest {
+        sightings: vec![v1::Sighting {
+            address: request.address.clone(),
+            from_wall_ms: request.at_wall_ms,
+            until_wall_ms: request.at_wall_ms,
+            ..Default::default()
+        }],
+        margin_ms: USUAL_MARGIN_MS,
+        limit: 0,
+        stale: request.stale,
+    };
+    let callers = list(service, caller, request).await?.callers.pop();
+    Ok(callers.filter(|callers| callers.count > 0))
+}
+
+pub(super) async fn list(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::ListCallersRequest,
+) -> Result<v1::ListCallersResponse, Failure> {
+    let sightings = sightings(&request)?;
+    let periods = Vec::from_iter(sightings.iter().map(|sighting| {
+        let [from_wall_ms, until_wall_ms] = sighting.near();
+        v1::AddressPeriod {
+            address: sighting.address.to_string(),
+            from_wall_ms,
+            until_wall_ms,
+        }
+    }));
+    let (owners, lost) = holders(service, caller, of_addresses(&periods, request.stale)).await?;
+    let nodes_of = |sighting: &Sighting| {
+        let all = owners.of(sighting.address).iter();
+        Vec::from_iter(all.filter(|one| one.kind == "node" && sighting.is_near(one)))
+    };
+    let mut by_node: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (place, sighting) in sightings.iter().enumerate() {
+        for holding in nodes_of(sighting) {
+            by_node.entry(holding.node.clone()).or_default().push(place);
+        }
+    }
+    let all = &sightings;
+    let asking = stream::iter(by_node).map(|(node, places)| async move {
+        let asked = ask(service, caller, &node, all, places, request.stale).await?;
+        Ok::<_, Failure>((node, asked))
+    });
+    let asked: HashMap<String, Asked> = asking
+        .buffer_unordered(CONCURRENT_NODES)
+        .try_collect()
+        .await?;
+    let limit = if request.limit == 0 {
+        usize::MAX
+    } else {
+        request.limit as usize
+    };
+    let mut callers = Vec::new();
+    let mut gaps = HashSet::new();
+    for (place, sighting) in sightings.iter().enumerate() {
+        let mut suspects = Vec::new();
+        for holding in nodes_of(sighting) {
+            let Asked { view, selectors } = &asked[&holding.node];
+            suspects.extend(view.suspects(sighting, holding, selectors.get(&place).copied()));
+            gaps.extend(view.gaps(sighting));
+        }
+        callers.push(sighting.callers(suspects, &lost, limit));
+    }
+    Ok(v1::ListCallersResponse {
+        callers,
+        gaps: gaps::explained(gaps.into_iter().cloned()),
+    })
+}
+
+fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
+    decode::number("sightings", request.sightings.len(), 1..=SIGHTINGS_MAX)?;
+    let margin_ms = decode::number("margin_ms", request.margin_ms, 0..=MARGIN_MS_MAX)?;
+    let now_ms = now_wall_ms();
+    let sighting = |one: &v1::Sighting| {
+        decode::number("peers", one.peers.len(), 0..=PEERS_MAX)?;
+        decode::number("ports", one.ports.len(), 0..=PEERS_MAX)?;
+        let from_wall_ms = decode::moment("from_wall_ms", one.from_wall_ms)?.unwrap_or(now_ms);
+        let until_wall_ms = decode::moment("until_wall_ms", one.until_wall_ms)?.unwrap_or(now_ms);
+        if until_wall_ms < from_wall_ms {
+            return Err(invalid(
+                "until_wall_ms",
+                "is before the period's start; swap the two times",
+            ));
+        }
+        Ok(Sighting {
+            address: decode::address("address", &one.address)?,
+            from_wall_ms,
+            until_wall_ms,
+            margin_ms,
+            peers: one
+                .peers
+                .iter()
+                .map(|peer| decode::address("peers", peer))
+                .collect::<Decoded<_>>()?,
+            ports: one.ports.clone(),
+        })
+    };
+    request.sightings.iter().map(sighting).collect()
+}
+
+/// Reads a node's pods from the history, and asks its agent about the sightings at these places.
+async fn ask(
+    service: &AdminService,
+    caller: &Caller,
+    node: &str,
+    sightings: &[Sighting],
+    mut places: Vec<usize>,
+    stale: bool,
+) -> Result<Asked, Failure> {
+    let moments = || places.iter().flat_map(|place| sightings[*place].near());
+    let from_wall_ms = moments().min().unwrap_or(0);
+    let listing = v1::ListHoldingsRequest {
+        from_wall_ms,
+        until_wall_ms: moments().max().unwrap_or(0),
+        node: node.to_owned(),
+        with_nodes: true,
+        stale,
+        ..Default::default()
+    };
+    let mut view = NodeView {
+        holders: holders(service, caller, [listing]).await?.0,
+        unmasqueraded: unmasqueraded(service, node, from_wall_ms).await?,
+        flows: NodeFlows::default(),
+    };
+    places.retain(|place| sightings[*place].names_a_call());
+    if !places.is_empty() {
+        let query = v1::FlowQuery {
+            selectors: places
+                .iter()
+                .map(|place| view.selector(&sightings[*place]))
+                .collect(),
+            limit: RECORDS_MAX as u32,
+            ..Default::default()
+        };
+        view.flows = service.flow_agents.ask(node, &query).await;
+    }
+    let selectors = places.into_iter().zip(0..).collect();
+    Ok(Asked { view, selectors })
+}
+
+/// The vSwitches whose pods the node has not masqueraded, neither at that time nor now. The history lacks the conflist's choice,
+/// so the node's last report about its present pods stands in for it.
+async fn unmasqueraded(
+    service: &AdminService,
+    node: &str,
+    wall_ms: u64,
+) -> Result<HashSet<String>, Failure> {
+    let node = name("node", node, NodeName::said)?;
+    let read = move |ledger: &Ledger| {
+        let rows = BTreeMap::from_iter(ledger.vswitches().map(|row| (row.id, Arc::clone(row))));
+        let id = ledger.node_named(&node).map(|row| row.id);
+        let pods = id.into_iter().flat_map(|id| ledger.node_allocations(id));
+        let addresses: HashMap<VSwitchId, IpAddr> = pods
+            .filter_map(|row| Some((row.vswitch, *row.addresses.first()?)))
+            .collect();
+        let session = id
+            .and_then(|id| ledger.open_session(id))
+            .map(|row| row.epoch);
+        (rows, addresses, session, ledger.revision())
+    };
+    let (rows, addresses, session, revision) = service.look(true, read).await?;
+    let status = session.and_then(|epoch| service.backend.sessions.sessions.outside(epoch));
+    let report = status.as_ref().and_then(|status| status.report.as_ref());
+    let by_conflist = |row: &VSwitch| match report.zip(addresses.get(&row.id)) {
+        Some((report, &address))
+            if row.outside.masquerade.is_none() && report.has(&Expected::Forwarded(address)) =>
+        {
+            report.has(&Expected::Masqueraded(address, true))
+        }
+        _ => row.kind != NetworkKind::Vpc,
+    };
+    let then = rewind(service, rows.clone(), (wall_ms, revision)).await?;
+    let is_masqueraded = |now: &VSwitch| {
+        let then = then.get(&now.id).map_or(now, Arc::as_ref);
+        [then, now]
+            .iter()
+            .any(|row| row.outside.masquerade.unwrap_or_else(|| by_conflist(now)))
+    };
+    Ok(rows
+        .values()
+        .filter(|row| !is_masqueraded(row))
+        .map(|row| row.name.to_string())
+        .collect())
+}

@@ -1,0 +1,118 @@
+//! Says in sentences what an answer about flows lacks. Pure.
+
+use berth_proto::v1::{FlowGap, FlowQuery};
+use berthd_leader::wall_clock::date;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub const NO_ANSWER: &str = "no_answer";
+pub const REMOVED: &str = "removed";
+pub const CUT: &str = "cut";
+pub(super) const CLOCK: &str = "clock";
+pub(super) const DENIALS_FULL: &str = "denials_full";
+pub const NOT_RECORDED: &str = "not_recorded";
+const FULL: &str = "full";
+
+/// More gaps of one cause become one, and a sentence names no more nodes.
+const LISTED_MAX: usize = 5;
+/// An agent sends fewer.
+const OF_NODE_MAX: usize = 1_000;
+
+/// A gap over all periods of the query.
+pub(super) fn whole(cause: &str, query: &FlowQuery) -> FlowGap {
+    let selectors = || query.selectors.iter();
+    FlowGap {
+        cause: cause.into(),
+        from_wall_ms: selectors().map(|one| one.from_wall_ms).min().unwrap_or(0),
+        until_wall_ms: selectors().map(|one| one.until_wall_ms).max().unwrap_or(0),
+        ..FlowGap::default()
+    }
+}
+
+/// A later release's cause still counts as a gap.
+pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
+    gaps.truncate(OF_NODE_MAX);
+    for gap in &mut gaps {
+        if ![FULL, DENIALS_FULL, CUT].contains(&gap.cause.as_str()) {
+            gap.cause = NOT_RECORDED.into();
+        }
+    }
+    gaps
+}
+
+/// Makes the gaps few, and gives each its message.
+pub fn explained(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
+    let mut by_cause: BTreeMap<String, Vec<FlowGap>> = BTreeMap::new();
+    for gap in gaps {
+        by_cause.entry(gap.cause.clone()).or_default().push(gap);
+    }
+    let mut all = Vec::new();
+    for (cause, gaps) in by_cause {
+        if gaps.len() > LISTED_MAX || cause == NO_ANSWER {
+            all.push(with_message(joined(cause, &gaps), "at times between"));
+        } else {
+            all.extend(gaps.into_iter().map(|gap| with_message(gap, "between")));
+        }
+    }
+    all
+}
+
+fn joined(cause: String, gaps: &[FlowGap]) -> FlowGap {
+    let nodes = BTreeSet::from_iter(gaps.iter().flat_map(|gap| &gap.nodes));
+    FlowGap {
+        nodes: nodes.into_iter().cloned().collect(),
+        from_wall_ms: gaps.iter().map(|gap| gap.from_wall_ms).min().unwrap_or(0),
+        until_wall_ms: gaps.iter().map(|gap| gap.until_wall_ms).max().unwrap_or(0),
+        cause,
+        missed: gaps
+            .iter()
+            .map(|gap| gap.missed)
+            .fold(0, u64::saturating_add),
+        message: String::new(),
+    }
+}
+
+fn with_message(gap: FlowGap, between: &str) -> FlowGap {
+    let nodes = named(&gap.nodes);
+    let period = format!(
+        "{between} {} and {}",
+        date(gap.from_wall_ms),
+        date(gap.until_wall_ms)
+    );
+    let missed = gap.missed;
+    let message = match gap.cause.as_str() {
+        NO_ANSWER => format!(
+            "{nodes} gave no flows; set the Helm value flows.enabled=true (the agent's --flows), or see `berthctl check` for an agent that is down"
+        ),
+        REMOVED => format!(
+            "{nodes} left the cluster with the flows on the disk; the other end of each call may still have it"
+        ),
+        CLOCK => format!(
+            "the clock of {nodes} differs from the leader's by more than 2 s, so its flows may have wrong times and names; synchronise the clocks"
+        ),
+        FULL => format!(
+            "{nodes} missed {missed} calls {period}, because the kernel's set was full; look there for a pod that scans"
+        ),
+        DENIALS_FULL => format!(
+            "{nodes} missed {missed} denied calls {period}, because the kernel's set was full; look there for a pod that scans"
+        ),
+        CUT if gap.nodes.is_empty() => format!(
+            "the answer is too large, and lacks flows {period}; ask for a shorter period, a namespace or a node"
+        ),
+        CUT => format!(
+            "the answer of {nodes} is too large, and lacks {missed} calls {period}; ask for a shorter period, a namespace or a node"
+        ),
+        _ => format!(
+            "{nodes} kept no flows {period}: recording was off or interrupted, or newer flows took the room; raise the Helm value flows.sizeMiB to keep more"
+        ),
+    };
+    FlowGap { message, ..gap }
+}
+
+fn named(nodes: &[String]) -> String {
+    let (listed, others) = nodes.split_at(nodes.len().min(LISTED_MAX));
+    match (listed, others.len()) {
+        ([one], _) => format!("node {one}"),
+        (_, 0) => format!("the nodes {}", listed.join(", ")),
+        (_, more) => format!("the nodes {} and {more} more", listed.join(", ")),
+    }
+}
