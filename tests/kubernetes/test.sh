@@ -137,6 +137,9 @@ retry "$PATIENCE" berthctl check || berthctl check
 step "a NetworkPolicy"
 try_policy
 
+step "flows are recorded by default"
+[ -n "$(berthctl flows default/client --filter to=default/far,port=80,verdict=allowed --output name)" ]
+
 step "a load test with real pods"
 run_load_test
 

@@ -187,6 +187,7 @@ impl Bench<'_> {
             Part::Moves => drills::moves(self)?,
             Part::Cold
             | Part::Overlay
+            | Part::Flows
             | Part::Paths
             | Part::Policy
             | Part::Services

@@ -72,6 +72,8 @@ pub enum Name {
     Subnets,
     /// With --long: all agents and the operator restart under a busy client
     Restarts,
+    /// With --long: an outside host's log names the pods behind a node's address
+    Flows,
     /// With --long: DataPath V2 on Linux 5.10, in qemu
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
@@ -237,6 +239,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Reinstall => script("reinstall.sh"),
         Name::Subnets => script("subnets.sh"),
         Name::Restarts => script("restarts.sh"),
+        Name::Flows => script("flows.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),

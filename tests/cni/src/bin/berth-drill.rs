@@ -31,6 +31,8 @@ enum Drill {
     FullNode,
     /// The default install and DataPath V1 against bare hosts and hosts with kube-proxy, node ports, calls to outside, and an idle agent's memory
     Overlay,
+    /// What recording flows costs on both data paths, and whether it counts every call
+    Flows,
     /// What 1,000 NetworkPolicies cost: round trip, pod start, and how soon a change holds
     Policy,
     /// Only one part of `policy`: a pod's start with the policies, and without
@@ -87,6 +89,7 @@ fn main() -> ExitCode {
             json,
             &[speed::overlay::measure(), speed::memory::measure_idle()],
         ),
+        Drill::Flows => report(json, &[speed::overlay::flows::measure()]),
         Drill::Policy => report(json, &[speed::policy::measure()]),
         Drill::PodStart { runs } => report(json, &[speed::policy::measure_pod_start(runs)]),
         Drill::Memory => report(json, &[speed::memory::measure()]),

@@ -10,6 +10,9 @@ use serde_json::json;
 use super::kube_proxy::KubeProxy;
 use super::{Ground, POD_CIDRS, World, ZONE, ip};
 
+/// See [`World::join_as_installed`].
+pub const DEFAULT_OPTIONS: &[&str] = &["--data-path=auto", "--flows=true"];
+
 /// The family of the tunnel's own packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Underlay {
@@ -62,16 +65,14 @@ impl World {
         self.join_with_keys(machine, "", options);
     }
 
-    /// One more node on the link of [`Self::routed`], with the real kube-proxy and the chart's defaults, but for this data path.
-    pub fn join_as_installed(&mut self, data_path: &str) -> KubeProxy {
+    /// One more node on the link of [`Self::routed`], with the real kube-proxy and the chart's overlay and NetworkPolicies.
+    /// [`DEFAULT_OPTIONS`] complete the chart's defaults.
+    pub fn join_as_installed(&mut self, options: &[&str]) -> KubeProxy {
         let number = self.nodes.len() as u8 + 1;
         let host = self.machine_on_link(number);
         let proxy = KubeProxy::with_defaults(&host, &format!("node-{number}"));
-        let option = format!("--data-path={data_path}");
-        self.join_overlay(
-            host,
-            &["--overlay=vxlan", "--network-policy=enforce", &option],
-        );
+        let always = ["--overlay=vxlan", "--network-policy=enforce"];
+        self.join_overlay(host, &[&always, options].concat());
         proxy
     }
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -162,4 +163,13 @@ fn lost_in_family(family: usize, hosts: [&Namespace; 2], work: impl FnOnce() + S
             thread::sleep(Duration::from_millis(2));
         }
     })
+}
+
+/// Sends one datagram to each of these ports.
+pub fn scan(from: &Namespace, address: IpAddr, ports: RangeInclusive<u16>) {
+    let socket = from.inside(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)));
+    let socket = socket.expect("a free port");
+    for port in ports {
+        socket.send_to(&[7], (address, port)).expect("sent");
+    }
 }

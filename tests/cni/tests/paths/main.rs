@@ -11,6 +11,7 @@ mod faults;
 mod fencing;
 mod firewalls;
 mod first_packet;
+mod flows;
 mod hosts;
 mod kube_proxy;
 mod life;

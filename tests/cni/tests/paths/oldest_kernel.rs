@@ -4,7 +4,7 @@ use berth_cni_tests::admin::until;
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::kubernetes::{Kubernetes, app, endpoint, only, policy};
 use berth_cni_tests::paths::node::Node;
-use berth_cni_tests::paths::overlay::Underlay;
+use berth_cni_tests::paths::overlay::{DEFAULT_OPTIONS, Underlay};
 use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, talk};
 use berth_cni_tests::paths::services::{endpoints, frontends, service};
 use berth_cni_tests::virtual_machine;
@@ -36,7 +36,7 @@ fn packets_are_fast() {
 
 fn the_default_install_is_fast() {
     let mut world = World::routed(0);
-    let proxies = ["auto"; 2].map(|data_path| world.join_as_installed(data_path));
+    let proxies = [DEFAULT_OPTIONS; 2].map(|options| world.join_as_installed(options));
     let kubernetes = Kubernetes::start(&world, vec![policy("db", "db", only([app("web")]), None)]);
     let [web, other, db] = [(0, "web"), (0, "other"), (1, "db")]
         .map(|(at, name)| kubernetes.run(&world, at, name, name));
@@ -58,6 +58,7 @@ fn the_default_install_is_fast() {
         }
         assert!(is_cut_off(&other, &db, db.addresses[family]), "the policy");
     }
+    crate::flows::until_listed(&world, "shop/web shop/db allowed");
     let node = &world.nodes[0];
     let own = connect(&node.namespace, &web, (web.addresses[0], PORT));
     assert!(!node.carries_fast(&own), "the control");

@@ -313,7 +313,7 @@ fn guarded(world: &World, kubernetes: &Kubernetes) -> [Running; 3] {
 }
 
 /// Starts the pods of [`guarded`], and sends no packet.
-fn start_guarded(world: &World, kubernetes: &Kubernetes) -> [Running; 3] {
+pub fn start_guarded(world: &World, kubernetes: &Kubernetes) -> [Running; 3] {
     kubernetes.report([policy("db", "db", only([app("web")]), None)]);
     let last = world.nodes.len() - 1;
     // `db` starts last: its ADD waits for the node's rules, which then have the address of `web`.

@@ -17,6 +17,7 @@ macro_rules! repeat {
 repeat! {
     each_pod_leaves_by_its_own_eni in crate::enis,
     own_groups_count_through_services in crate::enis,
+    calls_keep_the_names_of_their_time in crate::flows,
     every_path_works_under_nat in crate::kube_proxy,
     on_the_overlay in crate::migration,
     pods_share_the_lan_with_its_hosts in crate::outside::routes,

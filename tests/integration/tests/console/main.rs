@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clock;
+mod flows;
 mod history;
 mod holdings;
 mod http;

@@ -106,6 +106,25 @@ fn policies_in_a_browser() {
     printed(script("policies.js").args([&url, SCREENSHOTS]));
 }
 
+/// Promise: the console draws a namespace's calls with the denied ones marked, and lists the candidates behind a node's address.
+/// Nodes, claims and subnets can be sorted, filtered and exported, and long names fit. A workload's pods share one lane.
+#[test]
+#[ignore = "needs Node.js, Chromium and libfaketime"]
+fn flows_and_lists_in_a_browser() {
+    let (world, _facts) = crate::flows::world_with_flows();
+    world.ctl("vswitch create production-eu-central-1a-private-pods --zone eu-central-1a --cidr 10.9.0.0/16");
+    for name in [
+        "monitoring/prometheus-kube-prometheus-stack-prometheus-0",
+        "shop/cache-0",
+    ] {
+        world.ctl(&format!(
+            "claim create {name} --vswitch production-eu-central-1a-private-pods"
+        ));
+    }
+    let url = format!("http://{}/", world.http);
+    printed(script("flows.js").args([&url, SCREENSHOTS]));
+}
+
 /// Promise: the pages of a pod, an address and a subnet say what the outside sees, and a BGP session that is down is listed first.
 #[test]
 #[ignore = "needs Node.js, Chromium and libfaketime"]

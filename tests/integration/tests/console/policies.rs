@@ -63,7 +63,9 @@ pub fn world_with_denials() -> (World, FactsSession) {
         mode: NetworkPolicyMode::Enforce,
     });
     let session = world.runtime.block_on(async {
-        let session = source.start(world.client.clone(), facts());
+        let session = source
+            .with_services(true)
+            .start(world.client.clone(), facts());
         session.settled(PATIENCE).await.expect("settled");
         session
     });
@@ -125,6 +127,59 @@ fn trace_says_why() {
     world.refuses("trace shop/web-9 shop/db-0 --port 80", "web-9");
     assert!(world.ctl("explain shop/db-0").contains("shop/only-web"));
     assert!(!world.ctl("explain shop/web-0").contains("only-web"));
+}
+
+/// Promise: `trace` follows a Service to its backend and target port, by any of its names and by its address.
+#[test]
+fn trace_follows_a_service() {
+    let (world, facts) = world_with_denials();
+    let address = world.add("shop/db-0");
+    facts.report(Report::Service(ServiceFact {
+        namespace: "shop".into(),
+        name: "db".into(),
+        cluster_ips: vec!["10.96.0.7".into()],
+        ports: vec![NamedServicePort {
+            protocol: IpProtocol::Tcp.into(),
+            port: 80,
+            ..NamedServicePort::default()
+        }],
+        ..ServiceFact::default()
+    }));
+    facts.report(Report::EndpointSlice(EndpointSliceFact {
+        namespace: "shop".into(),
+        name: "db-1".into(),
+        service: "db".into(),
+        ports: vec![NamedPort {
+            protocol: IpProtocol::Tcp.into(),
+            number: 5432,
+            ..NamedPort::default()
+        }],
+        endpoints: vec![ServiceEndpoint {
+            address,
+            ready: true,
+            ..ServiceEndpoint::default()
+        }],
+        ..EndpointSliceFact::default()
+    }));
+    world
+        .runtime
+        .block_on(facts.settled(PATIENCE))
+        .expect("settled");
+    for service in ["shop/svc/db", "db.shop.svc.cluster.local", "10.96.0.7"] {
+        for (caller, is_allowed) in [("shop/web-0", true), ("shop/job-0", false)] {
+            let output = world
+                .command(&format!("trace {caller} {service} --port 80"))
+                .output()
+                .expect("it runs");
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(text.contains("only-web"), "{output:?}");
+            assert_eq!(output.status.success(), is_allowed, "{text}");
+        }
+    }
+    world.refuses(
+        "trace shop/web-0 shop/svc/db --port 5432",
+        "not a target port",
+    );
 }
 
 /// Promise: `denials` names the pods, and takes its own filters and those of every list.

@@ -32,6 +32,8 @@ pub enum Part {
     Cold,
     /// The default install, beside bare hosts and hosts with kube-proxy; needs root and kube-proxy
     Overlay,
+    /// What recording flows costs; needs root and kube-proxy
+    Flows,
     /// berth-cni as the main plugin, beside ptp and bridge; needs root
     Paths,
     /// What 1,000 NetworkPolicies cost; needs root
@@ -48,7 +50,7 @@ pub enum Part {
     Network,
 }
 
-pub const ALL: [Part; 18] = [
+pub const ALL: [Part; 19] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -60,6 +62,7 @@ pub const ALL: [Part; 18] = [
     Part::Moves,
     Part::Cold,
     Part::Overlay,
+    Part::Flows,
     Part::Paths,
     Part::Policy,
     Part::Services,
@@ -144,6 +147,7 @@ impl Settings {
                     || ![
                         Part::Cold,
                         Part::Overlay,
+                        Part::Flows,
                         Part::Paths,
                         Part::Policy,
                         Part::Services,
@@ -305,6 +309,7 @@ impl Settings {
             Part::Storm => self.storm_seconds(),
             Part::Cold => 40,
             Part::Overlay => 70,
+            Part::Flows => 60,
             Part::Paths => 130,
             Part::Policy => 90,
             Part::Services => 60,

@@ -16,8 +16,9 @@ use berth_testkit_core::measurement::{Row, Section};
 
 use crate::admin::{until, until_within};
 use crate::paths::kubernetes::{Kubernetes, endpoint};
+use crate::paths::node::Node;
 use crate::paths::overlay::Underlay;
-use crate::paths::packets::listen;
+use crate::paths::packets::{listen, scan};
 use crate::paths::services::{SERVICE_PORT, cluster_ips, endpoints, service};
 use crate::paths::{World, addresses};
 use crate::site::cloud::ZONE;
@@ -101,7 +102,7 @@ pub fn measure_idle() -> Section {
     let limit = Limit::new(LIMIT_MIB);
     let mut world = World::routed(0);
     // Maps count for the cgroup that made them, so the first agent must make none.
-    let _proxy = world.join_as_installed("v1");
+    let _proxy = world.join_as_installed(&["--data-path=v1"]);
     confine_agent(&mut world, &limit, "auto");
     world.nodes[0].restart_agent();
     let kubernetes = Kubernetes::start(&world, Vec::new());
@@ -112,18 +113,21 @@ pub fn measure_idle() -> Section {
     until("the maps have the Service", || {
         node.inspect().contains("shop/service-1")
     });
+    let idle = usage("memory", node, &limit);
+    scan(&pod, addresses(&world.outside)[0], 1..=u16::MAX);
+    world.berthctl("flows --limit 1");
+    let scanned = usage("after a scan and a query of its flows", node, &limit);
+    Section::new(IDLE_TITLE, [idle, scanned])
+        .note("One agent with the chart's defaults, one pod and one Service. The target is the chart's request.")
+}
+
+fn usage(name: &str, node: &Node, limit: &Limit) -> Row {
     // The cgroup lacks the program's pages, because another process has read them first.
     let program_mib = super::agent_kib(node, "RssFile") / 1_024.0;
     let parts = [limit.kernel_mib(), limit.heap_mib(), program_mib];
     let values = parts.into_iter().chain([parts.iter().sum()]);
-    let row = Row::new(
-        "memory",
-        "MiB",
-        ["kernel, with maps", "heap", "program", "all"],
-        values,
-    );
-    Section::new(IDLE_TITLE, [row.target_of("all", AtMost(REQUEST_MIB))])
-        .note("One agent with the chart's defaults, one pod and one Service. The target is the chart's request.")
+    let columns = ["kernel, with maps", "heap", "program", "all"];
+    Row::new(name, "MiB", columns, values).target_of("all", AtMost(REQUEST_MIB))
 }
 
 /// Stops the first node's agent. Its next start is under the limit.
@@ -133,6 +137,7 @@ fn confine_agent(world: &mut World, limit: &Limit, data_path: &str) {
     agent.run_through(&limit.command());
     agent.set_option("--data-path", data_path);
     agent.set_option("--network-policy", "enforce");
+    agent.set_option("--flows", "true");
     if limit.is_unified {
         agent.set_option("--cgroup", &limit.path.to_string_lossy());
     }

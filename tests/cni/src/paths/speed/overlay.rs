@@ -1,6 +1,7 @@
 //! Pods of the default install and of DataPath V1, beside bare hosts and hosts that run the real kube-proxy.
 
 mod case;
+pub mod flows;
 mod pair;
 
 use berth_testkit_core::measurement::Target::{self, AtMost};
@@ -23,6 +24,8 @@ const PROXIED: &str = "hosts with kube-proxy";
 const DEFAULT: &str = "default";
 const V1: &str = "V1";
 const BASELINE: &str = "baseline";
+const AUTO_OPTION: &str = "--data-path=auto";
+const V1_OPTION: &str = "--data-path=v1";
 /// The target for calls from and to outside hosts, against V1.
 const CLOSE_TO_V1: Target = AtMost(1.05);
 /// The target for a new connection, against the baseline.
@@ -36,12 +39,15 @@ pub fn measure() -> Section {
     let baseline = std::env::var_os(BASELINE_VARIABLE).map(OtherBuild::new);
     let mut world = World::routed(0);
     let mut names = vec![DEFAULT, V1];
-    let data_paths = ["auto", "auto", "v1", "v1"];
-    let mut proxies = Vec::from(data_paths.map(|data_path| world.join_as_installed(data_path)));
+    // An older build may know no flows, so nobody records them beside one.
+    let flows = format!("--flows={}", baseline.is_none());
+    let data_paths = [AUTO_OPTION, AUTO_OPTION, V1_OPTION, V1_OPTION];
+    let mut proxies =
+        Vec::from(data_paths.map(|option| world.join_as_installed(&[option, &flows])));
     if baseline.is_some() {
         world.other_build = baseline;
         names.push(BASELINE);
-        proxies.extend(["auto"; 2].map(|data_path| world.join_as_installed(data_path)));
+        proxies.extend([AUTO_OPTION; 2].map(|option| world.join_as_installed(&[option])));
     }
     // Not Berth's nodes: its rules and programs slow their own packets too, which would flatter the ratios.
     let bare = [11, 12].map(|number| world.machine_on_link(number));

@@ -66,6 +66,15 @@ impl<'a> Case<'a> {
         }
     }
 
+    /// Makes so many new connections. The thread stays in the client's network namespace.
+    pub fn call(&self, times: u32) {
+        self.client.enter_cgroup();
+        self.client.namespace.enter();
+        for _ in 0..times {
+            call(self.address, &self.listener).expect("it answers");
+        }
+    }
+
     /// The source address that the server sees.
     pub fn caller(&self) -> IpAddr {
         self.ends.1.peer_addr().expect("a peer").ip().to_canonical()

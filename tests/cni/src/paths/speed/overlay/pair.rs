@@ -126,9 +126,17 @@ impl<'a> Pair<'a> {
         let backend = self.inside(self.pod(Backend::OfClusterIp));
         let address = self.cluster_ip(Backend::OfClusterIp);
         [
-            Case::direct(self.name, self.client(), self.inside(&self.pods[1][0])),
+            self.to_other_node(),
             Case::new(&by_service, self.client(), backend, address),
         ]
+    }
+
+    pub fn to_other_node(&self) -> Case<'_> {
+        Case::direct(self.name, self.client(), self.inside(&self.pods[1][0]))
+    }
+
+    pub fn client_name(&self) -> &str {
+        &self.pods[0][0].pod.name
     }
 
     pub fn through_node_port(&self, backend: Backend) -> Case<'_> {
