@@ -197,6 +197,10 @@ metrics:
   # Needs the Prometheus operator.
   serviceMonitor: {enabled: false, labels: {}, interval: 30s}
 
+tracing:
+  # The collector that takes traces by OTLP over gRPC, also by its Service's name: otel-collector.observability:4317. Empty: no traces.
+  endpoint: ""
+
 # Create a NetworkPolicy that allows traffic to Berth's own ports. Most policy engines ignore pods on the host network, as Berth's are.
 networkPolicy:
   enabled: false

@@ -186,6 +186,9 @@ spec:
             - name: BERTH_AGENT_ENI_CONFIG
               value: /etc/berth/eni-config
             {{- end }}
+            {{- with include "berth.tracingEnv" . | trim }}
+            {{- nindent 12 . }}
+            {{- end }}
             {{- include "berth.extraEnv" .Values.agent.extraEnv | trim | nindent 12 }}
             {{- if .Values.metrics.enabled }}
             - name: BERTH_AGENT_LISTEN

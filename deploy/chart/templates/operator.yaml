@@ -21,6 +21,13 @@ rules:
     resources: [endpointslices]
     resourceNames: [kubernetes]
     verbs: [get]
+  {{- with include "berth.collectorService" . }}
+  # The traces' collector.
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [{{ splitList "." . | first | quote }}]
+    verbs: [get]
+  {{- end }}
   # Kubelets report the pods that get no network.
   - apiGroups: [""]
     resources: [events]
@@ -331,6 +338,12 @@ spec:
               value: {{ .Values.metrics.enabled | ternary "0.0.0.0" "127.0.0.1" }}:7403
             - name: BERTH_LOG_FORMAT
               value: json
+            {{- with include "berth.tracingEnv" . | trim }}
+            {{- nindent 12 . }}
+            {{- end }}
+            {{- with include "berth.collectorService" . }}
+            - {name: BERTH_COLLECTOR_SERVICE, value: {{ quote . }}}
+            {{- end }}
             {{- include "berth.extraEnv" .Values.operator.extraEnv | trim | nindent 12 }}
           ports:
             - {name: metrics, containerPort: 7403}

@@ -178,6 +178,9 @@ spec:
               value: json
             {{- include "berth.backupEnv" . | trim | nindent 12 }}
             {{- include "berth.cloudEnv" . | trim | nindent 12 }}
+            {{- with include "berth.tracingEnv" . | trim }}
+            {{- nindent 12 . }}
+            {{- end }}
             {{- include "berth.extraEnv" .Values.server.extraEnv | trim | nindent 12 }}
           ports:
             - {name: client, containerPort: 7400}

@@ -13,19 +13,21 @@ mod required;
 pub mod socket;
 pub mod spool;
 mod status;
+mod trace;
 
 use std::time::Duration;
 
 use berth_client::SANDBOX_HEADER;
 use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::*;
-use berth_telemetry::{remote_parent, traceparent_of_current_span};
+use berth_telemetry::{attributes, traceparent_of_current_span};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::{Instrument, Span, info_span};
 
 use crate::features::Parts;
 use crate::metrics::{Metrics, Outcome};
+use crate::pods::record::Key;
 use crate::refusal;
 use call::Call;
 
@@ -52,10 +54,7 @@ impl Service {
         let (headers, _, message) = request.into_parts();
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let sandbox = header(SANDBOX_HEADER).unwrap_or_default().to_owned();
-        let traceparent = header("traceparent");
-        if let Some(parent) = traceparent.and_then(remote_parent) {
-            parent.adopt(span);
-        }
+        let traceparent = header(trace::HEADER);
         // Without the sending of spans the caller's own goes on unchanged.
         let traceparent = span
             .in_scope(traceparent_of_current_span)
@@ -75,11 +74,33 @@ impl Service {
                 Some(traceparent) => client.traced(traceparent),
                 None => client,
             },
+            traceparent: traceparent.unwrap_or_default(),
             deadline,
             sandbox,
             makes_link: false,
         };
         (call, message)
+    }
+
+    fn span<Q>(&self, path: &'static str, request: &Request<Q>) -> Span {
+        trace::call(path, request, &self.parts.session.identity.node)
+    }
+
+    /// A DEL or a CHECK names only a sandbox, so its pod is that of the allocation.
+    fn describe(&self, span: &Span, key: &Key) {
+        if span.is_disabled() {
+            return;
+        }
+        attributes::container(span, &key.container_id);
+        let attachments = self.parts.pods.attachments();
+        if let Some(known) = attachments
+            .matching(key)
+            .first()
+            .and_then(|key| attachments.get(key))
+        {
+            trace::describe_pod(span, known.pod.as_ref());
+            attributes::addresses(span, &known.addresses);
+        }
     }
 }
 
@@ -89,10 +110,14 @@ impl Allocator for Service {
         &self,
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
-        let (span, started) = (info_span!("allocate"), Instant::now());
+        let started = Instant::now();
+        let rpc = self.span("/berth.v1.Allocator/Allocate", &request);
+        let span = rpc.in_scope(|| info_span!("allocate"));
         let (call, request) = self.call(request, &span, |request| request.deadline_ms);
         let key = required::key(request.attachment.as_ref())?;
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
+        trace::describe_pod(&rpc, request.pod.as_ref());
+        attributes::container(&rpc, &key.container_id);
         let work = attach::run(call, self.parts, key.clone(), request).instrument(span);
         let outcome = self.parts.pods.in_flight.run(key, work).await;
         let outcome = outcome.unwrap_or_else(|| {
@@ -105,7 +130,10 @@ impl Allocator for Service {
         // The servers number what they bind.
         let ended = Outcome::of(&outcome, |response| response.generation == 0);
         self.metrics.answered("ADD", started, ended);
-        answer(outcome)
+        if let Ok(response) = &outcome {
+            attributes::addresses(&rpc, response.addresses.iter().map(|one| &one.address));
+        }
+        trace::ended(&rpc, answer(outcome))
     }
 
     /// A runtime asks for one interface at a time, each is made safe on the node by itself, and the servers bind them together.
@@ -124,36 +152,43 @@ impl Allocator for Service {
         &self,
         request: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
-        let (span, started) = (info_span!("release"), Instant::now());
+        let started = Instant::now();
+        let rpc = self.span("/berth.v1.Allocator/Release", &request);
+        let span = rpc.in_scope(|| info_span!("release"));
         let (call, request) = self.call(request, &span, |request| request.deadline_ms);
         let key = required::container(request.attachment.as_ref())?;
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
+        self.describe(&rpc, &key);
         let outcome = release::run(call, key, request).instrument(span).await;
         // What was written down has no revision yet.
         let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
         self.metrics.answered("DEL", started, ended);
-        answer(outcome)
+        trace::ended(&rpc, answer(outcome))
     }
 
     async fn check(
         &self,
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
-        let (span, started) = (info_span!("check"), Instant::now());
+        let started = Instant::now();
+        let rpc = self.span("/berth.v1.Allocator/Check", &request);
+        let span = rpc.in_scope(|| info_span!("check"));
         let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
         let key = required::key(request.attachment.as_ref())?;
         required::field("addresses", &request.addresses)?;
+        self.describe(&rpc, &key);
         let outcome = check::run(call, &key, request).instrument(span).await;
         let ended = Outcome::of(&outcome, |_| false);
         self.metrics.answered("CHECK", started, ended);
-        answer(outcome)
+        trace::ended(&rpc, answer(outcome))
     }
 
     async fn collect(
         &self,
         request: Request<CollectRequest>,
     ) -> Result<Response<CollectResponse>, Status> {
-        let span = info_span!("collect");
+        let rpc = self.span("/berth.v1.Allocator/Collect", &request);
+        let span = rpc.in_scope(|| info_span!("collect"));
         let (call, request) = self.call(request, &span, |_| collect::DEADLINE_MS);
         required::field("cluster", &request.cluster)?;
         required::field("network", &request.network)?;
@@ -162,16 +197,23 @@ impl Allocator for Service {
             required::field("valid.container_id", &valid.container_id)?;
             required::field("valid.interface", &valid.interface)?;
         }
-        answer(collect::run(call, request).instrument(span).await)
+        trace::ended(
+            &rpc,
+            answer(collect::run(call, request).instrument(span).await),
+        )
     }
 
     async fn status(
         &self,
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
-        let span = info_span!("status");
+        let rpc = self.span("/berth.v1.Allocator/Status", &request);
+        let span = rpc.in_scope(|| info_span!("status"));
         let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
-        answer(status::run(call, request).instrument(span).await)
+        trace::ended(
+            &rpc,
+            answer(status::run(call, request).instrument(span).await),
+        )
     }
 }
 

@@ -179,7 +179,10 @@ pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Deli
         0
     };
     release.link_gone = link_gone && release.session_epoch > 0;
-    let client = session.client.within(PATIENCE);
+    let mut client = session.client.within(PATIENCE);
+    if !waiting.traceparent.is_empty() {
+        client = client.traced(&waiting.traceparent);
+    }
     let mut outcome = client.release(release.clone()).await;
     if release.session_epoch > 0 && matches!(outcome, Err(Error::Refused(_))) {
         // The session may have ended on the way. A DEL is a DEL without it.

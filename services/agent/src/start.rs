@@ -117,6 +117,7 @@ fn telemetry(arguments: &Arguments) -> Result<Guard, Error> {
             LogFormat::Json => Format::Json,
         },
         otlp_endpoint: arguments.otlp_endpoint.clone(),
+        hosts_file: arguments.hosts_file.clone(),
         ..berth_telemetry::Options::new("berth-agent")
     };
     Ok(berth_telemetry::init(options)?)

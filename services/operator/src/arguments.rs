@@ -198,6 +198,14 @@ pub struct Chart {
         requires = "subnets"
     )]
     pub servers: Option<String>,
+    /// Also publish the cluster IP of this Service there, so that traces reach their collector without the cluster's DNS
+    #[arg(
+        long,
+        env = "BERTH_COLLECTOR_SERVICE",
+        value_name = "NAME.NAMESPACE[.svc...]",
+        requires = "servers"
+    )]
+    pub collector_service: Option<String>,
 }
 
 /// How to reach Berth; the same words as berthctl's.

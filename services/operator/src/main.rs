@@ -27,7 +27,10 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         data_path::prepare_node(options);
     }
     // Before the runtime, which is dropped first: sending the last spans may take a while.
-    let _telemetry = berth_telemetry::init(arguments.telemetry.options())?;
+    let _telemetry = berth_telemetry::init(berth_telemetry::Options {
+        hosts_file: arguments.berth.hosts_file.clone(),
+        ..arguments.telemetry.options()
+    })?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -196,7 +196,8 @@ async fn keep_servers(arguments: &Arguments, kubernetes: &kube::Client) -> Infal
         return pending().await;
     };
     let namespace = &arguments.lease.lease_namespace;
-    let publisher = servers::Publisher::new(kubernetes, namespace, selector);
+    let publisher = servers::Publisher::new(kubernetes, namespace, selector)
+        .with_collector(arguments.chart.collector_service.as_deref());
     tokio::select! {
         never = publisher.run() => never,
         never = servers::Rollout::new(kubernetes, namespace, selector).run() => never,

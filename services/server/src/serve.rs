@@ -125,6 +125,7 @@ fn telemetry_options(config: &Config) -> telemetry::Options {
             LogFormat::Json => telemetry::Format::Json,
         },
         otlp_endpoint: config.otlp_endpoint.clone(),
+        hosts_file: config.hosts_file.clone(),
         ..telemetry::Options::new("berthd")
     }
 }

@@ -26,7 +26,7 @@ pub fn value(name: &str) -> Option<String> {
 }
 
 /// A variable of the exporter: the one for traces, else the one for all signals.
-fn exporter(name: &str) -> Option<String> {
+pub fn exporter(name: &str) -> Option<String> {
     let own = value(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
     own.or_else(|| value(&format!("OTEL_EXPORTER_OTLP_{name}")))
 }

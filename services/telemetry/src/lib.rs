@@ -3,6 +3,8 @@
 //! Knows nothing of what is told. Callers use `tracing`'s macros and the types here; no name of OpenTelemetry's or of
 //! Prometheus' libraries leaves this crate.
 
+pub mod attributes;
+
 mod filter;
 pub use filter::FilterError;
 
@@ -20,6 +22,7 @@ pub use metric::{
     Counter, CounterFamily, Gauge, GaugeFamily, Histogram, HistogramFamily, LATENCY_SECONDS_BUCKETS,
 };
 
+mod collector;
 mod environment;
 mod spans;
 mod watched;

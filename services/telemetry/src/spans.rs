@@ -15,7 +15,7 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::environment::{self, Wish};
 use crate::watched::Watched;
-use crate::{Error, Options};
+use crate::{Error, Options, collector};
 
 /// Long enough for a slow collector, short enough for a shutdown that somebody waits for.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
@@ -108,7 +108,10 @@ impl Exporter {
                 builder = builder.with_endpoint(endpoint);
             }
             let is_plain = endpoint.is_none_or(|endpoint| endpoint.starts_with("http://"));
-            if !is_plain {
+            let url = endpoint.filter(|endpoint| endpoint.contains("://"));
+            if let Some((url, hosts_file)) = url.zip(options.hosts_file.as_deref()) {
+                builder = builder.with_channel(collector::channel(url, hosts_file)?);
+            } else if !is_plain {
                 builder = builder.with_tls_config(environment::tls()?);
             }
             builder.build()?

@@ -1,6 +1,7 @@
 //! Starting: one call at the head of `main`, one guard that lives as long as `main`.
 
 use std::io::IsTerminal;
+use std::path::PathBuf;
 
 use tracing::subscriber::{SetGlobalDefaultError, set_global_default};
 use tracing_subscriber::layer::SubscriberExt;
@@ -22,6 +23,8 @@ pub struct Options {
     pub format: Format,
     /// Where spans go over OTLP/gRPC: "http://127.0.0.1:4317", or https; "" = nowhere. None = as the `OTEL_*` variables say, nowhere without them.
     pub otlp_endpoint: Option<String>,
+    /// A file like /etc/hosts that may list the collector. It is read again for each connection.
+    pub hosts_file: Option<PathBuf>,
 }
 
 /// How log lines look.
@@ -103,6 +106,7 @@ impl Options {
             filter: None,
             format: Format::Human,
             otlp_endpoint: None,
+            hosts_file: None,
         }
     }
 }

@@ -21,7 +21,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-bgp", &[]),
     ("berth-actors", &[]),
     ("berth-raft", &[]),
-    ("berth-telemetry", &[]),
+    ("berth-telemetry", &["berth-client"]),
     ("berth-store", &["berth-raft"]),
     ("berth-cloud", &["berth-domain"]),
     ("berth-client", &["berth-proto"]),

@@ -23,6 +23,8 @@ pub struct Call {
     pub flows: Option<&'static Flows>,
     /// The way to the servers, in the caller's trace and time.
     pub client: Client,
+    /// The same trace, for a DEL that is delivered later; empty = there is none.
+    pub traceparent: String,
     /// When the caller stops waiting.
     pub deadline: Instant,
     /// `CNI_NETNS`; empty = the shim has none, or did not say.

@@ -63,6 +63,7 @@ pub(super) async fn end(
     let invoked_at_ms = request.invoked_at_ms;
     let waiting = Pending {
         release: Some(request),
+        traceparent: call.traceparent.clone(),
         ..looked_for(known, &call.sandbox)
     };
     let response = match tell(call.session, &key, &waiting).await {

@@ -46,6 +46,9 @@ pub struct Pending {
     pub addresses: Vec<String>,
     #[prost(message, optional, tag = "4")]
     pub given: Option<OfflineAdd>,
+    /// The trace of the DEL; empty = it has none.
+    #[prost(string, tag = "5")]
+    pub traceparent: String,
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
@@ -19,6 +20,8 @@ use crate::failure::{Failure, within};
 
 pub const CONFIG_MAP: &str = "berth-hosts";
 const KEY: &str = "hosts";
+/// The last word of the collector's line.
+const COLLECTOR: &str = "berth-trace-collector";
 /// Set by the operator on the servers' pods: the version of the ConfigMap berth-hosts.
 const VERSION: &str = "berth.io/hosts-version";
 
@@ -29,9 +32,12 @@ pub struct Publisher {
     services: Api<Service>,
     nodes: Api<Node>,
     maps: Api<ConfigMap>,
+    /// The host name of the traces' collector, if that may be a Service's.
+    collector: Option<String>,
 }
 
-/// Where one server is.
+/// Where one server is, or the collector.
+#[derive(Default)]
 struct Location {
     /// Of its endpoints.
     host: String,
@@ -47,6 +53,15 @@ impl Publisher {
             services: Api::namespaced(kubernetes.clone(), namespace),
             nodes: Api::all(kubernetes.clone()),
             maps: Api::namespaced(kubernetes.clone(), namespace),
+            collector: None,
+        }
+    }
+
+    /// Also publishes the Service with this host name. Without a namespace in the name, it is in the servers'.
+    pub fn with_collector(self, host: Option<&str>) -> Self {
+        Self {
+            collector: host.map(str::to_owned),
+            ..self
         }
     }
 
@@ -70,6 +85,11 @@ impl Publisher {
         for pod in &pods {
             found.extend(self.locate(pod).await?.map(|place| (pod.name_any(), place)));
         }
+        // The servers must find each other also if the collector's Service cannot be read.
+        let mut collector = self.locate_collector().await;
+        if let Ok(location) = &mut collector {
+            found.insert(COLLECTOR.to_owned(), std::mem::take(location));
+        }
         let version = self.publish(&found).await?.resource_version();
         // A kubelet renews a pod's files every minute or so, and at once when the pod changes.
         for pod in &pods {
@@ -82,7 +102,26 @@ impl Publisher {
                 .await?;
             }
         }
-        Ok(())
+        collector.map(drop)
+    }
+
+    /// It has no address if its Service is missing or headless.
+    async fn locate_collector(&self) -> Result<Location, Failure> {
+        let Some(host) = &self.collector else {
+            return Ok(Location::default());
+        };
+        let mut labels = host.split('.');
+        let name = labels.next().unwrap_or_default();
+        let services = match labels.next() {
+            Some(namespace) => Api::namespaced(self.services.clone().into_client(), namespace),
+            None => self.services.clone(),
+        };
+        let service = within(services.get_opt(name)).await?;
+        let address = service.and_then(|service| service.spec?.cluster_ip);
+        Ok(Location {
+            host: host.clone(),
+            addresses: Vec::from_iter(address.filter(|text| text.parse::<IpAddr>().is_ok())),
+        })
     }
 
     async fn locate(&self, pod: &Pod) -> Result<Option<Location>, Failure> {

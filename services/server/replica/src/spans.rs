@@ -6,24 +6,18 @@
 
 use crate::failure::Failure;
 use berth_domain::id::{NodeName, Principal, VSwitchName};
-use tonic::Code;
 use tracing::Span;
 use tracing::field::Empty;
 
-/// One call, from its arrival to its answer.
+/// One call, from its arrival to its answer. In a trace it has its method's name.
 pub fn call(method: &'static str, principal: &Principal) -> Span {
     tracing::debug_span!(
         "call",
+        otel.name = method.trim_start_matches('/'),
         otel.kind = "server",
         method,
-        %principal,
-        rpc.grpc.status_code = Empty
+        %principal
     )
-}
-
-/// How a call ended, by gRPC's number.
-pub fn ended(call: &Span, code: Code) {
-    call.record("rpc.grpc.status_code", i64::from(i32::from(code)));
 }
 
 /// An ADD in its ENI manager, including its waits.

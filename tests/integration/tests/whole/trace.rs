@@ -2,14 +2,21 @@
 
 use berth_client::Client;
 use berth_proto::v1::{ClusterStatusRequest, ListAllocationsRequest};
+use berth_testkit::agent::Agent;
+use berth_testkit::plugin;
 use berth_testkit::process::Cluster;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use serde_json::json;
+use tokio::task::block_in_place;
 
 use crate::collector::{Collector, Sent};
-use crate::programs::{add, client, ipam, steady_leader, world};
+use crate::programs::{add, client, ipam, steady_leader, word, world};
 
 /// What the runtime's span is called in these tests: trace, span.
 const TRACE: [u8; 16] = *b"one-add's trace!";
 const SHIM: [u8; 8] = *b"the-shim";
+const ADD: &str = "berth.v1.Allocator/Allocate";
+const DEL: &str = "berth.v1.Allocator/Release";
 
 fn traceparent(trace: &[u8], flags: &str) -> String {
     let hex = |bytes: &[u8]| {
@@ -63,7 +70,7 @@ fn one<'a>(trace: &'a [Sent], name: &str) -> &'a Sent {
 /// The whole way of an ADD that was answered: door, node, journal, each within the one above; and the node's span.
 fn check_way(trace: &[Sent]) -> &Sent {
     let node = one(trace, "node.add");
-    let calls = named(trace, "call");
+    let calls = named(trace, ADD);
     let call = calls
         .iter()
         .find(|call| call.span.span_id == node.span.parent_span_id);
@@ -125,7 +132,7 @@ async fn one_add_is_one_trace() {
     );
     let all = collector.all();
     let others = all.iter().filter(|sent| {
-        sent.span.name == "call"
+        sent.span.name == ADD
             && sent.span.trace_id != TRACE
             && sent.text("method") == "/berth.v1.Allocator/Allocate"
     });
@@ -216,7 +223,7 @@ async fn a_trace_follows_the_hint_to_the_leader() {
     let trace = collector.trace_when(&TRACE, both).await;
     let node = check_way(&trace);
     assert_eq!(node.instance, instance(&leaders[0]));
-    let refused = named(&trace, "call")
+    let refused = named(&trace, ADD)
         .into_iter()
         .find(|call| call.instance == instance(&asked));
     let refused = refused.expect("the follower's call");
@@ -231,4 +238,93 @@ async fn a_trace_follows_the_hint_to_the_leader() {
             .iter()
             .any(|sent| sent.span.parent_span_id == refused.span.span_id)
     );
+}
+
+/// Calls the plugin through an agent, in a trace of its own. Returns its exit status.
+fn call_agent(agent: &Agent, verb: &str, container: &str, trace: &[u8; 16]) -> i32 {
+    let mut environment = plugin::environment(verb, container, &format!("web-{container}"));
+    environment.push(("TRACEPARENT".into(), traceparent(trace, "01")));
+    let ipam = json!({"type": "berth-cni", "socket": agent.socket(), "deadline_ms": 100_000});
+    let mut configuration =
+        json!({"cniVersion": "1.0.0", "name": "pods", "type": "bridge", "ipam": ipam});
+    if container == "refused" {
+        configuration["ipam"]["vswitch"] = "missing".into();
+    }
+    block_in_place(|| plugin::call(&environment, &configuration)).exit
+}
+
+/// The last span with this name of the agent, and that of the server.
+async fn of_both(collector: &Collector, trace: &[u8; 16], name: &str) -> [Sent; 2] {
+    let find = |trace: &[Sent], instance: &str| {
+        let mut calls = named(trace, name).into_iter().cloned();
+        calls.rfind(|sent| sent.instance == instance && !sent.text("k8s.pod.name").is_empty())
+    };
+    let instances = ["worker-1", "berth-1"];
+    let has_both = |trace: &[Sent]| instances.iter().all(|one| find(trace, one).is_some());
+    let trace = collector.trace_when(trace, has_both).await;
+    instances.map(|instance| find(&trace, instance).expect("it was waited for"))
+}
+
+/// Promise: the agent's and the server's spans of an ADD and a DEL name the pod, its node and its address. A refusal is an error, and
+/// a success is not (control). A DEL that had to wait for the servers is still one trace. The agent finds its collector in a hosts file.
+#[tokio::test(flavor = "multi_thread")]
+async fn spans_name_their_pod() {
+    let collector = Collector::default();
+    let (mut cluster, client) = started(1, &collector).await;
+    let setup = [
+        "vswitch create pods --zone a --cidr 10.0.3.0/24",
+        "node register worker-1 --zone a --identity machine-worker-1",
+    ];
+    for line in setup {
+        block_in_place(|| berth_testkit::berthctl::run(&cluster.endpoints(), line));
+    }
+    let hosts = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&hosts, "127.0.0.1 collector.invalid\n").expect("written");
+    let url = collector.serve().replace("127.0.0.1", "collector.invalid");
+    let options = ["--otlp-endpoint", &url, "--hosts-file", word(hosts.path())];
+    let agent = block_in_place(|| Agent::start("worker-1", &cluster.endpoints()[0], &options));
+    let is_error = |sent: &Sent| {
+        sent.span
+            .status
+            .as_ref()
+            .is_some_and(|status| status.code() == StatusCode::Error)
+    };
+
+    let [add, refusal, del] = [
+        *b"an ADD succeeds.",
+        *b"an ADD is denied",
+        *b"a DEL is queued.",
+    ];
+    assert_eq!(call_agent(&agent, "ADD", "0", &add), 0);
+    assert_ne!(call_agent(&agent, "ADD", "refused", &refusal), 0);
+    let rows = client
+        .list_allocations(ListAllocationsRequest::default())
+        .await
+        .expect("a list")
+        .allocations;
+    for sent in of_both(&collector, &refusal, ADD).await {
+        assert!(
+            is_error(&sent) && sent.text("k8s.pod.name") == "web-refused",
+            "{sent:?}"
+        );
+    }
+    let added = of_both(&collector, &add, ADD).await;
+    block_in_place(|| cluster.members()[0].kill()).expect("it ends");
+    assert_eq!(call_agent(&agent, "DEL", "0", &del), 0);
+    block_in_place(|| cluster.members()[0].restart()).expect("it starts");
+    for sent in added
+        .into_iter()
+        .chain(of_both(&collector, &del, DEL).await)
+    {
+        let keys = [
+            "k8s.namespace.name",
+            "k8s.pod.name",
+            "k8s.node.name",
+            "k8s.pod.ip",
+            "rpc.system",
+        ];
+        let expected = ["shop", "web-0", "worker-1", &rows[0].addresses[0], "grpc"];
+        assert_eq!(keys.map(|key| sent.text(key)), expected, "{sent:?}");
+        assert!(!is_error(&sent), "{sent:?}");
+    }
 }

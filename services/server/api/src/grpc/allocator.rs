@@ -2,13 +2,14 @@
 
 use super::authorisation::Role;
 use super::decode::{self, Decoded, name, number, optional_name};
-use super::limits;
 use super::principal::Caller;
+use super::{limits, trace};
 use berth_domain::Ledger;
 use berth_domain::apply::INTERFACES_MAX;
 use berth_domain::id::*;
 use berth_proto::v1::allocator_server::Allocator;
 use berth_proto::v1::*;
+use berth_telemetry::attributes;
 use berthd_facts::annotations;
 use berthd_facts::{Facts, Lookup};
 use berthd_leader::guard::LedgerGuard;
@@ -20,6 +21,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
+use tracing::Span;
 
 mod check;
 mod definition;
@@ -61,6 +63,8 @@ impl AllocatorService {
         caller: &Caller,
         request: AllocateRequest,
     ) -> impl Future<Output = Result<AllocateResponse, Status>> + use<> {
+        let span = Span::current();
+        trace::describe_add(&span, &request);
         // An agent names its session, and a plugin without one sends host-local's files.
         let is_import = request.session_epoch == 0
             && request.host_local.is_none()
@@ -88,7 +92,9 @@ impl AllocatorService {
             };
             let failure = match allocated {
                 Ok(allocated) => {
-                    return Ok(encode::allocated(&allocated, self.backend.reads.facts()));
+                    let response = encode::allocated(&allocated, self.backend.reads.facts());
+                    attributes::addresses(&span, response.addresses.iter().map(|one| &one.address));
+                    return Ok(response);
                 }
                 Err(failure) => omitted::explain_add(failure, &request),
             };
@@ -132,6 +138,10 @@ impl AllocatorService {
         if request.node.is_none() || !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
             Box::pin(omitted::complete_del(&self.backend, &mut request)).await?;
         }
+        let span = Span::current();
+        if !span.is_disabled() {
+            Box::pin(self.describe_del(&span, request.clone())).await;
+        }
         let named = request.named.clone();
         let released = self.backend.admission.release(request).await?;
         if !released.released {
@@ -142,6 +152,21 @@ impl AllocatorService {
             revision: released.revision.0,
             released: released.released,
         })
+    }
+
+    async fn describe_del(&self, span: &Span, request: request::Release) {
+        attributes::container(span, request.named.container.as_str());
+        if let Some(node) = &request.node {
+            attributes::node(span, node.as_str());
+        }
+        let rows = self
+            .backend
+            .reads
+            .read_stale(move |ledger, _| omitted::targets(ledger, &request));
+        // If the ledger cannot be read, the DEL itself says why.
+        if let Some(allocation) = rows.await.unwrap_or_default().first() {
+            trace::describe_del(span, allocation);
+        }
     }
 
     /// Whoever asked for a specific address that could not be had is told who has it.

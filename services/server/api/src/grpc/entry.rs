@@ -15,7 +15,7 @@ use super::protocol::{self, CallProtocol};
 use super::{AllocatorService, Calls, Queries, trace};
 use berth_client::http2::{CONTENT_TYPE, Incoming, encode, read_message};
 use berth_proto::v1::RefusalCode;
-use berthd_replica::spans;
+use berth_telemetry::attributes;
 use berthd_replica::status;
 use berthd_watch::network::Network;
 use berthd_watch::network_policy::NetworkPolicies;
@@ -280,13 +280,14 @@ impl Call {
             },
         };
         if done.is_none() && self.row.deadline != Some(limit) {
-            self.protocol
-                .refuse(&mut self.respond, protocol::deadline_exceeded());
+            let refusal = protocol::deadline_exceeded();
+            attributes::rpc_ended(&self.span, Some(&refusal));
+            self.protocol.refuse(&mut self.respond, refusal);
             return None;
         }
         let done = done.unwrap_or_else(|| Err(cut_off(limit)));
         let refusal = done.as_ref().err();
-        spans::ended(&self.span, refusal.map_or(Code::Ok, Status::code));
+        attributes::rpc_ended(&self.span, refusal);
         self.entry
             .calls
             .ended(Some(self.row.method), refusal, self.begun.elapsed());

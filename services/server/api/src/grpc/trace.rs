@@ -1,6 +1,9 @@
 //! Which trace a request belongs to: `traceparent` of W3C Trace Context.
 
 use super::principal::Caller;
+use berth_domain::row::Allocation;
+use berth_proto::v1::AllocateRequest;
+use berth_telemetry::attributes::{self, Pod};
 use berth_telemetry::{SpanParent, remote_parent};
 use berthd_replica::spans;
 use http::HeaderMap;
@@ -22,5 +25,33 @@ pub(crate) fn span(method: &'static str, caller: &Caller, parent: Option<&SpanPa
     {
         parent.adopt(&span);
     }
+    attributes::rpc(&span, method);
     span
+}
+
+/// Names the pod, its sandbox and its node in the call's span.
+pub(super) fn describe_add(span: &Span, request: &AllocateRequest) {
+    if let Some(pod) = &request.pod {
+        let pod = Pod {
+            namespace: &pod.namespace,
+            name: &pod.name,
+            uid: &pod.uid,
+        };
+        attributes::pod(span, pod);
+    }
+    if let Some(key) = &request.attachment {
+        attributes::container(span, &key.container_id);
+    }
+    attributes::node(span, &request.node);
+}
+
+/// A DEL names only a sandbox, so its pod is that of the allocation.
+pub(super) fn describe_del(span: &Span, allocation: &Allocation) {
+    let pod = Pod {
+        namespace: allocation.pod.namespace.as_str(),
+        name: allocation.pod.name.as_str(),
+        uid: allocation.pod.uid.as_str(),
+    };
+    attributes::pod(span, pod);
+    attributes::addresses(span, &allocation.addresses);
 }

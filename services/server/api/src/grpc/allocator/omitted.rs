@@ -137,7 +137,7 @@ fn on_node(ledger: &Ledger, name: &NodeName) -> Option<Rows> {
 }
 
 /// What a DEL means: the allocation with its key, or else what its container has on its node.
-fn targets(ledger: &Ledger, request: &Release) -> Rows {
+pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
     let exact = request.named.key();
     let exact = exact.and_then(|key| ledger.allocation(&key).cloned());
     let Some(mut rows) = request.node.as_ref().and_then(|name| on_node(ledger, name)) else {
