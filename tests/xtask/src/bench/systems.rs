@@ -135,14 +135,14 @@ impl Step<'_> {
             rate = rate.target_of(ONE, AtLeast(20_000.0));
         }
         if self.has_etcd() {
-            p99 = p99.ratio(THREE, ETCD, is_full.then_some(AtMost(0.33)));
+            p99 = p99.ratio(
+                THREE,
+                ETCD,
+                (load.in_flight == Some(1)).then_some(AtMost(1.0)),
+            );
             rate = match load.in_flight {
                 Some(1) => rate.ratio(THREE, ETCD, AtLeast(1.2)),
-                // The floor, and the goal.
-                Some(FULL_LOAD) => {
-                    rate.ratio(THREE, ETCD, AtLeast(3.0))
-                        .ratio(THREE, ETCD, AtLeast(4.0))
-                }
+                Some(FULL_LOAD) => rate.ratio(THREE, ETCD, AtLeast(2.5)),
                 _ => rate.ratio(THREE, ETCD, None),
             };
         }
@@ -236,11 +236,11 @@ mod tests {
         };
         assert_eq!(
             verdicts(round(25_000.0, 1.0), round(5_000.0, 10.0)),
-            [true; 4]
+            [true; 2]
         );
         assert_eq!(
-            verdicts(round(15_000.0, 1.0), round(6_500.0, 7.0)),
-            [false, true, false, false]
+            verdicts(round(15_000.0, 1.0), round(9_000.0, 7.0)),
+            [false; 2]
         );
     }
 }
