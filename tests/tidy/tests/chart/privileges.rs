@@ -116,6 +116,7 @@ fn manifests() -> [String; 2] {
             VSWITCHES,
             "network.dataPath=v2",
             "clients.shims={other/berth-client}",
+            "tracing.endpoint=otel-collector.observability",
         ],
     ]
     .map(|values| rendered_from(&chart, &[], values).expect("it renders"))

@@ -1,5 +1,7 @@
 //! Cuts a log into records, and finds each one's addresses, its time and the place for the names.
 
+mod lines;
+
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,11 +14,11 @@ use super::fields::{self, Field};
 use super::stamp::Period;
 use super::table::{Dialect, Table};
 use super::{addresses, event_time};
+pub use lines::content;
+use lines::{line_length, row_length, without_line_end};
 
 /// A longer one passes unread, so that memory is bounded.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// A quote that stays open for longer is a stray one.
-const ROW_LINES_MAX: usize = 200;
 /// A table begins within so many lines, and not after the first address.
 const TITLE_LINES_MAX: u64 = 20;
 /// Keeps the search for repeated addresses in one record from taking quadratic time.
@@ -361,60 +363,4 @@ fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) ->
         }
     }
     mentions
-}
-
-/// A line ends in LF, in CRLF, or in CR alone.
-fn line_length(bytes: &[u8], cannot_wait: bool) -> Option<usize> {
-    let complete = bytes
-        .iter()
-        .position(|byte| matches!(byte, b'\n' | b'\r'))
-        .and_then(|end| {
-            let end = end + bytes[end..].iter().position(|byte| *byte != b'\r')?;
-            Some(end + usize::from(bytes[end] == b'\n'))
-        });
-    complete.or((cannot_wait && !bytes.is_empty()).then_some(bytes.len()))
-}
-
-/// A quoted cell may have several lines. After a stray quote, the next rows stay rows.
-fn row_length(table: &Table, bytes: &[u8], cannot_wait: bool) -> Option<usize> {
-    let first = line_length(bytes, cannot_wait)?;
-    if !table.dialect.is_csv || !bytes[..first].contains(&b'"') {
-        return Some(first);
-    }
-    let is_row = |line: &[u8]| {
-        table.fits(line)
-            && table.dialect.cells(line).len() == table.names.len()
-            && line
-                .iter()
-                .filter(|byte| **byte == b'"')
-                .count()
-                .is_multiple_of(2)
-    };
-    let mut length = first;
-    for _ in 0..ROW_LINES_MAX {
-        if let Some(cells) = fields::cells(content(&bytes[..length]), table.dialect.delimiter) {
-            return Some(if cells.len() == table.names.len() {
-                length
-            } else {
-                first
-            });
-        }
-        match line_length(&bytes[length..], cannot_wait) {
-            Some(more) if is_row(content(&bytes[length..length + more])) => break,
-            Some(more) => length += more,
-            None => return cannot_wait.then_some(first),
-        }
-    }
-    Some(first)
-}
-
-fn without_line_end(mut line: &[u8]) -> &[u8] {
-    while let [rest @ .., b'\n' | b'\r'] = line {
-        line = rest;
-    }
-    line
-}
-
-pub fn content(line: &[u8]) -> &[u8] {
-    without_line_end(line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line))
 }

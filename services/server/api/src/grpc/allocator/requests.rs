@@ -1,0 +1,135 @@
+//! Decodes the calls of shims and agents.
+
+use crate::grpc::authorisation::Role;
+use crate::grpc::decode::{self, Decoded, name, number, optional_name};
+use crate::grpc::limits;
+use crate::grpc::principal::Caller;
+use berth_domain::apply::INTERFACES_MAX;
+use berth_domain::id::*;
+use berth_proto::v1::*;
+use berthd_facts::annotations;
+use berthd_replica::request;
+use std::collections::BTreeSet;
+
+use super::{definition, omitted};
+
+pub(in crate::grpc) fn allocate(
+    caller: &Caller,
+    request: AllocateRequest,
+) -> Decoded<request::Allocate> {
+    Ok(request::Allocate {
+        principal: caller.principal.clone(),
+        trace_id: caller.trace_id,
+        key: decode::attachment(request.attachment)?,
+        pod: decode::pod(request.pod)?,
+        node: name("node", &request.node, NodeName::said)?,
+        boot: name("boot_id", &request.boot_id, BootId::new)?,
+        invoked_at_ms: request.invoked_at_ms,
+        vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
+        requested: decode::addresses("requested_addresses", &request.requested_addresses)?,
+        deadline_ms: number("deadline_ms", request.deadline_ms, limits::DEADLINE_MS)?,
+        session: session(request.session_epoch),
+        offered: decode::addresses("offered_addresses", &request.offered_addresses)?,
+        annotations: { request.annotations }.map(|said| annotations::read(said.own)),
+        plugin: request.main_plugin.map(plugin),
+        definition: request
+            .definition
+            .as_deref()
+            .map(definition::decode)
+            .transpose()?,
+    })
+}
+
+/// What is not understood says nothing: the node's links are only looked at to choose better.
+fn plugin(said: MainPlugin) -> request::MainPlugin {
+    let addresses = said.addresses.iter().take(limits::LINK_ADDRESSES_MAX);
+    request::MainPlugin {
+        routes_subnets: said.routes_subnets,
+        is_gateway: said.is_gateway,
+        addresses: addresses.filter_map(|text| text.parse().ok()).collect(),
+    }
+}
+
+/// At least one, of one node.
+pub(super) fn allocate_all(
+    caller: &Caller,
+    request: AllocateAllRequest,
+) -> Decoded<Vec<request::Allocate>> {
+    const FIELD: &str = "interfaces";
+    let count = request.interfaces.len();
+    if count == 0 || count > INTERFACES_MAX {
+        let why = format_args!("has {count} entries, but must have 1 to {INTERFACES_MAX}");
+        return Err(decode::invalid(FIELD, why));
+    }
+    let requests = request.interfaces.into_iter();
+    let requests: Vec<_> = requests
+        .map(|request| allocate(caller, request))
+        .collect::<Decoded<_>>()?;
+    omitted::check_interfaces(&requests)?;
+    match requests.iter().all(|one| one.node == requests[0].node) {
+        true => Ok(requests),
+        false => Err(decode::invalid(FIELD, "must all be on the same node")),
+    }
+}
+
+pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<request::Release> {
+    let deadline_ms = match request.deadline_ms {
+        0 => limits::RELEASE_DEADLINE_MS,
+        said => number("deadline_ms", said, limits::DEADLINE_MS)?,
+    };
+    let stranger = request.stranger.map(decode::stranger).transpose()?;
+    let node = match request.node.is_empty() && caller.role == Role::Node {
+        true => &*caller.name,
+        false => request.node.as_str(),
+    };
+    Ok(request::Release {
+        principal: caller.principal.clone(),
+        trace_id: caller.trace_id,
+        named: decode::named(request.attachment)?,
+        node: optional_name("node", node, NodeName::said)?,
+        anywhere: caller.role == Role::Local,
+        boot: name("boot_id", &request.boot_id, BootId::new)?,
+        invoked_at_ms: request.invoked_at_ms,
+        generation: (request.generation > 0).then_some(Generation(request.generation)),
+        deadline_ms,
+        link_gone: session(request.session_epoch).filter(|_| request.link_gone),
+        stranger: session(request.session_epoch).zip(stranger),
+    })
+}
+
+/// 0 = none.
+fn session(epoch: u64) -> Option<SessionEpoch> {
+    (epoch > 0).then_some(SessionEpoch(epoch))
+}
+
+pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<request::Collect> {
+    if request.valid.len() > limits::VALID_ATTACHMENTS_MAX {
+        let (count, limit) = (request.valid.len(), limits::VALID_ATTACHMENTS_MAX);
+        return Err(decode::invalid(
+            "valid",
+            format_args!("lists {count} attachments, but at most {limit} are allowed"),
+        ));
+    }
+    let mut valid = BTreeSet::new();
+    for attachment in &request.valid {
+        valid.insert((
+            name(
+                "valid.container_id",
+                &attachment.container_id,
+                ContainerId::new,
+            )?,
+            name("valid.interface", &attachment.interface, InterfaceName::new)?,
+        ));
+    }
+    Ok(request::Collect {
+        principal: caller.principal.clone(),
+        trace_id: caller.trace_id,
+        cluster: name("cluster", &request.cluster, ClusterName::new)?,
+        network: name("network", &request.network, NetworkName::new)?,
+        node: name("node", &request.node, NodeName::said)?,
+        boot: name("boot_id", &request.boot_id, BootId::new)?,
+        invoked_at_ms: request.invoked_at_ms,
+        valid,
+        deadline_ms: limits::RELEASE_DEADLINE_MS,
+    })
+}

@@ -1,0 +1,52 @@
+//! The values for flows and traces.
+
+use crate::{PLAIN, plain, rendered};
+
+/// Promise: default values leave flows to the cluster's record, and one value turns them off for the agents and in that record.
+#[test]
+fn one_value_turns_flows_off() {
+    let plain = plain();
+    assert!(
+        plain.contains("key: BERTH_AGENT_FLOWS, optional: true") && !plain.contains("  flows:")
+    );
+    let off = rendered(&[PLAIN[0], "flows.enabled=false"]).expect("it renders");
+    assert!(
+        off.contains("BERTH_AGENT_FLOWS\n              value: \"false\"")
+            && off.contains("  flows: \"false\"")
+    );
+}
+
+/// Promise: one value names the traces' collector, however it is typed. Only a Service is looked up, and OTLP's HTTP port is refused.
+#[test]
+fn one_value_names_the_collector() {
+    let with = |endpoint: &str| rendered(&[PLAIN[0], &format!("tracing.endpoint={endpoint}")]);
+    for endpoint in [
+        "otel.observability",
+        "OTel.observability:4317",
+        "http://otel.observability:4317/",
+    ] {
+        let text = with(endpoint).expect("it renders");
+        assert_eq!(
+            text.matches(r#"BERTH_OTLP_ENDPOINT, value: "http://otel.observability:4317""#)
+                .count(),
+            3
+        );
+        assert!(
+            text.contains(r#"BERTH_COLLECTOR_SERVICE, value: "otel.observability""#)
+                && text.contains(r#"resourceNames: ["otel"]"#)
+        );
+        assert!(!text.contains("ClusterFirst"));
+    }
+    for endpoint in ["10.96.0.20:4317", "https://otlp.example.org"] {
+        assert!(
+            !with(endpoint)
+                .expect("it renders")
+                .contains("BERTH_COLLECTOR_SERVICE")
+        );
+    }
+    assert!(
+        with("otel.observability:4318")
+            .expect_err("HTTP")
+            .contains("gRPC")
+    );
+}
