@@ -71,7 +71,7 @@ pub struct Parts {
     pub announcer: &'static announce::Announcer,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
-    /// None = the node records no flows.
+    /// The recorder of flows; none = the node records no flows.
     pub flows: Option<&'static flows::Flows>,
     /// The last problems of each reconciler, by its place in the list.
     pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,

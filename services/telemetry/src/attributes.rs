@@ -28,7 +28,7 @@ pub fn rpc_name(path: &str) -> &str {
     path.trim_start_matches('/')
 }
 
-/// Records how a call has ended. Every refusal is an error, because its pod does not start.
+/// Records a call's status code, and marks the span as an error if the call was refused.
 pub fn rpc_ended(span: &Span, refusal: Option<&tonic::Status>) {
     if span.is_disabled() {
         return;

@@ -23,7 +23,7 @@ pub struct Call {
     pub flows: Option<&'static Flows>,
     /// The way to the servers, in the caller's trace and time.
     pub client: Client,
-    /// The same trace, for a DEL that is delivered later; empty = there is none.
+    /// The caller's `traceparent`, which a queued DEL keeps; empty = there is none.
     pub traceparent: String,
     /// When the caller stops waiting.
     pub deadline: Instant,

@@ -17,7 +17,7 @@ pub struct FlowRecorder {
     node_plan: Plan,
     pod_plan: Plan,
     node: CountingTable,
-    /// By container id.
+    /// The pods that have a table of their own, by container id.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Until when an earlier run has read the tables.
     resumed_at: Option<Instant>,
@@ -27,9 +27,9 @@ pub struct FlowRecorder {
 /// The allowed calls between two readings.
 #[derive(Debug, Default)]
 pub struct Calls {
-    /// These have passed all rules that this node enforces.
+    /// The calls that have passed all rules that this node enforces.
     pub passed: Vec<CountedFlow>,
-    /// The rules inside a pod of this node may yet deny these. That pod's table counts them again if they arrive.
+    /// The calls that the rules inside a pod of this node may yet deny. That pod's table counts them again if they arrive.
     pub sent: Vec<CountedFlow>,
     /// The calls that a full set had no room for.
     pub missed: u64,
@@ -38,7 +38,7 @@ pub struct Calls {
 }
 
 struct Sandbox {
-    /// Any of the sandbox's, to find its namespace.
+    /// Any attachment of the sandbox, to find its network namespace.
     attachment: Attachment,
     addresses: BTreeSet<IpAddr>,
     table: CountingTable,

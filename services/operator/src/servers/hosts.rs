@@ -105,7 +105,7 @@ impl Publisher {
         collector.map(drop)
     }
 
-    /// It has no address if its Service is missing or headless.
+    /// The collector's location, which has no address if its Service is missing or headless.
     async fn locate_collector(&self) -> Result<Location, Failure> {
         let Some(host) = &self.collector else {
             return Ok(Location::default());

@@ -41,7 +41,7 @@ pub struct Agents {
 #[derive(Clone)]
 struct Stream {
     queries: mpsc::Sender<FlowQuery>,
-    /// By the query's id.
+    /// The queries that wait for an answer, by their ids.
     waiting: Arc<Mutex<HashMap<u64, oneshot::Sender<FlowAnswer>>>>,
     ended_at: Option<Instant>,
 }
@@ -58,7 +58,7 @@ pub struct Watcher {
 pub struct NodeFlows {
     pub node: String,
     pub records: Vec<Record>,
-    /// Without messages.
+    /// What the node's answer lacks. These gaps have no messages yet.
     pub gaps: Vec<FlowGap>,
 }
 

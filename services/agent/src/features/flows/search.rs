@@ -31,13 +31,13 @@ pub struct Search<'a> {
 struct Selector<'a> {
     place: u32,
     wanted: &'a FlowSelector,
-    /// Sorted and disjoint.
+    /// The selector's address ranges, sorted and disjoint.
     ends: Vec<AddressRange>,
 }
 
 #[derive(PartialEq, Eq, Hash)]
 struct SumKey {
-    /// Without its count and times.
+    /// The record without its count and times.
     record: FlowRecord,
     /// How often the source and the destination had changed hands.
     holders: [usize; 2],

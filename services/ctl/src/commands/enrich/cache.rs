@@ -22,9 +22,9 @@ pub struct Candidate<'a> {
     pub holder: &'a Holder,
     /// Otherwise it is only within the margin, or events of that time were lost.
     pub is_certain: bool,
-    /// It is a pod behind its node's address.
+    /// Whether the candidate is a pod behind its node's address.
     pub is_masqueraded: bool,
-    /// Its node has recorded a call that matches the line.
+    /// Whether the candidate's node has recorded a call that matches the line.
     pub has_called: bool,
 }
 

@@ -17,12 +17,12 @@ use crate::commands::options::peer::Peer;
 /// Who may have been behind the nodes' addresses of one batch.
 #[derive(Default)]
 pub struct Callers {
-    /// Sorted, so that one request has few nodes and a short period.
+    /// The sightings to ask about. They are sorted, so that one request has few nodes and a short period.
     pub sightings: Vec<v1::Sighting>,
     /// The place of each mention's sighting, by its record's line and its place in that.
     places: HashMap<(u64, usize), usize>,
     answers: Vec<Answer>,
-    /// By address and beginning. Many lines name the same pods.
+    /// The holders by address and beginning. They are shared, because many lines name the same pods.
     holders: HashMap<(String, u64), Rc<Holder>>,
 }
 

@@ -9,7 +9,7 @@ const NAME_LETTERS_MAX: usize = 32;
 pub enum Key {
     Start,
     End,
-    /// With the nanoseconds of its unit, if the name has one.
+    /// A duration, with its unit in nanoseconds if the key's name has one.
     Duration(Option<u64>),
     Source,
     Destination,

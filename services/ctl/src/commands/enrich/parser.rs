@@ -66,7 +66,7 @@ pub struct Mention {
     pub address: IpAddr,
     /// Its place among the layout's address fields; 0 without any.
     pub field: usize,
-    /// That of the event that mentions it.
+    /// The period of the event that mentions the address.
     pub period: Option<Period>,
     /// The place of that event in the record's [`content`].
     pub event: Range<usize>,

@@ -19,7 +19,7 @@ const ROW_COMMAS_MIN: usize = 8;
 struct Session<'a> {
     start: Option<Stamp>,
     end: Option<Stamp>,
-    /// Its text, and the unit that its key or the schema gives it.
+    /// The duration's text, and the unit that its key or the schema gives it.
     duration: Option<(&'a [u8], Option<u64>)>,
     has_source: bool,
     has_destination: bool,

@@ -78,7 +78,7 @@ impl Stamp {
 }
 
 impl Civil {
-    /// As it is written, whatever its zone. None if it lacks its year, or its day is in doubt.
+    /// The date and time as written, whatever the zone. None if the year is missing, or the day is in doubt.
     pub fn date_time(&self) -> Option<DateTime> {
         let day = self.day.filter(|day| !day.may_be_swapped)?;
         Some(

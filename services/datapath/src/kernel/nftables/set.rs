@@ -14,7 +14,7 @@ const FILLED_BY_RULES: u32 = 0x20;
 const VERDICT_TYPE: u32 = 0xffff_ff00;
 /// The size of a [`SetKind::Recent`].
 pub const RECENT_MAX: u32 = 512;
-/// Its time-out, which is several times as long as between two readings of the set.
+/// The time-out of a set of recent packets. It spans several readings of the set.
 pub const RECENT_FOR_MS: u64 = 10_000;
 
 /// The types of a key's parts: nft's number, without which it cannot list the set, and the padded length.

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 #[derive(Clone, Debug)]
 pub struct Sighting {
     pub address: IpAddr,
-    /// Both are included.
+    /// The sighting's period, with both ends included.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
     /// How far the log's clock may differ.

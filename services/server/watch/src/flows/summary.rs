@@ -102,7 +102,7 @@ fn is_among(holdings: &[Holding], holding: Option<&Holding>) -> bool {
 }
 
 impl Pair<'_> {
-    /// Without its count and times.
+    /// The pair's flow, without its count and times.
     fn flow(&self, verdict: &str, by_workload: bool) -> Flow {
         let [source, destination] = self
             .ends

@@ -12,7 +12,7 @@ pub(super) struct Frontend {
     pub name: String,
     /// The ready ones, each with its target port.
     pub backends: BTreeSet<(IpAddr, u16)>,
-    /// It is a node port or an external address, where kube-proxy may masquerade the caller.
+    /// Whether the caller dials a node port or an external address, where kube-proxy may masquerade the caller.
     pub is_external: bool,
 }
 

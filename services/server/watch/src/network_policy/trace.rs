@@ -19,9 +19,9 @@ const NO_SERVICES: &str = "berth-operator does not report Services; start it wit
 /// One end of a connection, as somebody names it.
 #[derive(Clone, Debug)]
 pub enum Target {
-    /// By namespace and name. A destination that no pod is called by may be a Service.
+    /// A pod's namespace and name. If no pod has a destination's name, it may be a Service's.
     Pod((Namespace, PodName)),
-    /// By namespace and name.
+    /// A Service's namespace and name.
     Service((Namespace, PodName)),
     /// Of a pod, a node, or anything else.
     Address(IpAddr),

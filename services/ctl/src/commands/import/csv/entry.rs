@@ -51,7 +51,7 @@ pub(super) struct Reservation {
     pub is_dns_record: bool,
     /// Its mask is that of a loopback or a point-to-point link.
     pub is_link: bool,
-    /// It is a single address, and its row has no status and no text in a column that is not imported.
+    /// Whether the row has a single address, no status, and no text in a column that is not imported.
     pub is_bare: bool,
 }
 

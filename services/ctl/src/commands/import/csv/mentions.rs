@@ -18,7 +18,7 @@ const ENDS: u128 = 4;
 /// An address or a range in one cell.
 pub(super) struct Mention {
     pub row: usize,
-    /// None in a title or a comment.
+    /// The cell's column; none in a title or a comment.
     pub column: Option<usize>,
     pub range: AddressRange,
 }
@@ -131,7 +131,7 @@ fn entries(rows: &Rows) -> impl Iterator<Item = &Entry> {
     rows.iter().filter_map(|(_, entry)| entry.as_ref())
 }
 
-/// Sorted and without repeats. Adjacent subnets stay apart.
+/// Sorts the subnets, and drops repeats. Adjacent subnets stay apart.
 fn sorted(subnets: impl Iterator<Item = AddressRange>) -> Vec<AddressRange> {
     let mut subnets = Vec::from_iter(subnets);
     subnets.sort_unstable();

@@ -110,7 +110,7 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
-/// Without its range.
+/// The row's reservation, without its range.
 fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String> {
     let mut hosts = cells.all(Column::Host);
     hosts.extend(cells.all(Column::Name));

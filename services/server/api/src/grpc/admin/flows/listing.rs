@@ -25,7 +25,7 @@ const RECORDS_MIN: usize = 100;
 const SPANS_MAX: usize = 1_000;
 /// Each of these costs a question to the history.
 const CHECKED_GAPS_MAX: usize = 50;
-/// With room below the 4 MiB that gRPC clients accept.
+/// The size of an answer's flows, with room below the 4 MiB that gRPC clients accept.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
 
 pub(super) async fn list(
