@@ -102,22 +102,19 @@ impl Service {
             attributes::addresses(span, &known.addresses);
         }
     }
-}
 
-#[tonic::async_trait]
-impl Allocator for Service {
-    async fn allocate(
+    async fn add(
         &self,
+        rpc: &Span,
         request: Request<AllocateRequest>,
     ) -> Result<Response<AllocateResponse>, Status> {
         let started = Instant::now();
-        let rpc = self.span("/berth.v1.Allocator/Allocate", &request);
         let span = rpc.in_scope(|| info_span!("allocate"));
         let (call, request) = self.call(request, &span, |request| request.deadline_ms);
+        trace::describe_pod(rpc, request.pod.as_ref());
         let key = required::key(request.attachment.as_ref())?;
+        attributes::container(rpc, &key.container_id);
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
-        trace::describe_pod(&rpc, request.pod.as_ref());
-        attributes::container(&rpc, &key.container_id);
         let work = attach::run(call, self.parts, key.clone(), request).instrument(span);
         let outcome = self.parts.pods.in_flight.run(key, work).await;
         let outcome = outcome.unwrap_or_else(|| {
@@ -131,9 +128,72 @@ impl Allocator for Service {
         let ended = Outcome::of(&outcome, |response| response.generation == 0);
         self.metrics.answered("ADD", started, ended);
         if let Ok(response) = &outcome {
-            attributes::addresses(&rpc, response.addresses.iter().map(|one| &one.address));
+            attributes::addresses(rpc, response.addresses.iter().map(|one| &one.address));
         }
-        trace::ended(&rpc, answer(outcome))
+        answer(outcome)
+    }
+
+    async fn del(
+        &self,
+        rpc: &Span,
+        request: Request<ReleaseRequest>,
+    ) -> Result<Response<ReleaseResponse>, Status> {
+        let started = Instant::now();
+        let span = rpc.in_scope(|| info_span!("release"));
+        let (call, request) = self.call(request, &span, |request| request.deadline_ms);
+        let key = required::container(request.attachment.as_ref())?;
+        self.describe(rpc, &key);
+        required::field("invoked_at_ms", &request.invoked_at_ms)?;
+        let outcome = release::run(call, key, request).instrument(span).await;
+        // What was written down has no revision yet.
+        let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
+        self.metrics.answered("DEL", started, ended);
+        answer(outcome)
+    }
+
+    async fn check_attachment(
+        &self,
+        rpc: &Span,
+        request: Request<CheckRequest>,
+    ) -> Result<Response<CheckResponse>, Status> {
+        let started = Instant::now();
+        let span = rpc.in_scope(|| info_span!("check"));
+        let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
+        let key = required::key(request.attachment.as_ref())?;
+        self.describe(rpc, &key);
+        required::field("addresses", &request.addresses)?;
+        let outcome = check::run(call, &key, request).instrument(span).await;
+        let ended = Outcome::of(&outcome, |_| false);
+        self.metrics.answered("CHECK", started, ended);
+        answer(outcome)
+    }
+
+    async fn collect_garbage(
+        &self,
+        rpc: &Span,
+        request: Request<CollectRequest>,
+    ) -> Result<Response<CollectResponse>, Status> {
+        let span = rpc.in_scope(|| info_span!("collect"));
+        let (call, request) = self.call(request, &span, |_| collect::DEADLINE_MS);
+        required::field("cluster", &request.cluster)?;
+        required::field("network", &request.network)?;
+        required::field("invoked_at_ms", &request.invoked_at_ms)?;
+        for valid in &request.valid {
+            required::field("valid.container_id", &valid.container_id)?;
+            required::field("valid.interface", &valid.interface)?;
+        }
+        answer(collect::run(call, request).instrument(span).await)
+    }
+}
+
+#[tonic::async_trait]
+impl Allocator for Service {
+    async fn allocate(
+        &self,
+        request: Request<AllocateRequest>,
+    ) -> Result<Response<AllocateResponse>, Status> {
+        let rpc = self.span("/berth.v1.Allocator/Allocate", &request);
+        trace::ended(&rpc, self.add(&rpc, request).await)
     }
 
     /// A runtime asks for one interface at a time, each is made safe on the node by itself, and the servers bind them together.
@@ -152,35 +212,16 @@ impl Allocator for Service {
         &self,
         request: Request<ReleaseRequest>,
     ) -> Result<Response<ReleaseResponse>, Status> {
-        let started = Instant::now();
         let rpc = self.span("/berth.v1.Allocator/Release", &request);
-        let span = rpc.in_scope(|| info_span!("release"));
-        let (call, request) = self.call(request, &span, |request| request.deadline_ms);
-        let key = required::container(request.attachment.as_ref())?;
-        required::field("invoked_at_ms", &request.invoked_at_ms)?;
-        self.describe(&rpc, &key);
-        let outcome = release::run(call, key, request).instrument(span).await;
-        // What was written down has no revision yet.
-        let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
-        self.metrics.answered("DEL", started, ended);
-        trace::ended(&rpc, answer(outcome))
+        trace::ended(&rpc, self.del(&rpc, request).await)
     }
 
     async fn check(
         &self,
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
-        let started = Instant::now();
         let rpc = self.span("/berth.v1.Allocator/Check", &request);
-        let span = rpc.in_scope(|| info_span!("check"));
-        let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
-        let key = required::key(request.attachment.as_ref())?;
-        required::field("addresses", &request.addresses)?;
-        self.describe(&rpc, &key);
-        let outcome = check::run(call, &key, request).instrument(span).await;
-        let ended = Outcome::of(&outcome, |_| false);
-        self.metrics.answered("CHECK", started, ended);
-        trace::ended(&rpc, answer(outcome))
+        trace::ended(&rpc, self.check_attachment(&rpc, request).await)
     }
 
     async fn collect(
@@ -188,19 +229,7 @@ impl Allocator for Service {
         request: Request<CollectRequest>,
     ) -> Result<Response<CollectResponse>, Status> {
         let rpc = self.span("/berth.v1.Allocator/Collect", &request);
-        let span = rpc.in_scope(|| info_span!("collect"));
-        let (call, request) = self.call(request, &span, |_| collect::DEADLINE_MS);
-        required::field("cluster", &request.cluster)?;
-        required::field("network", &request.network)?;
-        required::field("invoked_at_ms", &request.invoked_at_ms)?;
-        for valid in &request.valid {
-            required::field("valid.container_id", &valid.container_id)?;
-            required::field("valid.interface", &valid.interface)?;
-        }
-        trace::ended(
-            &rpc,
-            answer(collect::run(call, request).instrument(span).await),
-        )
+        trace::ended(&rpc, self.collect_garbage(&rpc, request).await)
     }
 
     async fn status(
@@ -210,10 +239,8 @@ impl Allocator for Service {
         let rpc = self.span("/berth.v1.Allocator/Status", &request);
         let span = rpc.in_scope(|| info_span!("status"));
         let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
-        trace::ended(
-            &rpc,
-            answer(status::run(call, request).instrument(span).await),
-        )
+        let outcome = status::run(call, request).instrument(span).await;
+        trace::ended(&rpc, answer(outcome))
     }
 }
 

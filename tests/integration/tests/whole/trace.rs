@@ -1,7 +1,9 @@
 //! The trace of one ADD: from the shim's TRACEPARENT over the server's call to the commit, at the default log filter.
 
 use berth_client::Client;
-use berth_proto::v1::{ClusterStatusRequest, ListAllocationsRequest};
+use berth_proto::v1::{
+    AllocateAllRequest, AllocateRequest, ClusterStatusRequest, ListAllocationsRequest, PodIdentity,
+};
 use berth_testkit::agent::Agent;
 use berth_testkit::plugin;
 use berth_testkit::process::Cluster;
@@ -86,6 +88,11 @@ fn check_way(trace: &[Sent]) -> &Sent {
     assert!(number("batch") >= 1 && number("index") >= 1 && number("commands") == 1);
     assert!(commit.duration_ns() > 0);
     node
+}
+
+fn is_error(sent: &Sent) -> bool {
+    let status = sent.span.status.as_ref();
+    status.is_some_and(|status| status.code() == StatusCode::Error)
 }
 
 fn is_whole(trace: &[Sent]) -> bool {
@@ -283,12 +290,6 @@ async fn spans_name_their_pod() {
     let url = collector.serve().replace("127.0.0.1", "collector.invalid");
     let options = ["--otlp-endpoint", &url, "--hosts-file", word(hosts.path())];
     let agent = block_in_place(|| Agent::start("worker-1", &cluster.endpoints()[0], &options));
-    let is_error = |sent: &Sent| {
-        sent.span
-            .status
-            .as_ref()
-            .is_some_and(|status| status.code() == StatusCode::Error)
-    };
 
     let [add, refusal, del] = [
         *b"an ADD succeeds.",
@@ -326,5 +327,40 @@ async fn spans_name_their_pod() {
         let expected = ["shop", "web-0", "worker-1", &rows[0].addresses[0], "grpc"];
         assert_eq!(keys.map(|key| sent.text(key)), expected, "{sent:?}");
         assert!(!is_error(&sent), "{sent:?}");
+    }
+}
+
+/// Promise: a call that lacks a required field is an error in its trace, and names its pod, at the agent and in the server's AllocateAll.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incomplete_call_names_its_pod() {
+    let collector = Collector::default();
+    let (cluster, server) = started(1, &collector).await;
+    let options = ["--otlp-endpoint", &collector.serve()];
+    let register = "node register worker-1 --zone a --identity machine-worker-1";
+    block_in_place(|| berth_testkit::berthctl::run(&cluster.endpoints(), register));
+    let agent = block_in_place(|| Agent::start("worker-1", &cluster.endpoints()[0], &options));
+    let incomplete = AllocateRequest {
+        pod: Some(PodIdentity {
+            name: "web-0".into(),
+            ..PodIdentity::default()
+        }),
+        ..AllocateRequest::default()
+    };
+    let all = AllocateAllRequest {
+        interfaces: vec![incomplete.clone()],
+    };
+
+    let parent = traceparent(&TRACE, "01");
+    let to_agent = client(&[agent.endpoint()]).traced(&parent);
+    assert!(to_agent.allocate(incomplete).await.is_err());
+    assert!(server.traced(&parent).allocate_all(all).await.is_err());
+
+    let names = [ADD, "berth.v1.Allocator/AllocateAll"];
+    let has_both = |trace: &[Sent]| names.iter().all(|name| !named(trace, name).is_empty());
+    let trace = collector.trace_when(&TRACE, has_both).await;
+    for name in names {
+        let sent = named(&trace, name)[0];
+        assert!(is_error(sent), "{sent:?}");
+        assert_eq!(sent.text("k8s.pod.name"), "web-0", "{sent:?}");
     }
 }

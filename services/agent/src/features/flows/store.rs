@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use berth_proto::v1::FlowWindow;
 use prost::Message;
+use tracing::warn;
 
 use crate::journal::{self, Journal};
 
@@ -113,15 +114,24 @@ pub fn windows(
     folder: &Path,
     period: RangeInclusive<u64>,
 ) -> impl Iterator<Item = FlowWindow> + use<> {
-    let mut segments = segments(folder).unwrap_or_default();
+    let mut segments = segments(folder).unwrap_or_else(|error| unreadable(folder, &error));
     segments.retain(|(from_wall_ms, _)| from_wall_ms <= period.end());
     let later = segments.partition_point(|(from_wall_ms, _)| from_wall_ms >= period.start());
     segments.truncate(later + 1);
     segments.into_iter().flat_map(|(_, path)| {
-        let records = journal::read(&fs::read(path).unwrap_or_default()).records;
-        records
+        let bytes = fs::read(&path).unwrap_or_else(|error| unreadable(&path, &error));
+        journal::read(&bytes)
+            .records
             .into_iter()
             .rev()
             .flat_map(|record| FlowWindow::decode(record.as_slice()))
     })
+}
+
+/// Logs the error, and gives no content. A missing file is no fault, because the ring removes its oldest segment at any time.
+fn unreadable<T>(path: &Path, error: &io::Error) -> Vec<T> {
+    if error.kind() != ErrorKind::NotFound {
+        warn!(path = %path.display(), %error, "recorded flows cannot be read, so answers have a gap; check this node's disk");
+    }
+    Vec::new()
 }

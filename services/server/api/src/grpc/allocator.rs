@@ -202,6 +202,9 @@ impl Allocator for AllocatorService {
         request: Request<AllocateAllRequest>,
     ) -> Result<Response<AllocateAllResponse>, Status> {
         let (caller, request) = super::taken(request)?;
+        if let Some(first) = request.interfaces.first() {
+            trace::describe_add(&Span::current(), first);
+        }
         let requests = allocate_all(&caller, request).map_err(Failure::from)?;
         for request in &requests {
             own_node(&caller, &request.node)?;

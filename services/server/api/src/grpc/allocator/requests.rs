@@ -66,10 +66,10 @@ pub(super) fn allocate_all(
         .map(|request| allocate(caller, request))
         .collect::<Decoded<_>>()?;
     omitted::check_interfaces(&requests)?;
-    match requests.iter().all(|one| one.node == requests[0].node) {
-        true => Ok(requests),
-        false => Err(decode::invalid(FIELD, "must all be on the same node")),
+    if requests.iter().any(|one| one.node != requests[0].node) {
+        return Err(decode::invalid(FIELD, "must all be on the same node"));
     }
+    Ok(requests)
 }
 
 pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<request::Release> {
@@ -78,9 +78,10 @@ pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<reque
         said => number("deadline_ms", said, limits::DEADLINE_MS)?,
     };
     let stranger = request.stranger.map(decode::stranger).transpose()?;
-    let node = match request.node.is_empty() && caller.role == Role::Node {
-        true => &*caller.name,
-        false => request.node.as_str(),
+    let node = if request.node.is_empty() && caller.role == Role::Node {
+        &*caller.name
+    } else {
+        request.node.as_str()
     };
     Ok(request::Release {
         principal: caller.principal.clone(),
@@ -104,7 +105,8 @@ fn session(epoch: u64) -> Option<SessionEpoch> {
 
 pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<request::Collect> {
     if request.valid.len() > limits::VALID_ATTACHMENTS_MAX {
-        let (count, limit) = (request.valid.len(), limits::VALID_ATTACHMENTS_MAX);
+        let count = request.valid.len();
+        let limit = limits::VALID_ATTACHMENTS_MAX;
         return Err(decode::invalid(
             "valid",
             format_args!("lists {count} attachments, but at most {limit} are allowed"),
