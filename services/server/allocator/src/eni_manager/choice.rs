@@ -42,7 +42,7 @@ use std::sync::Arc;
 
 /// How long an ADD waits for its pod to show up in synced facts: the source may be a little behind the kubelet.
 pub(crate) const FACTS_LAG_MS: u64 = 250;
-/// How often it looks meanwhile.
+/// The longest pause between two looks meanwhile.
 const FACTS_POLL_MS: u64 = 25;
 /// The same once its source should have named the pod, and may have died: a thousand pods may wait for the next one.
 const SILENT_POLL_MS: u64 = 500;
@@ -293,14 +293,16 @@ fn has_waited(add: &Add, world: &World<'_>) -> bool {
     world.now_ms >= add.came_at_ms + FACTS_LAG_MS
 }
 
-/// Polls, because a live source reports the pod within milliseconds.
+/// Polls, because a live source reports the pod within milliseconds. The pauses double, so that a fact which comes just after its ADD delays it little.
 fn await_fact(add: &Add, reason: &str, world: &World<'_>) -> Decision {
-    let every_ms = match has_waited(add, world) {
-        false => FACTS_POLL_MS,
-        true => SILENT_POLL_MS,
+    let pause_ms = if has_waited(add, world) {
+        SILENT_POLL_MS
+    } else {
+        let waited_ms = world.now_ms.saturating_sub(add.came_at_ms);
+        waited_ms.clamp(1, FACTS_POLL_MS)
     };
     Decision::Park {
-        until_ms: Some(world.now_ms + every_ms),
+        until_ms: Some(world.now_ms + pause_ms),
         claim: None,
         failure: Failure::FactsMissing {
             cluster: add.key.cluster.clone(),

@@ -3,6 +3,7 @@
 use super::world::{Play, told};
 use crate::eni_manager::choice::FACTS_LAG_MS;
 use crate::eni_manager::state::Effect;
+use berth_actors::Clock;
 use berth_domain::command::*;
 use berth_domain::id::*;
 use berth_domain::outcome::Outcome;
@@ -570,6 +571,22 @@ fn a_pod_ahead_of_its_facts() {
             .claim
             .is_none()
     );
+}
+
+/// Promise: an ADD that is only just ahead of its facts looks for them again at once, and less often the longer it waits.
+#[test]
+fn looks_for_facts_grow_rarer() {
+    let mut play = Play::new();
+    let mut session = play.begin_facts();
+    play.say(&mut session, Report::Synced(v1::FactsSynced {}));
+    play.wakes();
+    let _waiting = play.add(add_pod("c1", "n1", "db-0"));
+    for pause_ms in [1, 1, 2, 4, 8, 16, 25, 25] {
+        let next_ms = play.wakes().into_iter().min();
+        assert_eq!(next_ms, Some(play.clock.now_ms() + pause_ms));
+        play.clock.advance(pause_ms);
+        play.wake();
+    }
 }
 
 /// Promise: a DEL says that its pod is gone only if fresh facts say so.
