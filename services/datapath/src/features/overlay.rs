@@ -173,7 +173,7 @@ impl Overlay {
         let unrouted = state
             .locations()
             .filter(|(address, _)| routed.binary_search(address).is_err());
-        let routes = unrouted.filter_map(|(address, at)| plan.route(address, at.node));
+        let routes = plan.routes_by_node(unrouted);
         // A route needs its neighbour, and must be there when a rule sends packets to its table.
         let is_late = |item: &&Item| matches!(item, Item::Unreachable { .. } | Item::Rule { .. });
         let missing = plan.items.iter().filter(|item| !item.is_among(&present));

@@ -9,7 +9,7 @@ use super::transit::Transit;
 use crate::host::networks::LinkKind;
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::{Item, Link, Selector, set};
-use crate::model::cluster::{ClusterState, NodeId, Peer};
+use crate::model::cluster::{ClusterState, Location, NodeId, Peer};
 use crate::pods::plan::{
     Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
 };
@@ -153,6 +153,21 @@ impl Plan {
 
     pub fn route(&self, address: IpAddr, node: NodeId) -> Option<Item> {
         Some(self.hop(address, node)?.route(address, POD_TABLE))
+    }
+
+    /// The routes to these addresses, one node's after another's.
+    ///
+    /// For each new IPv4 route, the kernel searches a list of all gateways on its link, the newest first. In this order, only a node's first route
+    /// makes it search far.
+    pub fn routes_by_node(
+        &self,
+        locations: impl Iterator<Item = (IpAddr, Location)>,
+    ) -> impl Iterator<Item = Item> {
+        let mut addresses = Vec::from_iter(locations.map(|(address, at)| (at.node, address)));
+        addresses.sort_unstable();
+        addresses
+            .into_iter()
+            .filter_map(|(node, address)| self.route(address, node))
     }
 
     fn has_family(&self, is_ipv6: bool) -> bool {

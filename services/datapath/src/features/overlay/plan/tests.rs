@@ -108,6 +108,32 @@ fn remote_addresses_go_through_the_tunnel() {
     assert_eq!(hop(&plan, "10.88.0.7", 9), None);
 }
 
+/// Promise: a node's routes are written together, however its addresses mix with other nodes'.
+#[test]
+fn routes_come_node_by_node() {
+    let plan = plan(&cluster(), &underlay(), false);
+    let nodes = [
+        ("10.88.0.1", 2),
+        ("10.88.0.2", 3),
+        ("10.88.0.3", 1),
+        ("10.88.0.4", 2),
+    ];
+    let locations = nodes.map(|(address, node)| {
+        let location = Location {
+            node,
+            is_static: false,
+            handover: 0,
+        };
+        (ip(address), location)
+    });
+    let routes = Vec::from_iter(plan.routes_by_node(locations.into_iter()).map(Some));
+    let expected = [nodes[0], nodes[3], nodes[1]];
+    assert_eq!(
+        routes,
+        expected.map(|(address, node)| plan.route(ip(address), node))
+    );
+}
+
 /// Promise: direct routes are used only for nodes on the same link, and need no VXLAN in the kernel.
 #[test]
 fn direct_routes_stay_on_the_link() {
