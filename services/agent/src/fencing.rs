@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path};
+use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path, Problem};
 use berth_proto::v1::{BlockOrder, FenceReport, TunnelledNetwork};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -121,13 +121,8 @@ impl Fencing {
     /// Whether each suspect answers ARP through the tunnel. The health check often suspects a node before the leader does.
     fn probe(&self) -> HashMap<String, bool> {
         let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
-        suspects.extend(
-            self.cluster
-                .problems
-                .borrow()
-                .iter()
-                .filter_map(|one| one.peer.clone()),
-        );
+        let problems = self.cluster.problems.borrow().clone();
+        suspects.extend(problems.into_iter().filter_map(unreachable_peer));
         if suspects.is_empty() {
             return HashMap::new();
         }
@@ -201,7 +196,34 @@ impl Fencing {
     }
 }
 
+/// A peer that only loses large packets is no suspect. ARP replies all look alike, so the health check would take the reply to a
+/// suspect's small probe for the reply to its own large one.
+fn unreachable_peer(problem: Problem) -> Option<String> {
+    problem
+        .peer
+        .filter(|_| problem.reason == Problem::PEER_UNREACHABLE)
+}
+
 fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
     warn!(addresses = ?order.addresses, %reason, "cannot block a pod whose static address is to move to another node; stop its sandbox, \
         or reboot this node");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Problem, unreachable_peer};
+
+    /// Promise: no probe of a suspect hides a wrong MTU. Control: a silent peer is a suspect.
+    #[test]
+    fn only_a_silent_peer_is_a_suspect() {
+        let suspect = |reason| {
+            unreachable_peer(Problem {
+                reason,
+                message: String::new(),
+                peer: Some("node-2".to_owned()),
+            })
+        };
+        assert_eq!(suspect("MtuTooLarge"), None);
+        assert_eq!(suspect("PeerUnreachable").as_deref(), Some("node-2"));
+    }
 }

@@ -130,7 +130,8 @@ pub fn ping(
     targets: &[(Ipv4Addr, Option<Mac>)],
     bytes: usize,
 ) -> io::Result<Vec<Option<Mac>>> {
-    let (link, mut answers) = (Link::open(interface, eth::ARP)?, vec![None; targets.len()]);
+    let link = Link::open(interface, eth::ARP)?;
+    let mut answers = vec![None; targets.len()];
     for _ in 0..PING_TRIES {
         for ((address, mac), _) in targets
             .iter()
@@ -147,7 +148,7 @@ pub fn ping(
             && let Some(frame) = link.receive(until)?
         {
             for ((address, mac), answer) in targets.iter().zip(&mut answers) {
-                let sender = packet::claimant(&frame, (*address).into());
+                let sender = packet::replier(&frame, *address);
                 *answer = answer.or(sender.filter(|sender| mac.is_none_or(|mac| mac == *sender)));
             }
         }

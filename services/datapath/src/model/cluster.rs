@@ -168,6 +168,9 @@ impl ClusterState {
 }
 
 impl Problem {
+    /// The reason for a peer that answers no probe.
+    pub const PEER_UNREACHABLE: &str = "PeerUnreachable";
+
     /// The reason of a note: another program's rule changes pods' source, and may.
     pub const TRANSLATED_AS_ALLOWED: &str = "SourceTranslatedAsAllowed";
     /// The reason of a node that is slower, but works as it should. The servers and berthctl make it a warning.

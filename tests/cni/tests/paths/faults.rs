@@ -28,7 +28,8 @@ pub fn is_reported(world: &World, words: &[&str]) -> bool {
 fn a_broken_network_is_reported() {
     with_vxlan(|| {
         let world = World::overlay(2, Underlay::Ipv4, &[]);
-        let (_pods, node) = (two_pods(&world), &world.nodes[1]);
+        let _pods = two_pods(&world);
+        let node = &world.nodes[1];
         for (rule, words) in [
             (
                 "udp dport 4789",
@@ -41,7 +42,9 @@ fn a_broken_network_is_reported() {
             until("it is reported", || is_reported(&world, &words));
             node.nft("delete table inet host");
         }
-        until("all is well", || !is_reported(&world, &["node-2"]));
+        until("all is well", || {
+            !is_reported(&world, &["UDP port"]) && !is_reported(&world, &["MTU"])
+        });
     });
 }
 

@@ -191,14 +191,14 @@ impl<'a> Facts<'a> {
                 ),
             ),
             (Outcome::Silent, Path::Tunnel(_)) => (
-                "PeerUnreachable",
+                Problem::PEER_UNREACHABLE,
                 format!(
                     "node {name} ({address}) does not answer through the VXLAN tunnel. Allow UDP port {port} between the nodes in both \
                      directions, in their firewalls and security groups"
                 ),
             ),
             (Outcome::Silent, Path::Direct) => (
-                "PeerUnreachable",
+                Problem::PEER_UNREACHABLE,
                 format!(
                     "node {name} ({address}) does not answer ARP on the uplink {uplink}, but direct routing needs all nodes on the same \
                      link (layer 2). Set the right interface with the agents' --uplink (Helm value network.plugin.uplink), or use the \

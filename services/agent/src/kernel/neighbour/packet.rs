@@ -137,6 +137,12 @@ pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
     }
 }
 
+/// Who replies in this frame for the address. A host's own request names its address too, but does not show that it has heard one.
+pub fn replier(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
+    let is_reply = frame.get(ARP_OPERATION)? == [0, 2];
+    claimant(frame, address.into()).filter(|_| is_reply)
+}
+
 /// A claim or an ARP probe. A proxy's advertisement is neither, nor is one that has passed a router (RFC 4861 §7.1.2).
 pub fn hear(frame: &[u8]) -> Option<Heard> {
     let claimed = if bytes_at(frame, 12)? == ARP {
@@ -232,9 +238,11 @@ fn checksum(bytes: &[u8]) -> u16 {
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
+    use std::net::{IpAddr, Ipv4Addr};
 
-    use super::{ADVERTISEMENT, announcement, checksum, claimant, probe};
+    use super::{
+        ADVERTISEMENT, announcement, checksum, claimant, probe, probe_reply, replier, request,
+    };
 
     const OWN: [u8; 6] = [2, 0, 0, 0, 0, 7];
 
@@ -270,6 +278,16 @@ mod tests {
                 );
             }
         }
+    }
+
+    /// Promise: a peer's own probe does not count as its answer. Control: its reply does.
+    #[test]
+    fn a_request_is_no_reply() {
+        let own = Ipv4Addr::new(198, 51, 100, 9);
+        let asked = request(OWN, own, Ipv4Addr::new(198, 51, 100, 8), None);
+        assert_eq!(replier(&asked, own), None);
+        let replied = probe_reply(OWN, own, [2, 0, 0, 0, 0, 8]);
+        assert_eq!(replier(&replied, own), Some(OWN));
     }
 
     /// Promise: the checksum over message and pseudo header comes out as a receiver checks it: all ones.
