@@ -156,7 +156,7 @@ impl World {
         world
     }
 
-    /// Applies one command, and checks every rule.
+    /// Applies one command, and checks every rule, and that a server could restart from the result.
     pub(crate) fn apply(&mut self, command: Command) -> Answer {
         self.propose(proposal(command, ""))
     }
@@ -172,6 +172,7 @@ impl World {
         } = self.ledger.apply(&header, vec![proposal]);
         self.groups.extend(groups);
         assert_eq!(invariant::check_all(&self.ledger), []);
+        Ledger::from_records(self.ledger.compact_records()).expect("its snapshot loads");
         answers.remove(0)
     }
 

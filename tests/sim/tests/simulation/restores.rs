@@ -129,11 +129,11 @@ fn lose_its_eni(script: &mut Script, comeback: Comeback) -> Went {
     Ok(())
 }
 
-/// Promise (E7): an ENI that is newer than the backup is adopted, so its static pod starts again.
+/// Promise (E6, E7): an ENI that is newer than the backup is adopted, so its static pod starts again.
 #[test]
 fn a_younger_eni_is_adopted() {
     let bug = Bug::Ledger(Ledger::EnisDisowned);
-    finds(with_a_static_pod(), bug, "E7", |script| {
+    finds(with_a_static_pod(), bug, "E6 or E7", |script| {
         lose_its_eni(script, Comeback::Restored)
     });
 }

@@ -4,7 +4,7 @@ use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade, vswitch};
 use crate::address::{address, number};
 use crate::id::NodeId;
 use crate::ledger::{Error, Ledger, warm};
-use crate::row::{AddressState, Allocation, Change};
+use crate::row::{AddressState, Allocation, Change, NO_NODE};
 use crate::version::BASE;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -126,7 +126,8 @@ impl Ledger {
                         self.claim(*claim).is_some()
                     }
                     AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
-                        known_node(*node)
+                        // A detached ENI's spare primary address is idle on no node.
+                        *node == NO_NODE || known_node(*node)
                     }
                     _ => true,
                 };

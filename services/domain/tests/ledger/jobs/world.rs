@@ -153,6 +153,9 @@ impl World {
         let what = format!("{:?}", proposal.command);
         let mut applied = self.ledger.apply(&header, vec![proposal]);
         assert_eq!(invariant::check_all(&self.ledger), [], "after {what}");
+        if let Err(error) = Ledger::from_records(self.ledger.compact_records()) {
+            panic!("the snapshot does not load after {what}: {error}");
+        }
         for group in &applied.groups {
             invariant::steps_allowed(group).unwrap_or_else(|broken| panic!("{broken}: {what}"));
             invariant::cooled_down(group).unwrap_or_else(|broken| panic!("{broken}: {what}"));
