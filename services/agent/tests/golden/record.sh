@@ -84,7 +84,7 @@ berthctl bgp set tor --my-asn 65001 --peer-asn 65000 --peer-address 192.168.50.1
 berthctl claim create shop/db-0 --vswitch pods --address 10.88.0.50
 facts | curl --silent --http2-prior-knowledge --request POST --header 'content-type: application/grpc' --upload-file - \
   --output /dev/null "$BERTH_ENDPOINTS/berth.v1.Facts/Report" &
-start_node 1 --network-policy enforce
+start_node 1 --network-policy enforce --flows
 agent=$!
 for pod in web db-0 ended queued; do cni ADD $pod; done
 cni DEL ended
@@ -94,8 +94,18 @@ retry grep 192.168.50.12 worker-1/cluster
 retry grep db-0 worker-1/policies
 retry grep pods worker-1/lent
 
+# Two flows: a masqueraded call of a host, and a call that the policy denies. Neither gets a connection.
+for target in 192.168.50.1:443 10.88.0.50:5432; do
+  nsenter --net=/run/netns/web curl --silent --max-time 0.5 "$target" || true
+done
+has_flow() { berthctl flows --port "$1" --output json | jq --exit-status '.items[0]'; }
+retry has_flow 443
+retry has_flow 5432
+berthctl flows
+
 kill -KILL "$server"
 cni ADD offline
 cni DEL queued
 kill -KILL "$agent"
 find worker-1 -maxdepth 1 -type f -size +0 -exec cp {} "$folder" \;
+cp --recursive worker-1/flows "$folder"

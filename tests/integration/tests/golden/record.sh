@@ -34,19 +34,57 @@ start_server() { # FLAG...
 
 stop_server() { kill "$server" && wait "$server"; }
 
-# cni COMMAND POD NODE VSWITCH [ANNOTATIONS [ENDPOINT]]; the variable IPAM may have more keys.
+# cni COMMAND POD NODE VSWITCH [ANNOTATIONS [ENDPOINT]]; the variable IPAM may have more keys, and SANDBOX tells pods of one name apart.
 cni() {
   jq --null-input --arg node "$3" --arg vswitch "$4" --argjson annotations "${5:-null}" --arg endpoint "${6:-http://127.0.0.1:7400}" \
     '{cniVersion: "1.0.0", name: "pods", type: "bridge", runtimeConfig: {"io.kubernetes.cri.pod-annotations": ($annotations // {})},
       ipam: {type: "berth-cni", endpoints: [$endpoint], node: $node, vswitch: $vswitch}} | .ipam += '"${IPAM:-null}" |
-    CNI_COMMAND=$1 CNI_CONTAINERID=$2 CNI_IFNAME=eth0 CNI_NETNS=/proc/1/ns/net CNI_PATH=. \
-      CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=$2;K8S_POD_UID=uid-$2" berth-cni
+    CNI_COMMAND=$1 CNI_CONTAINERID=${SANDBOX:-$2} CNI_IFNAME=eth0 CNI_NETNS=/proc/1/ns/net CNI_PATH=. \
+      CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=$2;K8S_POD_UID=uid-${SANDBOX:-$2}" berth-cni
 }
 
 is_withheld() { berthctl whohas "$1" --output json | jq --exit-status '.state == "foreign"'; }
 
 acknowledge_a_finding() {
   berthctl finding acknowledge "$(berthctl finding list --output json | jq --raw-output '.items[0].id')" --for 2d --reason 'known'
+}
+
+is_parked() { berthctl eni list --output json | jq --exit-status --arg address "$1" '.items[] | select(.state == "kept") | .addresses | index($address) // empty'; }
+
+has_holdings() { berthctl holdings --workload "$1" --output json | jq --exit-status '.items[0]'; }
+
+pod_fact() { # POD NODE OWNER APP
+  printf '{"kind": "pod", "namespace": "shop", "name": "%s", "uid": "uid-%s", "node": "%s", "owner": "%s", "labels": {"app": "%s"}}\n' \
+    "$1" "${SANDBOX:-$1}" "$2" "$3" "$4"
+}
+
+# workloads NUMBER: the rows that need Kubernetes' facts, namely pods' owners, templates' slots and a fence.
+workloads() {
+  local pods=pods-$1 node=worker-$1
+  {
+    echo '{"kind": "namespace", "name": "shop"}'
+    seq --format '{"kind": "node", "name": "worker-%g", "uid": "uid"}' "$1"
+    seq --format '{"kind": "node", "name": "joined-%g", "uid": "uid", "out_of_service": true}' "$1"
+    printf '{"kind": "workload", "namespace": "shop", "name": "StatefulSet/queue-%s", "replicas": 2}\n' "$1"
+    pod_fact "db-$1" "$node" "Deployment/orders-$1" orders
+    pod_fact "queue-$1-1" "$node" "StatefulSet/queue-$1" queue
+    pod_fact "etl-$1" "$node" "Job/export-$1" "etl-$1"
+    SANDBOX=next-$1 pod_fact "fenced-$1" "spare-$1" '' fenced
+    echo '{"kind": "synced"}'
+  } >facts.jsonl
+  berthctl facts report --hold <facts.jsonl &
+  local reporter=$!
+  # This pod was bound before its facts came, so its owner is noted afterwards.
+  retry has_holdings "shop/orders-$1"
+  berthctl claim template set "shop/queue-$1" --workload "StatefulSet/queue-$1" --slots 2 --vswitch "$pods" --address "10.4$1.0.110-10.4$1.0.113"
+  cni ADD "queue-$1-1" "$node" "$pods"
+  cni ADD "etl-$1" "$node" "$pods"
+  berthctl claim template set "tenant-$1/etl" --pod-labels 'app=etl,tier!=canary' --slots 2 --vswitch "tenant-$1"
+  berthctl claim template set "shop/export-$1" --workload "Job/export-$1" --slots 2 --vswitch "$pods"
+  berthctl node register "spare-$1" --zone default
+  # The old pod's agent has stopped, but still has its session. So this ADD is refused, and leaves a fence in the node's row.
+  if SANDBOX=next-$1 IPAM='{deadline_ms: 3000}' cni ADD "fenced-$1" "spare-$1" default; then return 1; fi
+  kill "$reporter"
 }
 
 # past NUMBER INSTANCE TYPE: rows of many kinds, with this number in their names.
@@ -99,13 +137,22 @@ past() {
   retry cni ADD "lent-$1" "joined-$1" default null "unix://$work/agent.sock"
   retry berthctl allocation show "shop/lent-$1"
   retry is_withheld "10.6$1.0.77"
+  berthctl claim create "shop/fenced-$1" --vswitch default
+  retry cni ADD "fenced-$1" "joined-$1" default null "unix://$work/agent.sock"
   kill "$agent" && wait "$agent"
   retry acknowledge_a_finding
+  workloads "$1"
+  berthctl vswitch create "moved-$1" --zone c --cidr "10.7$1.0.0/24" --fencing overlay
+  berthctl vswitch set "moved-$1" --cidr "10.8$1.0.0/24"
 
   berthctl pool set "pool-$1" --vswitch cloud --mode shared
   berthctl node register "ecs-$1" --zone cn-hangzhou-i --identity "$2" --instance-type "$3" --pool "pool-$1"
   retry cni ADD "eni-$1" "ecs-$1" cloud
   berthctl pool set "pool-$1" --vswitch cloud --security-group sg-built-in
+  retry cni ADD "chosen-$1" "ecs-$1" cloud "{\"berth.io/address\": \"10.1.$1.60\"}"
+  berthctl claim create "shop/parked-$1" --vswitch cloud --address "10.1.$1.50"
+  retry is_parked "10.1.$1.50"
+  retry berthctl eni adopt "$(berthctl eni list --output json | jq --raw-output '.items[0].id')"
   berthctl policy set "rule-$1" --pod-labels "app=db-$1" --vswitch "$pods"
 }
 

@@ -1,9 +1,11 @@
-//! The store and the search, on made-up windows.
+//! The store and the search, on made-up windows and on a release's.
 
 use std::fs;
+use std::path::Path;
 
 use berth_proto::v1::{
-    AddressChange, AddressSpan, FlowAnswer, FlowQuery, FlowRecord, FlowSelector, FlowWindow,
+    AddressChange, AddressSpan, FlowAnswer, FlowQuery, FlowRecord, FlowSelector, FlowStage,
+    FlowWindow,
 };
 
 use super::search::Search;
@@ -144,4 +146,22 @@ fn the_ring_keeps_its_size() {
     let scan = &kept[1];
     assert_eq!(2 * scan.records.len() as u64 + scan.missed, 6_000);
     assert!(windows(&folder, 181_000..=182_000).any(|one| one.until_wall_ms == 185_000));
+}
+
+/// Promise: the flows that release 0.6.0 recorded stay readable. `tests/golden/record.sh` made these calls.
+#[test]
+fn the_flows_of_0_6_0_are_read() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/586e021f/flows");
+    let records = Vec::from_iter(windows(&folder, 0..=u64::MAX).flat_map(|one| one.records));
+    let call_to = |port: u32| records.iter().find(|one| one.port == port).expect("a call");
+
+    let masqueraded = call_to(443);
+    assert_eq!(masqueraded.source[..], [10, 88, 0, 2]);
+    assert_eq!(masqueraded.seen_as[..], [192, 168, 50, 11]);
+    assert_eq!(masqueraded.stage(), FlowStage::Passed);
+
+    let denied = call_to(5432);
+    assert_eq!(denied.destination[..], [10, 88, 0, 50]);
+    assert_eq!(denied.stage(), FlowStage::Denied);
+    assert_eq!(denied.calls, 1);
 }

@@ -150,6 +150,12 @@ fn the_folder_of_0_5_0_opens() {
     assert_eq!(registration.expect("it is kept").identity, "machine-1");
 }
 
+/// Promise: so does a state folder of release 0.6.0. The tests of flows read its flow records.
+#[test]
+fn the_folder_of_0_6_0_opens() {
+    open_recorded_folder("586e021f");
+}
+
 /// Checks what `tests/golden/record.sh` has put into the folder of this commit, and returns its copy of the cluster.
 fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     let folder = TempDir::new().expect("a folder");
