@@ -1759,7 +1759,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1797,7 +1797,7 @@ spec:
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         - name: prepare
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
           securityContext: {runAsUser: 0, privileged: true}
@@ -1808,7 +1808,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, run-agent]
           env:
@@ -1874,7 +1874,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -1982,7 +1982,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -2113,7 +2113,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.6.0"
+          image: "localhost/berth:0.7.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:
