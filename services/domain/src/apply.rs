@@ -26,6 +26,7 @@ mod expire_session;
 mod extend_claim;
 mod given;
 mod identity;
+mod integrity;
 mod lend;
 mod migration;
 mod move_claim;
@@ -123,7 +124,8 @@ pub(crate) type Decided = Result<Decision, Refusal>;
 pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
     timely(context, &proposal.command)?;
     request::once(context, proposal, |context| {
-        let decision = decide_command(context, proposal)?;
+        let mut decision = decide_command(context, proposal)?;
+        integrity::enforce(context, &mut decision.changes)?;
         tenants::check(context, &proposal.command, &decision.changes)?;
         Ok(decision)
     })

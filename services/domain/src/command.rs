@@ -416,6 +416,14 @@ stored! {
             /// Of the last bind that was found: refused if it was bound since.
             generation: Generation = 2,
         } = 3 hashed 2,
+        /// An address gets the state that the other rows imply. If none lists it, it is withheld until an audit finds it unused.
+        RebuildAddress {
+            address: IpAddr = 1,
+        } = 4 hashed 3,
+        /// The jobs that contradict an ENI's row end. If the row itself is broken, a job deletes the ENI, unless a pod uses it.
+        MendEni {
+            eni: EniNumber = 1,
+        } = 5 hashed 4,
     }
 }
 

@@ -14,6 +14,7 @@ mod pod_networkings;
 mod pools;
 mod ranges;
 mod recovery;
+mod references;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -84,7 +85,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         id: "A10",
-        promise: "no allocation remains from an earlier boot of its node, and only registered nodes have sessions",
+        promise: "no allocation remains from an earlier boot of its node",
         check: sessions::of_living_boots,
     },
     Invariant {
@@ -104,7 +105,7 @@ pub const ALL: &[Invariant] = &[
     },
     Invariant {
         id: "E4",
-        promise: "a PodNetworking has a unique name and existing vSwitches, and selects every pod only with matchAll",
+        promise: "a PodNetworking has a unique name, and selects every pod only with matchAll",
         check: pod_networkings::whole,
     },
     Invariant {
@@ -131,6 +132,11 @@ pub const ALL: &[Invariant] = &[
         id: "A19",
         promise: "only routed vSwitches are masqueraded or announced, and no node has two sessions with one BGP router",
         check: outside::can_be_announced,
+    },
+    Invariant {
+        id: "A20",
+        promise: "everything that a row refers to exists, such as an ENI's vSwitch or a node's pool",
+        check: references::none_dangles,
     },
 ];
 

@@ -134,9 +134,9 @@ pub enum Error {
         version: u32,
         what: &'static str,
     },
-    /// A record names a row that did not come before it.
-    #[error("the snapshot is inconsistent: {what} {name} refers to a record that is missing")]
-    Dangling { what: &'static str, name: String },
+    /// A record that no ledger can have written, such as an address without its vSwitch.
+    #[error("the snapshot is damaged: {row} refers to a record that is missing")]
+    Dangling { row: String },
 }
 
 // === impl Ledger ===

@@ -17,6 +17,7 @@ pub mod outcome;
 pub mod plan;
 pub mod planted;
 pub mod pod_networking;
+mod reference;
 pub mod repair;
 pub mod row;
 pub mod stored;

@@ -36,6 +36,8 @@ pub enum Planted {
     StraysForgotten,
     /// An ENI that is newer than the backup is never adopted.
     EnisDisowned,
+    /// A vSwitch ends or shrinks although an ENI refers to it.
+    ReferencesIgnored,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

@@ -4,6 +4,10 @@
 //! Finds only; each remedy is a command, and the ledger decides again when it comes. Knows nothing of Kubernetes: whether
 //! a pod is gone is asked of whoever calls.
 
+mod dangling;
+
+pub(crate) use dangling::{broken_addresses, broken_eni, is_broken_job, unprotected};
+
 use crate::address::lists;
 use crate::command::{Command, Expire, Repair};
 use crate::id::ClaimName;
@@ -38,6 +42,7 @@ pub fn plan(
     let stray = stray_addresses(ledger);
     let idle = idle_claims(ledger, pod_is_gone);
     lost.chain(stray)
+        .chain(dangling::findings(ledger))
         .chain(idle)
         .chain(overdue(ledger))
         .take(limit)

@@ -44,8 +44,11 @@ pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// Claims and templates that follow their owners' declarations. Binds that name the pod's workload. Fencing by the overlay.
 /// Unused vSwitches that move to another CIDR.
 pub const OWNERS: ClusterVersion = ClusterVersion(9);
+/// Guards and repairs for rows' references. A recovered ledger's right to change the cloud. ENIs that outlive their node, and
+/// jobs that assign several claims' addresses.
+pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
 /// A version that no release has. A program applies it when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(10);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(11);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
@@ -54,7 +57,7 @@ pub fn applies() -> VersionRange {
         highest: if has(Planted::NextVersion) {
             REHEARSAL
         } else {
-            OWNERS
+            INTEGRITY
         },
     }
 }

@@ -12,7 +12,7 @@ pub(super) use create_eni::{check_slot, check_trunk, check_zone};
 
 pub use detached::DETACHED_ADDRESSES_MAX;
 
-pub(in crate::apply) use delete_eni::leaving;
+pub(in crate::apply) use delete_eni::{delete, leaving};
 pub(in crate::apply) use move_eni::origin;
 
 use super::{Context, Decided, Decision, given, invalid, recovering};
@@ -127,6 +127,15 @@ fn begun(job: Job, mut changes: Vec<Change>) -> Decision {
     Decision {
         changes,
         outcome: Outcome::Job(id),
+    }
+}
+
+/// The change that removes a job's row.
+pub(super) fn ended(job: &Arc<Job>) -> Change {
+    Change::Job {
+        id: job.id,
+        before: Some(job.clone()),
+        after: None,
     }
 }
 

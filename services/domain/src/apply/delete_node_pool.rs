@@ -11,11 +11,6 @@ pub(super) fn decide(context: &Context, command: &DeleteNodePool) -> Decided {
     let Some(row) = context.ledger.node_pool_named(&command.name) else {
         return Err(Refusal::NotFound { what, name });
     };
-    let nodes = context.ledger.nodes_of(row.id).count();
-    if nodes > 0 {
-        let by = format!("it still has {nodes} node(s); remove them first");
-        return Err(Refusal::InUse { what, name, by });
-    }
     let change = Change::NodePool {
         id: row.id,
         before: Some(row.clone()),

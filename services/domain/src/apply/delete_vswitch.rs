@@ -45,39 +45,6 @@ pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
             by,
         });
     }
-    if let Some(pool) = ledger.pool_with(row.id) {
-        let by = format!(
-            "node pool {} lists it; remove it from the pool's vSwitches first",
-            pool.name
-        );
-        return Err(Refusal::InUse {
-            what: "vSwitch",
-            name,
-            by,
-        });
-    }
-    if let Some(rule) = ledger.pod_networking_with(row.id) {
-        let by = format!(
-            "PodNetworking {} lists it; remove it from that rule's vSwitches first",
-            rule.name
-        );
-        return Err(Refusal::InUse {
-            what: "vSwitch",
-            name,
-            by,
-        });
-    }
-    if let Some(template) = ledger.claim_template_with(row.id) {
-        let by = format!(
-            "claim template {} takes its addresses from it; delete the template first",
-            template.name
-        );
-        return Err(Refusal::InUse {
-            what: "vSwitch",
-            name,
-            by,
-        });
-    }
     changes.push(Change::VSwitch {
         id: row.id,
         before: Some(row.clone()),

@@ -2,12 +2,13 @@
 
 use super::delete_claim::cool;
 use super::ending::{self, Ending};
-use super::{Context, Decided, Decision};
+use super::{Context, Decided, Decision, begin_job, recovering};
 use crate::address::lists;
 use crate::command::Repair;
-use crate::id::{AttachmentKey, ClaimId, Generation, NodeId};
+use crate::id::{AttachmentKey, ClaimId, EniNumber, Generation, NodeId};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, ClaimState, Policy};
+use crate::repair::{broken_addresses, broken_eni, is_broken_job};
+use crate::row::{AddressState, Change, ClaimState, Phase, Policy};
 use crate::version::MACHINES;
 use std::net::IpAddr;
 
@@ -16,6 +17,8 @@ pub(super) fn decide(context: &Context, command: &Repair) -> Decided {
         Repair::EndAllocation { key, generation } => end_allocation(context, key, *generation),
         Repair::FreeAddress { address } => free_address(context, *address),
         Repair::EndClaim { claim, generation } => end_claim(context, *claim, *generation),
+        Repair::RebuildAddress { address } => rebuild_address(context, *address),
+        Repair::MendEni { eni } => mend_eni(context, *eni),
     }?;
     Ok(Decision {
         changes,
@@ -99,6 +102,87 @@ fn end_claim(
     cool(context, &mut changes, claim);
     changes.push(ending::removed(claim));
     Ok(changes)
+}
+
+fn rebuild_address(context: &Context, address: IpAddr) -> Result<Vec<Change>, Refusal> {
+    if !broken_addresses(context.ledger).contains(&address) {
+        return Err(sound(
+            "address",
+            address,
+            "it agrees with the other records",
+        ));
+    }
+    Ok(Vec::from_iter(rebuilt(context, address)))
+}
+
+/// The change that gives an address to the pod or claim that lists it. Any other is foreign, which only an audit ends.
+fn rebuilt(context: &Context, address: IpAddr) -> Option<Change> {
+    let ledger = context.ledger;
+    let allocations = ledger
+        .attachments
+        .iter()
+        .filter_map(|(_, row)| row.allocation());
+    let holders = allocations.filter(|row| !row.is_standby && lists(&row.addresses, address));
+    let after = match (
+        holders.max_by_key(|row| row.generation),
+        ledger.claim_with(address),
+    ) {
+        (Some(row), _) => AddressState::Bound {
+            node: row.node,
+            key: row.key.clone(),
+            generation: row.generation,
+        },
+        (None, claim) => {
+            let held = claim.map(|row| AddressState::Held {
+                claim: row.id,
+                on: None,
+            });
+            recovering::unless_contested(context, address, held.unwrap_or(AddressState::Foreign))
+        }
+    };
+    let vswitch = ledger.vswitch_containing(address)?.id;
+    Some(Change::address(
+        vswitch,
+        address,
+        ledger.address_state(address),
+        Some(after),
+    ))
+}
+
+fn mend_eni(context: &Context, number: EniNumber) -> Result<Vec<Change>, Refusal> {
+    let ledger = context.ledger;
+    let mut changes = Vec::new();
+    for job in ledger
+        .jobs()
+        .filter(|job| job.eni == number && is_broken_job(ledger, job))
+    {
+        let own = job
+            .addresses
+            .iter()
+            .filter(|at| matches!(ledger.phase(**at), Phase::Reserved | Phase::Releasing));
+        changes.extend(own.filter_map(|at| rebuilt(context, *at)));
+        changes.push(begin_job::ended(job));
+    }
+    if !changes.is_empty() {
+        return Ok(changes);
+    }
+    let Some(eni) = broken_eni(ledger, number).and(ledger.eni(number)) else {
+        return Err(sound(
+            "ENI",
+            number,
+            "it is gone, is being deleted, or agrees with the other records",
+        ));
+    };
+    match begin_job::delete(context, eni) {
+        Err(Refusal::Taken { address }) => Err(Refusal::InUse {
+            what: "ENI",
+            name: number.to_string(),
+            by: format!(
+                "its address {address} is in use, or has just been; drain its node, and repeat the repair"
+            ),
+        }),
+        decided => Ok(decided?.changes),
+    }
 }
 
 #[cfg(test)]

@@ -3,12 +3,12 @@
 //! A field that is added to a command is a new form of it: it has a version of its own, and the form without it keeps
 //! its bytes. So a member never meets what it does not know, and cannot apply half of it.
 
-use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Report, Vote, Word};
+use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, Vote, Word};
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Outside, Policy};
 use crate::version::{
-    AUDIT, BASE, CARE, CLOUD, ClusterVersion, LIFE_CYCLE, MACHINES, OVERLAY, OWNERS, REHEARSAL,
-    STATIC,
+    AUDIT, BASE, CARE, CLOUD, ClusterVersion, INTEGRITY, LIFE_CYCLE, MACHINES, OVERLAY, OWNERS,
+    REHEARSAL, STATIC,
 };
 
 /// The first form, or the one that says what the cloud calls it.
@@ -44,6 +44,7 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
+            Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => INTEGRITY,
             Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => OWNERS,
             Self::Bind(bind) if bind.owners.is_some() => OWNERS,
             Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,

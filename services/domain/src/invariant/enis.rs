@@ -2,7 +2,7 @@
 
 use super::{Violation, violation};
 use crate::address::{Family, address};
-use crate::id::{EniId, EniNumber, JobId, NodeId};
+use crate::id::{EniId, EniNumber, JobId};
 use crate::ledger::Ledger;
 use crate::row::{AddressState, Eni, EniState, Job, NO_NODE};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,9 +63,13 @@ fn fits(ledger: &Ledger, eni: &Eni, on_it: &[IpAddr]) -> Result<(), Violation> {
     let Some(node) = ledger.node(eni.node) else {
         return Ok(());
     };
+    // After a recovery, the reported pods count beside addresses that have left the ENI, until the audit removes those.
+    let is_exact = ledger
+        .recovery()
+        .is_none_or(|row| !row.inherits(eni.number));
     for family in Family::ALL {
         let used = on_it.iter().filter(|at| Family::of(**at) == family).count();
-        if used > node.addresses_per_eni as usize {
+        if is_exact && used > node.addresses_per_eni as usize {
             return violation(
                 "E1",
                 format!(
@@ -119,10 +123,7 @@ pub(super) fn jobs_have_their_own(ledger: &Ledger) -> Result<(), Violation> {
 
 fn owns(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
     let Some(eni) = ledger.eni(job.eni) else {
-        return violation(
-            "E2",
-            format!("cloud job {} refers to an ENI that does not exist", job.id),
-        );
+        return Ok(()); // A20 reports it
     };
     if (eni.node, eni.vswitch) != (job.node, job.vswitch) {
         return violation(
@@ -158,20 +159,6 @@ fn owns(ledger: &Ledger, job: &Job) -> Result<(), Violation> {
 }
 
 fn enis_are_settled(ledger: &Ledger, worked_on: &BTreeSet<EniNumber>) -> Result<(), Violation> {
-    let lives = |node: NodeId| ledger.node(node).is_some();
-    for (at, state) in ledger.node_standing(NO_NODE) {
-        let eni = match &state {
-            AddressState::Held { on: Some(on), .. } => Some(&on.eni),
-            AddressState::Idle { eni, .. } | AddressState::Cooling { eni, .. } => eni.as_ref(),
-            AddressState::Reserved { .. } => continue,
-            _ => None,
-        };
-        if eni.is_none_or(|id| ledger.eni_named(NO_NODE, id).is_none()) {
-            let state = ledger.phase(at).name();
-            let what = format!("{at} is recorded on an ENI that does not exist (state: {state})");
-            return violation("E2", what);
-        }
-    }
     for eni in ledger.enis() {
         let number = eni.number;
         let is_settled = matches!(eni.state, EniState::InUse | EniState::Kept);
@@ -185,14 +172,6 @@ fn enis_are_settled(ledger: &Ledger, worked_on: &BTreeSet<EniNumber>) -> Result<
             );
         }
         let is_kept = eni.node == NO_NODE;
-        if eni.state != EniState::Leaving && !is_kept && !lives(eni.node) {
-            return violation(
-                "E2",
-                format!(
-                    "the node of ENI {number} no longer exists, but the ENI is not being removed"
-                ),
-            );
-        }
         if eni.state == EniState::Kept && !is_kept || eni.state == EniState::InUse && is_kept {
             let what = format!(
                 "ENI {number} is in state \"{}\", which is inconsistent with the node recorded for it (node id {})",

@@ -12,11 +12,6 @@ pub(super) fn whole(ledger: &Ledger) -> Result<(), Violation> {
         if !names.insert(name) {
             return violation("E4", format!("two PodNetworkings are named {name}"));
         }
-        let missing = |id: &&_| ledger.vswitch(**id).is_none();
-        if let Some(id) = rule.spec.vswitches.iter().find(missing) {
-            let what = format!("PodNetworking {name} refers to vSwitch {id}, which does not exist");
-            return violation("E4", what);
-        }
         let selector = &rule.spec.selector;
         let mut given = [&selector.pods, &selector.namespaces]
             .into_iter()

@@ -7,14 +7,6 @@ use crate::row::{AddressState, Node, NodePool, UNKNOWN_PARAMETERS};
 /// E3: see [`super::ALL`].
 pub(super) fn on_enis_alone(ledger: &Ledger) -> Result<(), Violation> {
     for pool in ledger.node_pools() {
-        let missing = |id: &&_| ledger.vswitch(**id).is_none();
-        if let Some(id) = pool.vswitches.iter().find(missing) {
-            let what = format!(
-                "node pool {} refers to vSwitch {id}, which does not exist",
-                pool.name
-            );
-            return violation("E3", what);
-        }
         if pool.idle.min > pool.idle.max {
             let what = format!(
                 "node pool {} has a minIdle greater than its maxIdle",
@@ -24,13 +16,8 @@ pub(super) fn on_enis_alone(ledger: &Ledger) -> Result<(), Violation> {
         }
     }
     for node in ledger.nodes() {
-        let Some(id) = node.pool else { continue };
-        let Some(pool) = ledger.node_pool(id) else {
-            let what = format!(
-                "node {} refers to node pool {id}, which does not exist",
-                node.name
-            );
-            return violation("E3", what);
+        let Some(pool) = ledger.pool_of(node) else {
+            continue;
         };
         in_its_zone(ledger, node, pool)?;
         on_its_enis(ledger, node)?;
@@ -94,7 +81,7 @@ mod tests {
     use crate::row::Change;
     use std::sync::Arc;
 
-    /// Promise (E3): an address beside the node's ENIs, a pool that is not there and one of another zone are found.
+    /// Promise (E3): an address beside the node's ENIs and a pool of another zone are found.
     #[test]
     fn e3() {
         let (mut cloud, id) = Cloudy::pooled();
@@ -124,7 +111,7 @@ mod tests {
             None,
             Some(AddressState::Idle { node, eni }),
         );
-        for planted in [warm, unknown, pool_becomes(None), pool_becomes(Some(other))] {
+        for planted in [warm, unknown, pool_becomes(Some(other))] {
             let mut ledger = cloud.world.ledger.clone();
             ledger.install(std::slice::from_ref(&planted));
             assert!(on_enis_alone(&ledger).is_err(), "{planted:?}");

@@ -6,16 +6,10 @@ use crate::ledger::Ledger;
 use crate::row::{Allocation, Change, ClaimState};
 use std::sync::Arc;
 
-/// A10, of one state: a session is of a node that is there, in a boot that is not over, and nothing of an ended boot lives there.
+/// A10, of one state: a session is in a boot that is not over, and nothing of an ended boot lives there.
 pub(super) fn of_living_boots(ledger: &Ledger) -> Result<(), Violation> {
     for session in ledger.sessions_from(crate::id::NodeId(0)) {
         let (node, boot) = (session.node, &session.boot);
-        if ledger.node(node).is_none() {
-            return violation(
-                "A10",
-                format!("the ledger has an agent session for node {node}, which does not exist"),
-            );
-        }
         if session.has_ended(boot) {
             return violation(
                 "A10",

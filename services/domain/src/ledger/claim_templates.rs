@@ -1,7 +1,7 @@
 //! Claim templates by name, one for each workload that has static addresses for pods without names that come back.
 
 use super::Ledger;
-use crate::id::{ClaimTemplateName, VSwitchId};
+use crate::id::ClaimTemplateName;
 use crate::row::ClaimTemplate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,6 @@ impl Ledger {
     /// All, by name.
     pub fn claim_templates(&self) -> impl ExactSizeIterator<Item = &Arc<ClaimTemplate>> {
         self.claim_templates.values()
-    }
-
-    /// One whose slots lie in a vSwitch.
-    pub(crate) fn claim_template_with(&self, vswitch: VSwitchId) -> Option<&Arc<ClaimTemplate>> {
-        self.claim_templates().find(|row| row.vswitch == vswitch)
     }
 
     pub(crate) fn set_claim_template(

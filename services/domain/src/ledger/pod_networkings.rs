@@ -1,7 +1,7 @@
 //! PodNetworkings by id and name. There are a few: whoever looks for one walks over them.
 
 use super::Ledger;
-use crate::id::{PodNetworkingId, PodNetworkingName, VSwitchId};
+use crate::id::{PodNetworkingId, PodNetworkingName};
 use crate::row::PodNetworking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,6 @@ impl Ledger {
     /// All, in the order of their making.
     pub fn pod_networkings(&self) -> impl ExactSizeIterator<Item = &Arc<PodNetworking>> {
         self.pod_networkings.values()
-    }
-
-    /// One that names a vSwitch.
-    pub(crate) fn pod_networking_with(&self, vswitch: VSwitchId) -> Option<&Arc<PodNetworking>> {
-        self.pod_networkings()
-            .find(|rule| rule.spec.vswitches.contains(&vswitch))
     }
 
     pub(crate) fn set_pod_networking(

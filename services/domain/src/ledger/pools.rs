@@ -1,7 +1,7 @@
 //! Node pools by id and name. There are a few: whoever looks for one walks over them.
 
 use super::Ledger;
-use crate::id::{CloudVSwitchId, NodePoolId, NodePoolName, VSwitchId};
+use crate::id::{CloudVSwitchId, NodePoolId, NodePoolName};
 use crate::row::{Node, NodePool, VSwitch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,12 +32,6 @@ impl Ledger {
     /// The pool of a node, if it is in one.
     pub fn pool_of(&self, node: &Node) -> Option<&Arc<NodePool>> {
         self.node_pool(node.pool?)
-    }
-
-    /// A pool that names a vSwitch.
-    pub(crate) fn pool_with(&self, vswitch: VSwitchId) -> Option<&Arc<NodePool>> {
-        self.node_pools()
-            .find(|pool| pool.vswitches.contains(&vswitch))
     }
 
     /// The vSwitch that the cloud calls so.

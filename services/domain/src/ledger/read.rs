@@ -328,15 +328,11 @@ impl Ledger {
     /// The addresses that are on an ENI, or on their way onto or off it, in order. It walks over what its node has.
     pub fn addresses_on(&self, eni: &Eni) -> Vec<IpAddr> {
         let on_it = |id: &Option<EniId>| id.is_some() && *id == eni.id;
-        let standing = self
-            .node_standing(eni.node)
-            .filter(|(_, state)| match state {
-                AddressState::Idle { eni: on, .. }
-                | AddressState::Lent { eni: on, .. }
-                | AddressState::Cooling { eni: on, .. } => on_it(on),
-                AddressState::Held { on: Some(on), .. } => eni.id.as_ref() == Some(&on.eni),
-                _ => false,
-            });
+        let standing = self.node_standing(eni.node).filter(|(_, state)| {
+            state
+                .on_eni()
+                .is_some_and(|(_, id)| eni.id.as_ref() == Some(id))
+        });
         let bound = self
             .node_allocations(eni.node)
             .filter(|row| on_it(&row.eni));

@@ -97,6 +97,18 @@ stored! {
     }
 }
 
+impl AddressState {
+    /// The ENI that carries the address, unless a pod or a job has it. Their own rows name the ENI.
+    pub fn on_eni(&self) -> Option<(NodeId, &EniId)> {
+        match self {
+            Self::Idle { node, eni } | Self::Lent { node, eni, .. } => Some((*node, eni.as_ref()?)),
+            Self::Cooling { node, eni, .. } => node.zip(eni.as_ref()),
+            Self::Held { on, .. } => on.as_ref().map(|on| (on.node, &on.eni)),
+            _ => None,
+        }
+    }
+}
+
 /// A node, and the ENI if there is one, in a message of their own.
 fn write_place(to: &mut Output, number: u32, node: &impl Field, eni: &Option<EniId>) {
     to.message(number, |to| {

@@ -199,6 +199,11 @@ impl Recovery {
         self.closed.is_none() && !planted::has(Planted::GrantsAfterRestore)
     }
 
+    /// Whether the ENI's row is older than this recovery, and so may be out of date.
+    pub fn inherits(&self, eni: EniNumber) -> bool {
+        eni.0 < self.began.0
+    }
+
     /// Whether it no longer waits for silent nodes at this ledger time.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.kind.is_in_place() && now_ms >= self.began_ms.saturating_add(REPORTS_WITHIN_MS)

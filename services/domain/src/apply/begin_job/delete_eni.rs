@@ -19,32 +19,44 @@ pub(super) fn decide(
         true => at_rest(context, number)?,
         false => in_use(context, node, number)?,
     };
-    let used = |by: String| Refusal::InUse {
-        what: "ENI",
-        name: number.to_string(),
-        by,
-    };
     if eni.kind == EniKind::Trunk && !trunk_too {
-        return Err(used(
+        return Err(used(eni,
             "it is the node's trunk ENI, which pods need for their member ENIs; it is kept, and no action is needed".into(),
         ));
     }
+    delete(context, eni)
+}
+
+fn used(eni: &Eni, by: String) -> Refusal {
+    Refusal::InUse {
+        what: "ENI",
+        name: eni.number.to_string(),
+        by,
+    }
+}
+
+/// Begins the deletion, whatever state the ENI is in.
+pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
+    recovering::none_open(context)?;
     let mut others = context.ledger.enis_of(eni.node);
     if eni.kind == EniKind::Trunk && others.any(|other| other.kind == EniKind::Member) {
-        return Err(used(
+        return Err(used(eni,
             "pods' member ENIs are still attached to this trunk; it can be deleted once those pods are gone".into(),
         ));
     }
     if let Some(other) = context
         .ledger
         .jobs_of(eni.node)
-        .find(|job| job.eni == number)
+        .find(|job| job.eni == eni.number)
     {
-        return Err(used(format!(
-            "cloud job {} ({}) is still working on it; Berth retries by itself",
-            other.id,
-            other.work.name()
-        )));
+        return Err(used(
+            eni,
+            format!(
+                "cloud job {} ({}) is still working on it; Berth retries by itself",
+                other.id,
+                other.work.name()
+            ),
+        ));
     }
     let on_it = context.ledger.addresses_on(eni);
     let mut job = job(context, eni, Work::DeleteEni, on_it);

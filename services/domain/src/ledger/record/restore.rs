@@ -1,12 +1,11 @@
-//! A ledger out of records. A damaged snapshot must not make one that only looks whole.
+//! Loads a ledger from its records. It takes whatever a ledger can write, also a state that breaks a rule.
 
 use super::{Record, SnapshotHeader, UPGRADES, Upgrade, upgrade, vswitch};
 use crate::address::{address, number};
-use crate::id::NodeId;
 use crate::ledger::{Error, Ledger, warm};
-use crate::row::{AddressState, Allocation, Change, NO_NODE};
+use crate::reference::{self, Target};
+use crate::row::Change;
 use crate::version::BASE;
-use std::fmt::Display;
 use std::sync::Arc;
 
 // === impl Ledger ===
@@ -61,7 +60,7 @@ impl Ledger {
     }
 
     fn install_record(&mut self, record: Record) -> Result<(), Error> {
-        self.check_names(&record)?;
+        self.check_storable(&record)?;
         if let Record::Bound(row) = &record {
             self.install_bound(row);
             return Ok(());
@@ -88,83 +87,31 @@ impl Ledger {
         Ok(())
     }
 
-    fn has_place_for(&self, row: &Allocation) -> bool {
-        let vswitch = self.node(row.node).and(self.vswitch(row.vswitch));
-        let mut addresses = row.addresses.iter().map(|at| address(number(*at)));
-        vswitch.is_some_and(|vswitch| addresses.all(|at| vswitch.contains(at)))
-    }
-
-    /// A damaged snapshot must not make a ledger that only looks whole.
-    fn check_names(&self, record: &Record) -> Result<(), Error> {
-        let known_node = |node: NodeId| self.node(node).is_some();
-        let (what, name, whole): (_, &dyn Display, _) = match record {
-            Record::Claim(row) => (
-                "claim",
-                &row.name,
-                self.vswitch(row.vswitch).is_some() && { row.name.template() }
-                    .is_none_or(|template| self.claim_template(&template).is_some()),
-            ),
-            Record::ClaimTemplate(row) => (
-                "claim template",
-                &row.name,
-                self.vswitch(row.vswitch).is_some(),
-            ),
-            Record::Allocation(row) => (
-                "allocation",
-                &row.key,
-                known_node(row.node) && self.vswitch(row.vswitch).is_some(),
-            ),
-            Record::Bound(row) => ("allocation", &row.key, self.has_place_for(row)),
-            Record::Address {
-                vswitch,
-                address,
-                state,
-            } => {
-                let named = match state {
-                    AddressState::Bound { key, .. } => self.allocation(key).is_some(),
-                    AddressState::Held { claim, .. } | AddressState::Disputed { claim } => {
-                        self.claim(*claim).is_some()
-                    }
-                    AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
-                        // A detached ENI's spare primary address is idle on no node.
-                        *node == NO_NODE || known_node(*node)
-                    }
-                    _ => true,
-                };
-                let inside = self
-                    .vswitch(*vswitch)
-                    .is_some_and(|row| row.contains(*address));
-                ("address", address, named && inside)
-            }
-            Record::Recovery(row) => ("recovery", &row.number, row.cluster == self.cluster),
-            Record::Session(row) => ("session", &row.epoch, known_node(row.node)),
-            Record::Stray(row) => ("stray", &row.key, known_node(row.node)),
-            Record::NodePool(row) => (
-                "node pool",
-                &row.name,
-                row.vswitches.iter().all(|id| self.vswitch(*id).is_some()),
-            ),
-            Record::PodNetworking(row) => (
-                "PodNetworking",
-                &row.name,
-                row.spec
-                    .vswitches
-                    .iter()
-                    .all(|id| self.vswitch(*id).is_some()),
-            ),
-            Record::Node(row) => (
-                "node",
-                &row.name,
-                row.pool.is_none_or(|pool| self.node_pool(pool).is_some()),
-            ),
-            Record::Eni(row) => ("ENI", &row.number, self.vswitch(row.vswitch).is_some()),
-            Record::Job(row) => ("job", &row.id, self.eni(row.eni).is_some()),
-            _ => return Ok(()),
+    /// An address is stored by its vSwitch and its allocation, so no ledger can write or hold one without them. Any other dangling
+    /// reference loads, and rule A20 reports it.
+    fn check_storable(&self, record: &Record) -> Result<(), Error> {
+        let contains = |id, at| {
+            self.vswitch(id)
+                .is_some_and(|row| row.contains(address(number(at))))
         };
-        whole.then_some(()).ok_or_else(|| Error::Dangling {
-            what,
-            name: name.to_string(),
-        })
+        let is_storable = match record {
+            Record::Bound(row) => row.addresses.iter().all(|at| contains(row.vswitch, *at)),
+            Record::Address {
+                vswitch, address, ..
+            } => {
+                contains(*vswitch, *address)
+                    && !reference::targets(record).iter().any(|target| {
+                        matches!(target, Target::Allocation(_)) && !target.exists(self)
+                    })
+            }
+            Record::Recovery(row) => row.cluster == self.cluster,
+            _ => true,
+        };
+        if is_storable {
+            return Ok(());
+        }
+        let (row, _) = reference::describe(record);
+        Err(Error::Dangling { row })
     }
 }
 

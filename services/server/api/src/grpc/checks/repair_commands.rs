@@ -3,7 +3,7 @@
 use crate::grpc::decode::{self, Decoded, invalid};
 use crate::grpc::encode;
 use berth_domain::command::{Command, Expire, Repair};
-use berth_domain::id::{ClaimId, Generation};
+use berth_domain::id::{ClaimId, EniNumber, Generation};
 use berth_domain::repair::{EXPIRE_ROWS, Finding};
 use berth_proto::v1;
 use berth_proto::v1::mending::Mending;
@@ -25,6 +25,14 @@ pub(super) fn finding(finding: &Finding) -> Option<v1::Finding> {
                 claim_id: claim.0,
                 generation: generation.0,
             })
+        }
+        Command::Repair(Repair::RebuildAddress { address }) => {
+            Mending::RebuildAddress(v1::RebuildAddress {
+                address: address.to_string(),
+            })
+        }
+        Command::Repair(Repair::MendEni { eni }) => {
+            Mending::MendEni(v1::MendEni { eni_number: eni.0 })
         }
         Command::Expire(_) => Mending::ExpireDue(v1::ExpireDue {}),
         _ => return None,
@@ -59,6 +67,12 @@ pub(super) fn command(mending: Option<v1::Mending>) -> Decoded<Command> {
         Mending::EndClaim(end) => Command::Repair(Repair::EndClaim {
             claim: ClaimId(end.claim_id),
             generation: Generation(end.generation),
+        }),
+        Mending::RebuildAddress(rebuild) => Command::Repair(Repair::RebuildAddress {
+            address: decode::address("mending.address", &rebuild.address)?,
+        }),
+        Mending::MendEni(mend) => Command::Repair(Repair::MendEni {
+            eni: EniNumber(mend.eni_number),
         }),
         Mending::ExpireDue(_) => Command::Expire(Expire { limit: EXPIRE_ROWS }),
     })

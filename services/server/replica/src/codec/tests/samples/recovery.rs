@@ -8,6 +8,10 @@ pub(super) fn repair() -> impl Strategy<Value = Repair> {
             key,
             generation: Generation(generation),
         }),
+        address().prop_map(|address| Repair::RebuildAddress { address }),
+        any::<u64>().prop_map(|number| Repair::MendEni {
+            eni: EniNumber(number)
+        }),
         address().prop_map(|address| Repair::FreeAddress { address }),
         (any::<u64>(), any::<u64>()).prop_map(|(claim, generation)| Repair::EndClaim {
             claim: ClaimId(claim),

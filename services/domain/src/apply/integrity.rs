@@ -1,0 +1,137 @@
+//! Checks the changes of every decision against [the rows' references](crate::reference), so that no command can forget one.
+
+use super::Context;
+use crate::ledger::Ledger;
+use crate::outcome::Refusal;
+use crate::planted::{self, Planted};
+use crate::reference::{self, Target};
+use crate::repair::unprotected;
+use crate::row::{AddressState, Change, Record, VSwitch};
+use crate::version::INTEGRITY;
+
+const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in a few minutes \
+    (see `berthctl eni list`)";
+
+/// Refuses changes that leave a reference dangling, and quarantines the addresses that an already broken state would hand out.
+///
+/// Allocations, claims, ENIs and jobs end too often for this check. Their commands change the referring rows too, which A20 tests.
+pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<(), Refusal> {
+    let subject = changes.iter().find_map(subject);
+    let inherits = changes.iter().any(inherits_state);
+    if subject.is_none() && !inherits {
+        return Ok(());
+    }
+    let mut after = context.ledger.clone();
+    after.install(changes);
+    let is_strict =
+        context.ledger.version() >= INTEGRITY && !planted::has(Planted::ReferencesIgnored);
+    if let Some((what, name)) = subject {
+        let forgotten = || {
+            changes
+                .iter()
+                .filter(|_| is_strict)
+                .find_map(|one| forgotten_on_eni(context.ledger, &after, one))
+        };
+        if let Some(by) = dangling(context.ledger, &after, is_strict).or_else(forgotten) {
+            return Err(Refusal::InUse { what, name, by });
+        }
+    }
+    if after.version() < INTEGRITY {
+        return Ok(());
+    }
+    let addresses = if inherits {
+        unprotected(&after, reference::all_tables(&after))
+    } else {
+        unprotected(&after, after.enis().cloned().map(Record::Eni))
+    };
+    for (address, vswitch) in addresses {
+        let state = AddressState::Quarantined {
+            since: context.revision,
+        };
+        changes.push(Change::address(
+            vswitch,
+            address,
+            after.address_state(address),
+            Some(state),
+        ));
+    }
+    Ok(())
+}
+
+/// The kind and name of a row that this change removes, or of a vSwitch whose addresses it changes.
+fn subject(change: &Change) -> Option<(&'static str, String)> {
+    let is_same = |old: &VSwitch, new: &VSwitch| {
+        old.subnets().eq(new.subnets()) && old.excluded == new.excluded
+    };
+    Some(match change {
+        Change::VSwitch {
+            before: Some(old),
+            after: Some(new),
+            ..
+        } if is_same(old, new) => return None,
+        Change::VSwitch { before, after, .. } => (
+            "vSwitch",
+            before.as_ref().or(after.as_ref())?.name.to_string(),
+        ),
+        Change::NodePool {
+            before,
+            after: None,
+            ..
+        } => ("node pool", before.as_ref()?.name.to_string()),
+        Change::Node {
+            before,
+            after: None,
+            ..
+        } => ("node", before.as_ref()?.name.to_string()),
+        Change::ClaimTemplate {
+            name, after: None, ..
+        } => ("claim template", name.to_string()),
+        _ => return None,
+    })
+}
+
+/// Whether the change begins to use a state that an older release or a backup has left.
+fn inherits_state(change: &Change) -> bool {
+    match change {
+        Change::Cluster { before, after } => before.version != after.version,
+        Change::Recovery { before, after } => {
+            before.as_ref().map(|row| row.began) != after.as_ref().map(|row| row.began)
+        }
+        _ => false,
+    }
+}
+
+/// Describes the first row that loses a target. Before cluster version 10, only the administrator's settings counted.
+fn dangling(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> {
+    reference::small_tables(after).find_map(|row| {
+        let target = reference::missing(after, &row).find(|target| target.exists(before))?;
+        let (name, remedy) = reference::describe(&row);
+        match (row, target) {
+            (Record::NodePool(_) | Record::PodNetworking(_), _) => {
+                Some(format!("{name} lists it; {remedy} first"))
+            }
+            (Record::ClaimTemplate(_) | Record::Node(_), _) => {
+                Some(format!("{name} uses it; {remedy} first"))
+            }
+            _ if !is_strict => None,
+            (_, Target::Address(_, address)) => {
+                Some(format!("{name} still has {address}; {AWAIT_THE_CLOUD}"))
+            }
+            (Record::Eni(_), _) => Some(format!("{name} still uses it; {AWAIT_THE_CLOUD}")),
+            _ => Some(format!("{name} uses it; {remedy} first")),
+        }
+    })
+}
+
+/// A vSwitch takes the rows of its cooling addresses with it, but only those rows say that an ENI has the addresses.
+fn forgotten_on_eni(before: &Ledger, after: &Ledger, change: &Change) -> Option<String> {
+    let Change::VSwitch { id, .. } = change else {
+        return None;
+    };
+    before.addresses(*id).find_map(|(address, state)| {
+        let (node, eni) = state.on_eni()?;
+        let is_forgotten =
+            !Target::Address(*id, address).exists(after) && after.eni_named(node, eni).is_some();
+        is_forgotten.then(|| format!("ENI {eni} still has {address}; {AWAIT_THE_CLOUD}"))
+    })
+}
