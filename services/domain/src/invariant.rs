@@ -146,6 +146,11 @@ pub fn check_all(ledger: &Ledger) -> Vec<Violation> {
     ALL.iter().filter_map(broken).collect()
 }
 
+/// The same as [`check_all`], in sentences.
+pub fn describe_all(ledger: &Ledger) -> Vec<String> {
+    check_all(ledger).iter().map(ToString::to_string).collect()
+}
+
 fn violation<T>(id: &'static str, what: impl Into<String>) -> Result<T, Violation> {
     Err(Violation {
         id,

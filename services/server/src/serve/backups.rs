@@ -165,7 +165,12 @@ impl Scheduler {
             file.write_all(&next?.bytes).map_err(failed("write"))?;
         }
         file.sync_all().map_err(failed("write"))?;
-        backup::verify(&self.partial, &|_| {})?;
+        for violation in backup::verify(&self.partial, &|_| {})?.violations {
+            warn!(
+                violation,
+                "the backup can be restored, but its ledger needs a repair; see `berthctl check`"
+            );
+        }
         self.archive.put(&self.partial, &name).await?;
         Ok(name)
     }

@@ -63,6 +63,11 @@ impl Save {
                     "the server stopped sending before the backup was complete".to_owned(),
                 ));
             };
+            for violation in &message.violations {
+                note(&format!(
+                    "warning: the backup can be restored, but {violation}"
+                ));
+            }
             part.write(&message.frames).map_err(saving)?;
             revision = message.revision.max(revision);
             bar.set_length(revision);

@@ -182,6 +182,9 @@ impl Begin {
         };
         begin::check_empty(into)?;
         let backup = watched(file, "checking", |watch| backup::verify(file, watch))?;
+        for violation in &backup.violations {
+            berth_client::output::note(&format!("warning: {violation}"));
+        }
         let begun = watched(file, "restoring", |watch| {
             restore::restore(file, backup, into, &order, watch)
         })?;

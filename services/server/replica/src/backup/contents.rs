@@ -43,6 +43,8 @@ pub struct Contents {
     pub vswitches: Vec<VSwitchSummary>,
     /// A recovery is open in it: which nodes it waits for.
     pub recovery_waits_for: Option<Vec<String>>,
+    /// The consistency rules that its ledger breaks.
+    pub violations: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -98,6 +100,7 @@ impl Contents {
             nodes: ledger.nodes().map(|node| of_node(ledger, node)).collect(),
             vswitches: vswitches(ledger),
             recovery_waits_for: waits_for(ledger),
+            violations: backup.violations.clone(),
         }
     }
 }
@@ -211,11 +214,15 @@ impl fmt::Display for Contents {
                 nodes.join(", ")
             )?;
         }
-        write!(
-            f,
-            "file         {} bytes, all checksums and consistency checks passed",
-            self.bytes
-        )
+        for violation in &self.violations {
+            writeln!(f, "warning      {violation}")?;
+        }
+        let verdict = if self.violations.is_empty() {
+            "all checksums and consistency checks passed"
+        } else {
+            "all checksums passed; after a restore, run `berthctl check --repair`"
+        };
+        write!(f, "file         {} bytes, {verdict}", self.bytes)
     }
 }
 

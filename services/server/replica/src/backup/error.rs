@@ -79,9 +79,6 @@ pub enum Error {
     /// Its parts are not of one moment.
     #[error("the backup is inconsistent: {0}; use another backup")]
     Contradiction(&'static str),
-    /// A rule does not hold in its ledger.
-    #[error("the backup's ledger failed a consistency check: {0}; use another backup")]
-    Rule(Violation),
 }
 
 // === impl Error ===

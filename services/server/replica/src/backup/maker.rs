@@ -1,9 +1,9 @@
 //! Writes a backup while the replica keeps running: a frozen ledger, then the history up to its revision.
 
 use super::frame::{self, Kind, MAGIC};
-use crate::codec::{SnapshotChunks, encode_clusters};
+use crate::codec::{SnapshotChunks, decode_group, encode_clusters};
 use crate::failure::Failure;
-use crate::history::{Query, Reader};
+use crate::history::{Query, Reader, Walk};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Revision};
 use berth_proto::log::v1;
@@ -88,6 +88,7 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     making.frame(Kind::Header, &header(&source, floor).encode_to_vec());
     making = ledger(source, making, sender.clone()).await?;
     let mut after = Revision(floor.0.saturating_sub(1));
+    let mut walk = Walk::new(floor, None);
     while after < revision {
         let groups = history
             .encoded_after(after, revision, Query::LIMIT_MAX)
@@ -101,6 +102,7 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
             });
         };
         after = Revision(*last);
+        walk = verified(walk, groups.clone()).await?;
         let groups = groups.into_iter();
         let groups = groups.map(|(revision, group)| v1::BackupGroup { revision, group });
         let page = v1::BackupHistory {
@@ -117,6 +119,20 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
         ..making.frames_of(Bytes::new())
     };
     sender.send(Ok(last)).await.map_err(|_| given_up())
+}
+
+/// Follows the history's hash chain through these groups, because a restore would refuse a broken one.
+async fn verified(mut walk: Walk, groups: Vec<(u64, Bytes)>) -> Result<Walk, Failure> {
+    let followed = tokio::task::spawn_blocking(move || {
+        for (_, bytes) in groups {
+            let group = decode_group(&bytes).map_err(|error| error.to_string())?;
+            walk.follow(&group).map_err(|error| error.to_string())?;
+        }
+        Ok(walk)
+    });
+    followed.await.map_err(|_| given_up())?.map_err(|cause: String| Failure::Unavailable {
+        reason: format!("cannot make a backup, because this server's history is damaged: {cause}; ask another server with --endpoint"),
+    })
 }
 
 fn header(source: &Source, floor: Revision) -> v1::BackupHeader {

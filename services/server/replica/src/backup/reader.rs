@@ -1,4 +1,4 @@
-//! Reads a backup. It verifies every checksum, the history's chain and the ledger's rules. If the history goes back to the
+//! Reads a backup. It verifies every checksum and the history's chain, and lists the broken rules. If the history goes back to the
 //! beginning, its replay must give the ledger.
 
 use super::frame::{Frame, Kind, Reading};
@@ -23,6 +23,8 @@ use std::path::Path;
 pub struct Backup {
     pub header: v1::BackupHeader,
     pub ledger: Ledger,
+    /// The rules that its ledger breaks. It can be restored all the same, and repaired afterwards.
+    pub violations: Vec<String>,
     /// Clusters that decide by facts.
     pub with_facts: BTreeSet<ClusterName>,
     /// How many event groups its history has.
@@ -76,10 +78,8 @@ pub fn read<E: From<Error>>(
     let bytes = ended(&next)?;
     reading.end()?;
     let (groups, replayed) = checking.ended(&header, &ledger)?;
-    if let Some(violation) = invariant::check_all(&ledger).into_iter().next() {
-        return Err(Error::Rule(violation).into());
-    }
     Ok(Backup {
+        violations: invariant::describe_all(&ledger),
         header,
         ledger,
         with_facts,

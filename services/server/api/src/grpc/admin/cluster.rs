@@ -93,10 +93,7 @@ pub(super) async fn digest(
         applied_index,
         digest: hex(&ledger.digest()),
         chain_head: hex(&ledger.chain().0),
-        violations: invariant::check_all(&ledger)
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
+        violations: invariant::describe_all(&ledger),
     });
     read.await.map_err(|error| Failure::Unavailable {
         reason: format!(

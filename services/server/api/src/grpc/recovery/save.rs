@@ -1,12 +1,13 @@
 //! Streams a backup while it is made.
 
 use crate::grpc::principal::Caller;
+use berth_domain::invariant;
 use berth_proto::v1::SaveSnapshotResponse;
 use berthd_leader::Backend;
 use berthd_replica::backup::{self, Frames, Source};
 use berthd_replica::failure::Failure;
 use bytes::Bytes;
-use futures::stream::{BoxStream, StreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::info;
@@ -19,19 +20,35 @@ pub(super) async fn save(
     // It changes nothing that the history keeps, so the log has to say who asked.
     info!(principal = %caller.principal, revision = ledger.revision().0, "creating a backup as requested");
     let member = backend.reads.read_stale(|_, status| status.member).await?;
+    let frozen = ledger.clone();
+    let checked = tokio::task::spawn_blocking(move || invariant::describe_all(&frozen));
     let frames = backup::frames(Source {
         ledger,
         with_facts,
         member,
         history: backend.reads.history().clone(),
     });
-    let responses =
-        ReceiverStream::new(frames).map(|frames| frames.map(response).map_err(Status::from));
+    // The check is part of the stream, so the call is answered before a large ledger has been checked.
+    let warnings = stream::once(async {
+        let violations = checked
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(SaveSnapshotResponse {
+            violations,
+            ..SaveSnapshotResponse::default()
+        })
+    });
+    let warnings =
+        warnings.try_filter(|message| std::future::ready(!message.violations.is_empty()));
+    let responses = warnings.chain(
+        ReceiverStream::new(frames).map(|frames| frames.map(response).map_err(Status::from)),
+    );
     Ok(responses.boxed())
 }
 
 fn response(frames: Frames) -> SaveSnapshotResponse {
     SaveSnapshotResponse {
+        violations: Vec::new(),
         frames: frames.bytes,
         revision: frames.revision,
         history_through_revision: frames.history_through,
