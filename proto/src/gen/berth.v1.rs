@@ -7747,6 +7747,11 @@ pub mod admin_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TakeOverRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReinstateRequest {
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<Change>,
@@ -7769,6 +7774,9 @@ pub struct SaveSnapshotResponse {
     /// Of the last message: BLAKE3 of all bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub digest: ::prost::bytes::Bytes,
+    /// The consistency rules that the ledger breaks, in a first message of their own. The backup can be restored all the same.
+    #[prost(string, repeated, tag = "5")]
+    pub violations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRecoveryRequest {
@@ -8039,6 +8047,20 @@ pub mod recovery_client {
                     .await?,
             )
         }
+        /// Lets a recovered cluster change all its ENIs, also on instances that have not reported. Never call it in a drill.
+        pub async fn take_over(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TakeOverRequest>,
+        ) -> rpc::Reply<super::GetRecoveryResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Recovery/TakeOver",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod recovery_server {
@@ -8070,6 +8092,10 @@ pub mod recovery_server {
         async fn reinstate(
             &self,
             request: tonic::Request<super::ReinstateRequest>,
+        ) -> rpc::Reply<super::GetRecoveryResponse>;
+        async fn take_over(
+            &self,
+            request: tonic::Request<super::TakeOverRequest>,
         ) -> rpc::Reply<super::GetRecoveryResponse>;
     }
     #[derive(Debug)]
@@ -8199,6 +8225,25 @@ pub mod recovery_server {
                         ),
                     )
                 }
+                "/berth.v1.Recovery/TakeOver" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .take_over(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
                 _ => rpc::unimplemented(),
             }
         }
@@ -8303,7 +8348,7 @@ pub struct Finding {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Mending {
-    #[prost(oneof = "mending::Mending", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "mending::Mending", tags = "1, 2, 3, 4, 5, 6")]
     pub mending: ::core::option::Option<mending::Mending>,
 }
 /// Nested message and enum types in `Mending`.
@@ -8319,6 +8364,10 @@ pub mod mending {
         EndClaim(super::EndClaim),
         #[prost(message, tag = "4")]
         ExpireDue(super::ExpireDue),
+        #[prost(message, tag = "5")]
+        RebuildAddress(super::RebuildAddress),
+        #[prost(message, tag = "6")]
+        MendEni(super::MendEni),
     }
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -8346,6 +8395,18 @@ pub struct EndClaim {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExpireDue {}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebuildAddress {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MendEni {
+    #[prost(uint64, tag = "1")]
+    pub eni_number: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairRequest {
     #[prost(message, optional, tag = "1")]

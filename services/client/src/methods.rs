@@ -305,6 +305,8 @@ calls! { Recovery:
     confirm_node = ConfirmNode(ConfirmNodeRequest, change) -> ConfirmNodeResponse, REPEATABLE;
     /// Makes agents accept a replaced cluster again.
     reinstate = Reinstate(ReinstateRequest, change) -> GetRecoveryResponse, ONCE;
+    /// Lets a recovered cluster change all its ENIs.
+    take_over = TakeOver(TakeOverRequest, change) -> GetRecoveryResponse, REPEATABLE;
 }
 
 calls! { Usage:

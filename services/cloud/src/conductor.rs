@@ -188,6 +188,11 @@ impl Conductor {
         &self.job
     }
 
+    /// The instance on which the last look showed the ENI.
+    pub fn seen_on(&self) -> Option<&InstanceId> {
+        self.on.as_ref()
+    }
+
     /// Why it does not get on; none = it does.
     pub fn trouble(&self) -> Option<&Error> {
         self.trouble.as_ref()
@@ -213,14 +218,6 @@ impl Conductor {
                 Some(Next::Wait(until_ms))
             }
             Stage::Resting(_) => self.next(moment),
-            Stage::ToCall if self.is_anothers() => {
-                let why = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not detach \
-                    it; if that instance does not need it, detach it in the cloud console";
-                let action = crate::call::Action::DetachNetworkInterface.name();
-                self.trouble = Some(Error::of(action, crate::error::Cause::NotSent, why));
-                self.rest(moment);
-                self.next(moment)
-            }
             Stage::ToCall => {
                 self.stage = Stage::Calling;
                 self.called_at_ms = moment.now_ms;
@@ -304,6 +301,11 @@ impl Conductor {
                 }
             }
             _ if self.may_have_been_made => Stage::ToLook(Why::BeforeACall),
+            Step::Detach | Step::UnassignIpv4 | Step::UnassignIpv6 | Step::Delete
+                if self.setting.is_inherited =>
+            {
+                Stage::ToLook(Why::BeforeACall)
+            }
             Step::Detach if self.is_somewhere() => Stage::ToLook(Why::BeforeACall),
             // It is not wanted any more, and nobody has asked for it yet.
             Step::Create if self.is_leaving() => {
@@ -366,14 +368,6 @@ impl Conductor {
 
     fn is_member(&self) -> bool {
         self.eni.kind == row::EniKind::Member
-    }
-
-    /// An ENI that is to go is taken off its own node only. After a restore the ledger may not know where it has gone since.
-    fn is_anothers(&self) -> bool {
-        let own = &self.setting.instance;
-        let is_elsewhere = self.on.as_ref().is_some_and(|on| on != own);
-        let goes = self.job.work == row::Work::DeleteEni && self.job.step == Step::Detach;
-        goes && is_elsewhere && own.as_str() != UNKNOWN_INSTANCE
     }
 
     fn is_leaving(&self) -> bool {

@@ -7,6 +7,7 @@ mod bgp_peers;
 mod bind_all;
 pub(crate) mod claim_templates;
 pub(crate) mod claims;
+mod cloud_gate;
 mod counts;
 pub(crate) mod enis;
 mod handover;
@@ -32,6 +33,7 @@ mod strays;
 pub(crate) mod vswitches;
 mod warm;
 
+pub use cloud_gate::CloudGate;
 pub use counts::{Counts, FamilyCounts};
 pub use identities::Identities;
 pub use nodes::{NodeUsage, Standing};

@@ -38,6 +38,8 @@ pub enum Planted {
     EnisDisowned,
     /// A vSwitch ends or shrinks although an ENI refers to it.
     ReferencesIgnored,
+    /// After a restore, a node's removal begins cloud jobs from the backup's rows.
+    OldRowsTrusted,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

@@ -126,6 +126,8 @@ stored! {
         pub usable: Option<Room> = 20 => (hash_usable),
         /// The static pods that it must block, and where the overlay can fence them.
         pub fences: Fences = (default 680) => (hash_fences),
+        /// The recovery in which this node of a pool last reported its pods itself; see [`Recovery::began`].
+        pub reported_in: Option<Revision> = 810 => (hash_reported),
     }
 }
 
@@ -289,6 +291,8 @@ stored! {
         pub is_released: bool = 3 => (hash_released),
         /// Tells installations with the same id apart, ms since 1970. 0 = it began before cluster version 8.
         pub founded_wall_ms: u64 = 4 => (hash_founded),
+        /// The last recovery after which the ledger has taken all its ENIs over; see [`crate::ledger::CloudGate`].
+        pub took_over_in: Option<Revision> = 810 => (hash_took_over),
     }
 }
 
@@ -380,4 +384,12 @@ fn hash_released(row: &Cluster, to: &mut Writer<'_>) {
     if row.is_released {
         to.no_text(2);
     }
+}
+
+fn hash_reported(row: &Node, to: &mut Writer<'_>) {
+    to.marked(81, &row.reported_in);
+}
+
+fn hash_took_over(row: &Cluster, to: &mut Writer<'_>) {
+    to.marked(81, &row.took_over_in);
 }

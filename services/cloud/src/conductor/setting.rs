@@ -23,4 +23,6 @@ pub struct Setting {
     pub trunk: Option<EniId>,
     /// New ENIs stay when their machine is released: each is one pod's, and may be a claim's.
     pub outlives: bool,
+    /// The ENI's row is older than a recovery, so a look precedes each call that takes something away.
+    pub is_inherited: bool,
 }

@@ -5,6 +5,7 @@ mod force;
 mod inspect;
 mod reinstate;
 mod status;
+mod take_over;
 
 use clap::{Args, Subcommand};
 
@@ -43,6 +44,7 @@ pub enum Command {
     Inspect(inspect::Inspect),
     Force(force::Force),
     Reinstate(reinstate::Reinstate),
+    TakeOver(take_over::TakeOver),
 }
 
 // === impl Recover ===
@@ -75,6 +77,7 @@ impl Command {
             Self::Confirm(command) => command.run(session).await,
             Self::Inspect(command) => command.run(session).await,
             Self::Force(command) => command.run(session).await,
+            Self::TakeOver(command) => command.run(session).await,
             Self::Reinstate(command) => command.run(session).await,
         }
     }

@@ -54,6 +54,7 @@ pub(super) fn new_row(
             _ => EniState::InUse,
         },
         late_detach: None,
+        last_instance: None,
         vlan: command.vlan,
         planned_at_ms: Some(context.now_ms),
         has_own_groups: command.has_own_groups,

@@ -22,7 +22,7 @@ use crate::id::{EniNumber, JobId, NodeId, VSwitchId};
 use crate::ledger::nodes;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, Change, Eni, EniState, Job, NO_NODE, Step, VSwitch, Work};
-use crate::version::{LIFE_CYCLE, STATIC};
+use crate::version::{INTEGRITY, LIFE_CYCLE, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -30,6 +30,23 @@ use std::sync::Arc;
 pub const JOB_ADDRESSES_MAX: usize = 10;
 
 pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
+    let decision = decide_plan(context, command)?;
+    for change in &decision.changes {
+        if let Change::Job {
+            before: None,
+            after: Some(job),
+            ..
+        } = change
+        {
+            let source = context.ledger.eni(job.eni).map_or(job.node, |eni| eni.node);
+            recovering::may_change(context, source, Some(job.eni))?;
+            recovering::may_change(context, command.node, Some(job.eni))?;
+        }
+    }
+    Ok(decision)
+}
+
+fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
     let node = || context.node(command.node);
     match &command.plan {
         Plan::CreateEni {
@@ -338,6 +355,23 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
         ))
     };
     job.addresses.iter().map(released).collect()
+}
+
+/// The ENI's row once it has lost its node.
+pub(super) fn kept(context: &Context, eni: &Eni) -> Eni {
+    let node = context
+        .ledger
+        .node(eni.node)
+        .filter(|_| context.ledger.version() >= INTEGRITY);
+    Eni {
+        node: NO_NODE,
+        state: EniState::Kept,
+        vlan: None,
+        last_instance: node
+            .map(|node| node.identity.clone())
+            .or(eni.last_instance.clone()),
+        ..eni.clone()
+    }
 }
 
 #[cfg(test)]

@@ -55,6 +55,10 @@ pub(super) fn decide(context: &Context, command: &ConfirmNode) -> Decided {
             } else if ledger.accepts_late_report(command.node) {
                 work.add_late();
             }
+            if command.word == Word::Report {
+                work.changes
+                    .extend(recovering::reported(context, command.node));
+            }
             recovering::settle(context, &mut work.changes, command.node);
         }
     }

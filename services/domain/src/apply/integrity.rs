@@ -9,7 +9,7 @@ use crate::repair::unprotected;
 use crate::row::{AddressState, Change, Record, VSwitch};
 use crate::version::INTEGRITY;
 
-const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in a few minutes \
+const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in ten minutes \
     (see `berthctl eni list`)";
 
 /// Refuses changes that leave a reference dangling, and quarantines the addresses that an already broken state would hand out.

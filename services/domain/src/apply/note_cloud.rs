@@ -4,7 +4,7 @@ use super::{Context, Decided, Decision, recovering, security_groups};
 use crate::command::NoteCloud;
 use crate::id::{EniNumber, NodeId, SecurityGroup};
 use crate::outcome::{Outcome, Refusal};
-use crate::row::{Change, Cluster, Eni, Node, Room};
+use crate::row::{Change, Cluster, Eni, NO_NODE, Node, Room};
 use std::sync::Arc;
 
 /// Pods named in a refusal.
@@ -33,6 +33,10 @@ pub(super) fn decide(context: &Context, command: &NoteCloud) -> Decided {
                 ..before
             })
         }
+        NoteCloud::TakeOver => cluster(Cluster {
+            took_over_in: context.ledger.recovery().map(|row| row.began),
+            ..before
+        }),
         NoteCloud::Resume => cluster(Cluster {
             is_released: false,
             ..before
@@ -79,6 +83,7 @@ fn groups(context: &Context, number: EniNumber, groups: &[SecurityGroup]) -> Cha
 
 fn check_unused(context: &Context) -> Result<(), Refusal> {
     recovering::none_open(context)?;
+    recovering::may_change(context, NO_NODE, None)?;
     let pods = context.ledger.pods_on_enis();
     if pods.is_empty() {
         return Ok(());

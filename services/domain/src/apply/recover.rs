@@ -1,5 +1,6 @@
 //! The cluster begins anew out of what is known, which may be old: whatever is not bound or held may be in use.
 
+use super::begin_job::kept;
 use super::{Context, Decided, Decision, invalid};
 use crate::command::Recover;
 use crate::id::{ClusterId, NodeId, Revision};
@@ -157,10 +158,10 @@ fn forget_jobs(context: &Context, changes: &mut Vec<Change>) {
         let after = match eni.state {
             EniState::Kept => continue,
             EniState::InUse => match held_alone(context, changes, eni) {
-                true => Some(kept(eni)),
+                true => Some(kept(context, eni)),
                 false => continue,
             },
-            _ if job.is_some_and(|job| kept_on(context, job).is_some()) => Some(kept(eni)),
+            _ if job.is_some_and(|job| kept_on(context, job).is_some()) => Some(kept(context, eni)),
             _ => None,
         };
         changes.push(Change::Eni {
@@ -177,15 +178,6 @@ fn kept_on(context: &Context, job: &Job) -> Option<OnEni> {
     let is_claims = |at: &IpAddr| context.ledger.claim_with(*at).is_some();
     let eni = context.ledger.eni(job.eni)?.id.clone()?;
     (moves && job.addresses.iter().any(is_claims)).then_some(OnEni { node: NO_NODE, eni })
-}
-
-fn kept(eni: &Eni) -> Eni {
-    Eni {
-        node: NO_NODE,
-        state: EniState::Kept,
-        vlan: None,
-        ..eni.clone()
-    }
 }
 
 /// An ENI that a claim without a pod has for itself may have gone to another node since the backup: nobody finds it on this one.

@@ -2,9 +2,13 @@
 
 use super::Context;
 use super::ending;
-use crate::id::{AttachmentKey, NodeId, PodIdentity};
+use crate::id::{AttachmentKey, EniNumber, NodeId, PodIdentity};
+use crate::ledger::CloudGate;
 use crate::outcome::Refusal;
-use crate::row::{AddressState, Change, Claim, ClaimState, Recovery, Stray, UNKNOWN_NODES};
+use crate::row::{
+    AddressState, Change, Claim, ClaimState, Eni, Node, Recovery, Stray, UNKNOWN_NODES,
+};
+use crate::version::INTEGRITY;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -28,6 +32,52 @@ pub(super) fn has_reported(context: &Context, node: NodeId) -> Result<(), Refusa
         }),
         None => Ok(()),
     }
+}
+
+/// Refuses a job that the [`CloudGate`] would hold back. It would keep its addresses from a node's late report.
+pub(super) fn may_change(
+    context: &Context,
+    node: NodeId,
+    eni: Option<EniNumber>,
+) -> Result<(), Refusal> {
+    if context.ledger.version() < INTEGRITY || context.ledger.may_change(node, eni) {
+        return Ok(());
+    }
+    Err(Refusal::InUse {
+        what: "cluster",
+        name: context.ledger.cluster().to_string(),
+        by: CloudGate::CLOSED.into(),
+    })
+}
+
+/// Refuses to detach an ENI that a reported pod uses, although the ledger has none of that pod's addresses on it.
+pub(super) fn has_no_unlisted_pod(context: &Context, eni: &Eni) -> Result<(), Refusal> {
+    if context.ledger.version() < INTEGRITY || !context.ledger.has_unlisted_pod(eni) {
+        return Ok(());
+    }
+    let by = "a node has reported a pod on it; see `berthctl recover status`".into();
+    Err(Refusal::InUse {
+        what: "ENI",
+        name: eni.number.to_string(),
+        by,
+    })
+}
+
+/// The change that records a node's own report, for the [`CloudGate`].
+pub(super) fn reported(context: &Context, id: NodeId) -> Option<Change> {
+    let before = context
+        .ledger
+        .node(id)
+        .filter(|row| row.pool.is_some() && context.ledger.version() >= INTEGRITY)?;
+    let reported_in = Some(context.ledger.recovery()?.began);
+    (before.reported_in != reported_in).then(|| Change::Node {
+        id,
+        before: Some(before.clone()),
+        after: Some(Arc::new(Node {
+            reported_in,
+            ..(**before).clone()
+        })),
+    })
 }
 
 /// The node has said its word. With the last one the recovery closes: what nobody named is what it was before, free or

@@ -47,6 +47,7 @@ pub(super) fn decide(context: &Context, command: &RegisterNode) -> Decided {
         warm_target: command.warm_target,
         pool: command.pool,
         joined: command.joined,
+        reported_in: known.and_then(|node| node.reported_in),
         usable: known.and_then(|node| node.usable),
         fences: known.map(|node| node.fences.clone()).unwrap_or_default(),
         endpoint: known.and_then(|node| node.endpoint.clone()),

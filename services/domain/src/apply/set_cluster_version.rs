@@ -7,7 +7,7 @@ use super::{Context, Decided, Decision};
 use crate::command::SetClusterVersion;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Cluster, VSwitch};
-use crate::version::{LIFE_CYCLE, MACHINES};
+use crate::version::{INTEGRITY, LIFE_CYCLE, MACHINES};
 use std::sync::Arc;
 
 pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided {
@@ -25,6 +25,9 @@ pub(super) fn decide(context: &Context, command: &SetClusterVersion) -> Decided 
     };
     if to >= LIFE_CYCLE && context.ledger.revision().0 == 0 {
         after.founded_wall_ms = context.wall_ms;
+    }
+    if to >= INTEGRITY && context.ledger.has_taken_over() {
+        after.took_over_in = context.ledger.recovery().map(|row| row.began);
     }
     let mut changes = vec![Change::Cluster { before, after }];
     if current < MACHINES && to >= MACHINES {

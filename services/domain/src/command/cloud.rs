@@ -24,5 +24,7 @@ stored! {
         Release = 4 hashed 3,
         /// Clears it.
         Resume = 5 hashed 4,
+        /// Opens the [`crate::ledger::CloudGate`] of the last recovery.
+        TakeOver = 6 hashed 5,
     }
 }

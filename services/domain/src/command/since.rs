@@ -45,6 +45,7 @@ impl Command {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => INTEGRITY,
+            Self::NoteCloud(super::NoteCloud::TakeOver) => INTEGRITY,
             Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => OWNERS,
             Self::Bind(bind) if bind.owners.is_some() => OWNERS,
             Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,

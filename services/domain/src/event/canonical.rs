@@ -67,6 +67,14 @@ impl Writer<'_> {
         }
     }
 
+    /// The same as [`Self::late`], with a mark that tells the field from the row's other late ones.
+    pub(crate) fn marked(&mut self, mark: u8, value: &impl Field) {
+        if value.is_set() {
+            self.no_text(mark);
+            self.put(value);
+        }
+    }
+
     /// A variant that came later, where the first one was a text alone.
     pub(crate) fn no_text(&mut self, variant: u8) {
         self.u32(NO_TEXT);

@@ -6,7 +6,9 @@ use crate::command::{Command, ConfirmNode, Proposal, Word};
 use crate::event::EventGroup;
 use crate::id::{Generation, NodeId, RequestId, Revision};
 use crate::planted::{self, Planted};
-use crate::row::{Allocation, Change, Node, RecoveryKind, ReportedBind, Stray, UNKNOWN_NODES};
+use crate::row::{
+    Allocation, Change, Eni, NO_NODE, Node, RecoveryKind, ReportedBind, Stray, UNKNOWN_NODES,
+};
 use crate::version::AUDIT;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,6 +49,21 @@ impl Ledger {
     pub fn node_strays(&self, node: NodeId) -> impl Iterator<Item = &Arc<Stray>> {
         self.strays()
             .filter(move |row| row.node == node && row.details.is_some())
+    }
+
+    /// Whether a stray uses the ENI, or a pod of a machine that was removed and has registered again.
+    pub fn has_unlisted_pod(&self, eni: &Eni) -> bool {
+        let instance = eni.last_instance.as_ref().filter(|_| eni.node == NO_NODE);
+        let node = instance.and_then(|id| self.node_identified(id));
+        let pods = node
+            .into_iter()
+            .flat_map(|node| self.node_allocations(node.id));
+        let strays = self.strays().filter_map(|stray| stray.details.as_ref());
+        eni.id.is_some()
+            && pods
+                .map(|pod| &pod.eni)
+                .chain(strays.map(|stray| &stray.eni))
+                .any(|id| *id == eni.id)
     }
 
     /// Whether a pod other than its holder may be sending from an address.

@@ -33,6 +33,8 @@ stored! {
         pub planned_at_ms: Option<u64> = 42 => late,
         /// Its groups are a PodNetworking's or a claim's, and it serves only pods that need them. Never set for a member; see [`Eni::follows_pool`].
         pub has_own_groups: bool = 43 => (hash_own_groups),
+        /// The instance that it was on when it lost its node. A job may detach it from there.
+        pub last_instance: Option<NodeIdentity> = 810 => (hash_last_instance),
     }
 }
 
@@ -87,6 +89,10 @@ fn hash_own_groups(row: &Eni, to: &mut Writer<'_>) {
     if row.has_own_groups {
         to.no_text(43);
     }
+}
+
+fn hash_last_instance(row: &Eni, to: &mut Writer<'_>) {
+    to.marked(81, &row.last_instance);
 }
 
 impl Eni {

@@ -1,12 +1,15 @@
-//! Findings about cloud jobs that do not end, and about EIPs.
+//! Findings about cloud jobs that do not end, EIPs, and changes that wait after a recovery.
 
 use crate::finding::{Finding, Subject};
 use crate::reason::Reason;
 use berth_domain::Ledger;
+use berth_domain::ledger::CloudGate;
 use berth_domain::row::Node;
 use berthd_allocator::cloud::state::{Observation, SlowJob};
 use std::net::IpAddr;
 use std::sync::Arc;
+
+const INSTANCES_NAMED: usize = 5;
 
 pub(crate) fn findings(ledger: &Ledger, observed: &Observation) -> Vec<Finding> {
     let jobs = observed.slow_jobs.iter().map(|slow| of_job(ledger, slow));
@@ -14,7 +17,22 @@ pub(crate) fn findings(ledger: &Ledger, observed: &Observation) -> Vec<Finding> 
         .eips
         .iter()
         .map(|(address, eip)| of_eip(ledger, *address, eip));
-    jobs.chain(eips).collect()
+    let gate = observed.gate_blockers.iter().map(|instances| {
+        let names = Vec::from_iter(instances.iter().take(INSTANCES_NAMED).map(|id| id.as_str()));
+        let cause = match instances.len() {
+            0 => "no agent has reported".to_owned(),
+            count => format!(
+                "{count} unreported instance(s) carry its ENIs ({})",
+                names.join(", ")
+            ),
+        };
+        Finding::new(
+            Reason::CloudChangesHeld,
+            Subject::cluster(ledger),
+            format!("{cause}: {}", CloudGate::CLOSED),
+        )
+    });
+    jobs.chain(eips).chain(gate).collect()
 }
 
 fn subject(ledger: &Ledger, node: Option<&Arc<Node>>) -> Subject {

@@ -115,13 +115,12 @@ impl Batches {
                 self.claims.extend(row.map(|row| row.name.clone()));
                 self.rows.push((revision, change.clone()));
             }
-            Change::Session { .. }
-            | Change::PodNetworking { .. }
-            | Change::ClaimTemplate { .. } => {
+            Change::PodNetworking { .. } | Change::ClaimTemplate { .. } => {
                 self.rows.push((revision, change.clone()));
             }
             Change::Recovery { .. } | Change::OwedReport { .. } => {
                 self.rows.push((revision, change.clone()));
+                self.cloud.push((revision, change.clone()));
                 self.everyone.push((revision, change.clone()));
             }
             Change::Eni { before, after, .. } => {
@@ -136,7 +135,7 @@ impl Batches {
                     .collect();
                 self.take_cloud(revision, change, told.into_iter());
             }
-            Change::Cluster { .. } | Change::NodePool { .. } => {
+            Change::Cluster { .. } | Change::NodePool { .. } | Change::Session { .. } => {
                 self.rows.push((revision, change.clone()));
                 self.cloud.push((revision, change.clone()));
             }

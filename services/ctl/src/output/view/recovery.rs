@@ -26,6 +26,17 @@ impl Document for Reinstated {
     }
 }
 
+/// The recovery after which the cluster has taken its ENIs over.
+#[derive(Debug, serde::Serialize)]
+#[serde(transparent)]
+pub struct TakenOver(pub v1::GetRecoveryResponse);
+
+impl Document for TakenOver {
+    fn text(&self) -> String {
+        "this cluster may change all its ENIs; see `berthctl check --cloud`".to_owned()
+    }
+}
+
 impl Document for v1::GetRecoveryResponse {
     fn text(&self) -> String {
         let mut text = match &self.recovery {

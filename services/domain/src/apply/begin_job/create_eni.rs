@@ -53,6 +53,7 @@ pub(super) fn planned(
         primary: primary(asked.addresses)?,
         state: EniState::Planned,
         late_detach: None,
+        last_instance: None,
         vlan: None,
         planned_at_ms: (context.ledger.version() >= MACHINES).then_some(context.now_ms),
         has_own_groups: asked.has_own_groups,

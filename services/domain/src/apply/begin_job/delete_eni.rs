@@ -38,6 +38,7 @@ fn used(eni: &Eni, by: String) -> Refusal {
 /// Begins the deletion, whatever state the ENI is in.
 pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
     recovering::none_open(context)?;
+    recovering::has_no_unlisted_pod(context, eni)?;
     let mut others = context.ledger.enis_of(eni.node);
     if eni.kind == EniKind::Trunk && others.any(|other| other.kind == EniKind::Member) {
         return Err(used(eni,

@@ -6,6 +6,7 @@ use crate::apply::ending::{self, Ending};
 use crate::command::{Live, Word};
 use crate::id::{AttachmentKey, Generation};
 use crate::row::{AddressState, Allocation, Change, ClaimState, Eni, EniState, UNKNOWN_PARAMETERS};
+use crate::version::INTEGRITY;
 use std::sync::Arc;
 
 // === impl Work ===
@@ -66,7 +67,9 @@ impl Work<'_, '_> {
         let is_alone = { ledger.addresses_on(row) }
             .iter()
             .all(|at| live.addresses.contains(at));
-        if row.node == node.id || !is_alone {
+        let has_job = ledger.version() >= INTEGRITY
+            && ledger.jobs_of(row.node).any(|job| job.eni == row.number);
+        if row.node == node.id || !is_alone || has_job {
             return None;
         }
         let came = self.changes.iter().filter(|change| {

@@ -4,6 +4,7 @@
 
 mod answers;
 mod audit;
+mod gate;
 mod groups;
 mod inventory;
 mod jobs;
@@ -30,9 +31,11 @@ use berth_cloud::Call;
 use berth_cloud::budget::{self, Budget, Lane, Level, Limits, Ticket};
 use berth_cloud::call::Action;
 use berth_cloud::conductor::{Conductor, Moment};
+use berth_cloud::error::{self, Error};
 use berth_cloud::id::{CloudVSwitchId, InstanceId, InstanceTypeName};
 use berth_domain::command::{Command, NoteCloud, Proposal};
 use berth_domain::id::*;
+use berth_domain::ledger::CloudGate;
 use berth_domain::row::{Cause, Cluster, Eni, Node, NodePool, Step};
 use berthd_replica::journal::LedgerClock;
 use inventory::Inventories;
@@ -104,6 +107,8 @@ pub struct Observation {
     /// The running pods that the last audit found affected.
     pub harms: Vec<Harm>,
     pub slow_jobs: Vec<SlowJob>,
+    /// While the [`CloudGate`] is closed, the unreported instances that keep it so.
+    pub gate_blockers: Option<Vec<InstanceId>>,
     /// The EIPs on Berth's ENIs, by private address.
     pub eips: BTreeMap<IpAddr, String>,
 }
@@ -127,6 +132,9 @@ pub struct CloudState {
     /// Its ids before restores: ENIs of those times are its own too.
     formers: Vec<ClusterId>,
     cluster_row: Cluster,
+    gate: CloudGate,
+    /// The requests that the gate has stopped, until they get its answer.
+    stopped: Vec<(CloudRequest, Error)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     clock: LedgerClock,
     /// This and the next four maps come by the mailbox, in step with the jobs; the term's view may be a turn ahead.
@@ -206,6 +214,8 @@ impl CloudState {
             cluster,
             formers: view.formers().to_vec(),
             cluster_row: view.cluster_row(),
+            gate: view.cloud_gate().clone(),
+            stopped: Vec::new(),
             nodes: BTreeMap::new(),
             clock,
             instances: BTreeMap::new(),
@@ -305,6 +315,9 @@ impl CloudState {
         self.ask_groups(now_ms);
         self.survey(now_ms);
         self.check_machines(now_ms, troubles);
+        for (request, error) in std::mem::take(&mut self.stopped) {
+            self.deliver(request, Err(error), now_ms, troubles, out);
+        }
         for looking in self.describe_batch.take(now_ms) {
             self.ask_to_look(looking);
         }
@@ -356,6 +369,10 @@ impl CloudState {
     }
 
     fn ask(&mut self, request: CloudRequest, lane: Lane, owner: u64) {
+        if let Some(why) = self.objection(&request) {
+            let error = Error::of(request.call().action().name(), error::Cause::NotSent, why);
+            return self.stopped.push((request, error));
+        }
         self.number += 1;
         let ticket = Ticket(self.number);
         self.budget.ask(budget::Ask {
@@ -396,6 +413,7 @@ impl CloudState {
     /// The same, with the calls.
     pub fn look(&mut self) -> Observation {
         let mut observed = self.observe();
+        observed.gate_blockers = self.gate_blockers();
         observed.harms = self.audits.harms();
         for (action, count) in &self.calls {
             let per_minute = self.budget.per_minute(*action);

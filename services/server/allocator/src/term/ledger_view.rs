@@ -12,6 +12,7 @@ pub(crate) use promises::Promised;
 use berth_domain::Ledger;
 use berth_domain::address::Subnet;
 use berth_domain::id::*;
+use berth_domain::ledger::CloudGate;
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{
@@ -69,6 +70,7 @@ pub struct LedgerView {
     uses: Uses,
     /// The one that is open.
     recovery: Option<Arc<Recovery>>,
+    cloud_gate: CloudGate,
     /// Ids that this cluster had before it was restored. They never change while a server runs.
     formers: Vec<ClusterId>,
     cluster: berth_domain::row::Cluster,
@@ -122,6 +124,7 @@ impl LedgerView {
             view.uses.come(row);
         }
         view.places = Places::of(ledger);
+        view.cloud_gate = CloudGate::of(ledger);
         view.recovery = ledger.recovery().filter(|row| row.is_open()).cloned();
         let formers = ledger.recovery().into_iter().flat_map(|row| row.formers());
         view.formers = formers.cloned().collect();
@@ -133,6 +136,10 @@ impl LedgerView {
     /// What the log may hold.
     pub fn version(&self) -> ClusterVersion {
         self.cluster.version
+    }
+
+    pub(crate) fn cloud_gate(&self) -> &CloudGate {
+        &self.cloud_gate
     }
 
     pub(crate) fn cluster_row(&self) -> berth_domain::row::Cluster {
@@ -366,6 +373,7 @@ impl LedgerView {
 
     /// Takes one applied change in.
     pub fn observe(&mut self, change: &Change) {
+        self.cloud_gate.observe(change);
         match change {
             Change::Node { id, before, after } => {
                 self.observe_node(*id, before.as_ref(), after.as_ref())

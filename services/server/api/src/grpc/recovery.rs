@@ -8,6 +8,7 @@ mod state;
 pub use report::decode_report;
 
 use super::{decode, taken};
+use berth_domain::command::{Command, NoteCloud};
 use berth_domain::id::ClusterId;
 use berth_domain::outcome::{Answer, Outcome};
 use berth_proto::v1::recovery_server::Recovery;
@@ -103,6 +104,18 @@ impl Recovery for RecoveryService {
             .admission
             .propose(change.proposal(&caller, command));
         answer.await?.result.map_err(Failure::from)?;
+        Ok(Response::new(self.backend.reads.read(state::of).await?))
+    }
+
+    async fn take_over(
+        &self,
+        request: Request<TakeOverRequest>,
+    ) -> Result<Response<GetRecoveryResponse>, Status> {
+        let (caller, request) = taken(request)?;
+        let change = decode::change(request.change).map_err(Failure::from)?;
+        let proposal = change.proposal(&caller, Command::NoteCloud(NoteCloud::TakeOver));
+        let answer = self.backend.admission.propose(proposal).await?;
+        answer.result.map_err(Failure::from)?;
         Ok(Response::new(self.backend.reads.read(state::of).await?))
     }
 

@@ -88,6 +88,9 @@ reasons! {
         DetachStuck(Node: Error, Cluster: Error) alert "BerthCheckFails",
             "an ENI does not leave its instance, although Berth repeats the call",
             "drain the node, and restart its instance";
+        CloudChangesHeld(Cluster: Warning) alert "",
+            "a recovered cluster leaves ENIs alone, because the original cluster may still use them",
+            "start the agents, or stop their instances; if the original is gone, run `berthctl recover take-over --original-is-gone`";
         CloudJobSlow(Node: Warning, Cluster: Warning) alert "",
             "a change of an ENI has taken minutes",
             "see `berthctl job list` and `berthctl cloud status`";

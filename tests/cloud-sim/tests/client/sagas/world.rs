@@ -384,6 +384,7 @@ fn setting(ledger: &Ledger, job: &Job) -> Setting {
     let node = ledger.node(job.node);
     let instance = node.map_or("i-unknown", |node| node.identity.as_str());
     Setting {
+        is_inherited: false,
         cluster: CLUSTER.into(),
         instance: InstanceId::new(instance).expect("a name"),
         vswitch: CloudVSwitchId::new("vsw-i").expect("a name"),

@@ -7,7 +7,7 @@ use berth_cloud::eni::{Eni as CloudEni, EniKind as CloudKind, EniStatus};
 use berth_domain::Ledger;
 use berth_domain::command::{AdoptEni, Command, Header, Reclaim};
 use berth_domain::id::{EniId, MacAddress, NodeIdentity, SecurityGroup};
-use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node, UNKNOWN_PARAMETERS};
+use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
 use berth_domain::version::OWNERS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,19 +32,6 @@ fn node_of<'a>(ledger: &'a Ledger, eni: &CloudEni) -> Option<&'a Arc<Node>> {
         .filter(|_| eni.status == EniStatus::InUse)?
         .instance;
     ledger.node_identified(&NodeIdentity::new(instance.as_str()).ok()?)
-}
-
-/// Whether the node's own agent has spoken to this ledger. An administrator's confirmation does not count: in a drill, the node still serves
-/// the original.
-fn has_reported(ledger: &Ledger, node: &Node) -> bool {
-    let has_reported_pods = ledger.recovery().is_some_and(|recovery| {
-        let mut pods = ledger.node_allocations(node.id);
-        pods.any(|pod| {
-            pod.parameters == UNKNOWN_PARAMETERS
-                && (recovery.follows.0 + 1..recovery.began.0).contains(&pod.generation.0)
-        })
-    });
-    ledger.session(node.id).is_some() || has_reported_pods
 }
 
 /// The command that records an ENI as the cloud shows it, or why there is none.
@@ -140,8 +127,8 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     for eni in enis {
         let is_kept = rows
             .get(eni.id.as_str())
-            .is_some_and(|row| row.state == EniState::Kept);
-        if !is_kept && !node_of(ledger, eni).is_some_and(|node| has_reported(ledger, node)) {
+            .is_some_and(|row| row.state == EniState::Kept && eni.attachment.is_none());
+        if !is_kept && !node_of(ledger, eni).is_some_and(|node| ledger.has_reported(node.id)) {
             continue;
         }
         let is_in_a_job = |at| {
@@ -201,7 +188,8 @@ fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> boo
         _ => node_of(ledger, there).is_some_and(|node| node.id == row.node),
     };
     if !is_in_place {
-        return row.state == EniState::InUse && row.number.0 <= recovery.follows.0;
+        return recovery.inherits(row.number)
+            && (row.state == EniState::InUse || ledger.has_unlisted_pod(row));
     }
     let on_it: BTreeSet<IpAddr> = ledger.addresses_on(row).into_iter().collect();
     there.addresses().any(|at| !on_it.contains(&at))

@@ -31,6 +31,19 @@ impl CloudState {
         if troubles.outage().is_some() && self.conducting.is_empty() {
             self.audits.probe_soon(now_ms);
         }
+        self.deliver(request, answer, now_ms, troubles, out);
+        self.send(now_ms, troubles, out);
+    }
+
+    /// Hands an answer to the part that has asked.
+    pub(super) fn deliver(
+        &mut self,
+        request: CloudRequest,
+        answer: Result<Reply, Error>,
+        now_ms: u64,
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
         match request {
             CloudRequest::Step { job, at, .. } => {
                 if let Err(error) = &answer {
@@ -78,7 +91,6 @@ impl CloudState {
             CloudRequest::Types(asked) => self.told_types(asked, answer, now_ms, out),
             CloudRequest::Look(looking) => self.looked((looking, answer), now_ms, troubles, out),
         }
-        self.send(now_ms, troubles, out);
     }
 
     fn heard(&mut self, action: Action, (ticket, heard): (Ticket, Heard), now_ms: u64) {

@@ -188,7 +188,8 @@ impl CloudState {
             }
             (Call::DescribeInstances { instances }, Ok(Body::Instances(shown))) => {
                 self.note_groups(&shown, out);
-                self.on_instances_listed(&instances, shown)
+                self.on_instances_listed(&instances, shown);
+                self.take_over_if_alone(out);
             }
             (
                 Call::DescribeVSwitches(DescribeVSwitches {

@@ -19,7 +19,7 @@ const WAITS_MS: u64 = 10_000;
 /// In one call (ECS API, `InstanceIds`).
 const INSTANCES_PER_CALL: usize = 100;
 /// As the cloud writes it.
-const STOPPED: &str = "Stopped";
+pub(super) const STOPPED: &str = "Stopped";
 
 #[derive(Debug, Default)]
 pub(super) struct Machines {

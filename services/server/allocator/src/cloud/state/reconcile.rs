@@ -172,6 +172,7 @@ impl CloudState {
         self.identify(out);
         self.watch_groups(&judged.own_groups);
         self.adopt(&judged.adoptions, now_ms, out);
+        self.check_carriers(out);
         self.remove_orphans(judged, now_ms);
         out.extend(
             judged
@@ -217,7 +218,7 @@ impl CloudState {
 
     fn remove_orphans(&mut self, judged: &Judged, now_ms: u64) {
         // What could only wait for better times may be somebody's by then: a later audit says it again.
-        let may_go = self.budget.level().serves(Lane::Reclaim);
+        let may_go = self.budget.level().serves(Lane::Reclaim) && !self.gate.is_closed();
         let after_ms = self
             .cluster_row
             .is_released

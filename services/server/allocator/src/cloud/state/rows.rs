@@ -83,7 +83,7 @@ impl CloudState {
     }
 
     fn setting(&self, job: &Job) -> Setting {
-        let instance = self.instances.get(&job.node).cloned();
+        let instance = self.instance_of(job);
         let vswitch = self.vswitches.get(&job.vswitch).cloned();
         Setting {
             cluster: self.cluster.to_string(),
@@ -100,6 +100,7 @@ impl CloudState {
             tags: self.tags_of(job),
             trunk: self.trunk(job),
             outlives: self.outlives(job),
+            is_inherited: self.gate.inherits(job.eni),
         }
     }
 
@@ -196,6 +197,7 @@ impl CloudState {
                 }
                 _ => {}
             }
+            self.follow_gate(change, now_ms, out);
             self.reconcile(change, now_ms, troubles, out);
         }
         for (id, job) in jobs {

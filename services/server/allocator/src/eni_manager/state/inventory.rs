@@ -34,6 +34,7 @@ impl EniManagerState {
             bulk: BTreeSet::new(),
             member_creates: self.member_creates(&enis, cloud),
             is_blocked: rests(Scope::Node(self.node.id))
+                || !world.view.cloud_gate().may_change(self.node.id, None)
                 || spec.pool_groups.is_empty()
                 || self.released(world).is_some(),
             keeps_all: cloud.troubles.level() != Level::Normal,
@@ -133,6 +134,10 @@ impl EniManagerState {
             usage.status = Status::Closed;
         }
         self.mark_drift(&mut usage, &mut eni, cloud.troubles, world);
+        eni.is_ready &= world
+            .view
+            .cloud_gate()
+            .may_change(row.node, Some(row.number));
         self.count_jobs(&mut usage, &mut eni, world);
         let itself = Scope::Eni(self.node.id, row.number);
         if cloud.troubles.was_refused(itself) {

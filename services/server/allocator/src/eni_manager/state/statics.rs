@@ -11,7 +11,8 @@ use crate::eni_model::{Class, Need, NodeSpec, Shortage, Step};
 use crate::term::Flaw;
 use berth_domain::command::Plan;
 use berth_domain::id::{ClaimId, NodeId};
-use berth_domain::row::{Claim, Eni, EniKind, EniState};
+use berth_domain::ledger::CloudGate;
+use berth_domain::row::{Claim, Eni, EniKind, EniState, OnEni};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -258,6 +259,11 @@ impl EniManagerState {
             }
             Source::Job(job) => {
                 format!("is being moved in the cloud; see cloud job {job} in `berthctl job list`")
+            }
+            Source::Parked(OnEni { node, .. }) | Source::Holder(node, _)
+                if !world.view.cloud_gate().may_change(*node, None) =>
+            {
+                format!("cannot leave its ENI: {}", CloudGate::CLOSED)
             }
             _ if let Some(lost) = &claim.lost => format!(
                 "was taken in the cloud by {}; Berth keeps trying to get it back (see `berthctl claim show {}`)",

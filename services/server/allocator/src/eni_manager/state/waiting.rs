@@ -6,6 +6,7 @@ use crate::eni_manager::work::{Add, Phase, Work};
 use crate::eni_model::{AddressKind, Class, Need, Shortage, Step};
 use berth_domain::choose::{Barred, Families};
 use berth_domain::id::EniId;
+use berth_domain::ledger::CloudGate;
 use berth_domain::outcome::Refusal;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Carrier;
@@ -180,6 +181,9 @@ impl EniManagerState {
                 "waiting for the cloud to report whether instance type {} of node {name} supports trunk ENIs; see `berthctl cloud status`",
                 self.node.instance_type
             ),
+            _ if !world.view.cloud_gate().may_change(self.node.id, None) => {
+                format!("node {name} gets no new addresses: {}", CloudGate::CLOSED)
+            }
             _ if let Some(why) = refusal => {
                 format!("node {name} is waiting for addresses on its ENIs: {why}")
             }

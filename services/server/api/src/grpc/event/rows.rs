@@ -178,7 +178,14 @@ pub(super) fn cloud(row: &berth_domain::row::Cluster) -> String {
     } else {
         "in use"
     };
-    format!("{state}, uid {:016x}", row.uid)
+    let taken_over = row
+        .took_over_in
+        .map(|began| format!(", taken over after the recovery at revision {began}"));
+    format!(
+        "{state}, uid {:016x}{}",
+        row.uid,
+        taken_over.unwrap_or_default()
+    )
 }
 
 pub(super) fn acknowledgement(row: &Acknowledgement) -> String {

@@ -1,0 +1,37 @@
+//! `berthctl recover take-over`
+
+use berth_proto::v1;
+use clap::Args;
+
+use crate::commands::options::change::Change;
+use crate::error::Error;
+use crate::output::Document;
+use crate::output::view::recovery::TakenOver;
+use crate::session::Session;
+
+/// Let a recovered cluster change all its ENIs, also on instances that have not reported
+///
+/// Berth does this by itself once an agent has reported, and no unreported, running instance carries its ENIs. Never run it in a drill:
+/// the copy would detach ENIs from the original cluster's pods.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  berthctl recover take-over --original-is-gone --reason 'the old nodes run no pods'"
+)]
+pub struct TakeOver {
+    /// Confirm that no other cluster uses these ENIs
+    #[arg(long, required = true)]
+    original_is_gone: bool,
+    #[command(flatten)]
+    change: Change,
+}
+
+impl TakeOver {
+    pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let change = Some(self.change.to_wire());
+        let answer = session
+            .client()
+            .take_over(v1::TakeOverRequest { change })
+            .await?;
+        Ok(Box::new(TakenOver(answer)))
+    }
+}
