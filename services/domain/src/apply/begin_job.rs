@@ -4,6 +4,7 @@ mod assign;
 mod create_eni;
 mod delete_eni;
 mod detached;
+mod keep_eni;
 mod move_eni;
 mod take_over;
 mod unassign;
@@ -12,7 +13,9 @@ pub(super) use create_eni::{check_slot, check_trunk, check_zone};
 
 pub use detached::DETACHED_ADDRESSES_MAX;
 
-pub(in crate::apply) use delete_eni::{delete, leaving};
+pub(in crate::apply) use delete_eni::delete;
+use delete_eni::leaving;
+pub(in crate::apply) use keep_eni::{detach_job, take_off_node};
 pub(in crate::apply) use move_eni::origin;
 
 use super::{Context, Decided, Decision, given, invalid, recovering};
@@ -345,6 +348,14 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
             Some(AddressState::Idle { node, eni: on }) if *node == eni.node && *on == eni.id => {}
             Some(AddressState::Held { on: Some(on), .. })
                 if on.node == eni.node && Some(&on.eni) == eni.id.as_ref() => {}
+            // The deletion has ended the job that had it.
+            Some(AddressState::Reserved { .. } | AddressState::Releasing { .. })
+                if job.work == Work::DeleteEni => {}
+            // It cools anew after the deletion.
+            Some(AddressState::Cooling {
+                node: Some(NO_NODE),
+                ..
+            }) if job.work == Work::DeleteEni && eni.last_instance.is_some() => {}
             _ => return Err(Refusal::Taken { address: *address }),
         }
         Ok(Change::address(

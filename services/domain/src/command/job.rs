@@ -60,7 +60,7 @@ stored! {
             /// The bind that it is taken from, which ends: its pod is deleted, and its node does not say so. None = nobody lives there.
             holder: Option<Generation> = 2,
         } = 40 hashed 40,
-        /// An ENI that a claim has for itself leaves its node, where nobody uses it, and stays on nothing. Asked for with
+        /// An ENI without pods leaves its node, and keeps its addresses; before cluster version 10 only a claim's own. Asked for with
         /// [`crate::row::NO_NODE`]: it is on nothing, but the cloud has it on some machine.
         KeepEni {
             /// The ENI to keep.

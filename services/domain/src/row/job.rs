@@ -144,6 +144,18 @@ fn hash_claim(row: &Job, to: &mut Writer<'_>) {
     }
 }
 
+impl Job {
+    /// Whether the deletion of its ENI ends it. A call in doubt cannot change an ENI that is gone, because ids are never reused.
+    pub fn yields_to_deletion(&self) -> bool {
+        matches!(self.work, Work::Assign | Work::Unassign) && self.doubt_until_ms.is_some()
+    }
+
+    /// Whether it only detaches an ENI, whose addresses stay what they are.
+    pub fn only_detaches(&self) -> bool {
+        self.work == Work::MoveEni && self.addresses.is_empty()
+    }
+}
+
 // === impl Work ===
 
 impl Work {

@@ -74,6 +74,16 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
             Free,
             "advance-job: the cloud has it nowhere; recover",
         ),
+        (
+            Reserved,
+            Reserved,
+            "remove-node, begin-job: its ENI leaves the node",
+        ),
+        (
+            Reserved,
+            Cooling,
+            "advance-job: its ENI was deleted with the instance",
+        ),
         (Reserved, Foreign, "advance-job: somebody else has it"),
         (
             Reserved,

@@ -83,6 +83,12 @@ impl Batches {
                 }
             }
             Change::Allocation { before, after, .. } => {
+                if after
+                    .as_ref()
+                    .is_some_and(|row| row.claim.is_some() && row.eni.is_some())
+                {
+                    self.cloud.push((revision, change.clone()));
+                }
                 let node = |row: &Option<std::sync::Arc<berth_domain::row::Allocation>>| {
                     row.as_ref().map(|row| row.node)
                 };

@@ -29,6 +29,9 @@ pub(super) fn delete<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
 
 /// The cloud has forgotten the ENI: what was on it is nowhere.
 pub(super) fn gone(mut working: Working) -> Working {
+    if working.job.only_detaches() {
+        working.take_whole_eni();
+    }
     let addresses = working.job.addresses.clone();
     working.free(&addresses, &[]);
     working.end();

@@ -59,7 +59,7 @@ fn give_up(working: &mut Working, cause: Cause) {
 
 /// On nothing, as long as there is a claim to keep it for.
 fn stay(working: &mut Working) {
-    if working.is_for_a_claim() {
+    if working.is_for_a_claim() || working.job.only_detaches() {
         return rest(working, EniState::Kept);
     }
     working.eni.state = EniState::Leaving;

@@ -1,12 +1,13 @@
 //! One job in hand: what it becomes, and what changes with it.
 
-use crate::apply::{Context, Decision, ending};
+use crate::apply::{Context, Decision, begin_job, ending, recovering};
 use crate::id::{NodeId, Owner};
 use crate::outcome::Outcome;
 use crate::row::{
     AddressState, CALL_LIFE_MS, Cause, Change, Claim, Eni, EniState, Job, LateDetach, Lost,
     NO_NODE, Node, OnEni, Step, Work,
 };
+use crate::version::INTEGRITY;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -198,6 +199,16 @@ impl<'a> Working<'a> {
         }
     }
 
+    /// The job takes all addresses of its ENI, and the ENI's other jobs end.
+    pub(super) fn take_whole_eni(&mut self) {
+        let ledger = self.context.ledger;
+        self.job.addresses = ledger.addresses_on(&self.eni);
+        let others = ledger
+            .jobs_of(self.eni.node)
+            .filter(|job| job.eni == self.eni.number && job.id != self.job.id);
+        self.changes.extend(others.map(begin_job::ended));
+    }
+
     /// What was to come goes back.
     pub(super) fn withdraw(&mut self) {
         let node = self.context.ledger.node(self.eni.node);
@@ -212,7 +223,13 @@ impl<'a> Working<'a> {
     fn pass(&mut self, addresses: &[IpAddr], after: impl Fn(IpAddr) -> AddressState) {
         for address in addresses {
             let before = self.context.ledger.address_state(*address);
-            let after = after(*address);
+            let mut after = after(*address);
+            // An older release may have left a reported pod's address in a job.
+            if self.context.ledger.version() >= INTEGRITY
+                && !matches!(after, AddressState::Releasing { .. })
+            {
+                after = recovering::unless_contested(self.context, *address, after);
+            }
             let change = Change::address(self.job.vswitch, *address, before, Some(after));
             self.changes.push(change);
         }

@@ -1,10 +1,11 @@
 //! A whole ENI goes, if everything on it is idle.
 
-use super::{at_rest, begun, in_use, job, take_back};
+use super::{at_rest, begun, detached, ended, in_use, job, take_back};
 use crate::apply::{Context, Decided, recovering};
 use crate::id::{EniNumber, NodeId};
 use crate::outcome::Refusal;
 use crate::row::{Change, Eni, EniKind, EniState, NO_NODE, Step, Work};
+use crate::version::INTEGRITY;
 use std::sync::Arc;
 
 /// One that is on nothing has [`NO_NODE`].
@@ -15,9 +16,10 @@ pub(super) fn decide(
     trunk_too: bool,
 ) -> Decided {
     recovering::has_reported(context, node)?;
-    let eni = match node == NO_NODE {
-        true => at_rest(context, number)?,
-        false => in_use(context, node, number)?,
+    let eni = match node {
+        NO_NODE if context.ledger.version() >= INTEGRITY => detached::kept(context, number)?,
+        NO_NODE => at_rest(context, number)?,
+        _ => in_use(context, node, number)?,
     };
     if eni.kind == EniKind::Trunk && !trunk_too {
         return Err(used(eni,
@@ -40,15 +42,23 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
     recovering::none_open(context)?;
     recovering::has_no_unlisted_pod(context, eni)?;
     let mut others = context.ledger.enis_of(eni.node);
-    if eni.kind == EniKind::Trunk && others.any(|other| other.kind == EniKind::Member) {
+    let may_have_members = eni.node != NO_NODE || context.ledger.version() < INTEGRITY;
+    if eni.kind == EniKind::Trunk
+        && may_have_members
+        && others.any(|other| other.kind == EniKind::Member)
+    {
         return Err(used(eni,
             "pods' member ENIs are still attached to this trunk; it can be deleted once those pods are gone".into(),
         ));
     }
-    if let Some(other) = context
-        .ledger
-        .jobs_of(eni.node)
-        .find(|job| job.eni == eni.number)
+    let jobs = || {
+        context
+            .ledger
+            .jobs_of(eni.node)
+            .filter(|job| job.eni == eni.number)
+    };
+    if let Some(other) =
+        jobs().find(|job| !job.yields_to_deletion() || context.ledger.version() < INTEGRITY)
     {
         return Err(used(
             eni,
@@ -65,6 +75,7 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
         job.step = Step::Delete;
     }
     let mut changes = take_back(context, eni, &job)?;
+    changes.extend(jobs().map(ended));
     changes.push(leaving(eni));
     Ok(begun(job, changes))
 }

@@ -1,7 +1,7 @@
 //! An ENI that a claim has for itself comes to another node, or leaves its node and stays on nothing. Whoever wants the claim's
 //! addresses next has them with the ENI, and nobody else in the cloud can take them meanwhile.
 
-use super::{begun, create_eni, job, take_over};
+use super::{begun, create_eni, job, keep_eni, take_over};
 use crate::apply::{Context, Decided, invalid, recovering};
 use crate::id::{EniNumber, Generation, NodeId};
 use crate::ledger::nodes;
@@ -9,6 +9,7 @@ use crate::outcome::Refusal;
 use crate::row::{
     AddressState, Change, Claim, Eni, EniKind, EniState, Job, NO_NODE, Node, Origin, Step, Work,
 };
+use crate::version::INTEGRITY;
 use std::sync::Arc;
 
 /// To this node; `holder` is the bind that it is taken from.
@@ -38,6 +39,19 @@ pub(super) fn come(
 
 /// Off its node, and to no other. Of [`NO_NODE`]: a late call may have put it on one, which it leaves again.
 pub(super) fn stay(context: &Context, node: NodeId, number: EniNumber) -> Decided {
+    let ledger = context.ledger;
+    if let Some(eni) = ledger
+        .eni(number)
+        .filter(|eni| eni.node == node && ledger.version() >= INTEGRITY)
+    {
+        recovering::has_no_unlisted_pod(context, eni)?;
+        if ledger
+            .claim_with(eni.primary)
+            .is_none_or(|claim| claim.addresses != ledger.addresses_on(eni))
+        {
+            return keep_eni::decide(context, eni);
+        }
+    }
     let (eni, claim) = of_one_claim(context, number)?;
     if eni.node != node {
         return Err(Refusal::NotFound {

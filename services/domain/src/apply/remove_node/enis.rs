@@ -1,11 +1,13 @@
-//! The ENIs of a node that is removed: each goes, with everything on it.
+//! The ENIs of a node that is removed: each is detached, and the leader deletes those that no claim needs.
+//! Before cluster version 10, and while it is not attached, an ENI goes with everything on it.
 
 use super::kept;
 use crate::apply::Context;
-use crate::apply::begin_job::leaving;
+use crate::apply::begin_job::{detach_job, ended, take_off_node};
 use crate::id::JobId;
+use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change, Eni, EniState, Job, Node, Step, Work};
-use crate::version::STATIC;
+use crate::version::{INTEGRITY, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -24,27 +26,59 @@ pub(super) fn leave(context: &Context, changes: &mut Vec<Change>, node: &Node) {
     for (place, eni) in enis.into_iter().enumerate() {
         // A node has far fewer ENIs than this.
         let fresh = JobId::of(context.revision, place as u8);
+        let stays = eni.state == EniState::InUse && context.ledger.version() >= INTEGRITY;
+        if stays && is_outdated(context, eni) {
+            // The audit finds out where it is. A job would keep its addresses from the nodes' reports.
+            take_off_node(context, changes, eni);
+            continue;
+        }
         if kept::outlives(context, changes, (eni, node), fresh) {
+            continue;
+        }
+        if stays && !(planted::has(Planted::OldRowsTrusted) && context.ledger.is_recovering()) {
+            take_off_node(context, changes, eni);
+            let job = Job {
+                id: fresh,
+                ..detach_job(context, eni)
+            };
+            changes.push(Change::Job {
+                id: fresh,
+                before: None,
+                after: Some(Arc::new(job)),
+            });
             continue;
         }
         let goes = goes(context, eni, fresh);
         let jobs: Vec<_> = context.ledger.jobs_of(node.id).collect();
         let of_this = jobs.into_iter().filter(|job| job.eni == eni.number);
         let released = release(context, changes, &goes);
-        if eni.state != EniState::Leaving {
-            changes.push(leaving(eni));
-        }
-        for job in of_this.filter(|job| job.id != goes.job) {
-            changes.push(Change::Job {
-                id: job.id,
-                before: Some(job.clone()),
-                after: None,
+        let after = Eni {
+            state: EniState::Leaving,
+            last_instance: (context.ledger.version() >= INTEGRITY).then(|| node.identity.clone()),
+            ..(**eni).clone()
+        };
+        if after != **eni {
+            changes.push(Change::Eni {
+                number: eni.number,
+                before: Some(eni.clone()),
+                after: Some(Arc::new(after)),
             });
         }
+        changes.extend(of_this.filter(|job| job.id != goes.job).map(ended));
         if goes.job == fresh {
             changes.push(begun(context, &goes, released));
         }
     }
+}
+
+/// Whether the row is from before a recovery, and its node has not vouched for it, or other nodes may still report its addresses.
+fn is_outdated(context: &Context, eni: &Eni) -> bool {
+    let ledger = context.ledger;
+    ledger
+        .recovery()
+        .is_some_and(|row| row.inherits(eni.number))
+        && (ledger.is_recovering() || !ledger.has_reported(eni.node))
+        && !planted::has(Planted::OldRowsTrusted)
 }
 
 /// One that is not made yet keeps its job: only that one knows whether it is made meanwhile.

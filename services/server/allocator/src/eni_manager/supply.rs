@@ -57,7 +57,7 @@ pub(super) enum Action {
     },
     Unassign(EniNumber, Vec<IpAddr>),
     Delete(EniNumber),
-    /// A claim's own ENI leaves the node, and keeps its address.
+    /// The ENI leaves the node, and keeps its static addresses.
     Detach(EniNumber),
 }
 

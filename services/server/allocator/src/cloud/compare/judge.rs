@@ -27,6 +27,8 @@ pub struct Judged {
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
     /// ENIs that are kept for their claims, and that a late call has put on a machine.
     pub astray: Vec<EniNumber>,
+    /// ENIs with static addresses that the cloud would delete with their instance.
+    pub to_retain: Vec<EniNumber>,
     /// Missing addresses that pods use.
     pub needed: Vec<IpAddr>,
     /// ENIs that have their pool's security groups, although their rows do not say so.
@@ -84,6 +86,13 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
                 .harms
                 .extend(harms(ledger, eni, found).into_iter().take(room));
         }
+        let is_mortal = |there: &CloudEni| {
+            there.delete_on_release == Some(true)
+                && there.addresses().any(|at| ledger.claim_with(at).is_some())
+        };
+        if eni.state == EniState::InUse && there.is_some_and(is_mortal) {
+            judged.to_retain.push(eni.number);
+        }
         let wanted = wanted_groups(ledger, eni);
         if wanted != eni.security_groups && there.is_some_and(|there| has_groups(there, wanted)) {
             judged.regrouped.push((eni.number, wanted.to_vec()));
@@ -106,7 +115,11 @@ impl Judged {
         let flaw = match (found.kind, there, found.address) {
             (Kind::Vanished, ..) => Flaw::Deleted,
             (Kind::Elsewhere, ..) if eni.state == EniState::Kept => {
-                return self.astray.push(eni.number);
+                return self.astray.extend(
+                    ledger
+                        .may_change(eni.node, Some(eni.number))
+                        .then_some(eni.number),
+                );
             }
             (Kind::Elsewhere, Some(there), _) if there.status == EniStatus::Available => {
                 Flaw::Detached

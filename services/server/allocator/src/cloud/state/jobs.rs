@@ -75,6 +75,7 @@ impl RunningJob {
     pub(super) fn lane(job: &Job) -> Lane {
         match job.work {
             _ if job.claim.is_some() => Lane::StaticMove,
+            _ if job.only_detaches() => Lane::Reclaim,
             Work::MoveEni => Lane::StaticMove,
             Work::CreateEni | Work::Assign => Lane::Refill,
             Work::Unassign | Work::DeleteEni => Lane::Reclaim,

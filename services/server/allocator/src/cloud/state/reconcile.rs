@@ -91,9 +91,15 @@ impl CloudState {
                     self.regroup(row);
                     self.count_as_ours(row, out);
                 } else if let Some(row) = before {
+                    self.repairs
+                        .retained
+                        .retain(|id| Some(id) != row.id.as_ref());
                     self.audits.forget(row, now_ms + SETTLE_MS);
                 }
             }
+            Change::Allocation {
+                after: Some(pod), ..
+            } => self.retain_eni_of(pod),
             Change::Job { before, after, .. } => {
                 for job in before.iter().chain(after) {
                     self.follow_job(job, now_ms, troubles);
@@ -145,6 +151,9 @@ impl CloudState {
             if let Some(eni) = drift.missing.get(address) {
                 self.repairs.want(*eni, Repair::Address(*address));
             }
+        }
+        for eni in &judged.to_retain {
+            self.repairs.want(*eni, Repair::Retain);
         }
         if drift != troubles.drift {
             if drift != Drift::default() {

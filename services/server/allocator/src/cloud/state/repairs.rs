@@ -12,7 +12,7 @@ use berth_cloud::id::{EniId, SecurityGroupId};
 use berth_cloud::token::ClientToken;
 use berth_domain::command::NoteCloud;
 use berth_domain::id::{EniNumber, NodeId, SecurityGroup};
-use berth_domain::row::{Eni, EniState};
+use berth_domain::row::{Allocation, Eni, EniState};
 use berth_domain::version::AUDIT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,6 +24,8 @@ const RETRY_MS: u64 = 2_000;
 pub(super) enum Repair {
     Groups(Vec<SecurityGroup>),
     Tags,
+    /// The ENI has a static address, so the cloud must not delete it with its instance.
+    Retain,
     Address(IpAddr),
 }
 
@@ -35,6 +37,8 @@ pub(super) struct Repairs {
     out: BTreeMap<EniNumber, Repair>,
     /// ENIs whose tag this leader has tried to give the uid.
     pub marked: BTreeSet<EniNumber>,
+    /// ENIs for which this leader has wanted [`Repair::Retain`].
+    pub retained: BTreeSet<berth_domain::id::EniId>,
 }
 
 // === impl Repairs ===
@@ -78,6 +82,20 @@ impl CloudState {
     pub(super) fn regroup(&mut self, eni: &Eni) {
         if let Some(groups) = self.new_groups(eni) {
             self.repairs.want(eni.number, Repair::Groups(groups));
+        }
+    }
+
+    /// Lets the shared ENI of a static pod outlive its instance, without waiting for the audit. A pod's own ENI is created that way.
+    pub(super) fn retain_eni_of(&mut self, pod: &Allocation) {
+        if let Some(id) = &pod.eni
+            && !self.repairs.retained.contains(id)
+            && let Some(eni) = self
+                .enis
+                .values()
+                .find(|row| row.id == pod.eni && !pod.addresses.contains(&row.primary))
+        {
+            self.repairs.retained.insert(id.clone());
+            self.repairs.want(eni.number, Repair::Retain);
         }
     }
 
@@ -154,6 +172,11 @@ impl CloudState {
                     .collect(),
                 delete_on_release: None,
             },
+            Repair::Retain => Call::ModifyNetworkInterfaceAttribute {
+                eni,
+                security_groups: Vec::new(),
+                delete_on_release: Some(false),
+            },
             Repair::Tags => Call::TagResources {
                 eni,
                 tags: self.all_tags(row.node),
@@ -216,6 +239,7 @@ impl CloudState {
                     out,
                 );
             }
+            (Repair::Retain, None) => {}
             (Repair::Tags, None) => self.audits.tagged(eni, now_ms + SETTLE_MS),
             (Repair::Address(address), None) => {
                 tracing::warn!(%eni, %address, "a pod's address had been unassigned in the cloud; Berth assigned it again");

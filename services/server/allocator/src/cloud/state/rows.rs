@@ -297,7 +297,7 @@ impl RunningJob {
         match self.refused.take() {
             // A slow detach is the fault of the instance that the ENI leaves, so the next node does not rest for it.
             Some((cause, why, at_quota))
-                if job.work.brings() && job.step != Step::AwaitDetached =>
+                if job.work.brings() && job.step != Step::AwaitDetached && !job.only_detaches() =>
             {
                 tracing::warn!(job = %job.id, node = %job.node, %cause, why, "the cloud rejected a request for an ENI or addresses \
                     for the node with this ID; Berth retries after a pause. If this repeats, fix the cause; see `berthctl cloud status`");

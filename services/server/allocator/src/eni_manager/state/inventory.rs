@@ -38,6 +38,7 @@ impl EniManagerState {
                 || spec.pool_groups.is_empty()
                 || self.released(world).is_some(),
             keeps_all: cloud.troubles.level() != Level::Normal,
+            version: world.view.version(),
             model: NodeEnis {
                 enis,
                 can_create: !rests(Scope::Enis(self.node.id)),

@@ -196,7 +196,13 @@ impl<'a> Planner<'a> {
             _ => {
                 self.vacating.insert(eni.row.number);
                 let may_go = usage.pending == 0 && (usage.parked > 0 || !inventory.keeps_all);
-                may_go.then(|| shrink::remove(usage, eni))
+                may_go.then(|| {
+                    if inventory.detaches(eni) {
+                        Action::Detach(eni.row.number)
+                    } else {
+                        shrink::remove(usage, eni)
+                    }
+                })
             }
         };
         if let Some(action) = action.filter(|_| eni.is_ready) {

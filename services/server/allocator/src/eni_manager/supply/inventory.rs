@@ -3,6 +3,7 @@
 use crate::eni_model::{EniUsage, NodeEnis};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::Eni;
+use berth_domain::version::{ClusterVersion, INTEGRITY};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub(in crate::eni_manager) struct Inventory {
     pub is_blocked: bool,
     /// The budget of calls is low, so nothing is returned.
     pub keeps_all: bool,
+    pub version: ClusterVersion,
 }
 
 #[derive(Clone, Debug)]
@@ -48,6 +50,15 @@ pub(in crate::eni_manager) struct EniDetail {
 impl Inventory {
     pub fn enis(&self) -> impl Iterator<Item = (&EniUsage, &EniDetail)> + Clone {
         self.model.enis.iter().zip(&self.details)
+    }
+
+    /// Whether a shared ENI that has to leave its node is kept, because it holds static addresses.
+    pub fn detaches(&self, eni: &EniDetail) -> bool {
+        self.version >= INTEGRITY
+            && eni
+                .parked
+                .iter()
+                .any(|addresses| !addresses.contains(&eni.row.primary))
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     });
     let unwanted = others.iter().filter(|(usage, _)| !is_wanted(usage));
     let actions: Vec<Action> = unwanted
-        .filter_map(|(usage, eni)| drain(usage, eni))
+        .filter_map(|(usage, eni)| drain(inventory, usage, eni))
         .collect();
     if !actions.is_empty() || surplus == 0 {
         return actions;
@@ -107,7 +107,10 @@ fn emptiest_first(inventory: &Inventory) -> impl Iterator<Item = (&EniUsage, &En
 }
 
 /// Warm addresses go, and from a closed ENI parked ones too. A young ENI itself stays until a pod needs its slot.
-fn drain(usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
+fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
+    if usage.status == Status::Closed && usage.pods == 0 && inventory.detaches(eni) && may_go(eni) {
+        return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
+    }
     if is_unused(usage) && may_go(eni) {
         return Some(Action::Delete(eni.row.number));
     }
