@@ -286,6 +286,20 @@ fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// The same for an assign, which from cluster version 10 on can bring several whole claims.
+fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
+    let is_whole = |at: &IpAddr| {
+        context
+            .ledger
+            .claim_with(*at)
+            .is_some_and(|claim| claim.addresses.iter().all(|at| addresses.contains(at)))
+    };
+    if context.ledger.version() >= INTEGRITY && addresses.iter().all(is_whole) {
+        return given::distinct(addresses);
+    }
+    whole_claim(context, addresses)
+}
+
 /// The address is free, or a claim's that stands nowhere; what it was.
 fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.address_state(address) {

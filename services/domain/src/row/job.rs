@@ -36,7 +36,7 @@ stored! {
         pub doubt_until_ms: Option<u64> = 11,
         /// Why the last call did not succeed; none = none failed at this step.
         pub trouble: Option<Cause> = 12,
-        /// Whose addresses it moves; none = nobody's in particular.
+        /// The claim whose addresses it moves, or the first of several; none = it moves no static ones.
         pub claim: Option<ClaimId> = 13 => (hash_claim),
         /// Addresses of the claim that it has let go before its doubt ended: a late call may still take them off this ENI, and off no other.
         pub left: Vec<IpAddr> = 14 => unhashed,

@@ -73,7 +73,7 @@ fn ipv4(working: &mut Working, there: &[IpAddr], foreign: &[IpAddr]) {
     let ipv4 = of(working, Family::V4);
     let missing: Vec<IpAddr> = ipv4.into_iter().filter(|at| !there.contains(at)).collect();
     working.free(&missing, foreign);
-    let ipv6 = of(working, Family::V6);
+    let ipv6 = working.partners_first(of(working, Family::V6), there);
     let surplus: Vec<IpAddr> = ipv6.iter().skip(there.len()).copied().collect();
     working.free(&surplus, &[]);
     match of(working, Family::V6).is_empty() {
@@ -87,7 +87,7 @@ fn ipv6(working: &mut Working, there: &[IpAddr], foreign: &[IpAddr]) {
     let ipv6 = of(working, Family::V6);
     let missing: Vec<IpAddr> = ipv6.into_iter().filter(|at| !there.contains(at)).collect();
     working.free(&missing, foreign);
-    let ipv4 = of(working, Family::V4);
+    let ipv4 = working.partners_first(of(working, Family::V4), there);
     let alone: Vec<IpAddr> = ipv4.iter().skip(there.len()).copied().collect();
     if alone.is_empty() {
         return finish(working);

@@ -122,8 +122,28 @@ impl<'a> Working<'a> {
         has_one.then_some(claim)
     }
 
-    /// Somebody else has an address of the job's claim.
+    /// Sorts addresses of one family for pairing with those that are `there`. A claim's address pairs only with its own.
+    pub(super) fn partners_first(
+        &self,
+        mut addresses: Vec<IpAddr>,
+        there: &[IpAddr],
+    ) -> Vec<IpAddr> {
+        addresses.sort_by_key(|at| match self.context.ledger.claim_with(*at) {
+            Some(claim) if claim.addresses.iter().any(|at| there.contains(at)) => 0,
+            None => 1,
+            Some(_) => 2,
+        });
+        addresses
+    }
+
+    /// Somebody else has an address of the job's claim. Several claims are tried again one by one, which shows the lost one.
     pub(super) fn lose(&mut self, owner: &Owner) {
+        if self
+            .claim()
+            .is_some_and(|claim| self.before.addresses.len() > claim.addresses.len())
+        {
+            return;
+        }
         let before = self.claim().and_then(|claim| claim.lost.as_ref());
         self.lost = Some(Some(Lost {
             owner: owner.clone(),

@@ -1,6 +1,6 @@
 //! Free addresses go onto an ENI that is in use.
 
-use super::{begun, in_use, job, of_a_cloud, one_call, paired, reserve, whole_claim};
+use super::{begun, in_use, job, of_a_cloud, one_call, paired, reserve, whole_claims};
 use crate::address::Family;
 use crate::apply::{Context, Decided, given, invalid};
 use crate::command::Plan;
@@ -31,7 +31,7 @@ pub(super) fn decide(
         one_call(addresses)?;
     }
     paired(vswitch, addresses)?;
-    whole_claim(context, addresses)?;
+    whole_claims(context, addresses)?;
     check_room(context, eni, addresses, node.row.addresses_per_eni)?;
     let job = job(context, eni, Work::Assign, addresses.to_vec());
     let changes = reserve(context, vswitch, &job)?;

@@ -1,6 +1,9 @@
 //! Jobs on ENIs that are on no node. They hold idle static addresses, so that the cloud gives those to nobody else.
 
-use super::{assign, begun, create_eni, job, of_a_cloud, one_call, paired, reserve, whole_claim};
+use super::{
+    assign, begun, create_eni, job, of_a_cloud, one_call, paired, reserve, whole_claim,
+    whole_claims,
+};
 use crate::apply::{Context, Decided, invalid};
 use crate::id::EniNumber;
 use crate::outcome::Refusal;
@@ -28,7 +31,7 @@ pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr])
     let eni = kept(context, number)?;
     let vswitch = of_a_cloud(context, eni.vswitch)?;
     paired(vswitch, addresses)?;
-    whole_claim(context, addresses)?;
+    whole_claims(context, addresses)?;
     // Others would keep a claim's primary address from its pod.
     let is_shareable = eni.kind == EniKind::Secondary && !is_claimed(context, &[eni.primary]);
     if !is_claimed(context, addresses) || !is_shareable {

@@ -9,6 +9,7 @@ mod groups;
 mod inventory;
 mod jobs;
 mod machines;
+mod merge;
 mod notices;
 mod owner;
 mod reconcile;
@@ -325,6 +326,7 @@ impl CloudState {
             let Some(request) = self.asked.remove(&ticket) else {
                 continue;
             };
+            let request = self.merged(request);
             let call = request.call();
             *self.calls.entry(call.action()).or_default() += 1;
             self.sent.insert(ticket, request);

@@ -65,9 +65,9 @@ pub(super) enum Action {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Proposed {
     Action(Action),
-    /// A step of a static address, onto or off this ENI.
+    /// A step of static addresses, onto or off this ENI.
     Move {
-        claim: ClaimId,
+        claims: Vec<ClaimId>,
         eni: Option<EniNumber>,
     },
 }
@@ -194,6 +194,13 @@ impl Supply {
             }
             _ => {}
         }
+    }
+
+    /// Whether a step of this claim is on its way to the ledger.
+    pub fn is_proposed(&self, claim: ClaimId) -> bool {
+        self.proposed
+            .values()
+            .any(|one| matches!(one, Proposed::Move { claims, .. } if claims.contains(&claim)))
     }
 
     /// Of all ADDs that wait.

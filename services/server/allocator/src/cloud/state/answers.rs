@@ -63,6 +63,11 @@ impl CloudState {
                     self.drive(job, now_ms, troubles, out);
                 }
             }
+            CloudRequest::Merged(_, parts) => {
+                for part in parts {
+                    self.deliver(part, answer.clone(), now_ms, troubles, out);
+                }
+            }
             CloudRequest::Audit(mut auditing) => match answer {
                 Ok(Reply {
                     body: Body::Enis(page),

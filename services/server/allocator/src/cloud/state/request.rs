@@ -21,6 +21,8 @@ pub(super) enum CloudRequest {
         at: (Step, u32),
         call: Box<Call>,
     },
+    /// One call for several steps.
+    Merged(Box<Call>, Vec<CloudRequest>),
     Look(DescribeInFlight),
     Audit(Auditing),
     Types(BTreeSet<InstanceTypeName>),
@@ -40,7 +42,7 @@ impl CloudRequest {
     /// It, as it is made.
     pub fn call(&self) -> Box<Call> {
         match self {
-            Self::Step { call, .. } => call.clone(),
+            Self::Step { call, .. } | Self::Merged(call, _) => call.clone(),
             Self::Look(looking) => Box::new(Call::DescribeNetworkInterfaces(looking.call.clone())),
             Self::Audit(auditing) => {
                 Box::new(Call::DescribeNetworkInterfaces(auditing.call.clone()))

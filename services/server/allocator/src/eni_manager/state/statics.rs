@@ -8,16 +8,19 @@ use crate::eni_manager::choice::{Move, Source};
 use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed};
 use crate::eni_manager::work::{Add, Phase};
 use crate::eni_model::{Class, Need, NodeSpec, Shortage, Step};
-use crate::term::Flaw;
+use crate::term::{Flaw, Standing};
 use berth_domain::command::Plan;
 use berth_domain::id::{ClaimId, NodeId};
 use berth_domain::ledger::CloudGate;
-use berth_domain::row::{Claim, Eni, EniKind, EniState, OnEni};
+use berth_domain::row::{Claim, ClaimState, Eni, EniKind, EniState, NO_NODE, OnEni};
 use berthd_replica::failure::Failure;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Nobody announces the end of the pause after a refusal of the cloud, which takes at least this long.
 const RETRY_MS: u64 = 2_000;
+
+type Served = Result<Vec<Step>, Shortage>;
 
 impl EniManagerState {
     /// Begins the move's next step, and parks the ADD. None if it was answered.
@@ -69,28 +72,24 @@ impl EniManagerState {
         Some(add)
     }
 
-    /// Sets room aside for the static addresses that pods wait for, and stops after `last`, whose steps it returns.
-    pub(super) fn plan_incoming(
-        &self,
-        planner: &mut Planner<'_>,
-        last: Option<ClaimId>,
-    ) -> Result<Vec<Step>, Shortage> {
+    /// Sets room aside for the static addresses that pods wait for, and returns the steps of those that no job brings yet.
+    pub(super) fn plan_incoming(&self, planner: &mut Planner<'_>) -> Vec<(Arc<Claim>, Served)> {
+        let jobs = self
+            .supply
+            .jobs
+            .values()
+            .filter(|job| job.node == self.node.id && job.work.brings());
+        let coming: BTreeSet<_> = jobs.flat_map(|job| &job.addresses).collect();
         let mut all: Vec<&Incoming> = self.supply.incoming.values().collect();
+        all.retain(|one| !one.claim.addresses.iter().any(|at| coming.contains(at)));
         all.sort_by_key(|one| one.rank);
-        for Incoming { claim, need, .. } in all {
-            let mut jobs = self.supply.jobs.values();
-            let has_room = jobs.any(|job| {
-                job.claim == Some(claim.id) && job.node == self.node.id && job.work.brings()
-            });
-            if has_room {
-                continue;
-            }
-            let steps = planner.incoming(need, &claim.addresses);
-            if last == Some(claim.id) {
-                return steps;
-            }
-        }
-        Ok(Vec::new())
+        let plan = |one: &Incoming| {
+            (
+                Arc::clone(&one.claim),
+                planner.incoming(&one.need, &one.claim.addresses),
+            )
+        };
+        all.into_iter().map(plan).collect()
     }
 
     /// Moves the address if the model has no other step left; [`Self::supply`] takes the others. An error says why it cannot come now.
@@ -103,6 +102,7 @@ impl EniManagerState {
     ) -> Result<(), Failure> {
         let claim = &wanted.claim;
         let holder = match wanted.from {
+            _ if self.supply.is_proposed(claim.id) => return Ok(()),
             Source::Job(_) => return Ok(()),
             Source::Holder(_, generation) => Some(generation),
             Source::Nowhere | Source::Parked(_) => None,
@@ -110,7 +110,9 @@ impl EniManagerState {
         let Some(inventory) = self.inventory_for(claim, world) else {
             return Err(self.why_waiting(need, &Ok(Vec::new()), world));
         };
-        let steps = self.plan_incoming(&mut Planner::new(&inventory), Some(claim.id));
+        let planned = self.plan_incoming(&mut Planner::new(&inventory));
+        let own = planned.iter().find(|(other, _)| other.id == claim.id);
+        let steps = own.map_or(Ok(Vec::new()), |(_, steps)| steps.clone());
         let steps = steps.map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
         let is_dry = self.supply.why_dry(&need.vswitches, world.now_ms).is_some();
         if is_dry && matches!(steps.first(), Some(Step::Create(..))) {
@@ -122,8 +124,31 @@ impl EniManagerState {
         let has_room = plan.is_some()
             || matches!(steps[..], [Step::Assign(index)] if inventory.details.get(index).is_some_and(|eni| eni.row.state == EniState::InUse));
         match plan {
+            Some(Plan::Assign { eni, .. }) if wanted.from == Source::Nowhere => {
+                let others = planned.iter().filter(|(other, its_steps)| {
+                    its_steps.as_ref() == Ok(&steps)
+                        && !self.supply.is_proposed(other.id)
+                        && matches!(world.view.standing(other), Standing::Nowhere)
+                        && world.view.claim_by_id(other.id).is_some_and(|now| {
+                            now == other && matches!(now.state, ClaimState::Held { .. })
+                        })
+                });
+                let batch = inventory.batch(claim, others.map(|(other, _)| &**other));
+                let addresses = batch
+                    .iter()
+                    .flat_map(|claim| claim.addresses.clone())
+                    .collect();
+                let claims = batch.iter().map(|claim| claim.id).collect();
+                self.begin_move(
+                    claims,
+                    self.node.id,
+                    Plan::Assign { eni, addresses },
+                    world,
+                    out,
+                );
+            }
             Some(plan) if wanted.from == Source::Nowhere => {
-                self.begin_move(claim.id, self.node.id, plan, world, out)
+                self.begin_move(vec![claim.id], self.node.id, plan, world, out)
             }
             Some(_)
                 if let Some(eni) = self.movable_eni(claim, need, &inventory.model.spec, world) =>
@@ -132,7 +157,7 @@ impl EniManagerState {
                     eni: eni.number,
                     holder,
                 };
-                self.begin_move(claim.id, self.node.id, plan, world, out);
+                self.begin_move(vec![claim.id], self.node.id, plan, world, out);
             }
             _ if has_room => self.take_off(wanted, world, out),
             _ => {}
@@ -215,22 +240,19 @@ impl EniManagerState {
             }
             _ => return,
         };
-        self.begin_move(claim.id, node, plan, world, out);
+        self.begin_move(vec![claim.id], node, plan, world, out);
     }
 
     /// Does nothing while a step of this claim is proposed, or just after the ledger has refused a job: an instant retry might never end.
     fn begin_move(
         &mut self,
-        claim: ClaimId,
+        claims: Vec<ClaimId>,
         node: NodeId,
         plan: Plan,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        let mut proposed = self.supply.proposed.values();
-        if self.supply.rests(world.now_ms)
-            || proposed.any(|one| matches!(one, Proposed::Move { claim: of, .. } if *of == claim))
-        {
+        if self.supply.rests(world.now_ms) || claims.iter().any(|id| self.supply.is_proposed(*id)) {
             return;
         }
         let eni = match plan {
@@ -239,7 +261,7 @@ impl EniManagerState {
             }
             _ => None,
         };
-        self.propose_job(Proposed::Move { claim, eni }, node, plan, out);
+        self.propose_job(Proposed::Move { claims, eni }, node, plan, out);
     }
 
     /// What the pod hears if its deadline comes first.
@@ -281,6 +303,10 @@ impl EniManagerState {
                 "is being moved from the deleted pod's ENI on node {}",
                 name(*node)
             ),
+            Source::Parked(on) if on.node == NO_NODE => {
+                "is being moved from a detached ENI; the pod gets it when the cloud has finished"
+                    .to_owned()
+            }
             Source::Parked(on) => format!(
                 "is being moved from node {}; the pod gets it when the cloud has finished",
                 name(on.node)

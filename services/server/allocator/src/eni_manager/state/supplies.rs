@@ -65,7 +65,7 @@ impl EniManagerState {
         let (wanted, surplus) = self.warm_target(inventory, expected.ordinary, world.now_ms);
         let mut planner = Planner::new(inventory);
         // Each ADD reports its own shortage.
-        let _ = self.plan_incoming(&mut planner, None);
+        self.plan_incoming(&mut planner);
         let mut waiting: Vec<&Need> = self.supply.waiting.values().collect();
         // Those with the fewest options first.
         waiting.sort_by_key(|need| (spec.takes_warm(need), need.vswitches.len(), *need));

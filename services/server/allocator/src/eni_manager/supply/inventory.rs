@@ -1,8 +1,10 @@
 //! The input of a plan: the model of the node's ENIs, and what else it takes to turn the model's steps into jobs.
 
 use crate::eni_model::{EniUsage, NodeEnis};
+use berth_domain::apply::JOB_ADDRESSES_MAX;
+use berth_domain::command::Plan;
 use berth_domain::id::VSwitchId;
-use berth_domain::row::Eni;
+use berth_domain::row::{Claim, Eni};
 use berth_domain::version::{ClusterVersion, INTEGRITY};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -50,6 +52,28 @@ pub(in crate::eni_manager) struct EniDetail {
 impl Inventory {
     pub fn enis(&self) -> impl Iterator<Item = (&EniUsage, &EniDetail)> + Clone {
         self.model.enis.iter().zip(&self.details)
+    }
+
+    /// The claims that one job assigns: the first, and as many others as a call takes. One refused address fails the whole call, so
+    /// a claim goes alone if it is lost, or after a refusal.
+    pub fn batch<'a>(
+        &self,
+        first: &'a Claim,
+        others: impl Iterator<Item = &'a Claim>,
+    ) -> Vec<&'a Claim> {
+        let most = if self.version < INTEGRITY
+            || first.lost.is_some()
+            || self.tight.contains(&first.vswitch)
+        {
+            1
+        } else if self.bulk.contains(&first.vswitch) {
+            Plan::ASSIGN_IPV4_MAX
+        } else {
+            JOB_ADDRESSES_MAX
+        };
+        let mut taken = BTreeSet::from([first.id]);
+        let others = others.filter(|claim| claim.lost.is_none() && taken.insert(claim.id));
+        [first].into_iter().chain(others).take(most).collect()
     }
 
     /// Whether a shared ENI that has to leave its node is kept, because it holds static addresses.
