@@ -72,7 +72,13 @@ impl Conductor {
             secondary: secondary.collect(),
             ipv6: self.ipv6(),
             delete_on_release: !self.setting.outlives,
-            description: format!("made by Berth, ENI {}", self.eni.number),
+            description: match self.eni.node {
+                row::NO_NODE => format!(
+                    "made by Berth, ENI {}; holds static addresses of pods, do not delete",
+                    self.eni.number
+                ),
+                _ => format!("made by Berth, ENI {}", self.eni.number),
+            },
             tags: self.tags(),
             token: self.token(),
         })

@@ -6,7 +6,7 @@ use crate::id::NodeId;
 use crate::ledger::{Ledger, nodes};
 use crate::outcome::Refusal;
 use crate::planted::{self, Planted};
-use crate::row::{AddressState, Phase, VSwitch};
+use crate::row::{AddressState, NO_NODE, Phase, VSwitch};
 use std::net::IpAddr;
 
 /// One address per family of the vSwitch, IPv4 first, both or none.
@@ -80,6 +80,7 @@ pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     let phase = Phase::of(located.state.as_ref());
     let node = |id: NodeId| match ledger.node(id) {
         Some(node) => format!("node {}", node.name),
+        None if id == NO_NODE => "a detached ENI that holds static addresses".into(),
         None => "a node that was removed".into(),
     };
     let holder = match located.state? {

@@ -199,16 +199,27 @@ fn obstacle(ledger: &Ledger, vswitch: &VSwitch, address: IpAddr) -> Option<Strin
 
 /// Free addresses of one family, from the vSwitch's end.
 pub fn free(ledger: &Ledger, vswitch: &VSwitch, family: Family, count: usize) -> Vec<IpAddr> {
-    let is_free = |at: &IpAddr| {
-        let phase = ledger.phase(*at);
-        in_range(vswitch, *at).is_ok() && matches!(phase, Phase::NeverUsed | Phase::Free)
-    };
-    let Some(subnet) = vswitch.subnet(family) else {
-        return Vec::new();
-    };
-    let (first, last) = subnet.span();
-    let looked = (first..=last).rev().take(LOOKS_MAX).map(address);
-    looked.filter(is_free).take(count).collect()
+    all_free(ledger, vswitch, family).take(count).collect()
+}
+
+/// The same, as far as a choice looks.
+pub fn all_free(
+    ledger: &Ledger,
+    vswitch: &VSwitch,
+    family: Family,
+) -> impl Iterator<Item = IpAddr> {
+    let spans = vswitch
+        .subnet(family)
+        .map(|subnet| subnet.span())
+        .into_iter();
+    let looked = spans
+        .flat_map(|(first, last)| (first..=last).rev())
+        .take(LOOKS_MAX)
+        .map(address);
+    looked.filter(|at| {
+        in_range(vswitch, *at).is_ok()
+            && matches!(ledger.phase(*at), Phase::NeverUsed | Phase::Free)
+    })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ mod granted;
 mod pod_networking;
 mod room;
 pub mod state;
-mod supply;
+pub(crate) mod supply;
 mod warm;
 mod work;
 

@@ -10,13 +10,17 @@ mod need;
 mod serve;
 mod shortage;
 
+pub(crate) use ledger::named_groups;
 pub use need::{AddressKind, ClaimRequirements, Need, Requirements, Settings};
 pub use serve::Step;
 pub use shortage::Shortage;
 
 use crate::capacity::InstanceTypes;
+use berth_domain::apply::DETACHED_ADDRESSES_MAX;
 use berth_domain::capacity::{NodeMode, Stack};
-use berth_domain::id::{EniNumber, NodeName, SecurityGroup, VSwitchId, Zone};
+use berth_domain::id::{
+    EniNumber, NodeName, NodePoolId, NodePoolName, SecurityGroup, VSwitchId, Zone,
+};
 use berth_domain::row::{Eni, EniKind, Node, NodePool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -137,6 +141,35 @@ impl NodeSpec {
                 || types
                     .may_join(instance_type, (pool.mode, Stack::Dual), true)
                     .is_ok(),
+        }
+    }
+
+    /// A stand-in for the node that detached ENIs lack. It has any number of slots, and its empty pool keeps nothing warm.
+    pub(crate) fn detached(groups: Vec<SecurityGroup>) -> Self {
+        let pool = NodePool {
+            id: NodePoolId(0),
+            name: NodePoolName::new("none").expect("plain"), // fixed text
+            mode: NodeMode::Shared,
+            vswitches: Vec::new(),
+            draining: Vec::new(),
+            choice: Default::default(),
+            security_groups: Vec::new(),
+            idle: Default::default(),
+            blocked: Vec::new(),
+            eni_tags: Vec::new(),
+            acceleration: false,
+            network_policy: false,
+            network_policy_exempt: false,
+        };
+        Self {
+            name: NodeName::new("none").expect("plain"), // fixed text
+            zone: Zone::new("").expect("may be empty"),  // fixed text
+            pool: Arc::new(pool),
+            pool_groups: groups,
+            eni_slots: u32::MAX,
+            addresses_per_eni: DETACHED_ADDRESSES_MAX,
+            member_slots: Some(0),
+            supports_ipv6: true,
         }
     }
 

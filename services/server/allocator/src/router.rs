@@ -25,6 +25,7 @@ pub(crate) use message::Observe;
 pub use message::{
     Admin, FactsUsable, NodeError, NodeGone, ObserveCloud, PutBack, Scheduled, Turn,
 };
+pub use parking::VacatePrimaries;
 
 use crate::capacity::InstanceTypes;
 use crate::cloud::{self, Provision};

@@ -14,6 +14,7 @@ mod own_address;
 mod ranges;
 mod recall;
 mod retry;
+mod spare_primary;
 mod take_back;
 mod unconfirmed;
 

@@ -3,6 +3,7 @@
 //! [`crate::eni_model`] decides where each pod goes. The pure [`Planner`] turns its steps into jobs, and [`Supply`] remembers what was begun.
 //! A *set* is one pod's addresses: one of each family that its vSwitch has.
 
+pub(crate) mod detached;
 mod grow;
 mod idle;
 mod inventory;
@@ -13,7 +14,7 @@ mod tests;
 
 pub(super) use grow::Planner;
 pub(super) use idle::{Counts, Idle};
-pub(super) use inventory::{EniDetail, Inventory};
+pub(super) use inventory::{EniDetail, Inventory, STUCK_MS, is_stuck, sets};
 pub(super) use shrink::{unused, yielded};
 
 use crate::eni_model::{Class, Need, NodeSpec};

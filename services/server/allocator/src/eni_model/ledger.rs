@@ -4,7 +4,7 @@ use super::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Settings, Status};
 use crate::capacity::InstanceTypes;
 use crate::term::{CloudLimits, LedgerView};
 use berth_domain::Ledger;
-use berth_domain::id::VSwitchId;
+use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Eni, EniState, Node, VSwitch};
 use berth_domain::version::ClusterVersion;
 use berth_domain::version::OWNERS;
@@ -38,6 +38,28 @@ impl NodeEnis {
             spec,
         })
     }
+}
+
+/// Each list of security groups that a setting names. Those of this vSwitch's pools come first.
+pub(crate) fn named_groups(
+    ledger: &Ledger,
+    vswitch: VSwitchId,
+) -> impl Iterator<Item = &[SecurityGroup]> {
+    let mut pools: Vec<_> = ledger.node_pools().collect();
+    pools.sort_by_key(|pool| !pool.vswitches.contains(&vswitch));
+    (pools.into_iter().map(|pool| &pool.security_groups[..]))
+        .chain(
+            ledger
+                .nodes()
+                .filter_map(|node| Some(ledger.pool_of(node)?.groups_of(node))),
+        )
+        .chain(
+            ledger
+                .pod_networkings()
+                .map(|rule| &rule.spec.security_groups[..]),
+        )
+        .chain(ledger.claims().map(|claim| &claim.security_groups[..]))
+        .filter(|groups| !groups.is_empty())
 }
 
 fn usage(ledger: &Ledger, row: &Eni, spec: &NodeSpec, limits: &CloudLimits) -> EniUsage {

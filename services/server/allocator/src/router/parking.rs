@@ -1,31 +1,40 @@
-//! Keeps idle static addresses on detached ENIs: it decides when a claim is due, and proposes what [`plan`] says.
-
-mod plan;
+//! Keeps idle static addresses on detached ENIs: it decides when a claim is due, and proposes what [`detached`] says.
 
 use super::Router;
+use crate::eni_manager::supply::detached::{self, Demand};
 use crate::term::Scope;
 use berth_actors::{Context, Handler, Reply, Unanswered};
-use berth_domain::command::{BeginJob, Command};
+use berth_domain::address::AddressRange;
+use berth_domain::command::{BeginJob, Command, Plan};
 use berth_domain::id::ClaimId;
 use berth_domain::row::{EniState, NO_NODE};
 use berthd_replica::journal::Committed;
 use berthd_replica::planted::{self, Planted};
-use plan::{Demand, Planned};
 use std::collections::BTreeMap;
 
 /// A pod that changes nodes, or comes with its claim, is there by then. It is also the pause between two tries.
 const PARK_AFTER_MS: u64 = 5_000;
+/// How long wanted addresses stay clear for the command that was refused.
+const WANTED_MS: u64 = 1_800_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Parking {
     /// When each claim whose address is on no ENI is due; monotonic.
     due_ms: BTreeMap<ClaimId, u64>,
-    is_planning: bool,
+    /// Each with its monotonic end.
+    wanted: Vec<(AddressRange, u64)>,
+    /// The plan that is being made, or its proposals that are not answered yet. The next plan must see their jobs.
+    under_way: usize,
 }
+
+/// An administrator wants these addresses, so detached ENIs that have one as their spare primary address are replaced.
+#[derive(Debug)]
+pub struct VacatePrimaries(pub Vec<AddressRange>);
 
 pub(super) struct Plans {
     term: u64,
-    plans: Vec<Planned>,
+    /// Each with the claims that it parks.
+    plans: Vec<(Plan, Vec<ClaimId>)>,
 }
 
 impl Router {
@@ -35,7 +44,7 @@ impl Router {
         let Some(leading) = self.leading() else {
             return;
         };
-        if !leading.term.makes_enis.get() || leading.housekeeping.parking.is_planning {
+        if !leading.term.makes_enis.get() || leading.housekeeping.parking.under_way > 0 {
             return;
         }
         if planted::has(Planted::NeverParked) {
@@ -43,13 +52,23 @@ impl Router {
         }
         let view = leading.term.view.borrow();
         let before = std::mem::take(&mut leading.housekeeping.parking.due_ms);
+        let wanted = &mut leading.housekeeping.parking.wanted;
+        wanted.retain(|(_, until_ms)| now_ms < *until_ms);
         let mut demand = Demand {
+            now_ms,
+            wanted: wanted.iter().map(|(range, _)| *range).collect(),
             ledger_ms: leading.term.clock.ledger_ms(now_ms),
             ..Demand::default()
         };
         for claim in view.exposed() {
             let next_ms = now_ms + PARK_AFTER_MS;
-            let mut due_ms = before.get(&claim.id).copied().unwrap_or(next_ms);
+            // No pod comes for a claim that only changes its detached ENI.
+            let first_ms = if demand.wanted.is_empty() {
+                next_ms
+            } else {
+                now_ms
+            };
+            let mut due_ms = before.get(&claim.id).copied().unwrap_or(first_ms);
             let is_awaited = leading.term.watchers.borrow().contains_key(&claim.name);
             let pair = Scope::Pair(NO_NODE, claim.vswitch);
             let rests = leading.term.troubles.borrow().rests(pair, now_ms).is_some();
@@ -70,16 +89,29 @@ impl Router {
         if demand.due.is_empty() && view.enis().all(|eni| eni.state != EniState::Kept) {
             return;
         }
-        leading.housekeeping.parking.is_planning = true;
-        let errors = errors.clone();
+        leading.housekeeping.parking.under_way = 1;
+        demand.errors = errors.clone();
         let term = leading.term.number;
-        let reply = Reply::call(move |plans: Result<Vec<Planned>, Unanswered>| {
+        let reply = Reply::call(move |plans: Result<_, Unanswered>| {
             let plans = plans.unwrap_or_default();
             address.deliver(Plans { term, plans });
         });
         let ledger = &leading.term.ledger;
         ledger.read_frozen(reply, move |ledger, _| {
-            plan::plan(ledger, &demand, &errors, now_ms)
+            let with_claims = |plan: Plan| {
+                let brought = match &plan {
+                    Plan::Assign { addresses, .. } | Plan::CreateEni { addresses, .. } => {
+                        &addresses[..]
+                    }
+                    _ => &[],
+                };
+                let claims = brought
+                    .iter()
+                    .filter_map(|at| Some(ledger.claim_with(*at)?.id))
+                    .collect();
+                (plan, claims)
+            };
+            Vec::from_iter(detached::plan(ledger, &demand).into_iter().map(with_claims))
         });
     }
 }
@@ -89,16 +121,37 @@ impl Handler<Plans> for Router {
         let Some(leading) = self.leading().filter(|leading| leading.term.number == term) else {
             return;
         };
-        leading.housekeeping.parking.is_planning = false;
-        for Planned { claim, plan } in plans {
-            if let Some(claim) = claim {
+        let under_way = &mut leading.housekeeping.parking.under_way;
+        *under_way = under_way.saturating_sub(1) + plans.len();
+        for (plan, claims) in plans {
+            for claim in claims {
                 let due_ms = context.now_ms() + PARK_AFTER_MS;
                 leading.housekeeping.parking.due_ms.insert(claim, due_ms);
             }
             // The next plan repeats what did not work.
-            let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
+            let address = context.address();
+            let reply = Reply::call(move |_: Result<Committed, Unanswered>| {
+                address.deliver(Plans {
+                    term,
+                    plans: Vec::new(),
+                })
+            });
             let node = NO_NODE;
             leading.propose(Command::BeginJob(BeginJob { node, plan }), reply);
+        }
+    }
+}
+
+impl Handler<VacatePrimaries> for Router {
+    fn handle(&mut self, VacatePrimaries(ranges): VacatePrimaries, context: &mut Context<Self>) {
+        if let Some(leading) = self.leading() {
+            let wanted = &mut leading.housekeeping.parking.wanted;
+            wanted.retain(|(range, _)| !ranges.contains(range));
+            wanted.extend(
+                ranges
+                    .into_iter()
+                    .map(|range| (range, context.now_ms() + WANTED_MS)),
+            );
         }
     }
 }

@@ -273,6 +273,11 @@ impl CloudErrors {
         self.rests.contains_key(&what)
     }
 
+    /// Whether the cloud has refused the node addresses of this vSwitch. A single address may still succeed.
+    pub(crate) fn is_tight(&self, node: NodeId, vswitch: VSwitchId) -> bool {
+        self.was_refused(Scope::VSwitch(vswitch)) || self.was_refused(Scope::Pair(node, vswitch))
+    }
+
     /// Whether the last try to park a static address has failed for a cause that concerns them all.
     pub(crate) fn is_parking_refused(&self) -> bool {
         self.was_refused(Scope::Enis(NO_NODE)) || self.was_refused(Scope::Node(NO_NODE))

@@ -80,7 +80,10 @@ impl AdmissionGate {
         let mut kept = Vec::new();
         let mut tries = 0;
         loop {
-            let answer = self.propose_cleared(proposal.clone(), timeout_ms).await?;
+            let mut answer = self.propose_cleared(proposal.clone(), timeout_ms).await?;
+            if let Err(refusal) = &mut answer.result {
+                self.vacate_primaries(&proposal.command, refusal).await?;
+            }
             tries += 1;
             let (address, state) = match answer.result {
                 Err(Refusal::AddressInUse { address, state, .. })

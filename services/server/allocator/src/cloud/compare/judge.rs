@@ -2,15 +2,16 @@
 
 use super::adoption::{Adoptions, adoptions};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
+use crate::eni_model::named_groups;
 use crate::term::{Drift, Flaw};
 use berth_cloud::conductor::TAG_JOB;
 use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
-use berth_domain::id::{EniNumber, JobId, Revision, SecurityGroup};
-use berth_domain::row::{AddressState, Allocation, Eni, EniState, Node};
-use std::collections::BTreeMap;
+use berth_domain::id::{EniNumber, JobId, Revision, SecurityGroup, VSwitchId};
+use berth_domain::row::{AddressState, Allocation, Eni, EniState, NO_NODE, Node};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -33,6 +34,8 @@ pub struct Judged {
     pub needed: Vec<IpAddr>,
     /// ENIs that have their pool's security groups, although their rows do not say so.
     pub regrouped: Vec<(EniNumber, Vec<SecurityGroup>)>,
+    /// New security groups for detached ENIs that would keep a retired group from being deleted.
+    pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     pub harms: Vec<Harm>,
     /// The security groups of rules and claims, which the inventory is to read.
     pub own_groups: Vec<SecurityGroup>,
@@ -69,6 +72,7 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
         }
         judged.own_groups.push(id);
     }
+    judged.detached_groups = detached_groups(ledger, &judged.drift);
     for eni in ledger
         .enis()
         .filter(|eni| !is_worked_on(ledger, audit, eni))
@@ -93,7 +97,10 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
         if eni.state == EniState::InUse && there.is_some_and(is_mortal) {
             judged.to_retain.push(eni.number);
         }
-        let wanted = wanted_groups(ledger, eni);
+        let wanted = judged
+            .detached_groups
+            .get(&eni.number)
+            .map_or(wanted_groups(ledger, eni), Vec::as_slice);
         if wanted != eni.security_groups && there.is_some_and(|there| has_groups(there, wanted)) {
             judged.regrouped.push((eni.number, wanted.to_vec()));
         }
@@ -105,6 +112,23 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
         !judged.adoptions.commands.iter().any(adopts_it)
     });
     judged
+}
+
+fn detached_groups(ledger: &Ledger, drift: &Drift) -> BTreeMap<EniNumber, Vec<SecurityGroup>> {
+    let named: BTreeSet<_> = named_groups(ledger, VSwitchId(0)).flatten().collect();
+    let is_usable =
+        |groups: &&[SecurityGroup]| groups.iter().all(|id| !drift.groups.contains_key(id));
+    let retired = ledger
+        .enis_of(NO_NODE)
+        .filter(|eni| !eni.security_groups.iter().all(|id| named.contains(id)));
+    retired
+        .filter_map(|eni| {
+            Some((
+                eni.number,
+                named_groups(ledger, eni.vswitch).find(is_usable)?.to_vec(),
+            ))
+        })
+        .collect()
 }
 
 // === impl Judged ===

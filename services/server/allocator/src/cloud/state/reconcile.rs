@@ -10,7 +10,7 @@ use berth_cloud::call::Attachment;
 use berth_cloud::conductor::SETTLE_MS;
 use berth_domain::command::{BeginJob, Command, NoteCloud, Plan};
 use berth_domain::id::JobId;
-use berth_domain::row::{Change, EniState, Job, NO_NODE, NodePool};
+use berth_domain::row::{Change, Job, NO_NODE, NodePool};
 use std::sync::Arc;
 
 /// Between two audits while `berthctl cloud release` waits for them.
@@ -177,6 +177,9 @@ impl CloudState {
                 out,
             );
         }
+        self.repairs
+            .detached_groups
+            .clone_from(&judged.detached_groups);
         self.regroup_all(None);
         self.identify(out);
         self.watch_groups(&judged.own_groups);
@@ -189,8 +192,10 @@ impl CloudState {
                 .iter()
                 .map(|eni| begin(Plan::KeepEni { eni: *eni })),
         );
-        if self.cluster_row.is_released {
-            self.release(now_ms, troubles, out);
+        if self.cluster_row.is_released
+            && self.audits.last().is_some_and(|(_, enis)| !enis.is_empty())
+        {
+            self.audits.hasten(now_ms + RELEASING_EVERY_MS);
         }
         self.send(now_ms, troubles, out);
     }
@@ -205,23 +210,6 @@ impl CloudState {
         }
         if adoptions.is_pending {
             self.audits.hasten(now_ms + SETTLE_MS);
-        }
-    }
-
-    /// Deletes the ENIs that are on no node; the nodes' actors delete the others.
-    fn release(&mut self, now_ms: u64, troubles: &CloudErrors, out: &mut Vec<Effect>) {
-        let kept = self
-            .enis
-            .values()
-            .filter(|eni| eni.state == EniState::Kept && !troubles.is_left_alone(eni.number));
-        out.extend(kept.map(|eni| {
-            begin(Plan::DeleteEni {
-                eni: eni.number,
-                trunk_too: true,
-            })
-        }));
-        if self.audits.last().is_some_and(|(_, enis)| !enis.is_empty()) {
-            self.audits.hasten(now_ms + RELEASING_EVERY_MS);
         }
     }
 

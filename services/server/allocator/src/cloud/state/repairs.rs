@@ -35,6 +35,8 @@ pub(super) struct Repairs {
     due: BTreeMap<(EniNumber, Repair), u64>,
     /// One call per ENI at a time, so that an older one cannot overtake a newer one.
     out: BTreeMap<EniNumber, Repair>,
+    /// See [`crate::cloud::compare::Judged::detached_groups`].
+    pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     /// ENIs whose tag this leader has tried to give the uid.
     pub marked: BTreeSet<EniNumber>,
     /// ENIs for which this leader has wanted [`Repair::Retain`].
@@ -71,8 +73,14 @@ fn passes(cause: Cause) -> bool {
 // === impl CloudState ===
 
 impl CloudState {
-    /// The pool's security groups, if the ENI's row has others.
+    /// The security groups that the ENI should have, if its row has others.
     fn new_groups(&self, eni: &Eni) -> Option<Vec<SecurityGroup>> {
+        if eni.state == EniState::Kept {
+            let wanted = self.repairs.detached_groups.get(&eni.number);
+            return wanted
+                .filter(|groups| **groups != eni.security_groups)
+                .cloned();
+        }
         let wanted = self.pool(eni.node)?.groups_of(self.nodes.get(&eni.node)?);
         let follows_pool = eni.follows_pool() && eni.state == EniState::InUse;
         (follows_pool && !wanted.is_empty() && wanted != eni.security_groups)

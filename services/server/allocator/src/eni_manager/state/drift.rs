@@ -162,7 +162,7 @@ impl EniManagerState {
             || is_open && is_outdated && self.has_parked_add()
         {
             usage.status = Status::Closed;
-            eni.is_broken = !self.carries_members(row);
+            eni.is_dispensable = !self.carries_members(row);
         } else if is_open && (is_outdated || troubles.bad_vswitch(row.vswitch).is_some()) {
             // A mistake in the settings may leave no other ENI to park static addresses on.
             usage.status = if usage.parked > 0 {
@@ -223,39 +223,9 @@ impl EniManagerState {
         out: &mut Vec<Effect>,
     ) {
         for (usage, eni) in inventory.enis() {
-            let has_job = self
-                .supply
-                .jobs
-                .values()
-                .any(|job| job.eni == eni.row.number);
-            if eni.is_ready
-                && !has_job
-                && usage.pods + usage.pending == 0
-                && !self.carries_members(&eni.row)
-            {
+            if eni.is_deletable(usage) && !self.carries_members(&eni.row) {
                 self.act(Action::Delete(eni.row.number), world, out);
             }
         }
     }
-}
-
-/// Takes the addresses with an EIP out of an ENI's warm ones, each with an IPv6 partner, and counts them. They keep their places as a
-/// pod's do, because the cloud does not say what an unassign does to an EIP.
-pub(super) fn set_eips_aside(
-    warm: &mut Vec<IpAddr>,
-    troubles: &CloudErrors,
-    world: World<'_>,
-) -> u32 {
-    if world.view.cluster_row().is_released {
-        return 0;
-    }
-    let count = warm
-        .extract_if(.., |at| troubles.eips.contains_key(at))
-        .count();
-    for _ in 0..count {
-        if let Some(partner) = warm.iter().rposition(IpAddr::is_ipv6) {
-            warm.remove(partner);
-        }
-    }
-    count as u32
 }

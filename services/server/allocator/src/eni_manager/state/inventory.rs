@@ -1,19 +1,18 @@
 //! Builds the model of the node's ENIs from the actor's state, which also knows what is not in the ledger yet.
 
 use super::{CloudWorld, EniManagerState, World};
-use crate::eni_manager::supply::{Action, CREATES_MAX, EniDetail, Intent, Inventory, Proposed};
+use crate::eni_manager::supply::{
+    Action, CREATES_MAX, EniDetail, Intent, Inventory, Proposed, is_stuck, sets,
+};
 use crate::eni_model::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Status};
 use crate::term::{Flaw, Scope};
 use berth_cloud::budget::Level;
-use berth_domain::row::{Eni, EniKind, EniState, Job, Step, Work};
+use berth_domain::row::{Eni, EniKind, EniState};
 use berth_domain::version::LIFE_CYCLE;
 use berth_domain::version::OWNERS;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A step that has not ended by then is not counted on any more: an attach takes 2 to 5 s.
-pub(super) const STUCK_MS: u64 = 20_000;
 /// Added to each vSwitch's count. That lags, so it may rank the vSwitches, but only the IpAllocator's answer shows that one is exhausted.
 const PLENTY: u64 = 1 << 32;
 
@@ -71,8 +70,7 @@ impl EniManagerState {
             };
             inventory.model.free.insert(id, free);
             inventory.dry.extend(is_dry.then_some(id));
-            let is_tight = cloud.troubles.was_refused(Scope::VSwitch(id))
-                || cloud.troubles.was_refused(Scope::Pair(self.node.id, id));
+            let is_tight = cloud.troubles.is_tight(self.node.id, id);
             inventory.tight.extend(is_tight.then_some(id));
             inventory
                 .bulk
@@ -95,16 +93,17 @@ impl EniManagerState {
             .standing_on(self.node.id)
             .filter(|(_, on)| Some(*on) == id);
         let mut eni = EniDetail {
-            row: Arc::clone(row),
             warm: id.map(|id| stock.warm_on(id)).unwrap_or_default(),
             parked: parked.map(|(claim, _)| claim.addresses.clone()).collect(),
-            missing: cloud.troubles.drift.missing_on(row.number).collect(),
-            left: Vec::new(),
-            is_ready: row.state == EniState::InUse,
-            is_broken: false,
             is_old: self.supply.is_old(row.number, world.now_ms),
+            ..EniDetail::new(row, cloud.troubles)
         };
-        let with_eips = super::drift::set_eips_aside(&mut eni.warm, cloud.troubles, world);
+        let is_released = world.view.cluster_row().is_released;
+        let with_eips = if is_released {
+            0
+        } else {
+            eni.set_eips_aside(cloud.troubles)
+        };
         let mut usage = EniUsage {
             number: Some(row.number),
             pods: with_eips,
@@ -140,44 +139,14 @@ impl EniManagerState {
             .cloud_gate()
             .may_change(row.node, Some(row.number));
         self.count_jobs(&mut usage, &mut eni, world);
-        let itself = Scope::Eni(self.node.id, row.number);
-        if cloud.troubles.was_refused(itself) {
-            // After the pause one more address is tried.
-            let more = u32::from(cloud.troubles.rests(itself, world.now_ms).is_none());
-            usage.limit = Some(spec.addresses_per_eni.min(usage.load() + more));
-        }
+        usage.limit = eni.limit(&usage, spec, cloud.troubles, world.now_ms);
         (usage, eni)
     }
 
     fn count_jobs(&self, usage: &mut EniUsage, eni: &mut EniDetail, world: World<'_>) {
         let number = eni.row.number;
         for job in self.supply.jobs.values().filter(|job| job.eni == number) {
-            let is_stuck = is_stuck(job, world);
-            let brings = !is_stuck
-                && matches!(
-                    job.step,
-                    Step::Create
-                        | Step::Attach
-                        | Step::AwaitAttached
-                        | Step::AssignIpv4
-                        | Step::AssignIpv6
-                );
-            let sets = sets(&job.addresses);
-            match eni.row.state {
-                EniState::Leaving if is_stuck => usage.status = Status::Stuck,
-                EniState::Leaving => {}
-                // A call in doubt may keep these places for a quarter of an hour.
-                EniState::InUse if is_stuck => usage.pods += sets,
-                _ if job.claim.is_some() && job.work.brings() => usage.pods += sets,
-                _ if brings => usage.warm += sets,
-                _ => usage.pending += sets,
-            }
-            eni.left.extend(&job.left);
-            eni.is_ready &= match job.work {
-                Work::Assign => !brings,
-                Work::Unassign => job.step == Step::AwaitUnassigned,
-                Work::CreateEni | Work::DeleteEni | Work::MoveEni => false,
-            };
+            eni.count_job(usage, job, world.ledger_ms());
         }
         for proposed in self
             .supply
@@ -213,7 +182,7 @@ impl EniManagerState {
             .filter(|job| job.node != self.node.id);
         let leaving = moves.filter_map(|job| {
             let row = world.view.enis().find(|row| row.number == job.eni)?;
-            let status = if is_stuck(job, world) {
+            let status = if is_stuck(job, world.ledger_ms()) {
                 Status::Stuck
             } else {
                 Status::Closed
@@ -248,14 +217,4 @@ impl EniManagerState {
             0
         }
     }
-}
-
-pub(super) fn is_stuck(job: &Job, world: World<'_>) -> bool {
-    world.ledger_ms() >= job.step_since_ms + STUCK_MS
-}
-
-/// How many places of an ENI these addresses take.
-fn sets(addresses: &[IpAddr]) -> u32 {
-    let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
-    ipv4.max(addresses.len() - ipv4) as u32
 }

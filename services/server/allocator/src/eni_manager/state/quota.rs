@@ -1,7 +1,7 @@
 //! At the account's ENI quota, ENIs that carry no pod make room for pods that wait, on whichever node.
 
-use super::inventory::is_stuck;
 use super::{CloudWorld, Effect, EniManagerState, World};
+use crate::eni_manager::supply::is_stuck;
 use crate::eni_manager::supply::{self, Action, CREATES_MAX};
 use berth_domain::id::NodeId;
 use berth_domain::row::Work;
@@ -27,7 +27,7 @@ impl EniManagerState {
         let going = world
             .view
             .jobs()
-            .filter(|job| job.work == Work::DeleteEni && !is_stuck(job, world));
+            .filter(|job| job.work == Work::DeleteEni && !is_stuck(job, world.ledger_ms()));
         let count = needed.min(CREATES_MAX).saturating_sub(going.count()) as u32; // at most CREATES_MAX
         if needed > 0 {
             self.supply.room_asked_ms = reached_ms;

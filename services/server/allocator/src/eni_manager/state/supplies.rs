@@ -1,9 +1,8 @@
 //! Plans for a node in a pool, and begins the jobs.
 
-use super::inventory::STUCK_MS;
 use super::{Asked, CloudWorld, Effect, EniManagerState, Tag, World};
 use crate::eni_manager::pod_networking;
-use crate::eni_manager::supply::{self, Action, Counts, Inventory, Planner, Proposed};
+use crate::eni_manager::supply::{self, Action, Counts, Inventory, Planner, Proposed, STUCK_MS};
 use crate::eni_manager::work::Work;
 use crate::eni_model::{Need, NodeSpec, Requirements, Status};
 use crate::term::message::{Grant, Purpose, Urgent};

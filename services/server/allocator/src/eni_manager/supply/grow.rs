@@ -64,6 +64,12 @@ impl<'a> Planner<'a> {
         if here.is_some_and(|eni| self.model.unpark(need, eni.row.number)) {
             return Ok(Vec::new());
         }
+        self.arriving(need, addresses)
+    }
+
+    /// The same for addresses that cannot stay where they are.
+    pub fn arriving(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
+        let details = &self.inventory.details;
         let mut barred = Vec::new();
         for (index, eni) in self.model.enis.iter_mut().enumerate().take(details.len()) {
             if eni.status == Status::Open

@@ -144,7 +144,7 @@ fn is_unused(usage: &EniUsage) -> bool {
 }
 
 fn may_go(eni: &EniDetail) -> bool {
-    eni.is_broken || eni.is_old && eni.row.kind != EniKind::Trunk
+    eni.is_dispensable || eni.is_old && eni.row.kind != EniKind::Trunk
 }
 
 /// Up to so many warm sets, so that the families stay in pairs. The last ones go, because pods get the first.

@@ -62,7 +62,7 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
             missing: Vec::new(),
             left: Vec::new(),
             is_ready: true,
-            is_broken: false,
+            is_dispensable: false,
             is_old: true,
         });
     }
