@@ -1,5 +1,6 @@
 //! `berthctl claim create`
 
+use berth_client::output::note;
 use berth_proto::v1;
 use clap::Args;
 
@@ -74,6 +75,42 @@ impl Create {
             .description
             .of_claim(session, made, &self.change)
             .await?;
+        warn_of_new_address(session, &made).await;
         Ok(Box::new(made))
+    }
+}
+
+/// Warns if the claim's pod runs with another address. The claim exists by now, so a failed look is no error.
+async fn warn_of_new_address(session: &Session, claim: &v1::Claim) {
+    if claim.pod.is_empty() || !claim.holder.is_empty() {
+        return;
+    }
+    let request = v1::ListAllocationsRequest {
+        namespace: claim.namespace.clone(),
+        pod: claim.pod.clone(),
+        vswitch: claim.vswitch.clone(),
+        ..Default::default()
+    };
+    let Ok(listed) = session.client().list_allocations(request).await else {
+        return;
+    };
+    let is_its = |row: &&v1::Allocation| {
+        row.claim.is_empty()
+            && row
+                .attachment
+                .as_ref()
+                .is_some_and(|key| key.cluster == claim.cluster)
+    };
+    if let Some(running) = listed.allocations.iter().find(is_its) {
+        let hint = if running.eni.is_empty() {
+            ""
+        } else {
+            "; a shared ENI's primary address cannot become static"
+        };
+        note(&format!(
+            "warning: the running pod has {}, and gets {} when it is re-created{hint}",
+            running.addresses.join(", "),
+            claim.addresses.join(", ")
+        ));
     }
 }
