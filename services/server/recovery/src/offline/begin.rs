@@ -7,7 +7,7 @@ use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersio
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterId, ClusterName, Principal, Reason, RequestId};
 use berth_domain::row::RecoveryKind;
-use berth_domain::version::AUDIT;
+use berth_domain::version::INTEGRITY;
 use berth_raft::start::{BOOTSTRAP_INDEX, found};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
@@ -87,9 +87,9 @@ pub fn recover_ledger(
         command,
     };
     let mut proposals = Vec::new();
-    if ledger.version() < AUDIT {
-        // The new cluster's only member is this program, and the nodes' reports need this version.
-        let to = AUDIT;
+    if ledger.version() < INTEGRITY {
+        // The new cluster's only member is this program, and the nodes' reports, the repairs and the cloud's gate need this version.
+        let to = INTEGRITY;
         proposals.push(proposal(Command::SetClusterVersion(SetClusterVersion {
             to,
         })));
