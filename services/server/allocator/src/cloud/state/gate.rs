@@ -81,7 +81,8 @@ impl CloudState {
             .collect()
     }
 
-    /// The instances that had ENIs of this cluster at the last audit, and have not reported.
+    /// The instances that had ENIs of this cluster at the last audit, and have not reported. ENIs that it has made since the
+    /// recovery do not count.
     fn unreported_carriers(&self) -> BTreeSet<&InstanceId> {
         let uid = format!(".{:016x}", self.cluster_row.uid);
         // Another restore of the same cluster tags its ENIs with its own id, and with this uid.
@@ -90,7 +91,15 @@ impl CloudState {
                 .get(TAG_CLUSTER)
                 .is_some_and(|tag| tag.ends_with(&uid))
         });
+        let newer = self
+            .enis
+            .values()
+            .filter(|row| !self.gate.inherits(row.number));
+        let newer: BTreeSet<_> = newer
+            .filter_map(|row| Some(row.id.as_ref()?.as_str()))
+            .collect();
         let own = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
+        let own = own.filter(|eni| !newer.contains(eni.id.as_str()));
         let reported = self.reported_instances();
         let carriers = own
             .chain(siblings)

@@ -162,11 +162,22 @@ fn a_twins_eni_is_never_touched() {
         unknown_nodes: false,
     };
     apply(&mut ledger, Command::Recover(restore), 3);
-    assert_eq!(owners.map(|owner| goes(&ledger, owner, None)), [false; 3]);
     let mut made = orphan(EniStatus::Available);
     made.tags = tags_of_cluster(&ledger.cloud_owner());
     made.tags
         .insert(TAG_JOB.into(), JobId::of(ledger.revision(), 0).to_string());
+    assert!(
+        changed_at(&made, &ledger, 1_000_000).is_none(),
+        "the gate is closed"
+    );
+    let to = berth_domain::version::INTEGRITY;
+    apply(
+        &mut ledger,
+        Command::SetClusterVersion(SetClusterVersion { to }),
+        4,
+    );
+    apply(&mut ledger, Command::NoteCloud(NoteCloud::TakeOver), 4);
+    assert_eq!(owners.map(|owner| goes(&ledger, owner, None)), [false; 3]);
     assert!(changed_at(&made, &ledger, 1_000_000).is_some());
 }
 

@@ -19,6 +19,7 @@ fn eni(number: u64) -> Eni {
         primary: [10, 0, 0, number as u8].into(),
         state: EniState::InUse,
         late_detach: None,
+        last_instance: None,
         planned_at_ms: None,
         has_own_groups: false,
         vlan: None,
