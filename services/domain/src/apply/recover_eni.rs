@@ -7,7 +7,8 @@ use crate::address::Family;
 use crate::command::AdoptEni;
 use crate::outcome::{Outcome, Refusal};
 use crate::planted::{self, Planted};
-use crate::row::{AddressState, Allocation, Change, Claim, Eni, NO_NODE, OnEni};
+use crate::row::{AddressState, Allocation, Change, Claim, Eni, Job, NO_NODE, OnEni, Step};
+use crate::version::INTEGRITY;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
         on_it.insert(address);
     }
     check_room(context, command, &row, &on_it)?;
+    changes.extend(relieved_jobs(context, &changes));
     changes.extend(found_claims(context, &changes));
     if before.is_none_or(|before| **before != row) {
         let change = Change::Eni {
@@ -73,10 +75,13 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
     let Some(before) = before else {
         return adopt_eni::new_row(context, command, vswitch);
     };
+    let stays = context.ledger.node(before.node).map(|node| &node.name) == command.node.as_ref();
+    let only_waits =
+        |job: &Job| stays && job.yields_to_deletion() && context.ledger.version() >= INTEGRITY;
     if let Some(job) = context
         .ledger
         .jobs_of(before.node)
-        .find(|job| job.eni == before.number)
+        .find(|job| job.eni == before.number && !only_waits(job))
     {
         return Err(in_use(
             command,
@@ -87,7 +92,7 @@ fn row(context: &Context, command: &AdoptEni, before: Option<&Arc<Eni>>) -> Resu
         vlan: command.vlan,
         ..(**before).clone()
     };
-    if context.ledger.node(row.node).map(|node| &node.name) != command.node.as_ref() {
+    if !stays {
         recovering::has_reported(context, row.node)?;
         let moved = adopt_eni::new_row(context, command, vswitch)?;
         row.node = moved.node;
@@ -110,14 +115,29 @@ fn place(
     }
     given::in_range(&context.vswitch(row.vswitch)?.row, address)?;
     let before = ledger.address_state(address);
+    let held = |claim| AddressState::Held {
+        claim,
+        on: Some(OnEni {
+            node: row.node,
+            eni: command.id.clone(),
+        }),
+    };
     let after = match &before {
-        Some(AddressState::Held { claim, .. }) => AddressState::Held {
-            claim: *claim,
-            on: Some(OnEni {
-                node: row.node,
-                eni: command.id.clone(),
-            }),
-        },
+        Some(AddressState::Held { claim, .. }) => held(*claim),
+        // The cloud refuses that assign for as long as this ENI has the address.
+        Some(AddressState::Reserved { job, .. })
+            if let Some(claim) = ledger.claim_with(address)
+                && claim
+                    .addresses
+                    .iter()
+                    .all(|at| command.addresses.contains(at))
+                && ledger
+                    .job(*job)
+                    .is_some_and(|job| job.step == Step::AssignIpv4)
+                && ledger.version() >= INTEGRITY =>
+        {
+            held(claim.id)
+        }
         // No pod sends from a detached ENI.
         None | Some(AddressState::Free { .. } | AddressState::Foreign) if row.node == NO_NODE => {
             AddressState::Idle {
@@ -183,6 +203,29 @@ fn check_room(
         }
     }
     Ok(())
+}
+
+/// The jobs that were assigning these addresses go on without them, under a new token, or end.
+fn relieved_jobs(context: &Context, changes: &[Change]) -> Vec<Change> {
+    let is_placed = |at: &IpAddr| {
+        changes.iter().any(|change| matches!(change, Change::Address { address, before: Some(AddressState::Reserved { .. }), .. } if address == at))
+    };
+    let relieved = |job: &Arc<Job>| {
+        let mut after = (**job).clone();
+        after.addresses.retain(|at| !is_placed(at));
+        after.attempt += 1;
+        Change::Job {
+            id: job.id,
+            before: Some(job.clone()),
+            after: (!after.addresses.is_empty()).then(|| Arc::new(after)),
+        }
+    };
+    context
+        .ledger
+        .jobs()
+        .filter(|job| job.addresses.iter().any(is_placed))
+        .map(relieved)
+        .collect()
 }
 
 /// Claims that counted as lost, because their address was on this ENI.

@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::invariant::steps_allowed;
 use crate::outcome::Refusal;
 use crate::row::{AddressState, EniKind, EniState, NO_NODE, OnEni, Policy, RecoveryKind};
-use crate::version::{LIFE_CYCLE, OWNERS};
+use crate::version::{INTEGRITY, LIFE_CYCLE, OWNERS};
 
 const PRIMARY: &str = "10.2.0.5";
 const PODS: &str = "10.2.0.6";
@@ -191,4 +191,34 @@ fn a_detached_eni_is_kept_for_its_claims() {
             eni: Some(eni)
         })
     );
+}
+
+/// Promise: an adoption ends an assign of a claim's address that the ENI has, which could never succeed. The control: version 9 waits.
+#[test]
+fn an_adoption_ends_a_hopeless_assign() {
+    let mut cloud = restored();
+    cloud.world.raise(OWNERS);
+    cloud.node = NO_NODE;
+    let create = cloud.begin(cloud.create(&["10.2.0.99"]));
+    let eni = cloud.job(create).eni;
+    let made = Report::Created {
+        eni: name("eni-2", EniId::new),
+        mac: name("00:16:3e:00:00:02", MacAddress::new),
+        addresses: vec![ip("10.2.0.99")],
+    };
+    cloud.through(create, [made]);
+    let assign = cloud.begin(Plan::Assign {
+        eni,
+        addresses: vec![ip(CLAIMS)],
+    });
+    cloud.through(assign, [Report::Unknown]);
+    let adoption = shown(&cloud, Some("worker-5"), &[PRIMARY, PODS, CLAIMS]);
+    cloud.world.refused(adoption.clone());
+    cloud.world.raise(INTEGRITY);
+    cloud.world.done(adoption);
+    assert_eq!(cloud.world.ledger.jobs().count(), 0);
+    assert!(matches!(
+        cloud.world.state(CLAIMS),
+        Some(AddressState::Held { on: Some(_), .. })
+    ));
 }

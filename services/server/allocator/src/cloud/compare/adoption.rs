@@ -143,6 +143,10 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
             command
                 .addresses
                 .retain(|at| !is_kept || *at == eni.primary || ledger.claim_with(*at).is_some());
+            // A job that has chosen an address of this ENI may stay in doubt for a quarter of an hour. A later audit adds that address.
+            command.addresses.retain(|at| {
+                *at == eni.primary || !is_in_a_job(*at) || ledger.claim_with(*at).is_some()
+            });
             found.try_out(&mut trial, Command::RecoverEni(command))
         });
         if let Err(why) = tried {
