@@ -4,6 +4,7 @@ use super::{Action, EniDetail, Inventory, SETS_PER_JOB};
 use crate::eni_model::{EniUsage, Need, NodeEnis, Status};
 use berth_domain::id::VSwitchId;
 use berth_domain::row::EniKind;
+use berth_domain::version::INTEGRITY;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
@@ -111,7 +112,9 @@ fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Act
     if usage.status == Status::Closed && usage.pods == 0 && inventory.detaches(eni) && may_go(eni) {
         return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
     }
-    if is_unused(usage) && may_go(eni) {
+    let only_doubts =
+        inventory.version >= INTEGRITY && usage.parked == 0 && eni.is_deletable(usage);
+    if (is_unused(usage) || only_doubts) && may_go(eni) {
         return Some(Action::Delete(eni.row.number));
     }
     let parked = || evict(usage, eni).filter(|_| usage.status == Status::Closed);

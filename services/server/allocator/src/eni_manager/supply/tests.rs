@@ -61,6 +61,7 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
             parked: Vec::new(),
             missing: Vec::new(),
             left: Vec::new(),
+            in_doubt: 0,
             is_ready: true,
             is_dispensable: false,
             is_old: true,
@@ -75,6 +76,7 @@ fn node(eni_slots: u32, addresses_per_eni: u32, enis: &[(u32, u32)]) -> Inventor
         member_creates: 0,
         is_blocked: false,
         keeps_all: false,
+        version: berth_domain::version::INTEGRITY,
     }
 }
 
@@ -94,6 +96,7 @@ fn row(number: u64) -> Eni {
         primary: address(number, 0),
         state: EniState::InUse,
         late_detach: None,
+        last_instance: None,
         planned_at_ms: None,
         has_own_groups: false,
         vlan: None,
