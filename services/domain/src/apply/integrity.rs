@@ -135,3 +135,6 @@ fn forgotten_on_eni(before: &Ledger, after: &Ledger, change: &Change) -> Option<
         is_forgotten.then(|| format!("ENI {eni} still has {address}; {AWAIT_THE_CLOUD}"))
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -50,7 +50,7 @@ mod tests {
         }
     }
 
-    /// Promise (E4): a name given twice, a vSwitch that is not there and a rule for everybody by accident are found.
+    /// Promise (E4, A20): a name given twice, a vSwitch that is not there and a rule for everybody by accident are found.
     #[test]
     fn e4() {
         let ledger = World::new().ledger;
@@ -62,7 +62,7 @@ mod tests {
         let broken = |changes: &[Change]| {
             let mut ledger = ledger.clone();
             ledger.install(changes);
-            whole(&ledger).is_err()
+            !crate::invariant::check_all(&ledger).is_empty()
         };
         assert!(!broken(&[nobody()]));
         assert!(broken(&[

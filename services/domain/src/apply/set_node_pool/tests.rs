@@ -155,7 +155,7 @@ fn what_is_in_use_stays() {
     let said = cloud.world.refused(vswitch.clone()).to_string();
     assert!(said.contains("node pool web"), "{said}");
     let said = cloud.world.refused(pool.clone()).to_string();
-    assert!(said.contains("1 node(s)"), "{said}");
+    assert!(said.contains("node worker-5 uses it"), "{said}");
     let far = cloud.world.vswitch(CreateVSwitch {
         kind: crate::address::NetworkKind::Vpc,
         zone: name("zone-b", Zone::new),

@@ -35,6 +35,7 @@ fn eni_and_job() -> (Eni, Job) {
         primary: ip("10.0.0.5"),
         state: EniState::InUse,
         late_detach: None,
+        last_instance: None,
         planned_at_ms: None,
         has_own_groups: false,
         vlan: None,

@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::{LIFE_CYCLE, OWNERS};
+use crate::version::{INTEGRITY, LIFE_CYCLE, OWNERS};
 
 const PRIMARY: &str = "10.1.0.99";
 
@@ -76,4 +76,66 @@ fn a_claims_own_eni_stays_its_own() {
     cloud.world.done(of_primary);
     let other = parking(&mut cloud, eni, "10.1.0.11");
     assert!(matches!(cloud.refused(other), Refusal::Invalid { .. }));
+}
+
+/// Promise: a deletion ends a job that only waits out its doubt. The control: it waits for one whose call is under way.
+#[test]
+fn a_deletion_ends_a_doubt() {
+    let mut cloud = Cloudy::new();
+    cloud.world.raise(INTEGRITY);
+    let eni = detached(&mut cloud);
+    let plan = parking(&mut cloud, eni, "10.1.0.11");
+    let job = cloud.begin(plan);
+    let delete = Plan::DeleteEni {
+        eni,
+        trunk_too: false,
+    };
+    cloud.refused(delete.clone());
+    cloud.through(job, [Report::Unknown]);
+    let deletion = cloud.begin(delete);
+    cloud.through(deletion, [Report::Deleted]);
+    assert_eq!(cloud.world.ledger.jobs().count(), 0);
+    assert!(matches!(
+        cloud.world.state("10.1.0.11"),
+        Some(AddressState::Held { on: None, .. })
+    ));
+}
+
+/// Promise: one job assigns several claims. If the cloud does only a part, each claim is on the ENI with both its addresses, or with none.
+#[test]
+fn claims_stay_whole_in_a_shared_job() {
+    let mut cloud = Cloudy::dual_stack();
+    cloud.world.raise(INTEGRITY);
+    let eni = detached(&mut cloud);
+    let pairs =
+        [11, 12, 13].map(|host| vec![ip(&format!("10.1.0.{host}")), ip(&format!("fd01::{host}"))]);
+    for pair in &pairs {
+        let Command::CreateClaim(mut create) = claim(&mut cloud, &pair[0].to_string()) else {
+            unreachable!()
+        };
+        create.addresses.clone_from(pair);
+        cloud.world.done(Command::CreateClaim(create));
+    }
+    cloud.refused(Plan::Assign {
+        eni,
+        addresses: vec![pairs[0][0], pairs[1][1]],
+    });
+    let job = cloud.begin(Plan::Assign {
+        eni,
+        addresses: pairs.concat(),
+    });
+    let assigned = |addresses| Report::Assigned { addresses };
+    cloud.through(
+        job,
+        [
+            assigned(vec![pairs[1][0], pairs[2][0]]),
+            assigned(vec![pairs[2][1]]),
+            Report::Unassigned,
+        ],
+    );
+    let ledger = &cloud.world.ledger;
+    assert_eq!(
+        ledger.addresses_on(ledger.eni(eni).expect("kept")),
+        [pairs[2][0], ip(PRIMARY), pairs[2][1]]
+    );
 }

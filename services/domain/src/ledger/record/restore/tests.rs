@@ -82,7 +82,8 @@ fn frozen_while_it_goes_on() {
     assert_eq!(seen, expected);
 }
 
-/// Promise: a snapshot without its header, of another form, or with a row whose neighbour is missing makes no ledger.
+/// Promise: a snapshot without its header, of another form, or with an address that no ledger can store makes no ledger. Any other
+/// dangling reference loads whole, and is reported.
 #[test]
 fn damaged_snapshots() {
     let records: Vec<Record> = world().ledger.records().collect();
@@ -123,6 +124,17 @@ fn damaged_snapshots() {
             .cloned()
             .collect();
         assert!(without.len() < records.len());
-        assert!(matches!(error(without), Error::Dangling { .. }), "{what}");
+        if matches!(what, "vSwitch" | "allocation") {
+            assert!(matches!(error(without), Error::Dangling { .. }), "{what}");
+            continue;
+        }
+        let loaded = Ledger::from_records(without.clone()).expect("it loads");
+        assert!(loaded.records().eq(without), "{what}");
+        assert!(
+            invariant::check_all(&loaded)
+                .iter()
+                .any(|rule| rule.id == "A20"),
+            "{what}"
+        );
     }
 }

@@ -334,6 +334,7 @@ fn node(id: u64) -> impl Strategy<Value = Node> {
                 pool,
                 joined,
                 fences: sessions::fences(joined),
+                reported_in: joined.then_some(Revision(7)),
                 usable: joined.then_some(berth_domain::row::Room {
                     eni_slots,
                     addresses_per_eni,
@@ -614,6 +615,7 @@ pub fn change() -> impl Strategy<Value = Change> {
                 uid: before.into(),
                 is_released: before > after,
                 founded_wall_ms: after.into(),
+                took_over_in: (after % 2 == 0).then_some(Revision(7)),
             },
         }),
         (any::<u64>(), side(jobs::eni_row()), side(jobs::eni_row())).prop_map(

@@ -50,6 +50,7 @@ pub fn eni_row() -> impl Strategy<Value = Eni> {
             security_groups,
             primary,
             state,
+            last_instance: late_detach.clone().and_then(|late| late.instance),
             late_detach,
             vlan,
             planned_at_ms: numbers[0].checked_sub(numbers[1]),
@@ -187,7 +188,8 @@ impl Said {
 
 fn note_cloud() -> impl Strategy<Value = NoteCloud> {
     (any::<u64>(), option::of(any::<[u32; 2]>()), groups()).prop_map(
-        |(id, room, security_groups)| match id % 5 {
+        |(id, room, security_groups)| match id % 6 {
+            5 => NoteCloud::TakeOver,
             0 => NoteCloud::Identify,
             1 => NoteCloud::Release,
             2 => NoteCloud::Resume,
