@@ -1,8 +1,11 @@
 //! The cloud holds a static address before its first pod, and without a node.
 
+use crate::periods::FREQUENT_AUDITS;
 use crate::statics::{Life, TYPE, claim, shown};
 use crate::world::{World, region, until_added};
+use berth_cloud_sim::{Fault, Scripted};
 use berth_proto::v1;
+use berth_testkit::berthctl;
 use std::collections::BTreeSet;
 
 const MODES: [&str; 3] = ["shared", "exclusive", "shared+trunk"];
@@ -12,7 +15,7 @@ async fn claims(world: &World) -> Vec<v1::Claim> {
     listed.expect("listed").claims
 }
 
-async fn until_parked(world: &World) {
+pub async fn until_parked(world: &World) {
     let are_parked = async || {
         let taken = world.in_cloud().into_values().flatten();
         let taken: BTreeSet<_> = taken.map(|at| at.to_string()).collect();
@@ -127,4 +130,128 @@ async fn a_full_vswitch_names_a_remedy() {
     let given = until_added(world.client.clone(), World::add(2, "db-0")).await;
     assert_eq!(shown(&given), made.addresses);
     world.agree().await;
+}
+
+async fn park(world: &World, pod: &str, address: &str) {
+    world
+        .client
+        .create_claim(claim(pod, address))
+        .await
+        .expect("made");
+    let is_parked = async || {
+        world
+            .in_cloud()
+            .values()
+            .flatten()
+            .any(|at| at.to_string() == address)
+    };
+    world.until("the cloud holds it", is_parked).await;
+}
+
+/// Promise: a call in doubt keeps no other claim from a detached ENI.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_call_stops_nothing() {
+    let world = World::usual(1, TYPE, "shared").await;
+    tokio::join!(
+        park(&world, "db-0", "10.1.0.50"),
+        park(&world, "db-1", "10.1.0.51")
+    );
+    let failure = Scripted {
+        action: "UnassignPrivateIpAddresses".into(),
+        call: 1,
+        fault: Fault::ErrorBefore,
+    };
+    world
+        .cloud
+        .with(|cloud| cloud.setup().faults.script.push(failure));
+    Life::first("db-0", 1).begin(&world.client).await;
+    park(&world, "db-2", "10.1.0.52").await;
+    assert!(
+        world.jobs().await.iter().any(|job| job.work == "unassign"),
+        "the doubt lasts"
+    );
+}
+
+/// Promise: a detached ENI gives up a security group that nothing names any more, and a primary address that is to be excluded. It keeps
+/// an address that has an EIP, while one without goes back.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_detached_eni_follows_the_settings() {
+    let world = World::with_periods(1, TYPE, "shared", FREQUENT_AUDITS).await;
+    let endpoints = world.cluster.endpoints();
+    tokio::join!(
+        park(&world, "db-0", "10.1.0.50"),
+        park(&world, "db-1", "10.1.0.51")
+    );
+    berthctl::run(&endpoints, "pool set web --security-group sg-machines");
+    let is_deleted = async || {
+        world
+            .cloud
+            .with(|cloud| cloud.delete_security_group("sg-built-in").is_ok())
+    };
+    world.until("the old group is deleted", is_deleted).await;
+
+    let exclude = || {
+        berthctl::call(
+            &endpoints,
+            &[
+                "vswitch",
+                "set",
+                "pods",
+                "--add-exclude",
+                "10.1.8.0-10.1.15.252",
+                "--timeout=100s",
+            ],
+        )
+    };
+    assert!(exclude().refused().contains("Berth is replacing"));
+    let is_replaced = async || {
+        world.in_cloud().len() == 1 && world.jobs().await.is_empty() && exclude().exit == 0
+    };
+    world.until("the range is excluded", is_replaced).await;
+    until_parked(&world).await;
+
+    let (eni, _) = world.in_cloud().pop_first().expect("one");
+    world
+        .cloud
+        .with(|cloud| cloud.set_eips(&eni, &[([10, 1, 0, 50].into(), [198, 51, 100, 7].into())]));
+    let is_known = async || {
+        berthctl::run(&endpoints, "finding list")
+            .to_string()
+            .contains("198.51.100.7")
+    };
+    world.until("the EIP is known", is_known).await;
+    delete(&world, "db-0").await;
+    delete(&world, "db-1").await;
+    world
+        .until("one address has gone", async || {
+            world.in_cloud()[&eni].len() < 3
+        })
+        .await;
+    assert!(world.in_cloud()[&eni].contains(&[10, 1, 0, 50].into()));
+}
+
+/// Promise: `claim create` warns a pod that has its ENI's primary address, and so cannot keep it. The control: the next pod keeps its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_changes_an_address_warns() {
+    let world = World::usual(1, TYPE, "shared").await;
+    for (pod, warns) in [("web-0", true), ("web-1", false)] {
+        world.come([(1, pod.to_owned())]).await;
+        let made = berthctl::call(
+            &world.cluster.endpoints(),
+            &[
+                "claim",
+                "create",
+                &format!("shop/{pod}"),
+                "--vswitch=pods",
+                "--timeout=100s",
+            ],
+        );
+        assert_eq!(
+            made.stderr.contains("primary address"),
+            warns,
+            "{}",
+            made.stderr
+        );
+        made.good();
+    }
 }

@@ -10,7 +10,7 @@ use berth_testkit::berthctl;
 use std::collections::BTreeSet;
 
 /// What a node says of pods that live there.
-fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
+pub fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest {
     let live = live.iter().map(|(pod, answer)| {
         let add = World::add(1, pod);
         v1::LiveSandbox {
