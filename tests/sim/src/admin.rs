@@ -1,5 +1,12 @@
 //! The administrator: makes networks and nodes known, makes and ends claims, ends what is stale, says things twice.
 
+mod rows;
+mod settings;
+mod statements;
+pub mod trial;
+
+pub use rows::ANNEX;
+
 use crate::answer::Answer;
 use crate::call::Body;
 use crate::cloud;
@@ -18,7 +25,10 @@ use berth_domain::row::{
     ClaimTemplate, IdleSettings, Overflow, Policy, UNKNOWN_NODES, VSwitchChoice,
 };
 use berth_testkit_core::random::Random;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Draws one command; none = the ledger lacks a row for it.
+type Draw = fn(&mut rows::Rows) -> Option<Command>;
 
 /// A name, an IPv4 subnet and an IPv6 subnet.
 type Network = (&'static str, Option<&'static str>, Option<&'static str>);
@@ -63,6 +73,10 @@ pub enum Task {
 }
 
 pub struct Admin {
+    /// The dice for the annex and for the copies, so that a seed's other draws do not depend on them.
+    pub random: Random,
+    /// The names of the commands that copies of the ledger have got.
+    pub sent: BTreeSet<&'static str>,
     planned: &'static [Network],
     cooling_ms: u64,
     warm_target: u32,
@@ -95,8 +109,10 @@ enum Step {
 
 impl Admin {
     /// Has done nothing yet.
-    pub fn new(plan: &Plan) -> Self {
+    pub fn new(seed: u64, plan: &Plan) -> Self {
         Self {
+            random: Random::new(seed ^ 0x0061_6e6e_6578),
+            sent: BTreeSet::new(),
             planned: if plan.fleet.has_small_network {
                 &[SMALL_NETWORK]
             } else {
@@ -213,6 +229,24 @@ impl Admin {
             errands.extend(self.act(fleet, oracle, random));
         }
         errands
+    }
+
+    /// Now and then changes a setting of the annex, once the fleet's networks exist.
+    pub fn change_annex(&mut self, ledger: &Ledger) -> Option<CloudRequest> {
+        let random = &mut self.random;
+        ledger.nodes().next().filter(|_| random.chance(15))?;
+        let mut rows = rows::Rows {
+            ledger,
+            random,
+            is_annex: true,
+        };
+        let has_annex = rows.vswitch().is_some();
+        let draw = if has_annex {
+            rows.pick(settings::SETTINGS)?
+        } else {
+            &settings::SETTINGS[0]
+        };
+        Some(errand(proposal("", draw(&mut rows)?), Task::Other))
     }
 
     /// What came of it; what did not come about is asked for again.
@@ -375,7 +409,7 @@ impl Admin {
     }
 
     /// A machine has died for good; another one comes in its place, under the same name.
-    fn give_away(
+    pub fn give_away(
         &mut self,
         fleet: &mut Fleet,
         oracle: &Oracle,
@@ -401,13 +435,18 @@ fn pool_name() -> NodePoolName {
 fn pool(oracle: &Oracle, group: &str, task: Task) -> CloudRequest {
     let vswitch = VSwitchName::new("gamma").expect("plain"); // a fixed word
     let group = SecurityGroup::new(group).expect("plain"); // a fixed word
-    let command = SetNodePool {
+    let command = pool_of(oracle.vswitch(&vswitch).into_iter().collect(), vec![group]);
+    errand(proposal("", Command::SetNodePool(command)), task)
+}
+
+fn pool_of(vswitches: Vec<VSwitchId>, security_groups: Vec<SecurityGroup>) -> SetNodePool {
+    SetNodePool {
         name: pool_name(),
         mode: NodeMode::Shared,
-        vswitches: oracle.vswitch(&vswitch).into_iter().collect(),
+        vswitches,
         draining: Vec::new(),
         choice: VSwitchChoice::default(),
-        security_groups: vec![group],
+        security_groups,
         idle: IdleSettings {
             max: 2,
             ..IdleSettings::default()
@@ -417,8 +456,7 @@ fn pool(oracle: &Oracle, group: &str, task: Task) -> CloudRequest {
         acceleration: false,
         network_policy: false,
         network_policy_exempt: false,
-    };
-    errand(proposal("", Command::SetNodePool(command)), task)
+    }
 }
 
 /// With one slot less than there are pods: the last one has a dynamic address.

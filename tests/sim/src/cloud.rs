@@ -3,6 +3,7 @@
 //! A call is asked for in one moment, leaves in a later one if it is still wanted, arrives, and is answered. What has left arrives
 //! even if its sender has died; its answer finds nobody.
 
+mod console;
 mod truth;
 
 pub use truth::in_words;
@@ -30,6 +31,9 @@ pub const REGION: &str = "cn-hangzhou";
 pub const ZONE: &str = "cn-hangzhou-i";
 /// Where pods' ENIs are, as the cloud names it, and its CIDR.
 pub const VSWITCH: (&str, &str) = ("vsw-pods", "10.9.0.0/24");
+/// A small vSwitch for the administrator's own claims, in a zone without machines.
+pub const ANNEX_VSWITCH: (&str, &str) = ("vsw-annex", "10.7.0.0/28");
+pub const ANNEX_ZONE: &str = "cn-hangzhou-j";
 /// The pool changes between these.
 pub const SECURITY_GROUPS: [&str; 2] = ["sg-pods", "sg-machines"];
 /// Machines that take one another's names.
@@ -120,6 +124,12 @@ impl Cloud {
     pub fn life_ended(&mut self, life: u64) {
         self.ended.insert(life);
         lock(&self.asked).retain(|sent| sent.life != life);
+    }
+
+    /// A restore takes longer than a call is late, so the lost servers' calls arrive before the new ones begin.
+    pub fn lose_servers(&mut self) {
+        self.is_ahead = true;
+        self.travelling.iter_mut().for_each(|(at, _)| *at = 0);
     }
 
     /// Nothing goes wrong any more.
@@ -249,6 +259,10 @@ fn setup(plan: &plan::Cloud, machines: usize) -> Setup {
     };
     setup.vswitches = vec![
         vswitch(VSWITCH.0, VSWITCH.1),
+        VSwitch {
+            zone: ANNEX_ZONE.into(),
+            ..vswitch(ANNEX_VSWITCH.0, ANNEX_VSWITCH.1)
+        },
         vswitch("vsw-machines", "10.8.0.0/16"),
     ];
     let group = |id: &str| SecurityGroup {

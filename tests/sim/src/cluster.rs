@@ -63,7 +63,7 @@ pub struct Cluster {
     owners: BTreeMap<CallId, Owner>,
     /// The nodes' side.
     pub fleet: Fleet,
-    admin: Admin,
+    pub admin: Admin,
     source: Source,
     auditor: Auditor,
     dataplane: Dataplane,
@@ -131,7 +131,7 @@ impl Cluster {
             desk: Desk::new(plan.moment_ms, plan.fleet.add_patience_ms),
             wire: Wire::new(plan.wire.clone()),
             owners: BTreeMap::new(),
-            admin: Admin::new(&plan),
+            admin: Admin::new(seed, &plan),
             cloud: plan
                 .cloud
                 .as_ref()
@@ -305,7 +305,9 @@ impl Cluster {
     pub(crate) fn may_encode(&mut self, member: u64, index: u64) -> bool {
         let hurries = planted::has(Planted::SnapshotBeforeHistory);
         let shelf = self.shelves.get(&member);
-        hurries || shelf.is_some_and(|shelf| shelf.index >= index)
+        // A change of the members has an index, but never reaches the history.
+        let newest = self.oracle.revision();
+        hurries || shelf.is_some_and(|shelf| shelf.index >= index || shelf.revision >= newest)
     }
 
     /// A leader's snapshot up to here has come: its member never applies what it covers.

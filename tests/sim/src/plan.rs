@@ -44,6 +44,8 @@ pub struct Plan {
     pub has_overlay: bool,
     /// A container that is not Berth's takes an address of its subnets, and the leader audits.
     pub has_foreign_container: bool,
+    /// The administrator changes an annex that no pod uses, and sends commands of every kind to copies of the ledger.
+    pub sends_every_command: bool,
 }
 
 /// Small machines, which a few pods fill.
@@ -218,6 +220,7 @@ impl Plan {
             sessions: None,
             has_overlay: false,
             has_foreign_container: false,
+            sends_every_command: false,
         }
     }
 
@@ -226,6 +229,7 @@ impl Plan {
         let mut random = Random::new(seed ^ 0x7377_6172_6d21);
         let members = [1, 3, 3, 3, 3, 5, 5, 2][random.below(8) as usize];
         let mut plan = Plan::calm(members);
+        plan.sends_every_command = true;
         plan.moments = 5_000;
         plan.moment_ms = [1, 2, 5, 5, 10, 20, 50, 100][random.below(8) as usize];
         plan.draw_replicas(&mut random);
@@ -246,7 +250,7 @@ impl Plan {
         });
         plan.draw_comebacks(&mut random);
         let mut random = Random::new(seed ^ 0x0065_6e69_2121);
-        if plan.disaster.is_none() && random.chance(250) {
+        if random.chance(if plan.disaster.is_some() { 500 } else { 250 }) {
             plan.draw_cloud(&mut random);
         }
         let mut random = Random::new(seed ^ 0x6167_656e_7421);

@@ -5,8 +5,10 @@ use crate::cluster::{Backup, Cluster};
 use crate::plan::{Comeback, Disaster, Plan};
 use crate::world::Violation;
 use crate::world::World;
+use berth_domain::row::REPORTS_WITHIN_MS;
 use berth_store::directory::{Directory, Options};
 use berth_store::history::HistoryReader;
+use std::collections::BTreeSet;
 
 /// What one run did.
 #[derive(Clone, Debug)]
@@ -19,6 +21,8 @@ pub struct Report {
     pub checks: u64,
     /// How often a slot of a claim template went to a pod.
     pub slots: u64,
+    /// The names of the commands that the administrator has sent.
+    pub commands: BTreeSet<&'static str>,
     /// Virtual time, ms.
     pub virtual_ms: u64,
     /// In words.
@@ -144,6 +148,7 @@ fn lose(world: &mut World, disaster: &Disaster, moments: u64) -> Result<Option<B
         let Some(backup) = leader.and_then(|machine| world.cluster.backup(machine)) else {
             continue;
         };
+        world.cluster.outdate_backup();
         world.run(moments * disaster.lost_after / 1_000)?;
         if let Some(leader) = world.leader() {
             world.cluster.update_nodes(leader)?;
@@ -175,19 +180,16 @@ pub(crate) fn settle(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         if violation.rule != "R11" {
             return violation;
         }
+        let cloud = cloud::in_words(world.cluster.oracle.ledger());
         if let Some(behind) = world.cluster.behind_the_cloud() {
-            return behind;
+            return Violation::new(behind.rule, format!("{}; {cloud}", behind.text));
         }
         let (pods, leaks) = (world.cluster.fleet.unsettled(), world.cluster.leaks());
         if world.cluster.fleet.is_settled() && is_even(world) {
             let count = leaks.len();
-            return Violation::new("A13", format!("{patience} moments after healing, {count} stay taken without a reason: {leaks:?}"));
+            return Violation::new("A13", format!("{patience} moments after healing, {count} stay taken without a reason: {leaks:?}; {cloud}"));
         }
         let replicas = replicas(world);
-        let cloud = match plan.cloud {
-            Some(_) => cloud::in_words(world.cluster.oracle.ledger()),
-            None => String::new(),
-        };
         let why = format!("pods: {pods}; leaks: {leaks:?}; replicas: {replicas}; {cloud}");
         Violation::new("R11", format!("{patience} moments after healing: {why}"))
     })
@@ -260,8 +262,14 @@ fn patience(plan: &Plan) -> u64 {
     let timeouts = 60 * plan.replicas.options.election_ticks as u64 * 10;
     // Calls whose end nobody knows, attaches, and a cloud that was asked less because it failed.
     let cloud_ms = if plan.cloud.is_some() { 240_000 } else { 0 };
+    let reports_ms = if plan.disaster.is_some() {
+        REPORTS_WITHIN_MS
+    } else {
+        0
+    };
     timeouts
-        + (2 * (plan.fleet.cooling_ms + plan.fleet.ttl_ms) + 10_000 + cloud_ms) / plan.moment_ms
+        + (2 * (plan.fleet.cooling_ms + plan.fleet.ttl_ms) + 10_000 + cloud_ms + reports_ms)
+            / plan.moment_ms
 }
 
 fn report(world: &World, plan: &Plan, past: &Past) -> Report {
@@ -272,6 +280,7 @@ fn report(world: &World, plan: &Plan, past: &Past) -> Report {
         events: past.events + cluster.events(),
         checks: past.checks + cluster.oracle.counts.answers + cluster.oracle.counts.states,
         slots: cluster.oracle.counts.slots,
+        commands: cluster.admin.sent.clone(),
         virtual_ms: past.moments * plan.moment_ms,
         text: format!(
             "{counts:?} {:?} {:?} {:?}",

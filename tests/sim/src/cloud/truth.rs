@@ -18,8 +18,22 @@ impl Cloud {
     /// After a loss of the servers the rules hold again from the first moment in which they all do. A run does not end before that.
     pub fn check(&mut self, ledger: &Ledger) -> Result<(), Violation> {
         let compared = self.compare(ledger);
-        self.is_ahead &= compared.is_err() || ledger.is_recovering();
+        self.is_ahead = self.is_ahead
+            && (compared.is_err() || ledger.is_recovering() || !self.is_mirrored(ledger));
         if self.is_ahead { Ok(()) } else { compared }
+    }
+
+    /// Whether the ledger has the same addresses on each ENI as the cloud, in whatever state.
+    fn is_mirrored(&self, ledger: &Ledger) -> bool {
+        let truth = self.truth();
+        ledger.enis().all(|row| {
+            let there = row.id.as_ref().and_then(|id| truth.get(id.as_str()));
+            there.is_some_and(|eni| {
+                BTreeSet::from_iter(addresses(eni))
+                    .into_iter()
+                    .eq(ledger.addresses_on(row))
+            })
+        })
     }
 
     /// E4: an address that is granted or warm is on its ENI in the cloud, and that on a machine. E5: one that is free, or was never used, is on none of
@@ -41,14 +55,8 @@ impl Cloud {
                     return Err(Violation::new("E5", text));
                 }
             }
-            let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
-            let is_made = job.is_some_and(|job| ledger.job(JobId(job)).is_some());
-            let is_known = ledger.enis().any(|row| {
-                let known = row.id.as_ref().map(EniId::as_str);
-                known == Some(id.as_str())
-            });
-            if !is_made && !is_known {
-                let text = format!("{id} of job {job:?} is in no row and no job makes it");
+            if is_orphan(ledger, eni) {
+                let text = format!("{id} is in no row, and no job makes it");
                 return Err(Violation::new("E6", text));
             }
         }
@@ -62,18 +70,26 @@ impl Cloud {
         match claims.find(|claim| claim.addresses.iter().any(|at| !held.contains(at))) {
             None => Ok(()),
             Some(claim) => {
-                let text = format!("{claim:?} is on no ENI {}", in_words(ledger));
+                let text = format!("{claim:?} is on no ENI");
                 Err(Violation::new("E8", text))
             }
         }
     }
 
     /// Our ENIs, by the cloud's name.
-    fn truth(&self) -> BTreeMap<String, &Eni> {
+    pub(super) fn truth(&self) -> BTreeMap<String, &Eni> {
         let ours = self.simulator.enis();
         let ours = ours.filter(|eni| eni.tags.contains_key(TAG_CLUSTER));
         ours.map(|eni| (eni.id.clone(), eni)).collect()
     }
+}
+
+pub(super) fn is_orphan(ledger: &Ledger, eni: &Eni) -> bool {
+    let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
+    job.is_none_or(|job| ledger.job(JobId(job)).is_none())
+        && ledger
+            .enis()
+            .all(|row| row.id.as_ref().map(EniId::as_str) != Some(&eni.id))
 }
 
 /// E7: if one of our ENIs has a claim's address, the ledger knows that ENI and has the address on it, or a job is moving the address.

@@ -55,6 +55,14 @@ impl Cluster {
         })
     }
 
+    /// In a cloud, a machine is often replaced right after the backup, whose rows then name ENIs that have moved or are gone.
+    pub fn outdate_backup(&mut self) {
+        if self.cloud.is_some() && self.random.chance(600) {
+            self.admin
+                .give_away(&mut self.fleet, &self.oracle, &mut self.random);
+        }
+    }
+
     /// Members, disks and connections are gone; what the new members' disks are founded with.
     pub fn begin_anew(
         &mut self,
@@ -70,7 +78,7 @@ impl Cluster {
         self.auditor.lose_servers();
         self.wire.lost();
         if let Some(cloud) = &mut self.cloud {
-            cloud.is_ahead = true;
+            cloud.lose_servers();
         }
         let lost = self.oracle.ledger().position();
         self.hear_last_position(&lost);

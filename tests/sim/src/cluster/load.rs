@@ -1,9 +1,11 @@
 //! Calls on their way: from whoever wants something to a server and back.
 
 use super::{Cluster, Owner};
+use crate::admin::trial;
 use crate::answer::Answer;
 use crate::call::{Body, Call, CallId};
 use crate::desk::Ended;
+use crate::fleet::Stage;
 use crate::fleet::{Purpose, Wish};
 use crate::guarded::{Header, Reply};
 use crate::server::Visit;
@@ -17,6 +19,10 @@ const ERRAND_MOMENTS: u64 = 400;
 const CLOUD_CHECKED_EVERY: u64 = 4;
 /// How long a read goes on.
 const READ_MOMENTS: u64 = 80;
+
+/// In moments: how often the cloud's owner acts, and how often a copy of the ledger gets commands of every kind.
+const CONSOLE_EVERY: u64 = 20;
+const TRIAL_EVERY: u64 = 200;
 
 // === impl Cluster ===
 
@@ -39,7 +45,32 @@ impl Cluster {
         // Who hears of an answer may set timers.
         let _runtime = self.runtime.enter();
         cloud.moment(self.now);
-        self.fleet.wired = Some(cloud.wired());
+        if !self.is_scripted && self.now.is_multiple_of(CONSOLE_EVERY) {
+            let ledger = self.oracle.ledger();
+            cloud.retire_instances(&self.fleet, ledger);
+            if self.is_healed && cloud.is_ahead {
+                cloud.delete_orphans(ledger, self.now);
+            }
+        }
+        let wired = cloud.wired();
+        // E9: Berth takes no address and no ENI from a pod that is meant to run.
+        for pod in self.fleet.sandboxes.values().filter(|one| {
+            one.stage == Stage::Live
+                && !one.may_end
+                && self.fleet.pods[one.pod].uid == Some(one.uid)
+        }) {
+            if let Some(at) = pod
+                .addresses
+                .iter()
+                .find(|at| wired.get(at) != Some(&pod.node))
+            {
+                return Err(Violation::new(
+                    "E9",
+                    format!("{at} of the running {} has left its machine", pod.key),
+                ));
+            }
+        }
+        self.fleet.wired = Some(wired);
         match self.now.is_multiple_of(CLOUD_CHECKED_EVERY) {
             true => cloud.check(self.oracle.ledger()),
             false => Ok(()),
@@ -61,6 +92,13 @@ impl Cluster {
         }
         self.wish(wishes);
         self.errands();
+        if self.plan.sends_every_command && !self.is_healed && now.is_multiple_of(TRIAL_EVERY) {
+            trial::on_copy(
+                self.oracle.ledger(),
+                &mut self.admin.random,
+                &mut self.admin.sent,
+            )?;
+        }
         self.read();
         for id in std::mem::take(&mut self.fleet.orphaned) {
             self.owners.remove(&id);
@@ -93,6 +131,9 @@ impl Cluster {
             self.admin
                 .moment(&mut self.fleet, &mut self.oracle, acts, &mut self.random);
         errands.extend(self.last_word());
+        if self.plan.sends_every_command && !self.is_healed {
+            errands.extend(self.admin.change_annex(self.oracle.ledger()));
+        }
         for errand in errands {
             let begins = self.now + errand.after;
             let times = (begins, begins + ERRAND_MOMENTS);

@@ -22,6 +22,19 @@ const TAKES_OVER: &str = "begin-job";
 
 impl Oracle {
     pub(super) fn network(&mut self, id: VSwitchId, row: Option<&VSwitch>) {
+        // A vSwitch that ends or shrinks forgets how long its addresses still cool.
+        for at in self
+            .networks
+            .get(&id)
+            .into_iter()
+            .flat_map(|old| &old.usable)
+        {
+            if row.is_none_or(|row| row.excludes(*at))
+                && matches!(self.standing.get(at), Some(Standing::Released { .. }))
+            {
+                self.standing.remove(at);
+            }
+        }
         let Some(row) = row else {
             self.networks.remove(&id);
             return;

@@ -21,6 +21,11 @@ impl Oracle {
         let is_slot = |claim: &&Claim| claim.name.template().is_some();
         let is_bound = |claim: &Claim| matches!(claim.state, ClaimState::Bound { .. });
         self.counts.slots += u64::from(after.filter(is_slot).is_some_and(is_bound));
+        // The administrator moves, renames and deletes the annex's claims at will.
+        if before.is_some_and(|claim| claim.name.namespace.as_str() == crate::admin::ANNEX) {
+            self.claims.remove(&id);
+            return after.map_or(Ok(()), |claim| self.claim_made(id, claim, group, fleet));
+        }
         match (before, after) {
             (None, Some(claim)) => self.claim_made(id, claim, group, fleet),
             (Some(before), Some(claim)) => self.claim_changed(id, (before, claim), group),

@@ -17,6 +17,13 @@ impl Oracle {
             enis.flat_map(|eni| ledger.addresses_on(eni))
                 .any(|at| ledger.claim_with(at).is_some())
         };
+        // After a recovery a parking ENI stays for ten minutes, so that lost claims can be made again.
+        let is_spared = |state: &AddressState| {
+            let eni = state
+                .on_eni()
+                .and_then(|(node, id)| ledger.eni_named(node, id));
+            ledger.recovery().is_some() && eni.is_some_and(|eni| eni.last_instance.is_none())
+        };
         let leaked = addresses.filter(|(address, state)| match state {
             AddressState::Held { claim, .. } => self
                 .claims
@@ -26,7 +33,7 @@ impl Oracle {
                 !has_stray(*address)
             }
             AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
-                ledger.node(*node).is_none() && !parks_claims(*address)
+                ledger.node(*node).is_none() && !parks_claims(*address) && !is_spared(state)
             }
             AddressState::Cooling { until_ms, .. } => *until_ms < ledger.ledger_time_ms(),
             _ => false,
