@@ -113,7 +113,7 @@ pub fn run<M: StateMachine, S: LogStore>(
         thread,
         store: closed,
     };
-    Ok((Handle::new(sender, shared), running))
+    Ok((Handle::new(sender, INBOX_MAX, shared), running))
 }
 
 /// Tells the embedder of an entry that was just replayed. Changes of the membership follow with the first turn.

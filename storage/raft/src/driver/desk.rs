@@ -45,7 +45,7 @@ impl<M: StateMachine> Desk<M> {
             Command::Propose(data) => Input::Propose(data),
             Command::Receive(from, messages) => Input::Messages { from, messages },
             Command::Unreachable(member) => Input::Unreachable(member),
-            Command::Read(query) => {
+            Command::Read(query, _permit) => {
                 let id = self.next_id();
                 self.reads.insert(id, query);
                 Input::Read(id)

@@ -15,6 +15,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// A running replica.
 pub struct Handle<M: StateMachine> {
     inbox: SyncSender<Command<M>>,
+    /// Reads leave a quarter of the inbox free, or a flood of them would keep out proposals and the peers' messages.
+    reads_max: usize,
     shared: Arc<Shared>,
 }
 
@@ -39,14 +41,17 @@ pub(crate) enum Command<M: StateMachine> {
     Propose(Bytes),
     Receive(Sender, Vec<Bytes>),
     Unreachable(u64),
-    Read(Query<M>),
-    Inspect(Inspection<M>),
+    Read(Query<M>, ReadPermit),
+    Inspect(Inspection<M>, ReadPermit),
     Transfer(Option<u64>, TransferDone),
     Change(Change, ChangeDone),
     ReadChunk(ChunkRequest),
     Inside(super::inside::Inside),
     Wake,
 }
+
+/// A read holds one while it waits in the inbox.
+pub(crate) type ReadPermit = Arc<()>;
 
 pub(crate) struct ChunkRequest {
     pub to: u64,
@@ -61,6 +66,8 @@ pub(crate) struct Shared {
     pub durable_elsewhere: AtomicU64,
     pub known_stores: Mutex<Option<BTreeMap<u64, StoreId>>>,
     pub shutdown: AtomicBool,
+    /// Its clones count the reads in the inbox.
+    reads: ReadPermit,
 }
 
 // === impl Shared ===
@@ -80,14 +87,23 @@ impl<M: StateMachine> Clone for Handle<M> {
     fn clone(&self) -> Self {
         Handle {
             inbox: self.inbox.clone(),
+            reads_max: self.reads_max,
             shared: Arc::clone(&self.shared),
         }
     }
 }
 
 impl<M: StateMachine> Handle<M> {
-    pub(crate) fn new(inbox: SyncSender<Command<M>>, shared: Arc<Shared>) -> Self {
-        Handle { inbox, shared }
+    pub(crate) fn new(
+        inbox: SyncSender<Command<M>>,
+        inbox_max: usize,
+        shared: Arc<Shared>,
+    ) -> Self {
+        Handle {
+            inbox,
+            reads_max: inbox_max * 3 / 4,
+            shared,
+        }
     }
 
     /// Proposes an entry. Its effect comes as `Event::Applied`, a certain refusal as `Event::Dropped`;
@@ -108,12 +124,12 @@ impl<M: StateMachine> Handle<M> {
 
     /// A linearizable read; only a leader answers. The closure runs on the raft thread: keep it short.
     pub fn read(&self, query: Query<M>) -> Result<(), Full> {
-        self.put(Command::Read(query))
+        self.put(Command::Read(query, self.read_permit()?))
     }
 
     /// Looks at this replica's state, perhaps stale. The closure runs on the raft thread: keep it short.
     pub fn inspect(&self, inspection: Inspection<M>) -> Result<(), Full> {
-        self.put(Command::Inspect(inspection))
+        self.put(Command::Inspect(inspection, self.read_permit()?))
     }
 
     /// Hands the leadership over, to this member or to the best one; ends within two election timeouts.
@@ -167,6 +183,14 @@ impl<M: StateMachine> Handle<M> {
         self.nudge();
     }
 
+    fn read_permit(&self) -> Result<ReadPermit, Full> {
+        let permit = Arc::clone(&self.shared.reads);
+        if Arc::strong_count(&permit) - 1 > self.reads_max {
+            return Err(Full);
+        }
+        Ok(permit)
+    }
+
     fn put(&self, command: Command<M>) -> Result<(), Full> {
         self.inbox.try_send(command).map_err(|_| Full)
     }
@@ -176,5 +200,25 @@ impl<M: StateMachine> Handle<M> {
         if self.inbox.try_send(Command::Wake).is_err() {
             tracing::trace!("the raft thread is awake already, or gone");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::counter::Counter;
+    use std::sync::mpsc::sync_channel;
+
+    /// Promise: however many reads wait, a proposal finds room. A read that leaves the inbox makes room for the next.
+    #[test]
+    fn reads_do_not_starve_proposals() {
+        let (sender, inbox) = sync_channel(8);
+        let handle = Handle::<Counter>::new(sender, 8, Arc::default());
+        while handle.read(Box::new(|_| ())).is_ok() {}
+        assert_eq!(handle.inspect(Box::new(|_, _| ())), Err(Full));
+        assert_eq!(handle.propose(Bytes::new()), Ok(()));
+
+        drop(inbox.recv());
+        assert_eq!(handle.read(Box::new(|_| ())), Ok(()));
     }
 }

@@ -44,7 +44,7 @@ impl<M: StateMachine> Seat<M> {
             sink: Box::new(drop),
             durable_elsewhere: 0,
         };
-        (Handle::new(sender, shared), seat)
+        (Handle::new(sender, inbox_max, shared), seat)
     }
 
     /// Who hears events, one Vec per turn.
@@ -76,7 +76,7 @@ impl<M: StateMachine> Seat<M> {
         };
         match self.desk.input(command) {
             Ok(input) => Asked::Replica(input),
-            Err(Command::Inspect(inspection)) => {
+            Err(Command::Inspect(inspection, _permit)) => {
                 inspection(machine, &status());
                 Asked::Done
             }

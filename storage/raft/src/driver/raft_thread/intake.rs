@@ -51,7 +51,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     fn take(&mut self, command: Command<M>) -> Result<(), Stopped> {
         match self.desk.input(command) {
             Ok(input) => self.handle(input),
-            Err(Command::Inspect(inspection)) => {
+            Err(Command::Inspect(inspection, _permit)) => {
                 let mut status = self.replica.status();
                 status.sync_micros = self.sync_micros;
                 status.snapshot_micros = self.snapshot_micros;
@@ -106,7 +106,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
                     data,
                     reason: DropReason::Stopping,
                 }),
-                Command::Read(query) => query(Err(ReadRefused::Stopping)),
+                Command::Read(query, _permit) => query(Err(ReadRefused::Stopping)),
                 Command::Change(_, done) => done(Err(ChangeRefused::Stopping)),
                 Command::Transfer(_, done) => done(Err(TransferRefused::Stopping)),
                 _ => {}
