@@ -34,6 +34,8 @@ pub struct EniManager {
     wake: OneTimer,
     /// A look is due because pods were scheduled, or wait.
     will_plan: bool,
+    /// A [`Retry`] is in the mailbox.
+    will_retry: bool,
 }
 
 /// After the raft thread had no time.
@@ -63,6 +65,9 @@ struct Answered {
 
 struct Flush;
 
+/// Stands for every [`Wake`] before it in the mailbox. One job changes many claims, and each retry runs all waiting ADDs.
+struct Retry;
+
 struct Loaded(Result<Option<NodeSnapshot>, Unanswered>);
 
 // === impl EniManager ===
@@ -80,6 +85,7 @@ impl EniManager {
             term,
             wake: OneTimer::default(),
             will_plan: false,
+            will_retry: false,
         }
     }
 
@@ -393,6 +399,15 @@ impl Handler<Changed> for EniManager {
 
 impl Handler<Wake> for EniManager {
     fn handle(&mut self, _: Wake, context: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.will_retry, true) {
+            context.address().deliver(Retry);
+        }
+    }
+}
+
+impl Handler<Retry> for EniManager {
+    fn handle(&mut self, _: Retry, context: &mut Context<Self>) {
+        self.will_retry = false;
         self.work(context, EniManagerState::on_wake);
     }
 }
