@@ -31,7 +31,6 @@ pub(super) fn whole(ledger: &Ledger) -> Result<(), Violation> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::apply::testing::*;
     use crate::id::*;
     use crate::row::{Change, LabelSelector, PodNetworking, PodNetworkingSpec};
