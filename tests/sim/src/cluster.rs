@@ -23,7 +23,7 @@ use crate::plan::Plan;
 use crate::server::{self, Server, Site};
 use crate::wire::Wire;
 use crate::world::{Begin, Moment, Violation};
-use berth_domain::id::{AttachmentKey, ClusterId};
+use berth_domain::id::{AttachmentKey, ClusterId, Revision};
 use berth_domain::row::Change;
 use berth_proto::v1::LedgerPosition;
 use berth_raft::driver::seat::Seat;
@@ -302,12 +302,11 @@ impl Cluster {
     }
 
     /// Whether an image that covers this index may be encoded: the history that it waits for is there.
-    pub(crate) fn may_encode(&mut self, member: u64, index: u64) -> bool {
+    pub(crate) fn may_encode(&mut self, member: u64, index: u64, applied: Revision) -> bool {
         let hurries = planted::has(Planted::SnapshotBeforeHistory);
         let shelf = self.shelves.get(&member);
         // A change of the members has an index, but never reaches the history.
-        let newest = self.oracle.revision();
-        hurries || shelf.is_some_and(|shelf| shelf.index >= index || shelf.revision >= newest)
+        hurries || shelf.is_some_and(|shelf| shelf.index >= index || shelf.revision >= applied.0)
     }
 
     /// A leader's snapshot up to here has come: its member never applies what it covers.

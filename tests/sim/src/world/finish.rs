@@ -97,7 +97,8 @@ impl World {
         else {
             return Ok(());
         };
-        if !self.cluster.may_encode(member, covered) {
+        let applied = life.replica.machine().inner.ledger().revision();
+        if !self.cluster.may_encode(member, covered, applied) {
             return Ok(());
         }
         let taking = self.life_mut(member).and_then(|life| life.taking.take());
