@@ -6,6 +6,8 @@ use berth_cloud::Call;
 use berth_cloud::eni::EniStatus;
 use berth_cloud::id::EniId;
 use berth_domain::Ledger;
+use berth_domain::row::AddressState;
+use std::net::IpAddr;
 
 impl Cloud {
     /// A dead machine's instance is stopped. It is released at some time after its node was removed.
@@ -26,16 +28,44 @@ impl Cloud {
         }
     }
 
-    /// Deletes the detached ENIs that a lost cluster has made, as `berthctl check --cloud` advises. Berth leaves those to a person.
+    /// Removes the detached ENIs that a lost cluster has made, and the addresses that it has added to detached ENIs. Berth lists both in
+    /// `berthctl check --cloud`, and leaves them to a person.
     pub fn delete_orphans(&mut self, ledger: &Ledger, now: u64) {
-        let orphans = self.truth().into_values().filter(|eni| {
-            eni.status == EniStatus::Available && super::truth::is_orphan(ledger, eni)
-        });
-        for eni in Vec::from_iter(orphans.filter_map(|eni| EniId::new(&eni.id))) {
-            self.simulator.handle(
-                BEGIN_MS + now * self.moment_ms,
-                &request(&Call::DeleteNetworkInterface { eni }),
-            );
+        let is_unknown = |at: &IpAddr| {
+            matches!(
+                ledger.address_state(*at),
+                None | Some(AddressState::Free { .. })
+            )
+        };
+        let mut calls = Vec::new();
+        for there in self.truth().into_values() {
+            let Some(eni) = EniId::new(&there.id).filter(|_| there.status == EniStatus::Available)
+            else {
+                continue;
+            };
+            if super::truth::is_orphan(ledger, there) {
+                calls.push(Call::DeleteNetworkInterface { eni });
+            } else {
+                let unknown = there.addresses().into_iter().filter(is_unknown);
+                calls.extend(unknown.map(|address| unassign(eni.clone(), address)));
+            }
         }
+        for call in calls {
+            self.simulator
+                .handle(BEGIN_MS + now * self.moment_ms, &request(&call));
+        }
+    }
+}
+
+fn unassign(eni: EniId, address: IpAddr) -> Call {
+    match address {
+        IpAddr::V4(address) => Call::UnassignPrivateIpAddresses {
+            eni,
+            addresses: vec![address],
+        },
+        IpAddr::V6(address) => Call::UnassignIpv6Addresses {
+            eni,
+            addresses: vec![address],
+        },
     }
 }
