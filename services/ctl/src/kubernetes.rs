@@ -8,3 +8,4 @@ pub mod objects;
 pub mod plugin;
 pub mod port_forward;
 pub mod server_pod;
+pub mod stranded;

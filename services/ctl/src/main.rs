@@ -28,7 +28,7 @@ use std::time::Duration;
 use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
 use crate::error::Error;
-use crate::kubernetes::{plugin, server_pod};
+use crate::kubernetes::{plugin, server_pod, stranded};
 use crate::output::listing::Listing;
 use crate::output::pager;
 use crate::output::{Document, Format, note_left_out};
@@ -63,7 +63,13 @@ fn main() -> ExitCode {
             ));
         }
     };
-    let outcome = match runtime.block_on(run(&matches)) {
+    let outcome = runtime.block_on(run(&matches));
+    if !matches!(outcome, Ok(true))
+        && let Some(cause) = stranded::explain(&matches)
+    {
+        return refused(&cause.sentence());
+    }
+    let outcome = match outcome {
         Err(error) if server_pod::can_help(&matches, &error) => server_pod::check(&error),
         outcome => outcome,
     };

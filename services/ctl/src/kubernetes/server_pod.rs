@@ -95,7 +95,7 @@ fn exec_arguments(pod: &Value) -> Vec<String> {
 }
 
 /// Looks in the last login's namespace, then in all, then in kubectl's current one.
-fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
+pub(super) fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
     let saved = Files::of_user().and_then(|files| files.namespace());
     let saved = saved.ok().map(|name| format!("--namespace={name}"));
     let mut reason = "there are none".to_owned();
@@ -124,6 +124,6 @@ fn servers(kubectl: &Kubectl) -> Result<Vec<Value>, Error> {
     ))
 }
 
-fn namespace(pod: &Value) -> &str {
+pub(super) fn namespace(pod: &Value) -> &str {
     text(&pod["metadata"]["namespace"])
 }

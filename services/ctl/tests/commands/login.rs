@@ -125,3 +125,53 @@ fn a_check_needs_no_login() {
     fs::write(folder.join("broken"), "").expect("a file");
     assert_eq!(run(&check, "berth"), (Some(1), said));
 }
+
+/// Promise: without a leader, `status` and `check` name the servers that wait for nodes, and advise no login. With one they do not (control).
+#[test]
+fn servers_that_wait_for_nodes_are_named() {
+    const HOSTNAME: &str = "kubernetes.io/hostname";
+    let folder = tempfile::tempdir().expect("a folder");
+    let folder = folder.path();
+    let write = |kind: &str, items: &[Value]| {
+        fs::write(folder.join(kind), json!({"items": items}).to_string()).expect("a file");
+    };
+    let volumes = [
+        ("data-berth-0", "earlier", "Released"),
+        ("data-berth-0", "n1", "Bound"),
+        ("data-berth-1", "n2", "Bound"),
+    ];
+    let volumes = volumes.map(|(claim, node, phase)| {
+        let term = json!({"matchExpressions": [{"key": HOSTNAME, "values": [node]}]});
+        json!({"status": {"phase": phase}, "spec": {
+            "claimRef": {"name": claim, "namespace": "berth"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        }})
+    });
+    write("persistentvolumes", &volumes);
+    let node = json!({"metadata": {"name": "n1", "labels": {HOSTNAME: "n1"}}, "spec": {"unschedulable": true}});
+    write("nodes", &[node]);
+    let mut pods = ["berth-0", "berth-1", "berth-2"]
+        .map(|name| json!({"metadata": {"name": name, "namespace": "berth"}}));
+    write("pods", &pods);
+    let failure = |noun: &str| {
+        let mut command = berthctl(&[], &[noun]);
+        command.arg0("kubectl-berth").env_remove("BERTH_ENDPOINTS");
+        command.env("PATH", PATH).env("XDG_CONFIG_HOME", folder);
+        let output = command.output().expect("berthctl runs");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        text(&output.stderr)
+    };
+    for said in ["status", "check"].map(failure) {
+        for part in [
+            "berth-0 waits for the cordoned node n1",
+            "berth-1 waits for the deleted node n2",
+            "RebuildWaiting",
+        ] {
+            assert!(said.contains(part), "{said}");
+        }
+        assert!(!said.contains("login") && !said.contains("exec"), "{said}");
+    }
+    pods[2]["status"] = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    write("pods", &pods);
+    assert!(!failure("status").contains("waits for"));
+}

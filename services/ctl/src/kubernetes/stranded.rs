@@ -1,0 +1,74 @@
+//! Explains a missing leader by the servers whose volumes are on cordoned or deleted nodes. Only Kubernetes knows that cause.
+
+use clap::ArgMatches;
+use serde_json::Value;
+
+use super::json::{condition, items, name, text};
+use super::kubectl::Kubectl;
+use super::node::{HOSTNAME_LABEL, Node};
+use super::plugin;
+use super::server_pod::{namespace, servers};
+use crate::error::Error;
+
+/// Returns why `kubectl berth status` or `check` found no leader, if servers wait for their nodes.
+/// A caller who may not list nodes and volumes gets no explanation, and keeps the command's own message.
+pub fn explain(matches: &ArgMatches) -> Option<Error> {
+    let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
+    let asks_this_cluster = plugin::is_plugin()
+        && plugin::needs_port_forward(matches)
+        && matches.value_source("context").is_none();
+    if !asks_for_health || !asks_this_cluster {
+        return None;
+    }
+    let kubectl = Kubectl::new(None);
+    let pods = servers(&kubectl).ok()?;
+    // A server is ready only while it has a leader.
+    if pods.iter().any(|pod| condition(pod, "Ready") == "True") {
+        return None;
+    }
+    let volumes = kubectl.json(&["get", "persistentvolumes"]).ok()?;
+    let nodes = Node::list(&kubectl).ok()?;
+    let waits = Vec::from_iter(pods.iter().filter_map(|pod| wait_of(pod, &volumes, &nodes)));
+    if waits.is_empty() {
+        return None;
+    }
+    Some(Error::with_remedy(
+        format!("there is no leader: {}", waits.join("; ")),
+        format!(
+            "the operator rebuilds the cluster by itself once the voters' Nodes have been deleted for two minutes, and explains any wait \
+             in RebuildWaiting events: see `kubectl --namespace {} describe statefulset berth`",
+            namespace(pods.first()?)
+        ),
+    ))
+}
+
+fn wait_of(pod: &Value, volumes: &Value, nodes: &[Node]) -> Option<String> {
+    let server = name(pod);
+    let hostname = volume_hostname(pod, volumes)?;
+    let Some(node) = nodes.iter().find(|node| node.hostname == hostname) else {
+        return Some(format!("{server} waits for the deleted node {hostname}"));
+    };
+    let is_unscheduled = text(&pod["spec"]["nodeName"]).is_empty();
+    (node.is_cordoned && is_unscheduled).then(|| {
+        format!(
+            "{server} waits for the cordoned node {0} (`kubectl uncordon {0}` starts it)",
+            node.name
+        )
+    })
+}
+
+/// Returns the host that has the server's volume, if that volume is local.
+fn volume_hostname<'a>(pod: &Value, volumes: &'a Value) -> Option<&'a str> {
+    let claim = format!("data-{}", name(pod));
+    let volume = items(&volumes["items"]).find(|volume| {
+        let owner = &volume["spec"]["claimRef"];
+        // The server's earlier volumes are kept, and name the same claim.
+        volume["status"]["phase"] == "Bound"
+            && text(&owner["name"]) == claim
+            && text(&owner["namespace"]) == namespace(pod)
+    })?;
+    items(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"])
+        .flat_map(|term| items(&term["matchExpressions"]))
+        .find(|expression| expression["key"] == HOSTNAME_LABEL)
+        .and_then(|expression| expression["values"][0].as_str())
+}
