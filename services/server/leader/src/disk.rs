@@ -32,7 +32,7 @@ impl Disk {
     }
 
     /// The bytes that are left, if they are too few to take new work.
-    pub(crate) fn low(&self) -> Option<u64> {
+    pub fn low(&self) -> Option<u64> {
         self.low.load(Ordering::Acquire).checked_sub(1)
     }
 }

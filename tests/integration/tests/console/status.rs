@@ -1,6 +1,9 @@
-//! `berthctl status`
+//! `berthctl status`, and the verdict of `check`.
 
 use crate::world::*;
+use berth_testkit::berthctl;
+use berth_testkit::polling::wait_for;
+use berth_testkit::process::{Cluster, Setup};
 
 /// Promise: a full subnet turns the answer and the exit status, with advice that names who may own the setting.
 #[test]
@@ -36,4 +39,18 @@ fn a_full_subnet_is_not_all_right() {
         text.contains("100 % full") && text.contains("Helm value `subnets`"),
         "{text}"
     );
+}
+
+/// Promise: `check` fails while the only server's disk is too full for an ADD, also without an operator.
+#[test]
+fn a_full_disk_fails_the_check() {
+    let setup = Setup::default().flag("--disk-low-mib", "1000000000");
+    let cluster = Cluster::start_with(1, &setup).expect("a server");
+    wait_for("check fails and names the disk", || {
+        let mut check = berthctl::command(&cluster.endpoints());
+        check.env("HOME", cluster.folder()).arg("check");
+        let output = check.output().expect("it runs");
+        let said = String::from_utf8_lossy(&output.stdout);
+        output.status.code() == Some(1) && said.contains("the leader refuses new addresses")
+    });
 }

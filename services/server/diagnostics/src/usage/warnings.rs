@@ -40,11 +40,8 @@ pub async fn list(
         .await?;
     let (backend, certificates) = (backend.clone(), certificates.clone());
     blocking(move || {
-        let mut all = own(
-            &backend,
-            &certificates,
-            &member_name(&ledger, status.member),
-        );
+        let name = member_name(&ledger, status.member);
+        let mut all = own(&backend, &certificates, &name);
         all.extend(members(&ledger, &status));
         all.extend(forecasts.iter().filter_map(|one| running_out(one, &ledger)));
         all.extend(subnets(&ledger));
@@ -53,6 +50,7 @@ pub async fn list(
         all.extend(holders(&ledger));
         all.extend(reservations(&ledger));
         if status.role.leads() {
+            all.extend(backend.disk.low().map(|free| full_disk(&name, free)));
             all.extend(leaked(&ledger, backend.reads.facts()).map(leak));
             all.extend(claims::without_pod(&ledger, backend.reads.facts()));
         }
@@ -117,7 +115,8 @@ fn more_room(of: &v1::Forecast, row: &VSwitch) -> String {
     format!("{widen}, or add a vSwitch to its zone")
 }
 
-fn member_name(ledger: &Ledger, id: u64) -> String {
+/// Returns the member's name, or its id if the ledger does not have it yet.
+pub fn member_name(ledger: &Ledger, id: u64) -> String {
     ledger
         .member(MemberId(id))
         .map_or_else(|| id.to_string(), |row| row.name.to_string())
@@ -149,6 +148,15 @@ fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Fin
         ).about(listener))
     });
     expiring.chain(disk).collect()
+}
+
+fn full_disk(leader: &str, free_bytes: u64) -> Finding {
+    let message = format!(
+        "the leader refuses new addresses and configuration changes, because only {} MiB are free on its data disk; free up space, or \
+         enlarge the disk",
+        free_bytes >> 20
+    );
+    Finding::new(Reason::DiskLow, Subject::named("Member", leader), message)
 }
 
 fn members(ledger: &Ledger, status: &Status) -> impl Iterator<Item = Finding> {
