@@ -196,6 +196,8 @@ metrics:
   enabled: false
   # Needs the Prometheus operator.
   serviceMonitor: {enabled: false, labels: {}, interval: 30s}
+  # The rules of alerts.yaml, also for the Prometheus operator.
+  prometheusRule: {enabled: false, labels: {}}
 
 tracing:
   # The collector that takes traces by OTLP over gRPC, also by its Service's name: otel-collector.observability:4317. Empty: no traces.

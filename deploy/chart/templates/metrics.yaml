@@ -33,3 +33,18 @@ spec:
 {{- end }}
 {{- end }}
 {{- end }}
+{{- /* With --reuse-values, an earlier chart's values lack prometheusRule. */}}
+{{- if (.Values.metrics.prometheusRule).enabled }}
+{{- if not .Values.metrics.enabled }}
+{{- fail "metrics.prometheusRule.enabled needs the metrics; set metrics.enabled=true too" }}
+{{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: berth
+  namespace: {{ .Release.Namespace }}
+  labels: {{ .Values.metrics.prometheusRule.labels | default dict | toJson }}
+spec:
+  {{- .Files.Get "alerts.yaml" | trim | nindent 2 }}
+{{- end }}

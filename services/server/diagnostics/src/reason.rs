@@ -22,7 +22,7 @@ pub enum Severity {
 pub struct Definition {
     /// The kinds of subject, each with its severity. Any other kind has that of the last.
     pub subjects: &'static [(&'static str, Severity)],
-    /// The rule in `deploy/monitoring/alerts.yaml` that fires for it; empty = none.
+    /// The rule in `deploy/chart/alerts.yaml` that fires for it; empty = none.
     pub alert: &'static str,
     pub meaning: &'static str,
     pub remedy: &'static str,

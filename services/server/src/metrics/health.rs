@@ -29,6 +29,7 @@ pub struct Health {
     full_in: GaugeFamily,
     quota: GaugeFamily,
     active: GaugeFamily,
+    names: GaugeFamily,
     troubles: GaugeFamily,
     findings: GaugeFamily,
     open_findings: GaugeFamily,
@@ -78,6 +79,11 @@ impl Health {
                 "raft_member_active",
                 "On the leader: 1 if the member is responding, otherwise 0",
                 &["member"],
+            ),
+            names: family(
+                "raft_member_name",
+                "On the leader: always 1; the label server is the member's name",
+                &["member", "server"],
             ),
             troubles: family(
                 "pods_in_trouble",
@@ -132,12 +138,14 @@ impl Health {
             let left = certificates.current().time_left().unwrap_or_default();
             self.certificate.with(&[listener]).set(left.as_secs_f64());
         }
-        let (fills, limits, status) = backend
+        let (fills, limits, names, status) = backend
             .reads
             .read_stale(|ledger, status| {
+                let ids = status.members.iter().map(|one| one.member);
                 (
                     (!ledger.is_recovering()).then(|| Fill::all(ledger)),
                     Limit::all(ledger),
+                    Vec::from_iter(ids.map(|id| (id, warnings::member_name(ledger, id)))),
                     status.clone(),
                 )
             })
@@ -172,6 +180,7 @@ impl Health {
                 .with(&[&one.member.to_string()])
                 .set(f64::from(is_active));
         }
+        self.show_names(&names);
         let (of_objects, forecasts) = tokio::join!(
             objects::list(backend, &self.policies, None),
             self.forecaster.recent(FORECAST_PATIENCE)
@@ -182,6 +191,14 @@ impl Health {
         // A follower refuses, and has nothing to show.
         self.count_findings(&of_objects.unwrap_or_default(), &others);
         Ok(())
+    }
+
+    /// Names have their own series, because one more label would break queries that join the members' other series.
+    fn show_names(&self, names: &[(u64, String)]) {
+        self.names.clear();
+        for (id, name) in names {
+            self.names.with(&[&id.to_string(), name]).set(1.0);
+        }
     }
 
     fn show_forecasts(&self, mut forecasts: Vec<Forecast>) {

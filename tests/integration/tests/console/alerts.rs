@@ -94,7 +94,11 @@ impl Recording {
             ("bgp_session_up", 1, 1.0, &[]),
             ("bgp_session_up", 1, 0.0, &["BgpSessionDown"]),
             ("session_is_open", 1, 1.0, &[]),
+            ("session_is_open", 2, 1.0, &[]),
             ("session_is_open", 1, 0.0, &["AgentDisconnected"]),
+            ("session_is_open", 2, 0.0, &["AllAgentsDisconnected"]),
+            ("task_failing", 1, 0.0, &[]),
+            ("task_failing", 1, 1.0, &["TaskFailing"]),
             // An agent without TLS has no certificate to expire.
             ("certificate_left_seconds", 2, 0.0, &[]),
             ("certificate_left_seconds", 1, 6.0 * DAY, &[]),
@@ -155,12 +159,14 @@ impl Recording {
     /// No operator runs here, and no ledger is broken. A standby operator and a cluster of one server are healthy.
     fn add_failing_control_plane(&mut self) {
         const LEADS: &str = r#"berth_operator_leads{job="operators",instance="a"}"#;
+        const TASK: &str = r#"berth_operator_task_failing{job="operators",task="servers"}"#;
         const VIOLATIONS: &str = r#"berth_invariant_violations{job="small",id="A9"}"#;
         const SECOND_MEMBER: &str = r#"berth_raft_member_active{job="small",member="2"}"#;
         let mut scrape = Scrape::from(
             [
                 (LEADS, 1.0),
                 (r#"berth_operator_leads{job="operators",instance="b"}"#, 0.0),
+                (TASK, 0.0),
                 (VIOLATIONS, 0.0),
                 (r#"berth_build{job="small"}"#, 1.0),
                 (r#"berth_raft_member_active{job="small",member="1"}"#, 1.0),
@@ -172,10 +178,14 @@ impl Recording {
             (LEADS, 0.0, &["NoOperatorLeads"]),
             (VIOLATIONS, 1.0, &["InvariantViolated"]),
             (SECOND_MEMBER, 1.0, &["ServerMissing"]),
+            // This leader exports no names, like one of an earlier release.
+            (SECOND_MEMBER, 0.0, &["MemberSilent"]),
+            (TASK, 1.0, &["TaskFailing"]),
         ] {
             scrape.insert(series.to_owned(), value);
             self.scrapes.push((scrape.clone(), alerts));
         }
+        self.scrapes.push((Scrape::new(), &["NoServer"]));
     }
 
     /// Growth takes days, so its series are written too; `history.rs` sees a server export them. A full subnet is not running out.
@@ -225,6 +235,8 @@ impl Recording {
                 ]);
             }
         }
+        let named = r#"last_over_time(ALERTS{alertname="BerthMemberSilent",member=~"[0-9]+",server=~".*[a-z].*"}[1d])"#;
+        all.push(expect(named, self.scrapes.len() - 1, true));
         let rules = fs::read_to_string(format!("{MONITORING}/alerts.yaml")).expect("the rules");
         assert_eq!(
             rules.matches("- alert:").count(),

@@ -1,6 +1,6 @@
-//! The values for flows and traces.
+//! The values for flows, traces and alerts.
 
-use crate::{PLAIN, plain, rendered};
+use crate::{PLAIN, deploy, plain, rendered};
 
 /// Promise: default values leave flows to the cluster's record, and one value turns them off for the agents and in that record.
 #[test]
@@ -49,4 +49,23 @@ fn one_value_names_the_collector() {
             .expect_err("HTTP")
             .contains("gRPC")
     );
+}
+
+/// Promise: the PrometheusRule has the rule file unchanged, and an earlier chart's values, which lack its keys, still render.
+#[test]
+fn the_chart_installs_the_alerts() {
+    const KIND: &str = "kind: PrometheusRule";
+    const ENABLED: &str = "metrics.prometheusRule.enabled=true";
+    let with = |values: &[&str]| {
+        rendered(&[&[PLAIN[0], "metrics.enabled=true"], values].concat()).expect("it renders")
+    };
+    let text = with(&[ENABLED, "metrics.prometheusRule.labels.release=ours"]);
+    let (_, object) = text.split_once(KIND).expect("the object");
+    let rules = std::fs::read_to_string(deploy().join("monitoring/alerts.yaml")).expect("readable");
+    assert!(object.contains(&rules.trim().replace('\n', "\n  ")));
+    assert!(object.contains(r#"labels: {"release":"ours"}"#));
+    assert!(with(&[ENABLED, "metrics.prometheusRule.labels=null"]).contains(KIND));
+    assert!(!with(&["metrics.prometheusRule=null"]).contains(KIND));
+    let refusal = rendered(&[PLAIN[0], ENABLED]).expect_err("no metrics");
+    assert!(refusal.contains("metrics.enabled=true"), "{refusal}");
 }

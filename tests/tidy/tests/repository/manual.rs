@@ -39,10 +39,9 @@ fn monitored_metrics_are_in_the_reference() {
     let tree = repository();
     let reference: String = generated(&tree).into_iter().map(|(_, text)| text).collect();
     let mut checked = 0;
-    for (path, text) in tree
-        .files()
-        .filter(|(path, _)| path.starts_with("deploy/monitoring/"))
-    {
+    for (path, text) in tree.files().filter(|(path, _)| {
+        path.starts_with("deploy/monitoring/") || *path == "deploy/chart/alerts.yaml"
+    }) {
         let words = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
         for word in words.filter(|word| word.starts_with("berth_")) {
             let of_histogram = ["_bucket", "_sum", "_count"].map(|end| word.strip_suffix(end));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berthd-diagnostics";
-const ALERTS: &str = "deploy/monitoring/alerts.yaml";
+const ALERTS: &str = "deploy/chart/alerts.yaml";
 const HEAD: &str = "\
 # Findings
 
