@@ -50,9 +50,7 @@ check() { retry "$PATIENCE" berthctl check || berthctl check; }
 step "one node, installed by $tool"
 start_cluster "$programs"
 # The control plane is no Node, as in a managed cluster, so that the first server's node can be switched off.
-on cp touch /run/hold/kubelet
-on cp pkill --exact kubelet
-kubectl delete node cp >/dev/null
+hide_control_plane
 kubectl create namespace berth >/dev/null
 deploy
 retry "$PATIENCE" kubectl wait --for=condition=Ready node/n1

@@ -2,14 +2,16 @@
 # Promise: with the chart's default values, each pod has the address that its owner declared, or a finding says how to get it.
 #
 # owners.sh FOLDER [guide|SEED ...] plays on the overlay, and owners.sh FOLDER vpc SEED ... in a simulated VPC, with the programs in this
-# folder. By default it runs the guide and five seeds, and then two in the VPC. It only sets the cluster up: owners/README.md describes the
-# play. With BERTH_KEEP_RUNS=1 and the NAME of a kept cluster, it goes on there with these programs.
+# folder. By default it runs the guide and five seeds, two in the VPC, and then platform.sh. It only sets the cluster up: owners/README.md
+# describes the play. With BERTH_KEEP_RUNS=1 and the NAME of a kept cluster, it goes on there with these programs.
 set -euo pipefail
 programs=$(realpath "${1:?usage: owners.sh FOLDER [guide|SEED ...], or owners.sh FOLDER vpc SEED ...}")
 shift
 if [ $# = 0 ]; then
   "$0" "$programs" guide 1 2 3 4 5
-  NAME=${NAME:+$NAME-vpc} exec "$0" "$programs" vpc 1 2
+  NAME=${NAME:+$NAME-vpc} "$0" "$programs" vpc 1 2
+  NAME=${NAME:+$NAME-team} "$(dirname "$0")/platform.sh" "$programs" overlay 12
+  NAME=${NAME:+$NAME-team-vpc} exec "$(dirname "$0")/platform.sh" "$programs" vpc 8
 fi
 [[ "$* " =~ ^(((guide|[0-9]+)\ )+|vpc\ ([0-9]+\ )+)$ ]] ||
   { echo "cannot play $*; name the word guide or seeds such as 17, or the word vpc and then seeds" >&2; exit 2; }
@@ -26,15 +28,13 @@ CHART=$HARNESS/../../deploy/chart
 
 is_in_vpc() { [ "$TOPOLOGY" = routed ]; }
 fingerprint() { cat "$programs"/berth{d,ctl,-agent,-cni,-operator} | cksum | cut -d' ' -f1; }
-as_owner() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" "$@"; }
 
 install_berth() {
   start_cluster "$programs"
   if is_in_vpc; then
     "$HARNESS/vpc.sh" up
     kubectl create namespace berth >/dev/null
-    kubectl --namespace berth create secret generic berth-cloud \
-      --from-literal ALIBABA_CLOUD_ACCESS_KEY_ID=sim-key --from-literal ALIBABA_CLOUD_ACCESS_KEY_SECRET=sim-secret >/dev/null
+    create_cloud_secret
     helm install berth "$CHART" --namespace berth --values "$STATE/cloud-values.yaml" --set "network.cgroup=/$NAME-\$(NODE)" \
       --set 'cloud.vSwitches={vsw-i}' --set cloud.credentialsSecret=berth-cloud >/dev/null
   else
@@ -67,7 +67,7 @@ metadata: {name: second}
 spec: {$second}
 END
   kubectl wait --for=condition=Ready vswitches.berth.io --all --timeout=120s >/dev/null
-  as_owner python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches "$first" second --spare-node n3 "${options[@]}"
+  as_user python3 -B "$HARNESS/owners/play.py" --seed "$1" --vswitches "$first" second --spare-node n3 "${options[@]}"
   if is_in_vpc; then retry 120 berthctl check --cloud || berthctl check --cloud; fi
 }
 
@@ -88,7 +88,7 @@ retry 120 berthctl login
 for part; do
   if [ "$part" = guide ]; then
     step "the guide"
-    as_owner "$HARNESS/owners/guide.sh"
+    as_user "$HARNESS/owners/guide.sh"
   else
     step "seed $part"
     play "$part"

@@ -10,7 +10,8 @@ export GOGC=${GOGC:-400}
 is_long_run() { [ -n "${BERTH_LONG+set}" ]; }
 fail() { echo "FAILED: $1" >&2; exit 1; }
 step() { printf '%4d s  %s\n' "$SECONDS" "$1"; }
-berthctl() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" kubectl berth "$@"; }
+as_user() { outside env XDG_CONFIG_HOME="$STATE/config" PATH="$STATE/plugins:$K8S_BIN:$PATH" "$@"; }
+berthctl() { as_user kubectl berth "$@"; }
 
 has_no_pods() { # COMPONENT
   local pods
@@ -96,6 +97,20 @@ start_cluster() { # FOLDER [TAG]
   ln -s "$1/berthctl" "$STATE/plugins/kubectl-berth"
   "$HARNESS/image.sh" "$1" "${2:-}" >"$STATE/images/berth.tar"
   "$HARNESS/up.sh" >/dev/null
+}
+
+# The control plane stops being a Node, as in a managed cluster.
+hide_control_plane() {
+  on cp touch /run/hold/kubelet /run/hold/kube-proxy
+  # shellcheck disable=SC2016 # the node's shell expands it
+  on cp bash -c 'for pid in $(cat /run/kubelet.pid /run/kube-proxy.pid); do kill "$pid"; tail --pid "$pid" --follow /dev/null; done'
+  kubectl delete node cp >/dev/null
+}
+
+# The Secret has the key of vpc.sh's simulator.
+create_cloud_secret() {
+  kubectl --namespace berth create secret generic berth-cloud \
+    --from-literal ALIBABA_CLOUD_ACCESS_KEY_ID=sim-key --from-literal ALIBABA_CLOUD_ACCESS_KEY_SECRET=sim-secret >/dev/null
 }
 
 try_policy() {

@@ -32,14 +32,14 @@ def run(*command: str, stdin: str = "") -> str:
     return done.stdout
 
 
-def await_none(obstacles: Callable[[], list[str]], seconds: float = PATIENCE_SECONDS) -> None:
+def await_none(obstacles: Callable[[], list[str]], seconds: float = PATIENCE_SECONDS, pause: float = 3) -> None:
     """Waits until nothing is in the way. Each look starts kubectl, so a long wait looks less often."""
     began = time.monotonic()
     while left := obstacles():
         waited = time.monotonic() - began
         if waited >= seconds:
             raise Failure(f"after {waited:.0f} s: {'; '.join(left)}")
-        time.sleep(1 if waited < 10 else 3)
+        time.sleep(pause / 3 if waited < 10 else pause)
 
 
 def is_ready(item: Json) -> bool:
@@ -98,3 +98,20 @@ class Namespace:
         """Returns what each address answers to the caller, or an empty text."""
         script = 'for address; do echo "$(timeout 2 wget -qO- http://$address/)"; done'
         return self.kubectl("exec", caller.name, "--", "sh", "-c", script, "sh", *addresses).splitlines()
+
+
+BERTH = Namespace("berth")
+
+
+def voters() -> list[Pod]:
+    names = BERTH.kubectl("get", "configmap", "berth-members", "--output=jsonpath={.data.voters}").split()
+    return [pod for pod in BERTH.pods() if pod.name in names]
+
+
+def unsettled_voters(nodes: list[str]) -> list[str]:
+    """Three nodes should have three ready voters, and fewer nodes one."""
+    wanted = 3 if len(nodes) >= 3 else 1
+    pods = voters()
+    if [pod.is_ready and not pod.is_terminating and pod.node in nodes for pod in pods] == [True] * wanted:
+        return []
+    return [f"{nodes} should have {wanted} ready voters, not {[(pod.name, pod.node, pod.is_ready) for pod in pods]}"]

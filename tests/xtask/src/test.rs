@@ -78,7 +78,7 @@ pub enum Name {
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
-    /// With --long: the guide to static addresses, and applications' owners on the overlay and in a simulated VPC
+    /// With --long: the guide to static addresses, applications' owners and the platform team, on the overlay and in a simulated VPC
     Owners,
     /// With --long: the servers' data are destroyed and restored under load
     Restore,
