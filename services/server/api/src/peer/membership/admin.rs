@@ -112,11 +112,27 @@ impl Membership {
                     ),
                 });
             }
-            let change = Change::Promote {
-                member: row.id.0,
-                replaces: old,
-            };
-            self.made(change).await?;
+            // A leader hands over before it leaves, so an only voter needs its successor to vote first.
+            let is_in_one_step = !voters.contains(&row.id.0) && voters != old.as_slice();
+            if !voters.contains(&row.id.0) {
+                let replaces = old.filter(|_| is_in_one_step);
+                self.made(Change::Promote {
+                    member: row.id.0,
+                    replaces,
+                })
+                .await?;
+            }
+            if let Some(member) = old.filter(|_| !is_in_one_step) {
+                if voters.len() > 2 || member == row.id.0 {
+                    let reason = ChangeRefused::AlreadyVoter(row.id.0).to_string();
+                    return Err(Failure::Membership { reason });
+                }
+                self.made(Change::Remove {
+                    member,
+                    forced: false,
+                })
+                .await?;
+            }
             info!(%member, replaces, principal = %audit.principal, reason = %audit.reason, "promoted a learner to voter on request");
         }
         let vote = Command::RegisterMember(RegisterMember {
