@@ -202,8 +202,7 @@ pub enum Failure {
     },
     /// The leader's disk is nearly full: ADD and changes by administrators wait, DEL and reads are served.
     #[error(
-        "the leader's disk is nearly full ({free_bytes} bytes free); free some space, or move leadership to another server with `berthctl \
-         raft transfer`"
+        "the leader's disk is nearly full ({free_bytes} bytes free); free some space, or enlarge the disk"
     )]
     DiskLow {
         /// What is left.

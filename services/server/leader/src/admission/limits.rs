@@ -114,6 +114,8 @@ mod tests {
             .admit(Effort::Allocate, 5_000, &disk, &history())
             .expect_err("low");
         assert_eq!(refused, Failure::DiskLow { free_bytes: 10 });
+        // The leader hands over by itself if another server votes.
+        assert!(!refused.to_string().contains("raft transfer"));
         assert!(
             limiter
                 .admit(Effort::Release, 5_000, &disk, &history())
