@@ -8,6 +8,7 @@ mod bind_all;
 pub(crate) mod claim_templates;
 pub(crate) mod claims;
 mod cloud_gate;
+mod copy;
 mod counts;
 pub(crate) mod enis;
 mod handover;
@@ -23,6 +24,7 @@ pub(crate) mod pools;
 mod position;
 mod quotas;
 mod read;
+mod rebase;
 mod record;
 mod recovery;
 pub(crate) mod requests;
@@ -84,6 +86,8 @@ pub struct Ledger {
     pub(crate) requests: requests::Requests,
     members: Arc<BTreeMap<MemberId, Arc<Member>>>,
     pub(crate) recoveries: recovery::Recoveries,
+    /// No row that [`Self::copy`] reads has changed after this revision. Replicas differ in it, so no decision may read it.
+    copy_changed_at: Revision,
     /// The bytes of a group while it is hashed; kept to be used again.
     scratch: Vec<u8>,
 }
@@ -170,6 +174,7 @@ impl Ledger {
             requests: requests::Requests::default(),
             members: Arc::default(),
             recoveries: recovery::Recoveries::default(),
+            copy_changed_at: Revision(0),
             scratch: Vec::new(),
         }
     }

@@ -40,6 +40,8 @@ pub enum Planted {
     ReferencesIgnored,
     /// After a restore, a node's removal begins cloud jobs from the backup's rows.
     OldRowsTrusted,
+    /// The copy of the claims and settings does not say from which cluster it descends.
+    LineageForgotten,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

@@ -72,6 +72,7 @@ pub(super) fn decide(
         waiting,
         restored_wall_ms: (ledger.version() >= LIFE_CYCLE)
             .then(|| restored_wall_ms(context, command.kind)),
+        copied: None,
     };
     changes.push(Change::Recovery {
         before,

@@ -2,10 +2,10 @@
 //!
 //! A decision and a replayed history come through here alike, so that one cannot do what the other does not.
 
-use super::Ledger;
 use super::addresses::Place;
+use super::{Ledger, copy};
 use crate::address::{Family, address, number};
-use crate::id::{AttachmentKey, NodeId, VSwitchId};
+use crate::id::{AttachmentKey, NodeId, Revision, VSwitchId};
 use crate::row::{AddressState, Allocation, Change, Phase, VSwitch};
 use std::sync::Arc;
 
@@ -33,6 +33,9 @@ impl Ledger {
             let slot = self.install_allocation(key, Some(row));
             let place = slot.map(|slot| Place::Bound { node: *node, slot });
             return self.install_place(*vswitch, number(*address), place);
+        }
+        if changes.iter().any(copy::is_affected_by) {
+            self.copy_changed_at = Revision(self.revision.0.saturating_add(1));
         }
         for change in changes {
             self.install_one(change);

@@ -326,7 +326,7 @@ impl Chunk {
 // === impl Ledger ===
 
 impl Ledger {
-    fn header(&self) -> SnapshotHeader {
+    pub(super) fn header(&self) -> SnapshotHeader {
         SnapshotHeader {
             state_version: state_version(self.version()),
             cluster: self.cluster.clone(),
@@ -338,7 +338,7 @@ impl Ledger {
     }
 
     /// The form of the first release has no such record: its cluster is at the first version.
-    fn cluster_record(&self) -> Vec<Record> {
+    pub(super) fn cluster_record(&self) -> Vec<Record> {
         let is_there = state_version(self.version()) > 1;
         is_there
             .then_some(Record::Cluster(self.cluster_row))

@@ -102,6 +102,29 @@ macro_rules! kinds {
                     },)*
                 })
             }
+
+            /// The same row without its values, which tells it from all other rows.
+            pub(crate) fn key(&self) -> Self {
+                let mut key = self.clone();
+                match &mut key {
+                    Self::Address { after, .. } => *after = None,
+                    Self::Cluster { after, .. } => *after = Cluster::default(),
+                    Self::OwedReport { .. } => {}
+                    $(Self::$kind { after, .. } => *after = None,)*
+                }
+                key
+            }
+
+            /// This change, starting from the value that an earlier change of the same row has left.
+            pub(crate) fn following(mut self, earlier: Self) -> Self {
+                match (&mut self, earlier) {
+                    (Self::Address { before, .. }, Self::Address { after, .. }) => *before = after,
+                    (Self::Cluster { before, .. }, Self::Cluster { after, .. }) => *before = after,
+                    $((Self::$kind { before, .. }, Self::$kind { after, .. }) => *before = after,)*
+                    _ => {}
+                }
+                self
+            }
         }
     };
 }

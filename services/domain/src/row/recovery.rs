@@ -62,6 +62,8 @@ stored! {
         pub closed: Option<Revision> = 12,
         /// See [`crate::ledger::Position::restored_wall_ms`]. None before cluster version 8.
         pub restored_wall_ms: Option<u64> = 560 => late,
+        /// The revision of the newer copy of claims and settings that was applied. From cluster version 10 on.
+        pub copied: Option<Revision> = 820 => (hash_copied),
     }
 }
 
@@ -116,6 +118,10 @@ stored! {
         /// For the routes, if the backup lacks the vSwitch.
         pub subnets: Vec<Subnet> = 5,
     }
+}
+
+fn hash_copied(row: &Recovery, to: &mut Writer<'_>) {
+    to.marked(82, &row.copied);
 }
 
 impl ReportedBind {

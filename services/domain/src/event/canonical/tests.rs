@@ -242,6 +242,7 @@ fn the_chain_of_a_recovery_is_golden() {
         waiting: [UNKNOWN_NODES, NodeId(2)].into(),
         closed: Some(Revision(1_000_009)),
         restored_wall_ms: None,
+        copied: None,
     };
     let stray = Stray {
         key: Arc::new(key("a")),

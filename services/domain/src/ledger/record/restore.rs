@@ -37,6 +37,7 @@ impl Ledger {
                 .try_for_each(|record| ledger.install_record(record))?;
         }
         ledger.is_of_its_form(&header)?;
+        ledger.copy_changed_at = header.revision;
         Ok(ledger)
     }
 

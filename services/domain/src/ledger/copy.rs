@@ -1,0 +1,283 @@
+//! The copy: the rows that people declared, and that no node could report. It is a ledger without pods, so their churn leaves it as it is.
+
+use super::{Error, Ledger, Record};
+use crate::id::{Generation, NodeId, Revision, SessionEpoch};
+use crate::planted::{self, Planted};
+use crate::row::{
+    AddressState, Allocation, Change, Claim, ClaimState, Eni, EniState, NO_NODE, Node, OnEni,
+    Policy, Recovery, Session, Work,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Whether the change may alter the copy.
+pub(super) fn is_affected_by(change: &Change) -> bool {
+    match change {
+        Change::Address { after, .. } => matches!(after, Some(AddressState::Held { .. })),
+        Change::Allocation { .. } | Change::Tombstone { .. } | Change::Request { .. } => false,
+        _ => true,
+    }
+}
+
+impl Ledger {
+    /// False if the copy is certainly what it was at this revision.
+    pub fn may_copy_differ_since(&self, revision: Revision) -> bool {
+        self.copy_changed_at > revision
+    }
+
+    /// The copy's records. The header comes first, and the vSwitches before the addresses.
+    pub fn copy(&self) -> Vec<Record> {
+        let mut rows = vec![Record::Header(self.header())];
+        rows.extend(self.cluster_record());
+        let lineage = self
+            .recovery()
+            .filter(|_| !planted::has(Planted::LineageForgotten));
+        rows.extend(lineage.map(|row| Record::Recovery(closed(row))));
+        rows.extend(self.vswitches().cloned().map(Record::VSwitch));
+        rows.extend(self.node_pools().cloned().map(Record::NodePool));
+        rows.extend(self.pod_networkings().cloned().map(Record::PodNetworking));
+        rows.extend(self.claim_templates().cloned().map(Record::ClaimTemplate));
+        rows.extend(self.quotas().cloned().map(Record::Quota));
+        rows.extend(self.bgp_peers().cloned().map(Record::BgpPeer));
+        rows.extend(self.identities().values().cloned().map(Record::Identity));
+        rows.extend(
+            self.acknowledgements()
+                .values()
+                .cloned()
+                .map(Record::Acknowledgement),
+        );
+        rows.extend(self.nodes().map(|row| Record::Node(without_reports(row))));
+        rows.extend(
+            self.sessions_from(NodeId(0))
+                .map(|row| Record::Session(without_progress(row))),
+        );
+        self.copy_claims(&mut rows);
+        rows
+    }
+
+    /// Adds the claims, their addresses, and the ENIs that carry those.
+    fn copy_claims(&self, rows: &mut Vec<Record>) {
+        let mut enis = BTreeMap::new();
+        for claim in self.claims() {
+            rows.push(Record::Claim(self.without_holder(claim)));
+            for &address in &claim.addresses {
+                let eni = self.eni_carrying(address);
+                let on = eni.as_ref().and_then(|row| {
+                    Some(OnEni {
+                        node: row.node,
+                        eni: row.id.clone()?,
+                    })
+                });
+                let state = AddressState::Held {
+                    claim: claim.id,
+                    on,
+                };
+                rows.push(Record::Address {
+                    vswitch: claim.vswitch,
+                    address,
+                    state,
+                });
+                enis.extend(eni.map(|row| (row.number, row)));
+            }
+        }
+        for eni in enis.into_values() {
+            if self.claim_with(eni.primary).is_none() {
+                let state = AddressState::Idle {
+                    node: eni.node,
+                    eni: eni.id.clone(),
+                };
+                rows.push(Record::Address {
+                    vswitch: eni.vswitch,
+                    address: eni.primary,
+                    state,
+                });
+            }
+            rows.push(Record::Eni(eni));
+        }
+    }
+
+    /// The copy has no jobs, so an ENI that moves counts as detached, and an address that moves as on no ENI.
+    fn eni_carrying(&self, address: IpAddr) -> Option<Arc<Eni>> {
+        let row = match self.address_state(address)? {
+            AddressState::Bound { key, node, .. } => {
+                self.eni_named(node, self.allocation(&key)?.eni.as_ref()?)?
+            }
+            AddressState::Held { on: Some(on), .. } => self.eni_named(on.node, &on.eni)?,
+            AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. } => {
+                self.eni(self.job(job).filter(|job| job.work == Work::MoveEni)?.eni)?
+            }
+            _ => return None,
+        };
+        if matches!(row.state, EniState::InUse | EniState::Kept) {
+            return Some(row.clone());
+        }
+        Some(Arc::new(Eni {
+            node: NO_NODE,
+            state: EniState::Kept,
+            vlan: None,
+            ..(**row).clone()
+        }))
+    }
+
+    /// Leaves out all that changes when the claim's pod restarts.
+    fn without_holder(&self, claim: &Claim) -> Arc<Claim> {
+        let mut row = claim.clone();
+        if claim.had_a_holder() {
+            row.life_cycle_mut().bound_at_ms = 0;
+        }
+        let release_at_ms = match &claim.state {
+            ClaimState::Held { release_at_ms, .. } => *release_at_ms,
+            ClaimState::Bound { key, .. } => {
+                row.life_cycle_mut().owners = self
+                    .allocation(key)
+                    .and_then(|holder| holder.owners.clone());
+                None
+            }
+        };
+        row.state = ClaimState::Held {
+            since_ms: 0,
+            settled_at_ms: 0,
+            release_at_ms,
+        };
+        row.generation = Generation(claim.id.0);
+        row.migration = None;
+        row.handover = 0;
+        Arc::new(row)
+    }
+
+    /// Loads a copy. Claims that had a holder count as vacated at the copy's time.
+    pub fn from_copy(records: impl IntoIterator<Item = Record>) -> Result<Self, Error> {
+        let mut now_ms = 0;
+        Self::from_records(records.into_iter().map(|mut record| {
+            match &mut record {
+                Record::Header(header) => now_ms = header.ledger_time_ms,
+                Record::Claim(row) => start_waiting(Arc::make_mut(row), now_ms),
+                _ => {}
+            }
+            record
+        }))
+    }
+
+    /// Whether both ledgers descend from one installation. Restores do not change that.
+    pub fn is_related_to(&self, other: &Self) -> bool {
+        let own = self.position();
+        let other = other.position();
+        own.first_cluster == other.first_cluster && own.founded_wall_ms == other.founded_wall_ms
+    }
+
+    /// Whether this copy has changes that the other ledger lacks. A deposed leader's log can be longer, and yet end earlier.
+    pub fn is_newer_than(&self, other: &Self) -> bool {
+        let has_forked = self.cluster == other.cluster
+            && self.chain != other.chain
+            && self.ledger_time_ms > other.ledger_time_ms;
+        self.is_related_to(other) && (self.revision > other.revision || has_forked)
+    }
+
+    /// This copy, with those pods and withheld addresses of an older ledger that still fit. Machines without agents cannot report theirs.
+    pub fn with_pods_of(mut self, older: &Self) -> Self {
+        for record in older.records() {
+            match &record {
+                Record::Allocation(row) if self.has_place_for(row) => self.install_pod(row),
+                Record::Address {
+                    address,
+                    state: AddressState::Foreign | AddressState::Free { .. },
+                    vswitch,
+                } if self.is_unused(*address)
+                    && self
+                        .vswitch(*vswitch)
+                        .is_some_and(|row| row.contains(*address)) =>
+                {
+                    self.install(Change::of_record(record).as_slice());
+                }
+                _ => {}
+            }
+        }
+        self.revision = self.revision.max(older.revision);
+        self.ledger_time_ms = self.ledger_time_ms.max(older.ledger_time_ms);
+        self
+    }
+
+    fn is_unused(&self, address: IpAddr) -> bool {
+        self.address_state(address).is_none()
+            && self
+                .vswitch_containing(address)
+                .is_some_and(|row| !row.excludes(address))
+    }
+
+    /// Pods on ENIs are left to their agents' reports, because the copy lacks most ENIs.
+    fn has_place_for(&self, pod: &Allocation) -> bool {
+        let has_addresses = match pod.claim {
+            Some(id) => self.claim(id).is_some_and(|claim| {
+                claim.addresses == pod.addresses
+                    && claim.name.admits(&pod.key, &pod.pod, self.version())
+            }),
+            None => pod.addresses.iter().all(|at| self.is_unused(*at)),
+        };
+        has_addresses
+            && !pod.is_standby
+            && self
+                .vswitch(pod.vswitch)
+                .is_some_and(|row| pod.addresses.iter().all(|at| row.contains(*at)))
+            && self.node(pod.node).is_some_and(|node| node.pool.is_none())
+            && self
+                .last_session(pod.node)
+                .is_none_or(|session| session.boot == pod.boot)
+    }
+
+    fn install_pod(&mut self, pod: &Arc<Allocation>) {
+        self.install_bound(pod);
+        if let Some(claim) = pod.claim.and_then(|id| self.claim(id)) {
+            let state = ClaimState::Bound {
+                key: pod.key.clone(),
+                generation: pod.generation,
+                node: pod.node,
+            };
+            let row = Claim {
+                state,
+                generation: pod.generation,
+                ..(**claim).clone()
+            };
+            self.claims.set(row.id, Some(Arc::new(row)));
+        }
+    }
+}
+
+fn closed(row: &Recovery) -> Arc<Recovery> {
+    Arc::new(Recovery {
+        waiting: BTreeSet::new(),
+        closed: Some(row.began),
+        ..row.clone()
+    })
+}
+
+fn without_reports(node: &Node) -> Arc<Node> {
+    let mut row = node.clone();
+    row.fences.tunnelled.clear();
+    Arc::new(row)
+}
+
+/// A recovery ends every session. The row still shows that the node has an agent, and whether that fences.
+fn without_progress(session: &Session) -> Arc<Session> {
+    Arc::new(Session {
+        epoch: SessionEpoch(session.node.0),
+        fenced: Revision(0),
+        expired: None,
+        ended_boots: Vec::new(),
+        ..session.clone()
+    })
+}
+
+fn start_waiting(claim: &mut Claim, now_ms: u64) {
+    let due_ms = match claim.policy {
+        Policy::Ttl { ttl_ms } if claim.had_a_holder() => Some(now_ms.saturating_add(ttl_ms)),
+        _ => None,
+    };
+    if let ClaimState::Held { release_at_ms, .. } = claim.state {
+        claim.state = ClaimState::Held {
+            since_ms: now_ms,
+            settled_at_ms: now_ms,
+            release_at_ms: release_at_ms.or(due_ms),
+        };
+    }
+}
