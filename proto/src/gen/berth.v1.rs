@@ -2379,6 +2379,23 @@ pub struct WorkloadFact {
     /// Set for "FailedSandbox/POD_UID", also when it is gone: the message of the kubelet's last event.
     #[prost(string, optional, tag = "711")]
     pub sandbox_failure: ::core::option::Option<::prost::alloc::string::String>,
+    /// Set for "Finding/REASON/SUBJECT", also when it is gone.
+    #[prost(message, optional, tag = "820")]
+    pub finding: ::core::option::Option<FindingFact>,
+}
+/// A problem that only the operator can see. It ends with the list that reported it.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindingFact {
+    /// "OperatorTaskFailing". A server ignores a reason that it does not know.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The task or object that has the problem.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// The cause, and what to do.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
 }
 /// What a cluster uses beside its pods' subnets. Only a source that knows the kind of network reports it.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -5779,6 +5796,9 @@ pub struct ListHistoryResponse {
     #[prost(uint64, tag = "241")]
     #[cfg_attr(feature = "json", serde(skip))]
     pub hidden_events: u64,
+    /// The times in the requested period whose events were lost before a recovery.
+    #[prost(message, repeated, tag = "820")]
+    pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoHasRequest {
@@ -7747,6 +7767,61 @@ pub mod admin_server {
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyLedgerRequest {
+    /// The copy that the caller has.
+    #[prost(message, optional, tag = "1")]
+    pub stored: ::core::option::Option<LedgerCopy>,
+    /// The last revision at which that copy was current. 0 = send a copy even if nothing has changed.
+    #[prost(uint64, tag = "2")]
+    pub checked_revision: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyLedgerResponse {
+    /// The ledger's revision.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// Absent = the caller's copy is current, or must stay.
+    #[prost(message, optional, tag = "2")]
+    pub copy: ::core::option::Option<LedgerCopy>,
+    /// The caller's copy has changes that this ledger lacks, so it must stay.
+    #[prost(bool, tag = "3")]
+    pub is_behind: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub nodes: ::prost::alloc::vec::Vec<CopiedNode>,
+    /// The next part. It may contain BGP passwords.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub part: ::prost::bytes::Bytes,
+}
+/// The description of a copy. The ConfigMap berth-copy stores it, so it stays readable for ever.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LedgerCopy {
+    #[prost(message, optional, tag = "1")]
+    pub position: ::core::option::Option<LedgerPosition>,
+    /// The snapshot's header. It changes with every revision, so it is in no part.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub header: ::prost::bytes::Bytes,
+    /// The BLAKE3 hash of each part, in hexadecimal.
+    #[prost(string, repeated, tag = "3")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub claims: u64,
+    /// Another cluster, or a machine without an agent, that the ledger serves. Empty = there is none.
+    #[prost(string, tag = "5")]
+    pub shared_with: ::prost::alloc::string::String,
+    /// The parts are in the files SLOT-0, SLOT-1 and so on. The operator chooses the slot.
+    #[prost(string, tag = "6")]
+    pub slot: ::prost::alloc::string::String,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedNode {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The addresses that its agent reported last.
+    #[prost(string, repeated, tag = "2")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TakeOverRequest {
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<Change>,
@@ -8061,6 +8136,23 @@ pub mod recovery_client {
                     .await?,
             )
         }
+        /// A copy of the claims and settings, which the operator keeps in Kubernetes. The first message describes it; each other has one part.
+        pub async fn copy_ledger(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyLedgerRequest>,
+        ) -> rpc::Reply<tonic::Streaming<super::CopyLedgerResponse>> {
+            rpc::ready(&mut self.0).await?;
+            let path = tonic::codegen::http::uri::PathAndQuery::from_static(
+                "/berth.v1.Recovery/CopyLedger",
+            );
+            self.0
+                .server_streaming(
+                    request.into_request(),
+                    path,
+                    tonic_prost::ProstCodec::default(),
+                )
+                .await
+        }
     }
 }
 pub mod recovery_server {
@@ -8097,6 +8189,15 @@ pub mod recovery_server {
             &self,
             request: tonic::Request<super::TakeOverRequest>,
         ) -> rpc::Reply<super::GetRecoveryResponse>;
+        type CopyLedgerStream: tokio_stream::Stream<
+                Item = Result<super::CopyLedgerResponse, tonic::Status>,
+            >
+            + Send
+            + 'static;
+        async fn copy_ledger(
+            &self,
+            request: tonic::Request<super::CopyLedgerRequest>,
+        ) -> rpc::Reply<Self::CopyLedgerStream>;
     }
     #[derive(Debug)]
     pub struct RecoveryServer<T>(Arc<T>, rpc::Limits);
@@ -8243,6 +8344,22 @@ pub mod recovery_server {
                             }),
                         ),
                     )
+                }
+                "/berth.v1.Recovery/CopyLedger" => {
+                    Box::pin(async move {
+                        let handler = rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move { service.copy_ledger(request).await })
+                            }),
+                        );
+                        Ok(
+                            limits
+                                .server(tonic_prost::ProstCodec::default())
+                                .server_streaming(handler, request)
+                                .await,
+                        )
+                    })
                 }
                 _ => rpc::unimplemented(),
             }

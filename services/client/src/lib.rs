@@ -60,6 +60,7 @@ pub use facts::{Facts, FactsSession, FactsSource, PolicyReporting};
 pub mod input;
 /// What they are told.
 pub mod output;
+pub mod rebuild;
 
 mod fail_open;
 pub use fail_open::fail_open_limit;

@@ -369,6 +369,8 @@ streams! {
     verify_history = ChecksClient.verify_history(VerifyHistoryRequest) -> VerifyHistoryResponse;
     /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
     save_snapshot = RecoveryClient.save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse;
+    /// A copy of the claims and settings. The deadline is for the first answer, not for the stream.
+    copy_ledger = RecoveryClient.copy_ledger(CopyLedgerRequest) -> CopyLedgerResponse;
     /// Nodes and address locations, then their changes. The deadline is for the first answer, not for the stream. It ends when its
     /// server stops leading; call again with the last synced revision, and the new leader goes on from there.
     watch_network = NetworkClient.watch(WatchNetworkRequest) -> NetworkUpdate;

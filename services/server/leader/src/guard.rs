@@ -142,6 +142,11 @@ impl LedgerGuard {
         }
     }
 
+    /// Whether the ledger has all that a copy from this position has.
+    pub async fn includes(&self, ledger: &Ledger, copy: &LedgerPosition) -> bool {
+        verdict::includes(ledger, copy, self.has_forked(copy).await)
+    }
+
     /// Judges a position that is not [current](Self::is_current). If that begins a recovery, it has begun when this returns.
     pub async fn admit(
         self: &Arc<Self>,

@@ -3,6 +3,7 @@
 //! Knows nothing of where the file lies on its maker's side, and of what is done with one that was read.
 
 mod contents;
+pub mod copy;
 mod error;
 mod frame;
 mod maker;

@@ -14,7 +14,7 @@ pub enum Role {
     Local,
     /// A node's agent or CNI shim.
     Node,
-    /// The operator: brings facts, registers nodes, applies the configuration objects.
+    /// The operator: brings facts, registers nodes, applies the configuration objects, and moves the servers' votes.
     Operator,
     /// A person, or what acts for one.
     Admin,
@@ -126,8 +126,8 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Admin/ClusterStatus", READERS, USUAL),
     row("/berth.v1.Admin/TransferLeadership", ADMINS, USUAL),
     row("/berth.v1.Admin/ListMembers", READERS, USUAL),
-    row("/berth.v1.Admin/PromoteMember", ADMINS, USUAL),
-    row("/berth.v1.Admin/RemoveMember", ADMINS, USUAL),
+    row("/berth.v1.Admin/PromoteMember", OPERATORS, USUAL),
+    row("/berth.v1.Admin/RemoveMember", OPERATORS, USUAL),
     row("/berth.v1.Admin/SetClusterVersion", ADMINS, USUAL),
     row("/berth.v1.Admin/LedgerDigest", READERS, USUAL),
     row("/berth.v1.Admin/Capacity", READERS, USUAL),
@@ -189,9 +189,10 @@ pub(crate) const TABLE: &[Row] = &[
     ),
     row("/berth.v1.Usage/ReportTerway", NODES, USUAL),
     row("/berth.v1.Recovery/SaveSnapshot", ADMINS, USUAL),
+    row("/berth.v1.Recovery/CopyLedger", OPERATORS, USUAL),
     row("/berth.v1.Recovery/GetRecovery", READERS, USUAL),
     row("/berth.v1.Recovery/NodeReport", NODES, USUAL),
-    row("/berth.v1.Recovery/ConfirmNode", ADMINS, USUAL),
+    row("/berth.v1.Recovery/ConfirmNode", OPERATORS, USUAL),
     row("/berth.v1.Recovery/Reinstate", ADMINS, USUAL),
     row("/berth.v1.Recovery/TakeOver", ADMINS, USUAL),
     row("/berth.peer.v1.Peer/Exchange", MEMBERS, KEPT),

@@ -1,6 +1,7 @@
 //! The calls for backups, and for the nodes' reports after a recovery. One file per call.
 
 mod confirm;
+mod copy;
 mod report;
 mod save;
 mod state;
@@ -61,6 +62,19 @@ impl Recovery for RecoveryService {
         let (caller, _) = taken(request)?;
         let frames = save::save(&self.backend, &caller).await?;
         Ok(Response::new(frames))
+    }
+
+    type CopyLedgerStream = BoxStream<'static, Result<CopyLedgerResponse, Status>>;
+
+    async fn copy_ledger(
+        &self,
+        request: Request<CopyLedgerRequest>,
+    ) -> Result<Response<Self::CopyLedgerStream>, Status> {
+        let (_, request) = taken(request)?;
+        let messages = copy::copy(&self.backend, request).await?;
+        Ok(Response::new(Box::pin(futures::stream::iter(
+            messages.into_iter().map(Ok),
+        ))))
     }
 
     async fn get_recovery(

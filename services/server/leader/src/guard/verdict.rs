@@ -63,6 +63,16 @@ pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) 
     }
 }
 
+/// Whether the ledger has passed through the copy's position, or was rebuilt with that copy. A recovery's jump does not count as progress.
+pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool) -> bool {
+    let revision = Revision(copy.revision);
+    let is_reached = match ledger.recovery().filter(|row| row.began > revision) {
+        Some(row) => row.copied >= Some(revision) || row.follows >= revision && !has_forked,
+        None => ledger.revision() >= revision && !has_forked,
+    };
+    is_reached && is_same_installation(ledger, copy)
+}
+
 /// Far beyond what the nodes have seen, which may itself have followed a jump.
 pub(super) fn jump(own: Revision, seen: Revision, wall_ms: u64) -> u64 {
     let usual = revision_jump(own, wall_ms);

@@ -1,4 +1,5 @@
 use super::*;
+use berthd_replica::samples::register_node;
 use crate::guard::encode;
 use berth_domain::command::{Command, Header, Recover, SetClusterVersion};
 use berth_domain::id::ClusterId;
@@ -86,4 +87,36 @@ fn a_loss_is_found_once() {
         assert_eq!(compare(&later, &seen, false), Verdict::KnownLoss);
     }
     assert!(jump(Revision(1), Revision(u64::MAX), 0) < 1 << 50);
+}
+
+/// Promise: an empty, foreign, rolled-back or restored ledger does not overwrite a newer copy. One that was rebuilt with it does.
+#[test]
+fn only_a_ledger_with_all_of_the_copy_replaces_it() {
+    let older = installed("one", 10);
+    let grown = |ledger: &Ledger| after(ledger, register_node("n1", 0).command, 0);
+    let newer = grown(&older);
+    let copy = encode(&newer.position());
+    let restored = |ledger| recovered(ledger, RecoveryKind::Restored, "two", 20);
+    assert!(includes(&newer, &copy, false));
+    assert!(includes(&restored(&newer), &copy, false));
+
+    assert!(!includes(&Ledger::new(older.cluster().clone()), &copy, false));
+    assert!(!includes(&grown(&installed("one", 11)), &copy, false));
+    assert!(!includes(&grown(&installed("other", 10)), &copy, false));
+    assert!(!includes(&older, &copy, false));
+    assert!(!includes(&newer, &copy, true), "it has forked");
+    assert!(!includes(&restored(&older), &copy, false));
+
+    let mut rebuilt = Ledger::from_copy(newer.copy()).expect("a ledger");
+    let recover = Command::Recover(Recover {
+        cluster: ClusterId::new("two").expect("an id"),
+        kind: RecoveryKind::Restored,
+        revision_jump: JUMP_MIN,
+        unknown_nodes: false,
+    });
+    let header = Header { ledger_time_ms: 0, wall_time_ms: 0 };
+    let applied = rebuilt.apply(&header, vec![server_proposal("", recover)]);
+    rebuilt.rebase(&older, &applied.groups[0]);
+    assert!(includes(&rebuilt, &copy, true));
+    assert!(!includes(&newer, &encode(&rebuilt.position()), false), "it was replaced");
 }

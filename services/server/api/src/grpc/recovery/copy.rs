@@ -1,0 +1,86 @@
+//! Makes the copy of the claims and settings, unless the caller's is current or newer.
+
+use berth_domain::Ledger;
+use berth_domain::id::{ClusterName, Revision};
+use berth_proto::v1::{CopiedNode, CopyLedgerRequest, CopyLedgerResponse};
+use berthd_leader::{Backend, guard};
+use berthd_replica::backup::copy::encode;
+use berthd_replica::failure::Failure;
+use std::collections::BTreeSet;
+
+pub(super) async fn copy(
+    backend: &Backend,
+    request: CopyLedgerRequest,
+) -> Result<Vec<CopyLedgerResponse>, Failure> {
+    let (ledger, with_facts) = backend.reads.freeze().await?;
+    let stored = request.stored.unwrap_or_default();
+    let mut first = CopyLedgerResponse {
+        revision: ledger.revision().0,
+        ..CopyLedgerResponse::default()
+    };
+    if let Some(position) = &stored.position {
+        first.is_behind = !backend.guard.includes(&ledger, position).await;
+    }
+    let shared_with = shared_with(&ledger, &with_facts).unwrap_or_default();
+    let may_stay = (1..=first.revision).contains(&request.checked_revision)
+        && stored.shared_with == shared_with;
+    let is_unchanged =
+        may_stay && !ledger.may_copy_differ_since(Revision(request.checked_revision));
+    // A ledger gets its founding time with its first revision.
+    if first.is_behind || is_unchanged || first.revision == 0 {
+        return Ok(vec![first]);
+    }
+    let encoded = tokio::task::spawn_blocking(move || {
+        let (mut copy, parts) = encode(&ledger, &with_facts);
+        if may_stay && copy.digests == stored.digests {
+            return vec![first];
+        }
+        copy.position = Some(guard::encode(&ledger.position()));
+        copy.shared_with = shared_with;
+        first.copy = Some(copy);
+        first.nodes = nodes(&ledger);
+        let parts = parts.into_iter().map(|part| CopyLedgerResponse {
+            part: part.into(),
+            ..CopyLedgerResponse::default()
+        });
+        std::iter::once(first).chain(parts).collect()
+    });
+    encoded.await.map_err(|error| Failure::Unavailable {
+        reason: format!(
+            "cannot encode the ledger's copy: {error}; try again, and report a bug if this persists"
+        ),
+    })
+}
+
+/// Names a user of the ledger that one Kubernetes cluster cannot vouch for.
+fn shared_with(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> Option<String> {
+    let mut clusters = BTreeSet::from_iter(with_facts);
+    for node in ledger.nodes().filter(|node| !node.zone.is_load_test()) {
+        let pod = ledger.node_allocations(node.id).next();
+        if ledger.last_session(node.id).is_none() && (pod.is_some() || !node.joined) {
+            return Some(format!("the machine {}, which has no agent", node.name));
+        }
+        clusters.extend(pod.map(|pod| &pod.key.cluster));
+    }
+    let names = Vec::from_iter(
+        clusters
+            .iter()
+            .filter(|name| !name.is_load_test())
+            .map(|name| name.as_str()),
+    );
+    (names.len() > 1).then(|| format!("the clusters {}", names.join(" and ")))
+}
+
+fn nodes(ledger: &Ledger) -> Vec<CopiedNode> {
+    let real = ledger.nodes().filter(|node| !node.zone.is_load_test());
+    real.map(|node| CopiedNode {
+        name: node.name.small().to_string(),
+        addresses: node
+            .endpoint
+            .iter()
+            .flat_map(|own| &own.addresses)
+            .map(ToString::to_string)
+            .collect(),
+    })
+    .collect()
+}

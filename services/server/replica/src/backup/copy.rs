@@ -1,0 +1,110 @@
+//! The stored form of the ledger's copy: compressed parts, each small enough for a Secret.
+//!
+//! A row always goes into the same part, so a new claim changes only one.
+
+use crate::codec::encode_clusters;
+use berth_client::rebuild::{CURRENT, PARTS_MAX};
+use berth_domain::Ledger;
+use berth_domain::id::ClusterName;
+use berth_domain::ledger::{Chunk, Record};
+use berth_domain::row::AddressState;
+use berth_proto::v1::LedgerCopy;
+use prost::Message;
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+const RECORDS_PER_PART: usize = 4_096;
+
+/// A copy that was read and verified.
+#[derive(Clone, Debug)]
+pub struct LoadedCopy {
+    pub ledger: Ledger,
+    /// Clusters that decide by facts.
+    pub with_facts: BTreeSet<ClusterName>,
+}
+
+/// Returns the copy's description and its parts.
+pub fn encode(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> (LedgerCopy, Vec<Vec<u8>>) {
+    let records = ledger.copy();
+    let shards = (records.len() / RECORDS_PER_PART).min(PARTS_MAX - 1);
+    let mut header = Vec::new();
+    let mut parts = vec![Vec::new(); 1 + shards];
+    for record in &records {
+        // Ids are revisions, and often have a fixed stride.
+        let mixed =
+            shard_key(record).map(|key| (key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize);
+        let part = mixed
+            .and_then(|key| key.checked_rem(shards))
+            .map_or(0, |shard| 1 + shard);
+        match record {
+            Record::Header(_) => Chunk::append(&mut header, record),
+            _ => Chunk::append(&mut parts[part], record),
+        }
+    }
+    parts[0].extend(encode_clusters(with_facts).unwrap_or_default());
+    let parts = Vec::from_iter(
+        parts
+            .iter()
+            .map(|part| lz4_flex::block::compress_prepend_size(part)),
+    );
+    let copy = LedgerCopy {
+        header: header.into(),
+        digests: parts.iter().map(|part| digest(part)).collect(),
+        claims: ledger.claims_len() as u64,
+        ..LedgerCopy::default()
+    };
+    (copy, parts)
+}
+
+/// None for the rows that others refer to. They are in the first part, which is loaded first.
+fn shard_key(record: &Record) -> Option<u64> {
+    match record {
+        Record::Claim(row) => Some(row.id.0),
+        Record::Address {
+            state: AddressState::Held { claim, .. },
+            ..
+        } => Some(claim.0),
+        Record::Eni(row) => Some(row.number.0),
+        Record::Session(row) => Some(row.node.0),
+        Record::Identity(row) => Some(crc32c::crc32c(row.name.as_str().as_bytes()).into()),
+        _ => None,
+    }
+}
+
+fn digest(part: &[u8]) -> String {
+    blake3::hash(part).to_string()
+}
+
+/// Reads the copy from the folder in which a pod has mounted it.
+pub fn read(folder: &Path) -> Result<LoadedCopy, String> {
+    load(folder).map_err(|cause| {
+        format!(
+            "cannot read the copy of the claims and settings in {}: {cause}; check the ConfigMap berth-copy and its Secrets",
+            folder.display()
+        )
+    })
+}
+
+fn load(folder: &Path) -> Result<LoadedCopy, Box<dyn Error>> {
+    let file = |name: &str| fs::read(folder.join(name)).map_err(|error| format!("{name}: {error}"));
+    let copy = LedgerCopy::decode(&file(CURRENT)?[..])?;
+    let mut whole = Chunk::from_bytes(&copy.header)?;
+    for (number, expected) in copy.digests.iter().enumerate() {
+        let name = format!("{}-{number}", copy.slot);
+        let part = file(&name)?;
+        if digest(&part) != *expected {
+            return Err(format!("{name} does not match its checksum").into());
+        }
+        let plain =
+            lz4_flex::block::decompress_size_prepended(&part).map_err(|error| error.to_string())?;
+        let chunk = Chunk::from_bytes(&plain)?;
+        whole.records.extend(chunk.records);
+        whole.clusters_with_facts.extend(chunk.clusters_with_facts);
+    }
+    Ok(LoadedCopy {
+        ledger: Ledger::from_copy(whole.records)?,
+        with_facts: whole.clusters_with_facts.into_iter().collect(),
+    })
+}
