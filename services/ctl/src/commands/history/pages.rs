@@ -39,6 +39,7 @@ impl Pages<'_> {
             answer.groups.append(&mut page.groups);
             answer.hidden_events += page.hidden_events;
             answer.kept_since_wall_ms = page.kept_since_wall_ms;
+            answer.gaps = page.gaps;
             answer.more = page.more || answer.groups.len() > limit;
             if answer.groups.len() >= limit || page.next_page_token.is_empty() {
                 answer.groups.truncate(limit);

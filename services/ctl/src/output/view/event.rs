@@ -212,7 +212,8 @@ impl Document for Events {
         });
         let hidden = self.hides().then(|| BOOKKEEPING.to_owned());
         let own = [older, dropped, hidden].into_iter().flatten();
-        own.chain(self.left_out.clone()).collect()
+        let lost = answer.gaps.iter().map(|gap| gap.message.clone());
+        own.chain(lost).chain(self.left_out.clone()).collect()
     }
 }
 

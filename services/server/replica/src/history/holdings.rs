@@ -41,6 +41,14 @@ impl Reader {
         blocking(move || listing::page(&reader, &query, &present)).await
     }
 
+    /// The times in a period whose events were lost before a recovery.
+    pub async fn lost_times(&self, period: Period) -> Result<Vec<Gap>, Failure> {
+        let store = self.store.clone();
+        let mut gaps = blocking(move || coverage::gaps(&store, period)).await?;
+        gaps.retain(|gap| gap.cause == GapCause::Recovery);
+        Ok(gaps)
+    }
+
     /// The holding of an address that one event ended.
     pub async fn holding_ended_by(
         &self,

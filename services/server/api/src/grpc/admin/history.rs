@@ -12,6 +12,7 @@ use berth_domain::row::AddressState;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject as Asked;
 use berthd_replica::failure::Failure;
+use berthd_replica::history::holdings::Period;
 use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,7 +82,15 @@ pub(super) async fn list(
         groups.truncate(limit);
         (last, more) = (cut, true);
     }
+    let period = Period {
+        from_wall_ms: request.from_wall_ms,
+        until_wall_ms: Some(request.until_wall_ms)
+            .filter(|ms| *ms > 0)
+            .unwrap_or(u64::MAX),
+    };
+    let gaps = service.backend.reads.history().lost_times(period).await?;
     Ok(v1::ListHistoryResponse {
+        gaps: gaps.iter().map(super::holdings::gap).collect(),
         groups,
         more,
         revision: page.revision.0,

@@ -102,7 +102,7 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
     shown
 }
 
-fn gap(gap: &Gap) -> v1::HistoryGap {
+pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
     let from = date(gap.from_wall_ms);
     let until = date(gap.until_wall_ms);
     let (cause, message) = match gap.cause {
