@@ -45,6 +45,8 @@ pub struct Config {
     pub start_if_empty: Option<Start>,
     /// The file that says whether this server creates a new cluster or joins it. None = all listed members create it together.
     pub bootstrap_file: Option<PathBuf>,
+    /// The folder with Kubernetes' copy of the claims and settings.
+    pub copy_directory: Option<PathBuf>,
     /// The fewest voters that automatic promotions may lead to.
     pub min_voters: u64,
     /// Where it listens, and what it says of that to others.
@@ -163,6 +165,7 @@ impl Config {
             start: start::start(&options, flags)?,
             start_if_empty: start::if_empty(&options, flags)?,
             bootstrap_file: flags.bootstrap_file.clone(),
+            copy_directory: flags.copy_dir.clone(),
             min_voters: positive("min_voters", options.min_voters, 1)?,
             listeners,
             hosts_file: options.hosts_file.clone(),

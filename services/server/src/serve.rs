@@ -10,6 +10,7 @@ mod connections;
 mod first_server;
 mod health;
 mod listeners;
+mod rebuild;
 mod reflection;
 mod revocations;
 mod running;
@@ -178,17 +179,20 @@ async fn serve(config: &Config) -> Result<(), Error> {
     running.open(bound, client_certificates);
     info!(%client, %peer, %metrics, %member, cluster, tls, version = env!("CARGO_PKG_VERSION"), "listening");
     info!("the console is at {scheme}://{metrics}/");
-    let ended = match running.until_known(&mut signals).await {
-        Err(error) => Err(error),
-        Ok(false) => Ok(()),
-        Ok(true) => {
-            // Tools wait for this line and read its fields.
-            info!(%client, %peer, %metrics, %member, cluster, tls, "ready");
-            tokio::select! {
-                () = signals.first() => Ok(()),
-                error = running.broken() => Err(error),
-            }
+    let served = async {
+        if !running.until_known(&mut signals).await? {
+            return Ok(());
         }
+        // Tools wait for this line and read its fields.
+        info!(%client, %peer, %metrics, %member, cluster, tls, "ready");
+        tokio::select! {
+            () = signals.first() => Ok(()),
+            error = running.broken() => Err(error),
+        }
+    };
+    let ended = tokio::select! {
+        ended = served => ended,
+        () = rebuild::wait_for_order(config) => Ok(()),
     };
     tokio::select! {
         () = running.down() => {}

@@ -9,6 +9,8 @@ use berthd_leader::guard::Denial;
 use berthd_leader::wall_clock::{date, now_wall_ms};
 
 const ROLLBACK_SHOWN_MS: u64 = 24 * 3_600_000;
+/// Long enough for somebody to see it after a holiday.
+const REBUILD_SHOWN_MS: u64 = 7 * 24 * 3_600_000;
 
 pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let mut found = Vec::new();
@@ -34,7 +36,20 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         found.extend(waiting.map(|node| not_reported(node)));
         found.extend(rolled_back(ledger, recovery));
     }
+    found.extend(rebuilt(ledger));
     found
+}
+
+fn rebuilt(ledger: &Ledger) -> Option<Finding> {
+    let recovery = ledger.recovery().filter(|row| row.ordered_by.as_str() == berth_client::rebuild::OPERATOR)?;
+    let message = format!(
+        "on {} the servers' nodes were gone, so the cluster was {}. Repeat any change from the last seconds before the loss; to keep \
+         the history next time, set the Helm value backup.s3.url",
+        date(recovery.began_wall_ms),
+        recovery.reason
+    );
+    let is_recent = now_wall_ms().saturating_sub(recovery.began_wall_ms) < REBUILD_SHOWN_MS;
+    is_recent.then(|| Finding::new(Reason::LedgerRebuilt, Subject::cluster(ledger), message).about(recovery.began))
 }
 
 fn not_reported(node: &Node) -> Finding {

@@ -13,6 +13,8 @@ mod restore;
 
 mod force;
 
+mod rebuild;
+
 mod begin;
 
 mod plan;
@@ -20,10 +22,11 @@ mod plan;
 mod error;
 
 pub(crate) use begin::NewCluster;
-pub use begin::{Recovered, RecoveryRequest, recover_ledger};
+pub use begin::{Recovered, RecoveryRequest, founding, recover_ledger};
 pub use command::Offline;
 pub use error::Error;
 pub(crate) use force::force;
 pub use force::survivor;
 pub(crate) use plan::Plan;
+pub use rebuild::Rebuild;
 pub(crate) use restore::restore;

@@ -46,6 +46,14 @@ pub struct Flags {
         requires = "initial_cluster_state"
     )]
     pub bootstrap_file: Option<PathBuf>,
+    /// The folder with Kubernetes' copy of the claims and settings. With it, the operator can order a rebuild through --bootstrap-file
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        env = "BERTH_COPY_DIR",
+        requires = "bootstrap_file"
+    )]
+    pub copy_dir: Option<PathBuf>,
     /// Print the effective configuration as TOML, and exit
     #[arg(long)]
     pub print_config: bool,

@@ -50,6 +50,7 @@ fn the_example_names_every_option_and_parses() {
         "learner",
         "initial_cluster_state",
         "bootstrap_file",
+        "copy_dir",
         "print_config",
         "help",
         "version",

@@ -1,6 +1,6 @@
 //! Opens the data directory: creates a cluster, joins one, or restarts. The server serves nothing before that.
 
-use super::{Error, first_server};
+use super::{Error, first_server, rebuild};
 use crate::config::{Config, Member, Start};
 use berth_domain::id::{Endpoint, MemberId, NodeName};
 use berth_domain::version::applies;
@@ -46,12 +46,22 @@ const DEV_MEMBER: u64 = 1;
 const DEV_CLUSTER: &str = "dev-";
 const MIB: u64 = 1024 * 1024;
 
-/// Takes the directory as the configuration says.
+/// Takes the directory as the configuration says. An order to rebuild comes first, also while the server waits to join.
 pub async fn begin(
     config: &Config,
     advertised: &Advertised,
     dialer: &Dialer,
 ) -> Result<Begun, Error> {
+    loop {
+        rebuild::follow_order(config).await;
+        tokio::select! {
+            begun = open(config, advertised, dialer) => return begun,
+            () = rebuild::wait_for_order(config) => {}
+        }
+    }
+}
+
+async fn open(config: &Config, advertised: &Advertised, dialer: &Dialer) -> Result<Begun, Error> {
     let path = &config.data_directory;
     let options = options(config);
     let start = match &config.start_if_empty {
@@ -74,7 +84,9 @@ pub async fn begin(
             let directory = Directory::open(path, options)?;
             let other = others_id(&directory, members, &config.name);
             directory.expect(cluster_id.as_deref(), other)?;
-            check_cluster(&directory, path, members, config, dialer).await?;
+            if !rebuild::is_just_rebuilt(config) {
+                check_cluster(&directory, path, members, config, dialer).await?;
+            }
             Ok(begun(directory, RaftStart::Recover, listed(members)))
         }
         Start::Join {

@@ -1,6 +1,7 @@
 //! Every member is lost for good, and new disks are founded with an older ledger: restored by the code of `berthd snapshot restore`,
 //! or as it was. The nodes and their pods live on meanwhile.
 
+use crate::rebuild::rebuild;
 use super::Cluster;
 use crate::admin::CloudRequest;
 use crate::call::{Body, Call};
@@ -89,13 +90,19 @@ impl Cluster {
                 oracle: Oracle::new(self.cluster.clone(), self.plan.fleet.cooling_ms),
             };
         }
+        if comeback == Comeback::RebuiltFromNothing {
+            backup.oracle = Oracle::new(self.cluster.clone(), self.plan.fleet.cooling_ms);
+        }
         let kept = backup.ledger.position();
         self.loss = (kept != lost).then_some(Loss {
             recovered: kept.recovered,
             comeback,
             reinstatement: None,
         });
+        let wall_ms = self.wall(1).load(Ordering::Relaxed);
         let recover_ledger = match comeback {
+            Comeback::Rebuilt => rebuild(self.oracle.ledger(), Some(&backup.ledger), wall_ms)?,
+            Comeback::RebuiltFromNothing => rebuild(self.oracle.ledger(), None, wall_ms)?,
             Comeback::Restored => self.restored(backup.ledger)?,
             _ => Recovered {
                 ledger: backup.ledger,
@@ -104,9 +111,12 @@ impl Cluster {
         };
         self.cluster = recover_ledger.ledger.cluster().clone();
         self.desk.lost(self.now, recover_ledger.ledger.revision());
-        let asked = self.desk.calls().filter_map(claim_to_end).collect();
-        self.oracle
-            .begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;
+        if matches!(comeback, Comeback::Rebuilt | Comeback::RebuiltFromNothing) {
+            self.oracle.follow_rebuild(backup.oracle, &recover_ledger.groups)?;
+        } else {
+            let asked = self.desk.calls().filter_map(claim_to_end).collect();
+            self.oracle.begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;
+        }
         self.admin
             .begin_anew(&recover_ledger.ledger, &mut self.fleet);
         let (revision, chain) = (
@@ -129,6 +139,7 @@ impl Cluster {
             reason: Reason::new("all members are lost").expect("plain"), // fixed text within the limit
             unknown_nodes: true,
             wall_ms: wall,
+            copy: None,
         };
         recover_ledger(ledger, RecoveryKind::Restored, &order)
             .map_err(|error| Violation::new("restore", error.to_string()))

@@ -43,7 +43,9 @@ pub(super) fn list(location: &Location) -> Result<Listing, Box<dyn Error>> {
     })
 }
 
-fn wait<T>(work: impl Future<Output = Result<T, archive::Error>>) -> Result<T, Box<dyn Error>> {
+pub(super) fn wait<T>(
+    work: impl Future<Output = Result<T, archive::Error>>,
+) -> Result<T, Box<dyn Error>> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -64,6 +66,11 @@ impl fmt::Display for Listing {
 impl LocalFile {
     /// Downloads into the temporary folder, if the path is an `s3://` URL.
     pub fn of(path: PathBuf) -> Result<Self, Box<dyn Error>> {
+        Self::in_folder(path, &env::temp_dir())
+    }
+
+    /// Downloads into this folder, if the path is an `s3://` URL.
+    pub fn in_folder(path: PathBuf, folder: &Path) -> Result<Self, Box<dyn Error>> {
         let location = path.to_str().filter(|text| text.starts_with("s3://"));
         let Some(Location::S3 { bucket, key }) = location.map(str::parse).transpose()? else {
             return Ok(Self {
@@ -72,7 +79,7 @@ impl LocalFile {
             });
         };
         let file = Self {
-            path: env::temp_dir().join(format!("berth-{}.snapshot", uuid::Uuid::new_v4())),
+            path: folder.join(format!("berth-{}.snapshot", uuid::Uuid::new_v4())),
             is_downloaded: true,
         };
         wait(archive::download(&bucket, &key, &file.path))?;

@@ -11,6 +11,7 @@ use berth_domain::version::INTEGRITY;
 use berth_raft::start::{BOOTSTRAP_INDEX, found};
 use berth_store::directory::{Directory, Found, Options};
 use berth_store::history::{HistoryWriter, Record};
+use berthd_replica::backup::copy::LoadedCopy;
 use berthd_replica::codec::{SnapshotChunks, encode_clusters};
 use berthd_replica::history::record;
 use std::collections::BTreeSet;
@@ -33,6 +34,8 @@ pub struct RecoveryRequest {
     pub unknown_nodes: bool,
     /// Now, ms since 1970.
     pub wall_ms: u64,
+    /// The claims and settings that replace the source's, if they are newer.
+    pub copy: Option<LoadedCopy>,
 }
 
 /// What was made.
@@ -52,7 +55,7 @@ pub struct NewCluster {
 pub struct Recovered {
     /// As it goes on.
     pub ledger: Ledger,
-    /// In order; the last is the recovery.
+    /// The events that lead from the source to this ledger, in order.
     pub groups: Vec<EventGroup>,
 }
 
@@ -61,6 +64,51 @@ pub struct Recovered {
 /// # Errors
 /// What the ledger refuses: an id that is the old one.
 pub fn recover_ledger(
+    source: Ledger,
+    kind: RecoveryKind,
+    order: &RecoveryRequest,
+) -> Result<Recovered, Error> {
+    let Some(copy) = order
+        .copy
+        .as_ref()
+        .filter(|copy| copy.ledger.is_newer_than(&source))
+    else {
+        return apply_recovery(source, kind, order);
+    };
+    let Recovered { mut ledger, groups } =
+        apply_recovery(copy.ledger.clone().with_pods_of(&source), kind, order)?;
+    let recovery = groups.last().expect("a recovery"); // it was not refused, so it has changed a row
+    let groups = ledger.rebase(&source, recovery);
+    Ok(Recovered { ledger, groups })
+}
+
+/// The copy's installation as it was founded. It stands in for a backup, so that the history shows a gap from then on.
+pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
+    let position = copy.position();
+    let mut ledger = Ledger::new(position.first_cluster);
+    let header = Header {
+        ledger_time_ms: 0,
+        wall_time_ms: position.founded_wall_ms,
+    };
+    let command = Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY });
+    let groups = ledger.apply(&header, vec![order.proposal(command)]).groups;
+    Recovered { ledger, groups }
+}
+
+impl RecoveryRequest {
+    fn proposal(&self, command: Command) -> Proposal {
+        Proposal {
+            principal: self.principal.clone(),
+            request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
+            trace_id: None,
+            reason: self.reason.clone(),
+            facts: None,
+            command,
+        }
+    }
+}
+
+fn apply_recovery(
     mut ledger: Ledger,
     kind: RecoveryKind,
     order: &RecoveryRequest,
@@ -78,23 +126,13 @@ pub fn recover_ledger(
         wall_time_ms: order.wall_ms,
     };
     let recover = Command::Recover(recover);
-    let proposal = |command| Proposal {
-        principal: order.principal.clone(),
-        request_id: RequestId::new("").expect("allowed"), // the empty text is one of those allowed
-        trace_id: None,
-        reason: order.reason.clone(),
-        facts: None,
-        command,
-    };
     let mut proposals = Vec::new();
     if ledger.version() < INTEGRITY {
         // The new cluster's only member is this program, and the nodes' reports, the repairs and the cloud's gate need this version.
         let to = INTEGRITY;
-        proposals.push(proposal(Command::SetClusterVersion(SetClusterVersion {
-            to,
-        })));
+        proposals.push(order.proposal(Command::SetClusterVersion(SetClusterVersion { to })));
     }
-    proposals.push(proposal(recover));
+    proposals.push(order.proposal(recover));
     let applied = ledger.apply(&header, proposals);
     for answer in applied.answers {
         answer.result.map_err(Error::Refused)?;
@@ -128,6 +166,11 @@ pub(super) fn put(history: &mut HistoryWriter, record: Record) -> Result<(), Err
     Ok(())
 }
 
+/// Whether a directory's entry belongs to its mount point, or holds data that were set aside.
+pub(super) fn is_beside_data(name: &str) -> bool {
+    name == "lost+found" || name.starts_with("set-aside")
+}
+
 /// Refuses whatever is not an empty or a new directory.
 pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
     if Directory::inspect(path)? == Found::Unfinished {
@@ -150,8 +193,7 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
             source,
         })?;
         let found = entry.file_name().to_string_lossy().into_owned();
-        // A mount point's own.
-        if found != "lost+found" {
+        if !is_beside_data(&found) {
             return Err(Error::NotEmpty {
                 path: path.into(),
                 found,

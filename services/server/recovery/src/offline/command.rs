@@ -1,10 +1,11 @@
 //! The arguments and output of `berthd snapshot …` and `berthd recover …`.
 
 use super::archived::{self, LocalFile};
-use super::{NewCluster, RecoveryRequest, begin, force, restore};
+use super::{NewCluster, Plan, RecoveryRequest, begin, force, restore};
 use crate::archive::Location;
 use berth_client::output::print;
 use berth_domain::id::{ClusterId, Principal, Reason};
+use berth_domain::row::RecoveryKind;
 use berth_store::directory::Options;
 use berthd_replica::backup;
 use clap::{Args, Subcommand, ValueEnum};
@@ -51,7 +52,8 @@ pub enum Snapshot {
     /// The new cluster assigns no addresses until every node has reported its pods; --plan lists these nodes.
     Restore {
         /// The backup: a file, or s3://BUCKET/PREFIX/NAME
-        file: PathBuf,
+        #[arg(required_unless_present = "copy")]
+        file: Option<PathBuf>,
         /// Where and how
         #[command(flatten)]
         begin: Begin,
@@ -111,6 +113,9 @@ pub struct Begin {
     /// `berthctl recover confirm --unknown-nodes`
     #[arg(long)]
     no_unknown_nodes: bool,
+    /// The folder with Kubernetes' copy of the claims and settings, which is applied if it is newer
+    #[arg(long, value_name = "DIRECTORY")]
+    copy: Option<PathBuf>,
     /// How the answer looks
     #[command(flatten)]
     look: Look,
@@ -153,9 +158,10 @@ impl Offline {
                 let backup = watched(file, "checking", |watch| backup::verify(file, watch))?;
                 look.print(&backup.contents())
             }
-            Self::Snapshot(Snapshot::Restore { file, begin }) => {
-                begin.restore(LocalFile::of(file)?.path())
-            }
+            Self::Snapshot(Snapshot::Restore { file, begin }) => match file {
+                Some(file) => begin.restore(LocalFile::of(file)?.path()),
+                None => begin.restore_copy(),
+            },
             Self::Recover(Recover::Inspect { data_dir, look }) => {
                 look.print(&force::survivor(&data_dir, Options::default())?)
             }
@@ -189,6 +195,21 @@ impl Begin {
             restore::restore(file, backup, into, &order, watch)
         })?;
         self.look.print(&Answer::new(begun, into))
+    }
+
+    fn restore_copy(&self) -> Done {
+        let order = self.order()?;
+        let copy = order.copy.as_ref().ok_or("name a backup, or --copy")?;
+        let Some(into) = self.into() else {
+            let empty = begin::founding(&copy.ledger, &order).ledger;
+            return self
+                .look
+                .print(&Plan::of(&empty, RecoveryKind::Restored, &order)?);
+        };
+        self.look.print(&Answer::new(
+            restore::restore_copy(copy, into, &order)?,
+            into,
+        ))
     }
 
     fn force(&self, from: &Path, confirmed: &str, without_history: bool) -> Done {
@@ -225,6 +246,7 @@ impl Begin {
             reason: Reason::new(reason)?,
             unknown_nodes: !self.no_unknown_nodes,
             wall_ms: now.as_millis() as u64,
+            copy: self.copy.as_deref().map(backup::copy::read).transpose()?,
         })
     }
 

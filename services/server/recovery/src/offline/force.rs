@@ -50,9 +50,9 @@ pub struct Survivor {
 }
 
 /// A directory that was read.
-struct Old {
-    survivor: Survivor,
-    ledger: Ledger,
+pub(super) struct Old {
+    pub survivor: Survivor,
+    pub ledger: Ledger,
     with_facts: BTreeSet<ClusterName>,
     /// What the log says beyond the durable history.
     tail: Vec<EventGroup>,
@@ -134,7 +134,7 @@ pub(crate) fn force(
     })
 }
 
-fn read(path: &Path, options: Options) -> Result<Old, Error> {
+pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
     let directory = Directory::open(path, options)?;
     let identity = directory.identity().clone();
     let cluster = ClusterId::new(&identity.cluster_id);

@@ -19,6 +19,9 @@ pub struct Plan {
     pub follows_revision: u64,
     /// Its wall time, ms since 1970: what happened later is not known.
     pub known_until_wall_ms: u64,
+    /// The time of the newer copy whose claims and settings would be applied, ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy_wall_ms: Option<u64>,
     /// The least revision that the new cluster would begin with.
     pub begins_revision: u64,
     /// Sandboxes that keep their addresses.
@@ -68,6 +71,11 @@ impl Plan {
             former_cluster_id: former,
             follows_revision: follows,
             known_until_wall_ms,
+            copy_wall_ms: order
+                .copy
+                .as_ref()
+                .filter(|copy| copy.ledger.is_newer_than(ledger))
+                .map(|copy| copy.ledger.wall_time_ms()),
             begins_revision: after.revision().0,
             allocations_kept: after.allocations_len() as u64,
             claims_kept: after.claims_len() as u64,
@@ -101,6 +109,13 @@ impl fmt::Display for Plan {
             "A new cluster would be created from cluster {former_cluster_id} at revision {follows_revision}, last changed at {}.",
             moment(self.known_until_wall_ms)
         )?;
+        if let Some(wall_ms) = self.copy_wall_ms {
+            writeln!(
+                f,
+                "Its claims and settings would be those of Kubernetes' copy from {}.",
+                moment(wall_ms)
+            )?;
+        }
         writeln!(
             f,
             "It would keep {} allocations and {} claims ({} of them without a pod), and start at revision {} or later.\nIt would assign \

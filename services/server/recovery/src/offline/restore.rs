@@ -5,6 +5,7 @@ use super::{Error, Plan};
 use berth_domain::row::RecoveryKind;
 use berth_store::directory::Options;
 use berth_store::history::HistoryWriter;
+use berthd_replica::backup::copy::LoadedCopy;
 use berthd_replica::backup::{self, Backup};
 use berthd_replica::history::record;
 use std::path::Path;
@@ -51,6 +52,24 @@ pub(crate) fn restore(
                 false => Err(Error::Changed { before, after }),
             }
         },
+    )
+}
+
+/// Makes the directory out of the copy alone, without pods and history.
+pub(crate) fn restore_copy(
+    copy: &LoadedCopy,
+    directory: &Path,
+    order: &RecoveryRequest,
+) -> Result<NewCluster, Error> {
+    let founding = begin::founding(&copy.ledger, order);
+    let mut recovered = recover_ledger(founding.ledger, RecoveryKind::Restored, order)?;
+    recovered.groups.splice(..0, founding.groups);
+    begin::make(
+        directory,
+        Options::default(),
+        &recovered,
+        &copy.with_facts,
+        |_| Ok(()),
     )
 }
 

@@ -1,0 +1,181 @@
+//! An automatic rebuild: chooses the source that loses least, and runs a forced recovery or a restore in the server's own directory.
+
+use super::archived::{LocalFile, wait};
+use super::force::{self, ForceOptions, Survivor};
+use super::{RecoveryRequest, begin, restore};
+use crate::archive::{Archive, Location};
+use berth_client::rebuild::{OPERATOR, Order};
+use berth_domain::Ledger;
+use berth_domain::id::{ClusterId, Principal, Reason};
+use berth_store::directory::{Directory, Found, Options};
+use berthd_replica::backup::{self, Backup, moment};
+use std::error::Error;
+use std::fs::{self, File};
+use std::io;
+use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
+use tracing::warn;
+
+/// What a server needs to follow the operator's order.
+#[derive(Clone, Debug)]
+pub struct Rebuild {
+    pub order: Order,
+    pub data_directory: PathBuf,
+    /// The folder with Kubernetes' copy of the claims and settings.
+    pub copy_directory: PathBuf,
+    pub backups: Option<Location>,
+}
+
+/// The server's own data, if they are of the copy's installation.
+struct OwnData {
+    survivor: Survivor,
+    wall_time_ms: u64,
+}
+
+impl Rebuild {
+    /// Whether the directory holds the new cluster.
+    pub fn is_done(&self) -> bool {
+        matches!(Directory::inspect(&self.data_directory), Ok(Found::Store(own)) if own.cluster_id == self.order.cluster)
+    }
+
+    /// Returns what was used and lost, in words. It can be repeated after an error or a crash, and deletes nothing.
+    pub fn run(&self) -> Result<String, Box<dyn Error>> {
+        let copy = backup::copy::read(&self.copy_directory)?;
+        if copy.ledger.revision().0 < self.order.copy_revision {
+            return Err(
+                "the kubelet has not mounted the newest copy of the claims and settings yet".into(),
+            );
+        }
+        let own = self.own_data(&copy.ledger)?;
+        let complete = own
+            .as_ref()
+            .filter(|own| own.survivor.missing_history.is_empty());
+        let backup = self.best_backup(
+            &copy.ledger,
+            complete.map_or(0, |own| own.survivor.revision),
+        )?;
+        let loss = match (&backup, &own) {
+            (Some((_, backup)), _) => format!(
+                "a backup; the history after {} is lost",
+                moment(backup.ledger.wall_time_ms())
+            ),
+            (None, Some(own)) if complete.is_some() => {
+                format!(
+                    "a surviving server; any history after {} is lost",
+                    moment(own.wall_time_ms)
+                )
+            }
+            (None, Some(_)) => "a server that was still joining; older history is lost".to_owned(),
+            (None, None) => "Kubernetes' copy alone; all earlier history is lost".to_owned(),
+        };
+        let reason = format!(
+            "rebuilt from {loss}. Claims and settings are kept, at least as of {}",
+            moment(copy.ledger.wall_time_ms())
+        );
+        let order = RecoveryRequest {
+            cluster: Some(ClusterId::new(&self.order.cluster)?),
+            principal: Principal::new(OPERATOR)?,
+            reason: Reason::new(&reason)?,
+            unknown_nodes: true,
+            wall_ms: UNIX_EPOCH.elapsed()?.as_millis() as u64,
+            copy: Some(copy.clone()),
+        };
+        self.set_aside()?;
+        let into = &self.data_directory;
+        match (backup, own) {
+            (Some((file, backup)), _) => {
+                restore::restore(file.path(), backup, into, &order, &|_| {})?
+            }
+            (None, Some(own)) => {
+                let options = ForceOptions {
+                    into,
+                    order: &order,
+                    confirmed: &own.survivor.cluster_id,
+                    without_history: true,
+                };
+                force::force(&self.aside(""), Options::default(), &options)?
+            }
+            (None, None) => restore::restore_copy(&copy, into, &order)?,
+        };
+        Ok(reason)
+    }
+
+    fn own_data(&self, copy: &Ledger) -> io::Result<Option<OwnData>> {
+        let mut path = self.data_directory.clone();
+        if self.aside("").exists() || self.aside(".partial").exists() {
+            self.set_aside()?;
+            path = self.aside("");
+        }
+        if matches!(Directory::inspect(&path), Ok(Found::Absent)) {
+            return Ok(None);
+        }
+        let old = force::read(&path, Options::default());
+        let old = old.inspect_err(
+            |error| warn!(%error, "the rebuild cannot use this server's data, and sets them aside"),
+        );
+        let old = old.ok().filter(|old| old.ledger.is_related_to(copy));
+        Ok(old.map(|old| OwnData {
+            wall_time_ms: old.ledger.wall_time_ms(),
+            survivor: old.survivor,
+        }))
+    }
+
+    /// The sound backup that reaches furthest beyond a revision. A store that does not answer is an error, and not an empty one.
+    fn best_backup(
+        &self,
+        copy: &Ledger,
+        beyond_revision: u64,
+    ) -> Result<Option<(LocalFile, Backup)>, Box<dyn Error>> {
+        let Some(location) = &self.backups else {
+            return Ok(None);
+        };
+        let mut names = wait(Archive::open(location)?.list())?;
+        names.retain(|name| name.revision > beyond_revision);
+        names.sort_by_key(|name| name.revision);
+        for name in names.iter().rev() {
+            let downloads = self.aside(".downloads");
+            fs::create_dir_all(&downloads)?;
+            let path = format!("{}/{name}", location.to_string().trim_end_matches('/'));
+            let file = LocalFile::in_folder(path.into(), &downloads)?;
+            match backup::verify(file.path(), &|_| {}) {
+                Ok(backup) if is_ancestor(&backup.ledger, copy) => return Ok(Some((file, backup))),
+                Ok(_) => {}
+                Err(error @ backup::Error::Open { .. }) => return Err(error.into()),
+                Err(error) => warn!(%name, %error, "the rebuild skips a damaged backup"),
+            }
+        }
+        Ok(None)
+    }
+
+    fn aside(&self, suffix: &str) -> PathBuf {
+        self.data_directory
+            .join(format!("set-aside-for-{}{suffix}", self.order.cluster))
+    }
+
+    /// Moves the old data into a subfolder, because the directory is a mount point. The subfolder gets its name when it has them all.
+    fn set_aside(&self) -> io::Result<()> {
+        if self.aside("").exists() {
+            return Ok(());
+        }
+        let partial = self.aside(".partial");
+        fs::create_dir_all(&partial)?;
+        for entry in fs::read_dir(&self.data_directory)? {
+            let name = entry?.file_name();
+            if !begin::is_beside_data(&name.to_string_lossy()) {
+                fs::rename(self.data_directory.join(&name), partial.join(&name))?;
+            }
+        }
+        File::open(&partial)?.sync_all()?;
+        fs::rename(&partial, self.aside(""))?;
+        File::open(&self.data_directory)?.sync_all()
+    }
+}
+
+/// A shared store may also hold the backups of a drill, or of another installation.
+fn is_ancestor(backup: &Ledger, copy: &Ledger) -> bool {
+    let formers = copy.recovery().into_iter().flat_map(|row| row.formers());
+    backup.is_related_to(copy)
+        && formers
+            .chain([copy.cluster()])
+            .any(|id| id == backup.cluster())
+}
