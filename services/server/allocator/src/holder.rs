@@ -397,7 +397,7 @@ impl<'a> Judge<'a> {
 }
 
 /// A pod from a file on its node has a hash in place of a uid, and lives on without its object.
-fn has_uid(row: &Allocation) -> bool {
+pub(crate) fn has_uid(row: &Allocation) -> bool {
     let uid = row.pod.uid.as_bytes();
     let is_hash = uid.len() == 32 && uid.iter().all(u8::is_ascii_hexdigit);
     !uid.is_empty() && !is_hash

@@ -3,7 +3,7 @@
 //! What a deleted node kept warm is for others too, and one that has joined by itself is forgotten then.
 
 use super::owners::{NOTES_PER_LOOK, late_note};
-use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict};
+use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict, has_uid};
 use crate::sessions::Sessions;
 use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
@@ -122,7 +122,9 @@ impl Evidence {
             late_owners: Vec::new(),
         };
         if ledger.is_recovering() {
-            return seen; // its nodes are being asked what lives there
+            // The other nodes are being asked what lives there.
+            seen.deserted = self.never_to_report(ledger);
+            return seen;
         }
         let mut rows = 0;
         let mut nodes = ledger.nodes().filter(|node| node.id > after).peekable();
@@ -150,6 +152,32 @@ impl Evidence {
             }
         }
         seen
+    }
+
+    /// The nodes that owe a report, although Kubernetes has deleted them. A living agent reports, and so keeps its veto.
+    fn never_to_report(&self, ledger: &Ledger) -> Vec<Arc<Node>> {
+        let judge = Judge::new(ledger, &self.facts, &self.sessions);
+        // A lease of the old cluster must have run out.
+        let has_waited = self
+            .sessions
+            .served_ms()
+            .is_some_and(|ms| ms + NODE_GONE_ALONE_MS >= self.sessions.times().ttl_ms);
+        let waiting = ledger
+            .recovery()
+            .into_iter()
+            .filter(|_| has_waited)
+            .flat_map(|row| &row.waiting);
+        let is_gone = |node: &&Arc<Node>| {
+            let was_of_kubernetes = (node.joined || node.uid.is_some())
+                && ledger.node_allocations(node.id).all(|row| has_uid(row));
+            judge.is_runtime_silent(node)
+                && (node.zone.is_load_test() || was_of_kubernetes && judge.is_deleted(node))
+        };
+        waiting
+            .filter_map(|id| ledger.node(*id))
+            .filter(is_gone)
+            .cloned()
+            .collect()
     }
 
     /// Its Node is deleted, and its agent has missed three renewals. That is less than a session, because it frees nothing, and the

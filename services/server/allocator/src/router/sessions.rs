@@ -118,6 +118,11 @@ impl TermActors {
             let Some(node) = self.deserted(*id) else {
                 continue;
             };
+            // A node that somebody has registered stays, and would owe its report again.
+            if !node.joined && self.term.view.borrow().recovering().is_some() {
+                self.confirm_deleted(&node);
+                continue;
+            }
             let name = &node.name;
             let reason = match node.joined {
                 true => format!("node {name} was deleted from Kubernetes"),

@@ -1,3 +1,5 @@
+mod recovery;
+
 use super::*;
 use crate::router::sessions::{dead, forget};
 use crate::sessions::Times;

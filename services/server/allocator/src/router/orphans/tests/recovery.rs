@@ -1,0 +1,65 @@
+//! Deleted Nodes during a recovery.
+
+use super::*;
+use berth_domain::apply::JUMP_MIN;
+use berth_domain::command::{ConfirmNode, Recover, Word};
+use berth_domain::row::RecoveryKind;
+use berth_domain::version::INTEGRITY;
+
+/// Node n1 owes its report, and its Node is deleted.
+fn recovering(has_joined: bool) -> World {
+    let mut world = World::new();
+    world.apply(Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY }));
+    let mut register = register_node("n1", 0).command;
+    if let Command::RegisterNode(register) = &mut register {
+        register.joined = has_joined;
+    }
+    world.apply(register);
+    world.apply(Command::Recover(Recover {
+        cluster: ClusterId::new("rebuilt").expect("a name"),
+        kind: RecoveryKind::Restored,
+        revision_jump: JUMP_MIN,
+        unknown_nodes: true,
+    }));
+    world.say(node(true, false, ""));
+    world
+}
+
+fn forgotten_after_ms(mut world: World) -> Option<u64> {
+    (0..400).find_map(|_| {
+        assert!(world.looks().is_empty());
+        let now_ms = world.evidence.sessions.served_ms()?;
+        world.orphans.take_deserted(now_ms).pop().map(|_| now_ms)
+    })
+}
+
+/// Promise: a recovery stops waiting for a deleted Node after the usual time, but never before its lease has run out.
+#[test]
+fn a_deleted_node_is_not_awaited() {
+    let after_ms = forgotten_after_ms(recovering(true)).expect("forgotten");
+    assert!((NODE_GONE_ALONE_MS..NODE_GONE_ALONE_MS + 5_000).contains(&after_ms), "{after_ms}");
+
+    let mut leased = recovering(true);
+    leased.evidence.sessions = Sessions::new(leased.clock.clone(), Times::of_ttl(300_000));
+    leased.evidence.sessions.lead();
+    assert!(forgotten_after_ms(leased) >= Some(300_000));
+}
+
+/// Promise: a recovery forgets no machine that may live. The test above is the negative control.
+#[test]
+fn a_node_that_may_live_is_kept() {
+    let mut silent = recovering(true);
+    silent.say(node(false, false, ""));
+    assert_eq!(forgotten_after_ms(silent), None);
+
+    let mut reported = recovering(true);
+    reported.apply(Command::ConfirmNode(ConfirmNode { node: reported.node(), word: Word::Report, live: Vec::new() }));
+    assert_eq!(forgotten_after_ms(reported), None);
+
+    let mut without_facts = recovering(true);
+    without_facts.is_told = false;
+    assert_eq!(forgotten_after_ms(without_facts), None);
+
+    let outside_kubernetes = recovering(false);
+    assert_eq!(forgotten_after_ms(outside_kubernetes), None);
+}
