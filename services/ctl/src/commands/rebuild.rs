@@ -4,6 +4,8 @@
 //! start the others empty. No data are deleted or overwritten. Until the first server starts, every step can be done again;
 //! an annotation of the StatefulSet says when that point is past.
 
+mod copy;
+mod lock;
 pub mod recover;
 mod reports;
 pub mod restore;
@@ -61,6 +63,8 @@ struct Source {
     node: Option<String>,
     /// The PersistentVolume with the last server's data.
     survivor: Option<String>,
+    /// The user wants the source's claims and settings, also if Kubernetes has newer ones.
+    ignores_copy: bool,
 }
 
 impl Options {
@@ -103,6 +107,9 @@ impl Options {
         let user = servers.kubectl.username()?;
         servers.forbid_bootstrap()?;
         servers.stop(source.survivor.clone())?;
+        if source.ignores_copy {
+            copy::set_aside(servers)?;
+        }
         volumes::set_aside(servers)?;
         let survivor = source
             .survivor

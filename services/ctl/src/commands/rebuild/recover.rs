@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use super::servers::{Progress, Servers};
 use super::task::{OLD_DATA, Task};
-use super::{Options, Source, volumes};
+use super::{Options, Source, copy, volumes};
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::kubernetes::json::text;
@@ -86,6 +86,7 @@ fn plan(servers: &Servers, chosen: Option<&str>) -> Result<(Plan, Source), Error
         }
     };
     let mut arguments = vec!["recover".to_owned(), "force".into(), OLD_DATA.into()];
+    arguments.extend(copy::flag(servers)?);
     let task = Task {
         arguments: [&arguments[..], &["--plan".into()]].concat(),
         old_claim: Some(volumes::claim_of(servers, &volume)?),
@@ -109,6 +110,7 @@ fn plan(servers: &Servers, chosen: Option<&str>) -> Result<(Plan, Source), Error
         arguments,
         node: None,
         survivor: Some(volume),
+        ignores_copy: false,
     };
     Ok((plan, source))
 }

@@ -4,12 +4,13 @@ use berth_client::output::note;
 use clap::Args;
 use serde::Deserialize;
 
+use super::copy::{self, CopyUse};
 use super::servers::{Progress, Servers};
 use super::task::Task;
 use super::{Options, Source, volumes};
 use crate::connection::Connection;
 use crate::error::Error;
-use crate::kubernetes::json::{items, text};
+use crate::kubernetes::json::items;
 use crate::kubernetes::node::Node;
 use crate::output::Document;
 use crate::output::view::rebuild::Plan;
@@ -37,6 +38,9 @@ pub struct Restore {
     /// Restore even if the servers have a working leader, or if an interrupted run has already restored a backup
     #[arg(long)]
     force: bool,
+    /// What to do with Kubernetes' copy of the claims and settings [default: apply; with a working leader, ignore]
+    #[arg(long, value_enum, ignore_case = true, value_name = "USE")]
+    copy: Option<CopyUse>,
     #[command(flatten)]
     options: Options,
 }
@@ -64,6 +68,16 @@ impl Restore {
             self.check_needed(&servers)?;
             servers.check_stoppable()?;
         }
+        if !servers.have_leader()
+            && servers
+                .pods
+                .iter()
+                .any(|pod| pod["status"]["containerStatuses"][0]["started"] == true)
+        {
+            note(
+                "a server is still running; if it has its data, `kubectl berth recover` loses less than a restore",
+            );
+        }
         let (plan, source) = self.plan(&servers)?;
         if self.options.plan {
             return Ok(Box::new(plan));
@@ -84,13 +98,27 @@ impl Restore {
     }
 
     fn plan(&self, servers: &Servers) -> Result<(Plan, Source), Error> {
+        // A restore over a working cluster is meant to undo its changes.
+        let ignores_copy = self
+            .copy
+            .map_or(servers.have_leader(), |copy| copy == CopyUse::Ignore);
+        let copy_flag = copy::flag(servers)?.filter(|_| !ignores_copy);
+        let may_lack_backup = copy_flag.is_some() && self.backup.is_none();
+        if self.copy == Some(CopyUse::Only) || may_lack_backup && location(servers).is_err() {
+            return self.plan_without_backup(servers, copy_flag);
+        }
         let location = location(servers)?;
         let places = self.places(servers, location)?;
         let backups = list(servers, location, &places)?;
+        if backups.is_empty() && may_lack_backup {
+            note("no scheduled backup was found; to search other nodes, add --node");
+            return self.plan_without_backup(servers, copy_flag);
+        }
         let backup = self.choose(&backups, &places)?;
         note(&format!("verifying {}", backup.name));
         let file = format!("{}/{}", location.trim_end_matches('/'), backup.name);
-        let arguments = vec!["snapshot".to_owned(), "restore".into(), file];
+        let mut arguments = vec!["snapshot".to_owned(), "restore".into(), file];
+        arguments.extend(copy_flag);
         let task = Task {
             arguments: [&arguments[..], &["--plan".into()]].concat(),
             node: backup.node.clone(),
@@ -123,8 +151,50 @@ impl Restore {
             arguments,
             node: backup.node,
             survivor: None,
+            ignores_copy,
         };
         Ok((plan, source))
+    }
+
+    fn plan_without_backup(
+        &self,
+        servers: &Servers,
+        copy_flag: Option<String>,
+    ) -> Result<(Plan, Source), Error> {
+        if self.backup.is_some() {
+            return Err(Error::with_remedy(
+                "--copy only uses no backup",
+                "omit --copy or --backup",
+            ));
+        }
+        let flag = copy_flag.ok_or_else(|| {
+            Error::with_remedy(
+                "Kubernetes has no copy of the claims and settings",
+                "omit --copy",
+            )
+        })?;
+        let arguments = vec!["snapshot".to_owned(), "restore".into(), flag];
+        let task = Task {
+            arguments: [&arguments[..], &["--plan".into()]].concat(),
+            ..Task::default()
+        };
+        let plan = Plan {
+            source: "Kubernetes' copy of the claims and settings, without the history".into(),
+            alternatives: Vec::new(),
+            replicas: servers.replicas,
+            recovery: task.run(servers)?.map_err(|reason| {
+                Error::with_remedy(reason, "restore a backup with --copy ignore")
+            })?,
+        };
+        Ok((
+            plan,
+            Source {
+                arguments,
+                node: None,
+                survivor: None,
+                ignores_copy: false,
+            },
+        ))
     }
 
     /// The hosts to look on; one `None` if every node sees the same backups.
@@ -201,9 +271,7 @@ impl Restore {
 }
 
 fn location(servers: &Servers) -> Result<&str, Error> {
-    let server = &servers.stateful_set["spec"]["template"]["spec"]["containers"][0];
-    let variable = items(&server["env"]).find(|one| one["name"] == "BERTH_BACKUP_TO");
-    variable.map(|one| text(&one["value"])).ok_or_else(|| {
+    servers.variable("BERTH_BACKUP_TO").ok_or_else(|| {
         Error::with_remedy(
             "the servers have no backup location configured",
             "set the Helm values under `backup` with `helm upgrade`, and copy a backup to that location",

@@ -3,21 +3,18 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use berth_client::output::note;
+use berth_client::rebuild::{PROGRESS, PROGRESS_LASTS_S};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{AGAIN, Look, task, wait};
+use super::{AGAIN, Look, lock, task, wait};
 use crate::error::Error;
 use crate::kubernetes::json::{condition, items, name, text};
 use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
-/// On the servers' StatefulSet: how far a restore or recovery has come. It changes in one patch with the number of replicas,
-/// so the two always agree.
-const ANNOTATION: &str = "berth.io/rebuild";
 const MANAGER: &str = "berth-rebuild";
-const RECORD_LASTS_S: u64 = 24 * 3_600;
 
 /// How far a run has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +40,7 @@ struct Record {
 impl Record {
     /// Somebody may have finished the run by hand. Its record must not mislead the next one, months later.
     fn is_current(&self, scaled_to: u64) -> bool {
-        scaled_to < self.replicas || now_s() < self.written_s + RECORD_LASTS_S
+        scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_LASTS_S
     }
 }
 
@@ -74,7 +71,7 @@ impl Servers {
     ) -> Result<Self, Error> {
         let kubectl = Kubectl::new(context.clone());
         let stateful_set = stateful_set(&kubectl, namespace)?;
-        let record = text(&stateful_set["metadata"]["annotations"][ANNOTATION]);
+        let record = text(&stateful_set["metadata"]["annotations"][PROGRESS]);
         let record: Option<Record> = serde_json::from_str(record).ok();
         let scaled_to = stateful_set["spec"]["replicas"]
             .as_u64()
@@ -137,6 +134,13 @@ impl Servers {
             &patch.to_string(),
         ])?;
         Ok(())
+    }
+
+    /// The value of one of the servers' environment variables.
+    pub fn variable(&self, name: &str) -> Option<&str> {
+        let server = &self.stateful_set["spec"]["template"]["spec"]["containers"][0];
+        let variable = items(&server["env"]).find(|one| one["name"] == name)?;
+        Some(text(&variable["value"]))
     }
 
     /// A server is ready while it reaches a leader.
@@ -202,8 +206,11 @@ impl Servers {
             .to_string()
         });
         let patch =
-            json!({"metadata": {"annotations": {ANNOTATION: record}}, "spec": {"replicas": to}});
+            json!({"metadata": {"annotations": {PROGRESS: record}}, "spec": {"replicas": to}});
         self.patch("statefulset", "berth", &patch)?;
+        if is_end {
+            lock::release(self)?;
+        }
         if is_end && self.disown().or_else(|_| self.disown()).is_err() {
             note(
                 "cannot remove berthctl's field manager from the StatefulSet berth; a later `helm upgrade` that changes `replicas` will \
@@ -244,6 +251,7 @@ impl Servers {
 
     /// Returns when no server runs, and no pod of an interrupted run.
     pub fn stop(&self, survivor: Option<String>) -> Result<(), Error> {
+        lock::take(self)?;
         note("stopping the servers");
         self.scale(0, Some(Progress::Stopped { survivor }))?;
         self.run(&["delete", "pods", task::SELECTOR, "--wait=false"])?;

@@ -1,0 +1,44 @@
+//! Kubernetes' copy of the claims and settings, which the servers' pods mount.
+
+use berth_client::rebuild::{COPY, CURRENT, PREVIOUS};
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use super::servers::Servers;
+use crate::error::Error;
+
+/// What a restore does with the copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum CopyUse {
+    /// Apply it on top of the backup, if it is newer
+    Apply,
+    /// Go back to the backup's claims and settings
+    Ignore,
+    /// Use no backup, and lose the history
+    Only,
+}
+
+fn current(servers: &Servers) -> Result<Option<Value>, Error> {
+    let map = servers.get("configmaps", COPY)?.unwrap_or_default();
+    Ok(map["binaryData"].get(CURRENT).cloned())
+}
+
+/// The flag that makes `berthd` apply the copy. None if there is no copy, or the servers are of a release without one.
+pub fn flag(servers: &Servers) -> Result<Option<String>, Error> {
+    let Some(folder) = servers.variable("BERTH_COPY_DIR") else {
+        return Ok(None);
+    };
+    Ok(current(servers)?.map(|_| format!("--copy={folder}")))
+}
+
+/// Makes the copy the previous one. The operator would never let an older ledger overwrite it.
+pub fn set_aside(servers: &Servers) -> Result<(), Error> {
+    let Some(copy) = current(servers)? else {
+        return Ok(());
+    };
+    servers.patch(
+        "configmaps",
+        COPY,
+        &json!({"binaryData": {CURRENT: null, PREVIOUS: copy}}),
+    )
+}

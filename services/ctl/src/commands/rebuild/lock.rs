@@ -1,0 +1,34 @@
+//! The lock that a manual rebuild shares with the operator's. Kubernetes creates a name only once.
+
+use berth_client::rebuild::{HOLDER, LOCK, OPERATOR};
+use serde_json::json;
+
+use super::servers::Servers;
+use crate::error::Error;
+
+/// Also takes the lock over from an interrupted run of this program.
+pub fn take(servers: &Servers) -> Result<(), Error> {
+    match servers.get("configmaps", LOCK)? {
+        Some(lock) if lock["data"][HOLDER] == OPERATOR => Err(Error::with_remedy(
+            "the operator is rebuilding the cluster",
+            format!(
+                "follow it with `kubectl --namespace {} events --for statefulset/berth`. To stop it, set the Helm value \
+                 server.autoRebuild=false, and then run this command again",
+                servers.namespace
+            ),
+        )),
+        Some(_) => Ok(()),
+        None => servers.kubectl.create(&json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": {"name": LOCK, "namespace": servers.namespace},
+            "data": {HOLDER: servers.kubectl.username()?},
+        })),
+    }
+}
+
+pub fn release(servers: &Servers) -> Result<(), Error> {
+    servers
+        .run(&["delete", "configmap", LOCK, "--ignore-not-found"])
+        .map(drop)
+}
