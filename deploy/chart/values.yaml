@@ -134,13 +134,15 @@ server:
   # berthd options, named as in its config.example.toml, such as {history_days: 90}
   config: {}
   nodeSelector: {}
-  # StorageClass for the servers' data. Empty: use hostPath, which ties each server to its node until that Node is deleted.
+  # StorageClass for the servers' data. Empty: use hostPath, and copy a server's data when its node is drained or deleted.
   # Your storage driver must work without the pod network, because the servers start first.
   storageClass: ""
   hostPath: /var/lib/berth
   size: 10Gi
   # Installs an admission policy that holds a rollout while another server is not ready.
   rolloutGuard: true
+  # Whether the operator rebuilds the cluster after the Nodes of a majority of the servers were deleted (../docs/node-pools.md).
+  autoRebuild: true
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 2Gi}

@@ -65,3 +65,8 @@
 - {name: backups, hostPath: {path: {{ quote $backup.hostPath }}, type: DirectoryOrCreate}}
 {{- end }}
 {{- end }}
+
+{{/* The parts of the copy of the claims and settings: eight in each of three slots. */}}
+{{- define "berth.copyParts" -}}
+{{- range $slot := list "a" "b" "c" }}{{ range until 8 }} {{ $slot }}-{{ . }}{{ end }}{{ end }}
+{{- end }}

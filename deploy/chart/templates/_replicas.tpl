@@ -29,3 +29,30 @@ true
 {{- define "berth.shrinkSteps" -}}
 Keep replicas=3, which works on any number of nodes. To go to one server: (1) see `kubectl berth member list`; berth-0 must run, and if it is a learner, run `kubectl berth member promote berth-0`; (2) run `kubectl berth member remove NAME-OR-ID` for each other member, silent ones first; (3) ten seconds later, set replicas=1; (4) run `kubectl --namespace {{ .Release.Namespace }} delete --ignore-not-found persistentvolumeclaim data-berth-1 data-berth-2`. If all servers' data are gone, delete the ConfigMap berth-members instead
 {{- end }}
+
+{{/* Takes the user's affinity. Unless it has preferences of its own, servers prefer control-plane nodes and avoid spot nodes. */}}
+{{- define "berth.lastingNodes" -}}
+{{- $affinity := deepCopy (. | default dict) }}
+{{- $nodes := $affinity.nodeAffinity | default dict }}
+{{- $key := "preferredDuringSchedulingIgnoredDuringExecution" }}
+{{- if not (hasKey $nodes $key) }}
+  {{- $_ := set $nodes $key (include "berth.nodePreferences" . | fromYamlArray) }}
+{{- end }}
+{{- toYaml (set $affinity "nodeAffinity" $nodes) }}
+{{- end }}
+
+{{- define "berth.nodePreferences" -}}
+- weight: 50
+  preference:
+    matchExpressions:
+      - {key: node-role.kubernetes.io/control-plane, operator: Exists}
+- weight: 100
+  preference:
+    matchExpressions:
+      - {key: karpenter.sh/capacity-type, operator: NotIn, values: [spot]}
+      - {key: eks.amazonaws.com/capacityType, operator: NotIn, values: [SPOT]}
+      - {key: cloud.google.com/gke-spot, operator: NotIn, values: ["true"]}
+      - {key: cloud.google.com/gke-preemptible, operator: NotIn, values: ["true"]}
+      - {key: kubernetes.azure.com/scalesetpriority, operator: NotIn, values: [spot]}
+      - {key: node.alibabacloud.com/spot-strategy, operator: NotIn, values: [SpotAsPriceGo, SpotWithPriceLimit]}
+{{- end }}

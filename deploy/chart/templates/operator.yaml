@@ -158,7 +158,17 @@ rules:
       {{- range until 3 }}
       - berth-member-{{ . }}
       {{- end }}
+      {{- range include "berth.copyParts" . | trim | splitList " " }}
+      - berth-copy-{{ . }}
+      {{- end }}
     verbs: [get, update]
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy], verbs: [get, update]}
+  # A rebuild's lock, and the nodes' objections to it.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get]}
+  # One operator must stay while a drain waits for it.
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [berth-operator], verbs: [get, delete]}
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [berth-ca, berth-members, berth-node]
@@ -178,7 +188,7 @@ rules:
     resources: [configmaps]
     resourceNames: [berth-hosts]
     verbs: [get, list, watch, update]
-  # To move a server whose node was deleted, and to tell servers at once that berth-hosts has changed.
+  # To move a server to another node, and to tell servers at once that berth-hosts has changed.
   - apiGroups: [""]
     resources: [pods]
     resourceNames:
@@ -298,6 +308,8 @@ spec:
             - name: BERTH_SERVERS
               value: app.kubernetes.io/name=berth,app.kubernetes.io/component=server
             {{- include "berth.apiServerEnv" . | nindent 12 }}
+            - name: BERTH_AUTO_REBUILD
+              value: {{ ne (toString .Values.server.autoRebuild) "false" | quote }}
             - name: BERTH_AUTHORITY_FOR
               value: {{ .Values.replicas | quote }}
             {{- with .Values.operator.authoritySecrets }}

@@ -53,9 +53,23 @@ spec:
   selector:
     matchLabels:
       {{- include "berth.labels" "server" | nindent 6 }}
-    # A sole voter has no majority to protect, and its node must stay drainable.
+    # Fewer than three voters have no spare vote to count.
     matchExpressions:
       - {key: berth.io/no-redundancy, operator: DoesNotExist}
+---
+# Holds a voter's eviction until it has handed its vote over. The operator sets the label only if another node can take the vote.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: berth-voter
+  namespace: {{ .Release.Namespace }}
+spec:
+  maxUnavailable: 0
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      {{- include "berth.labels" "server" | nindent 6 }}
+      berth.io/no-redundancy: holds-vote
 ---
 # What every start is told. The operator's ConfigMap berth-cluster, made once the cluster has begun, wins over it: no server that has
 # lost its data begins a second cluster.
@@ -113,7 +127,7 @@ spec:
         # Its data are on its node: nothing is won by leaving it.
         - {key: node.kubernetes.io/unreachable, operator: Exists}
       affinity:
-        {{- include "berth.affinityApart" (list "server" .Values.server.affinity) | nindent 8 }}
+        {{- include "berth.affinityApart" (list "server" (include "berth.lastingNodes" .Values.server.affinity | fromYaml)) | nindent 8 }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -151,6 +165,8 @@ spec:
             # The operator chooses the server that creates the cluster. The others vote once there are three.
             - name: BERTH_BOOTSTRAP_FILE
               value: /etc/berth-bootstrap/state
+            - name: BERTH_COPY_DIR
+              value: /etc/berth-copy
             - name: BERTH_MIN_VOTERS
               value: {{ (.Values.server.config).min_voters | default 3 | quote }}
             - name: BERTH_HOSTS_FILE
@@ -197,6 +213,7 @@ spec:
             - {name: data, mountPath: /var/lib/berth}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
             - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
+            - {name: berth-copy, mountPath: /etc/berth-copy, readOnly: true}
             - {name: hosts, mountPath: /etc/berth-hosts, readOnly: true}
             {{- if (.Values.cloud).oidcProviderArn }}
             - {name: rrsa, mountPath: /var/run/secrets/rrsa, readOnly: true}
@@ -209,6 +226,15 @@ spec:
             items:
               - {path: state, fieldRef: {fieldPath: "metadata.annotations['berth.io/initial-cluster-state']"}}
         - {name: hosts, configMap: {name: berth-hosts, optional: true}}
+        # The copy of the claims and settings, for a rebuild. The servers have no token to read it with.
+        - name: berth-copy
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: {name: berth-copy, optional: true}
+              {{- range include "berth.copyParts" . | trim | splitList " " }}
+              - secret: {name: berth-copy-{{ . }}, optional: true, items: [{key: part, path: {{ . }}}]}
+              {{- end }}
         # The operator makes them; the pods wait until they are there.
         - name: tls
           projected:

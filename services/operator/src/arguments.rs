@@ -190,7 +190,7 @@ pub struct Chart {
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,
     /// Manage the server pods that match this label selector: publish their addresses in the ConfigMap berth-hosts and in --hosts-file,
-    /// choose the first one, add others as nodes come, and move a server whose node was deleted
+    /// choose the first one, move their votes as nodes come and go, and keep a copy of their claims and settings
     #[arg(
         long,
         env = "BERTH_SERVERS",
@@ -198,6 +198,9 @@ pub struct Chart {
         requires = "subnets"
     )]
     pub servers: Option<String>,
+    /// Rebuild the cluster without a person, once the Nodes of a majority of those servers have been deleted
+    #[arg(long, env = "BERTH_AUTO_REBUILD", requires = "servers")]
+    pub auto_rebuild: bool,
     /// Also publish the cluster IP of this Service there, so that traces reach their collector without the cluster's DNS
     #[arg(
         long,

@@ -78,10 +78,12 @@ pub async fn run(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     }
     let installation = Installation::new(node, &arguments.cluster);
     let foreign = Foreign::new(&node.name, arguments.kubeconfig.clone());
+    let hosts = tokio::sync::watch::Sender::default();
     tokio::select! {
         never = certificate.keep(Probe::Agent(&node.socket)) => match never {},
         never = clock::watch(&node.name, arguments.kubeconfig.as_deref()) => match never {},
-        never = crate::servers::mirror(arguments, None) => match never {},
+        never = crate::servers::mirror(arguments, None, |map| drop(hosts.send_replace(map.clone()))) => match never {},
+        never = crate::servers::poll::answer(arguments, &node.name, &node.socket, hosts.subscribe()) => match never {},
         never = pod_lookup::serve(node, arguments.kubeconfig.as_deref()) => match never {},
         never = installation.keep(foreign) => match never {},
         () = stopped => Ok(()),

@@ -1,31 +1,102 @@
-//! Looks after the chart's servers while nodes come and go: chooses the first one, adds others, says where they are, and moves one
-//! whose node was deleted.
+//! Looks after the chart's servers while nodes come and go: chooses the first one, says where they are, moves their votes, keeps a copy
+//! of their claims, and rebuilds the cluster when their nodes are gone.
 
+mod apis;
+mod budget;
+mod copy;
 mod hosts;
 mod membership;
 mod mirror;
-mod mover;
+mod nodes;
 mod plan;
+mod rebuild;
 mod record;
 mod rollout;
 mod scale;
-mod verdict;
+mod snapshot;
 mod volumes;
+mod votes;
 
-pub use hosts::{CONFIG_MAP as HOSTS, Publisher, text as hosts_text};
-pub use membership::Membership;
+pub use hosts::{CONFIG_MAP as HOSTS, text as hosts_text};
 pub use mirror::{mirror, watch_config_map};
-pub use mover::Mover;
-pub use rollout::Rollout;
-pub use volumes::Volumes;
+pub use rebuild::poll;
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::time::Duration;
 
+use berth_client::Client;
 use k8s_openapi::api::core::v1::Pod;
+use kube::runtime::watcher::Config;
+use tokio::sync::watch;
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+use crate::arguments::Arguments;
+use crate::cache::Cache;
+use crate::runner::Runner;
+use apis::Apis;
 
-/// None = the pod waits for one.
+/// A starting pod changes several times a second.
+const GATHER: Duration = Duration::from_millis(500);
+
+/// Runs the tasks that need no answer from Berth, whose servers may be waiting for them.
+pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runner) -> Infallible {
+    let apis = &Apis::new(arguments, kubernetes);
+    let pods = arguments
+        .chart
+        .servers
+        .as_ref()
+        .map(|selector| follow_pods(apis, runner, selector));
+    let provision = async {
+        let Some(folder) = &arguments.chart.volumes else {
+            return pending().await;
+        };
+        runner
+            .task("provision the servers' volumes")
+            .run(async || volumes::provision(apis, folder).await)
+            .await
+    };
+    let Some(pods) = &pods else {
+        return provision.await;
+    };
+    let task = |name| runner.task(name).on(pods.changes()).at_most_every(GATHER);
+    let publisher = hosts::Publisher::new(apis, arguments.chart.collector_service.clone());
+    let mut rollout = rollout::Rollout::default();
+    tokio::select! {
+        never = provision => never,
+        never = task("publish the servers' addresses").run(async || publisher.reconcile(&pods.list().await?).await) => never,
+        never = task("roll the servers out").run(async || rollout.reconcile(apis, &pods.list().await?).await) => never,
+    }
+}
+
+/// Runs the tasks that ask the servers. `restores` changes when Kubernetes' own data have gone back.
+pub async fn manage(
+    arguments: &Arguments,
+    kubernetes: &kube::Client,
+    berth: &Client,
+    runner: &Runner,
+    restores: watch::Receiver<()>,
+) -> Infallible {
+    if arguments.chart.servers.is_none() {
+        return pending().await;
+    }
+    let apis = &Apis::new(arguments, kubernetes);
+    let rebuilder = rebuild::Rebuilder::new(apis, berth, arguments.chart.auto_rebuild);
+    tokio::select! {
+        never = membership::Membership::new(apis, berth, runner, rebuilder, restores).run(runner) => never,
+        never = copy::keep(apis, berth, runner) => never,
+    }
+}
+
+fn follow_pods(apis: &Apis, runner: &Runner, selector: &str) -> Cache<Pod> {
+    Cache::start(
+        runner,
+        apis.pods.clone(),
+        Config::default().labels(selector),
+        |_| {},
+    )
+}
+
+/// The pod's node. None = it waits for one.
 fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }

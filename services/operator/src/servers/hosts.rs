@@ -4,18 +4,17 @@
 //! node's old address for as long as the pod's status has that.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod, Service};
-use kube::api::{ListParams, Patch, PatchParams, PostParams};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
+use kube::api::{ListParams, Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
-use super::{LOOK_EVERY, node_of};
-use crate::chain;
+use super::apis::{Apis, save, value};
+use super::node_of;
+use super::nodes::addresses;
 use crate::failure::{Failure, within};
 
 pub const CONFIG_MAP: &str = "berth-hosts";
@@ -25,13 +24,9 @@ const COLLECTOR: &str = "berth-trace-collector";
 /// Set by the operator on the servers' pods: the version of the ConfigMap berth-hosts.
 const VERSION: &str = "berth.io/hosts-version";
 
-/// Of one namespace.
-pub struct Publisher {
-    selector: ListParams,
-    pods: Api<Pod>,
+pub struct Publisher<'a> {
+    apis: &'a Apis,
     services: Api<Service>,
-    nodes: Api<Node>,
-    maps: Api<ConfigMap>,
     /// The host name of the traces' collector, if that may be a Service's.
     collector: Option<String>,
 }
@@ -44,45 +39,20 @@ struct Location {
     addresses: Vec<String>,
 }
 
-impl Publisher {
-    /// For the pods with these labels. Each has a Service of its name.
-    pub fn new(kubernetes: &kube::Client, namespace: &str, selector: &str) -> Self {
+impl<'a> Publisher<'a> {
+    /// A collector without a namespace in its name is in the servers' namespace.
+    pub fn new(apis: &'a Apis, collector: Option<String>) -> Self {
         Self {
-            selector: ListParams::default().labels(selector),
-            pods: Api::namespaced(kubernetes.clone(), namespace),
-            services: Api::namespaced(kubernetes.clone(), namespace),
-            nodes: Api::all(kubernetes.clone()),
-            maps: Api::namespaced(kubernetes.clone(), namespace),
-            collector: None,
+            apis,
+            services: apis.of(),
+            collector,
         }
     }
 
-    /// Also publishes the Service with this host name. Without a namespace in the name, it is in the servers'.
-    pub fn with_collector(self, host: Option<&str>) -> Self {
-        Self {
-            collector: host.map(str::to_owned),
-            ..self
-        }
-    }
-
-    /// Needs no answer from Berth, whose servers may be waiting for it.
-    pub async fn run(&self) -> Infallible {
-        loop {
-            if let Err(failure) = self.look().await {
-                let failure = chain(&failure);
-                warn!(
-                    failure,
-                    "cannot publish the servers' addresses in the ConfigMap {CONFIG_MAP}; trying again"
-                );
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn look(&self) -> Result<(), Failure> {
-        let pods = within(self.pods.list(&self.selector)).await?.items;
+    /// Each pod has a Service of its name.
+    pub async fn reconcile(&self, pods: &[Pod]) -> Result<(), Failure> {
         let mut found = BTreeMap::new();
-        for pod in &pods {
+        for pod in pods {
             found.extend(self.locate(pod).await?.map(|place| (pod.name_any(), place)));
         }
         // The servers must find each other also if the collector's Service cannot be read.
@@ -92,11 +62,12 @@ impl Publisher {
         }
         let version = self.publish(&found).await?.resource_version();
         // A kubelet renews a pod's files every minute or so, and at once when the pod changes.
-        for pod in &pods {
+        for pod in pods {
             if node_of(pod).is_some() && pod.annotations().get(VERSION) != version.as_ref() {
                 let patch = Patch::Merge(json!({"metadata": {"annotations": {VERSION: version}}}));
                 within(
-                    self.pods
+                    self.apis
+                        .pods
                         .patch(&pod.name_any(), &PatchParams::default(), &patch),
                 )
                 .await?;
@@ -129,7 +100,7 @@ impl Publisher {
             return Ok(None);
         };
         let named = ListParams::default().fields(&format!("metadata.name={node}"));
-        let node = within(self.nodes.list(&named)).await?.items.pop();
+        let node = within(self.apis.nodes.list(&named)).await?.items.pop();
         let addresses = node.as_ref().map(addresses).filter(|all| !all.is_empty());
         let service = within(self.services.get_opt(&pod.name_any())).await?;
         let host = service.and_then(|service| service.spec?.cluster_ip);
@@ -139,7 +110,7 @@ impl Publisher {
     }
 
     async fn publish(&self, found: &BTreeMap<String, Location>) -> Result<ConfigMap, Failure> {
-        let mut map = within(self.maps.get_opt(CONFIG_MAP))
+        let mut map = within(self.apis.maps.get_opt(CONFIG_MAP))
             .await?
             .unwrap_or_default();
         let hosts = updated(text(&map), found);
@@ -148,36 +119,13 @@ impl Publisher {
         }
         info!(hosts, "the servers' addresses have changed");
         map.data = Some([(KEY.to_owned(), hosts)].into());
-        let parameters = PostParams::default();
-        match map.metadata.name.replace(CONFIG_MAP.to_owned()) {
-            Some(_) => within(self.maps.replace(CONFIG_MAP, &parameters, &map)).await,
-            None => within(self.maps.create(&parameters, &map)).await,
-        }
+        save(&self.apis.maps, CONFIG_MAP, map).await
     }
 }
 
 /// The hosts file in the ConfigMap.
 pub fn text(map: &ConfigMap) -> &str {
-    let found = map.data.as_ref().and_then(|data| data.get(KEY));
-    found.map_or("", String::as_str)
-}
-
-/// The internal ones, else the external ones, as the kubelet chooses.
-fn addresses(node: &Node) -> Vec<String> {
-    let of_type = |wanted: &str| -> Vec<String> {
-        let all = node
-            .status
-            .iter()
-            .flat_map(|status| status.addresses.iter().flatten());
-        all.filter(|one| one.type_ == wanted)
-            .map(|one| one.address.clone())
-            .collect()
-    };
-    let internal = of_type("InternalIP");
-    match internal.is_empty() {
-        true => of_type("ExternalIP"),
-        false => internal,
-    }
+    value(map, KEY)
 }
 
 /// A server that is nowhere keeps its lines: most come back on their node, and every change goes to all nodes.

@@ -1,127 +1,320 @@
-//! Records the cluster's members, or chooses the first one, and carries out what `plan` derives from them.
+//! Records the cluster's members, or chooses the first one, and carries out what `plan` and `votes` derive from them.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
-use berth_proto::v1::ListMembersRequest;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
-use kube::api::{ListParams, Patch, PatchParams};
-use kube::{Api, ResourceExt};
+use berth_proto::v1::{Change, ListMembersResponse, PromoteMemberRequest, RemoveMemberRequest};
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::{Patch, PatchParams};
+use kube::runtime::watcher::Config;
+use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
-use tracing::{info, warn};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tracing::info;
 
-use super::mover::{claim_of, delete};
+use super::apis::{Apis, delete};
 use super::plan::{ClusterState, Server, first_server, intruder};
+use super::rebuild::Rebuilder;
 use super::record::{Members, Record};
-use super::{LOOK_EVERY, node_of, scale};
+use super::snapshot::{Snapshot, Timers, named};
+use super::votes::{Layout, Place, Step};
+use super::{GATHER, budget, follow_pods, node_of, nodes, scale};
+use crate::cache::Cache;
 use crate::failure::{Failure, within};
-use crate::{chain, subnets};
+use crate::runner::{Runner, TaskError};
+use crate::subnets;
 
-/// The pause between rounds while pods wait for a leader.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
 
 /// The controller for the servers of one namespace.
-pub struct Membership {
-    kubernetes: kube::Client,
-    selector: ListParams,
-    sets: Api<StatefulSet>,
-    pods: Api<Pod>,
-    claims: Api<PersistentVolumeClaim>,
-    maps: Api<ConfigMap>,
+pub struct Membership<'a> {
+    apis: &'a Apis,
+    berth: &'a Client,
+    nodes: Cache<Node>,
+    operators: Cache<Pod>,
+    rebuilder: Rebuilder<'a>,
+    restores: watch::Receiver<()>,
+    timers: Timers,
+    /// Starts the next round at once.
+    again: watch::Sender<()>,
 }
 
-impl Membership {
-    /// A controller for the StatefulSet and the pods with these labels.
-    pub fn new(kubernetes: &kube::Client, namespace: &str, selector: &str) -> Self {
+impl<'a> Membership<'a> {
+    pub fn new(
+        apis: &'a Apis,
+        berth: &'a Client,
+        runner: &Runner,
+        rebuilder: Rebuilder<'a>,
+        restores: watch::Receiver<()>,
+    ) -> Self {
         Self {
-            kubernetes: kubernetes.clone(),
-            selector: ListParams::default().labels(selector),
-            sets: Api::namespaced(kubernetes.clone(), namespace),
-            pods: Api::namespaced(kubernetes.clone(), namespace),
-            claims: Api::namespaced(kubernetes.clone(), namespace),
-            maps: Api::namespaced(kubernetes.clone(), namespace),
+            apis,
+            berth,
+            nodes: Cache::start(runner, apis.nodes.clone(), Config::default(), nodes::trim),
+            operators: follow_pods(apis, runner, budget::OPERATORS),
+            rebuilder,
+            restores,
+            timers: Timers::default(),
+            again: watch::Sender::default(),
         }
     }
 
-    pub async fn run(&self, berth: &Client) -> Infallible {
-        loop {
-            let answer = timeout(
-                LEADER_WITHIN,
-                berth.list_members(ListMembersRequest::default()),
-            )
-            .await;
-            let listed = answer
-                .ok()
-                .and_then(Result::ok)
-                .map(|list| Members::listed(&list.members));
-            let pause = if listed.is_some() {
-                LOOK_EVERY
-            } else {
-                RETRY_EVERY
-            };
-            if let Err(failure) = self.reconcile(listed).await {
-                let failure = chain(&failure);
-                warn!(
-                    failure,
-                    "cannot match the servers to the cluster's nodes; trying again"
-                );
-            }
-            sleep(pause).await;
-        }
+    pub async fn run(mut self, runner: &Runner) -> Infallible {
+        let pods = follow_pods(
+            self.apis,
+            runner,
+            self.apis
+                .selector
+                .label_selector
+                .as_deref()
+                .unwrap_or_default(),
+        );
+        let task = runner
+            .task("match the servers to the cluster's nodes")
+            .at_most_every(GATHER);
+        let task = task
+            .on(pods.changes())
+            .on(self.nodes.changes())
+            .on(self.again.subscribe());
+        task.run(async || self.reconcile().await).await
     }
 
-    /// `listed` is the leader's answer, if there is a leader.
-    async fn reconcile(&self, listed: Option<Members>) -> Result<(), Failure> {
-        let Some(set) = within(self.sets.list(&self.selector)).await?.items.pop() else {
+    async fn reconcile(&mut self) -> Result<(), TaskError> {
+        self.timers.next_round();
+        let answer = timeout(LEADER_WITHIN, self.berth.list_members(Default::default())).await;
+        let nodes = self.nodes.store().await?.state();
+        let Some(mut snapshot) =
+            Snapshot::read(self.apis, nodes, self.operators.list().await?).await?
+        else {
             return Ok(());
         };
-        let record = Record::read(&self.maps).await?;
-        let recorded = record.members();
-        let mut has_begun = within(self.maps.get_opt(subnets::NOTE)).await?.is_some();
-        if listed.is_some() && !has_begun {
-            subnets::record_begun(&self.maps).await?;
-            has_begun = true;
-        }
-        let servers = self.servers().await?;
-        let members = match listed {
-            Some(listed) => listed,
-            None if has_begun || self.has_first_claim(&recorded).await? => recorded.clone(),
-            None => first_server(&servers).unwrap_or_default(),
+        self.rebuilder
+            .read_lock(&snapshot, &mut self.timers)
+            .await?;
+        let list = answer
+            .ok()
+            .and_then(Result::ok)
+            .filter(|list| self.rebuilder.accepts(list));
+        let has_begun = self.has_begun(list.is_some()).await?;
+        let record = Record::read(self.apis).await?;
+        let mut members = self
+            .members(&snapshot, &record, list.as_ref(), has_begun)
+            .await?;
+        let mut layout = snapshot.layout(&members, list.as_ref(), &mut self.timers);
+        let may_act =
+            !self.rebuilder.is_manual && list.as_ref().map_or(!has_begun, |list| !list.changing);
+        let next_step = |layout: &Layout| {
+            if has_begun {
+                layout.next_step()
+            } else {
+                clear_for_new_cluster(layout)
+            }
         };
-        if members != recorded {
-            record.write(&self.maps, &members).await?;
+        if may_act && next_step(&layout).is_some() {
+            snapshot.nodes = nodes::list(&self.apis.nodes).await?;
+            layout = snapshot.layout(&members, list.as_ref(), &mut self.timers);
+        }
+        let step = next_step(&layout).filter(|_| may_act);
+        // The record and the marks come before the step, so that neither a crash nor an eviction can come in between.
+        if let Some(Step::Remove(name)) = &step {
+            members
+                .retiring
+                .extend(snapshot.server(name).and_then(|server| server.claim.uid()));
+        }
+        if members != record.members() {
+            record.write(self.apis, &members).await?;
             info!(voters = ?members.voters, learners = ?members.learners, "recorded the cluster's members");
         }
-        let scheduled = servers.iter().filter_map(|one| node_of(&one.pod)).count();
+        if members.hosts.is_empty() || list.is_some() {
+            self.restores.mark_unchanged();
+        }
         let state = ClusterState {
             members: &members,
             has_begun,
-            scheduled,
-            declared: &json!(set.spec)["template"]["metadata"]["annotations"],
+            may_grow: snapshot.scheduled() >= snapshot.min_voters().max(3),
+            layout: &layout,
+            rebuild: self.rebuilder.lock.as_ref(),
+            declared: &json!(snapshot.set.spec)["template"]["metadata"]["annotations"],
         };
-        for server in &servers {
-            self.mark(&server.pod, state.marks(server)).await?;
+        // The proof's times must not depend on the writes below.
+        let pods_kept = self.keep_pods(&snapshot, &state).await;
+        if has_begun
+            && self
+                .rebuilder
+                .reconcile(&mut snapshot, &members, list.is_some(), &mut self.timers)
+                .await?
+        {
+            self.again.send_replace(());
         }
-        if let Some(intruder) = intruder(&servers, &members) {
-            self.evict(intruder, &servers).await?;
+        pods_kept?;
+        if let Some(step) = step {
+            self.again.send_replace(());
+            return self.take(step, &snapshot, &list.unwrap_or_default()).await;
         }
-        scale::follow_nodes(&self.kubernetes, &set, &members, scheduled).await
+        if self.rebuilder.lock.is_none() {
+            self.report_stranded(&snapshot, &layout).await;
+        }
+        scale::follow_nodes(self.apis, &snapshot, &members).await?;
+        let is_needed =
+            members.voters.len() > 1 || layout.replicas.iter().any(|one| layout.must_stay(one));
+        Ok(budget::set(
+            self.apis,
+            &snapshot,
+            is_needed && budget::is_possible(&snapshot),
+        )
+        .await?)
     }
 
-    /// The servers by their names' order, without those whose claim is being replaced.
-    async fn servers(&self) -> Result<Vec<Server>, Failure> {
-        let mut servers = Vec::new();
-        for pod in within(self.pods.list(&self.selector)).await?.items {
-            let Some(name) = claim_of(&pod) else { continue };
-            let claim = within(self.claims.get_opt(name)).await?;
-            let claim = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none());
-            servers.extend(claim.map(|claim| Server { pod, claim }));
+    async fn has_begun(&self, has_leader: bool) -> Result<bool, Failure> {
+        if within(self.apis.maps.get_opt(subnets::NOTE))
+            .await?
+            .is_some()
+        {
+            return Ok(true);
         }
-        Ok(servers)
+        if has_leader {
+            subnets::record_begun(&self.apis.maps).await?;
+        }
+        // The first pods wait for the next round.
+        self.again.send_replace(());
+        Ok(has_leader)
+    }
+
+    async fn members(
+        &self,
+        snapshot: &Snapshot,
+        record: &Record,
+        list: Option<&ListMembersResponse>,
+        has_begun: bool,
+    ) -> Result<Members, Failure> {
+        let mut recorded = record.members();
+        // After a restore of Kubernetes, the votes may have left the recorded nodes long ago.
+        if self.restores.has_changed().unwrap_or(false) {
+            recorded.hosts.clear();
+        }
+        let mut members = match list {
+            Some(list) => snapshot.members(list, &recorded),
+            None if has_begun || self.has_first_claim(&recorded).await? => return Ok(recorded),
+            None => return Ok(first_server(&snapshot.servers).unwrap_or_default()),
+        };
+        members.retiring.extend(
+            self.rebuilder
+                .lock
+                .iter()
+                .flat_map(|lock| lock.outdated_claims.clone()),
+        );
+        // Only a server that has a pod shows its claim.
+        if snapshot.set.spec.as_ref().and_then(|spec| spec.replicas)
+            == Some(snapshot.servers.len() as i32)
+            && snapshot.unclaimed.is_empty()
+        {
+            members.retiring.retain(|uid| {
+                snapshot
+                    .servers
+                    .iter()
+                    .any(|server| server.claim.metadata.uid.as_ref() == Some(uid))
+            });
+        }
+        Ok(members)
+    }
+
+    async fn keep_pods(
+        &self,
+        snapshot: &Snapshot,
+        state: &ClusterState<'_>,
+    ) -> Result<(), Failure> {
+        for server in &snapshot.servers {
+            self.mark(&server.pod, state.marks(server)).await?;
+        }
+        for (pod, claim) in &snapshot.unclaimed {
+            // A running pod keeps its claim from going, and a StatefulSet makes a missing claim together with a pod.
+            let is_in_the_way = match claim {
+                Some(uid) => node_of(pod).is_some() && state.members.retiring.contains(uid),
+                None => node_of(pod).is_none(),
+            };
+            if is_in_the_way && pod.metadata.deletion_timestamp.is_none() {
+                delete(&self.apis.pods, pod).await?;
+            }
+            if is_in_the_way || node_of(pod).is_none() {
+                self.again.send_replace(());
+            }
+        }
+        match intruder(&snapshot.servers, state.members).filter(|_| state.rebuild.is_none()) {
+            Some(intruder) => self.evict(intruder, &snapshot.servers).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn report_stranded(&self, snapshot: &Snapshot, layout: &Layout) {
+        let note = "this server's node was deleted, but it can move only while the other voters are a healthy majority. Bring them back. \
+            If a majority's Nodes are deleted, see the events of the StatefulSet berth";
+        let stranded = layout
+            .replicas
+            .iter()
+            .filter(|one| one.place == Place::Deleted && one.is_tied && !one.is_scheduled);
+        for server in stranded.filter_map(|one| snapshot.server(&one.name)) {
+            self.apis
+                .report(server.pod.object_ref(&()), "ServerNotMoved", note)
+                .await;
+        }
+    }
+
+    async fn take(
+        &self,
+        step: Step,
+        snapshot: &Snapshot,
+        list: &ListMembersResponse,
+    ) -> Result<(), TaskError> {
+        let (Step::Promote(name) | Step::Remove(name) | Step::Discard(name)) = &step;
+        let server = snapshot.server(name).ok_or("the server has no pod")?;
+        // By its id, so that a late call cannot reach the next member of this name.
+        let member = named(list, name)
+            .last()
+            .map(|one| one.id.to_string())
+            .unwrap_or_default();
+        let change = |reason: &str| {
+            Some(Change {
+                reason: reason.to_owned(),
+                ..Change::default()
+            })
+        };
+        let (reason, note) = match &step {
+            Step::Promote(_) => {
+                let note = "this server takes the vote, because the only voter's node is leaving";
+                self.berth
+                    .promote_member(PromoteMemberRequest {
+                        change: change(note),
+                        member,
+                        replaces: String::new(),
+                    })
+                    .await?;
+                ("VoteMoved", note)
+            }
+            Step::Remove(_) => {
+                let note = "this server leaves the Berth cluster, because a node is leaving; it will join again when it has a usable node";
+                self.berth
+                    .remove_member(RemoveMemberRequest {
+                        change: change(note),
+                        member,
+                        force: false,
+                    })
+                    .await?;
+                ("MemberRemoved", note)
+            }
+            Step::Discard(_) => {
+                delete(&self.apis.claims, &server.claim).await?;
+                (
+                    "ServerMoved",
+                    "this server will start with a new volume on a usable node, and copy its data from the other servers",
+                )
+            }
+        };
+        self.apis
+            .report(server.pod.object_ref(&()), reason, note)
+            .await;
+        Ok(())
     }
 
     /// The choice of the first server stands for as long as its claim exists, which may hold a cluster already.
@@ -133,7 +326,7 @@ impl Membership {
         else {
             return Ok(false);
         };
-        let claim = within(self.claims.get_opt(&format!("data-{name}"))).await?;
+        let claim = within(self.apis.claims.get_opt(&format!("data-{name}"))).await?;
         Ok(claim.is_some_and(|claim| claim.uid() == members.bootstrap_claim))
     }
 
@@ -148,7 +341,8 @@ impl Membership {
             marks["uid"] = json!(pod.uid());
             let patch = Patch::Merge(json!({"metadata": marks}));
             within(
-                self.pods
+                self.apis
+                    .pods
                     .patch(&pod.name_any(), &PatchParams::default(), &patch),
             )
             .await?;
@@ -159,14 +353,23 @@ impl Membership {
     /// Also re-creates the servers that wait for any node. That puts them behind the member in the scheduler's queue.
     async fn evict(&self, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
         for waiting in servers.iter().filter(|one| one.node().is_none()) {
-            delete(&self.pods, &waiting.pod).await?;
+            delete(&self.apis.pods, &waiting.pod).await?;
         }
-        delete(&self.claims, &intruder.claim).await?;
-        delete(&self.pods, &intruder.pod).await?;
+        delete(&self.apis.claims, &intruder.claim).await?;
+        delete(&self.apis.pods, &intruder.pod).await?;
         info!(
             server = intruder.pod.name_any(),
             "took an empty server off the node that has a member's data"
         );
         Ok(())
     }
+}
+
+/// Before a cluster has begun, no server has data to lose.
+fn clear_for_new_cluster(layout: &Layout) -> Option<Step> {
+    let stranded = layout
+        .replicas
+        .iter()
+        .find(|one| one.place == Place::Deleted && one.is_tied)?;
+    Some(Step::Discard(stranded.name.clone()))
 }

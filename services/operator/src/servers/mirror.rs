@@ -4,29 +4,37 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use kube::api::{ListParams, WatchEvent, WatchParams};
-use tokio::time::{Instant, sleep, timeout};
-use tracing::warn;
+use kube::runtime::watcher::Config;
+use tokio::time::timeout;
 
 use super::hosts::{CONFIG_MAP, text};
 use crate::arguments::Arguments;
+use crate::cache::Cache;
 use crate::certificates::Trouble;
-use crate::failure::{Failure, within};
-use crate::pauses::Pauses;
-use crate::{chain, cluster, files};
+use crate::runner::{Runner, TaskError};
+use crate::{cluster, files};
 
-/// Kubernetes sends a bookmark every minute; a watch that is silent for longer may be dead.
-const SILENT_FOR: Duration = Duration::from_secs(90);
+/// Watches are long, because every node has one.
+const WATCH_SECONDS: u32 = 85;
+/// Only the Lease's holder learns of a restore of etcd, so the others start over this often.
+const RESTART_EVERY: Duration = Duration::from_secs(290);
 
 /// Keeps `--hosts-file`, if there is one, like the ConfigMap in this namespace; none = in the pod's own.
-pub async fn mirror(arguments: &Arguments, namespace: Option<&str>) -> Infallible {
+/// `on_change` gets each version of the ConfigMap, and may get one twice.
+pub async fn mirror(
+    arguments: &Arguments,
+    namespace: Option<&str>,
+    on_change: impl Fn(&ConfigMap),
+) -> Infallible {
     let Some(file) = &arguments.berth.hosts_file else {
         return std::future::pending().await;
     };
-    let copy = |map: &ConfigMap| files::update(file, text(map));
+    let copy = |map: &ConfigMap| {
+        on_change(map);
+        files::update(file, text(map))
+    };
     watch_config_map(arguments, namespace, CONFIG_MAP, copy).await
 }
 
@@ -37,43 +45,22 @@ pub async fn watch_config_map(
     name: &str,
     copy: impl Fn(&ConfigMap) -> Result<(), Trouble>,
 ) -> Infallible {
-    let mut pauses = Pauses::new();
-    loop {
-        let began = Instant::now();
-        if let Err(error) = follow(arguments, namespace, name, &copy).await {
-            let failure = chain(&*error);
-            warn!(
-                failure,
-                "cannot copy the ConfigMap {name} to a file; trying again. If a shim or client is forbidden to read it, check --berth-namespace \
-                 and the Helm value clients"
-            );
+    let runner = Runner::new();
+    let follow = async || -> Result<(), TaskError> {
+        let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
+        let namespace = namespace.unwrap_or(kubernetes.default_namespace());
+        let maps = Api::namespaced(kubernetes.clone(), namespace);
+        let named = Config::default().fields(&format!("metadata.name={name}"));
+        let cache = Cache::<ConfigMap>::start(&runner, maps, named.timeout(WATCH_SECONDS), |_| {});
+        let mut changes = cache.changes();
+        while let Ok(Ok(())) = timeout(RESTART_EVERY, changes.changed()).await {
+            cache.list().await?.iter().try_for_each(&copy)?;
         }
-        sleep(pauses.after(began.elapsed())).await;
-    }
-}
-
-async fn follow(
-    arguments: &Arguments,
-    namespace: Option<&str>,
-    name: &str,
-    copy: &impl Fn(&ConfigMap) -> Result<(), Trouble>,
-) -> Result<(), Box<dyn std::error::Error>> {
-    let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-    let namespace = namespace.unwrap_or(kubernetes.default_namespace());
-    let maps: Api<ConfigMap> = Api::namespaced(kubernetes.clone(), namespace);
-    let named = format!("metadata.name={name}");
-    let list = within(maps.list(&ListParams::default().fields(&named))).await?;
-    list.items.iter().try_for_each(copy)?;
-    let version = list.metadata.resource_version.unwrap_or_default();
-    let changes = within(maps.watch(&WatchParams::default().fields(&named), &version)).await?;
-    let mut changes = std::pin::pin!(changes);
-    while let Ok(next) = timeout(SILENT_FOR, changes.try_next()).await {
-        match next? {
-            Some(WatchEvent::Added(map) | WatchEvent::Modified(map)) => copy(&map)?,
-            Some(WatchEvent::Error(status)) => return Err(Failure::Refused(status).into()),
-            Some(WatchEvent::Deleted(_) | WatchEvent::Bookmark(_)) => {}
-            None => break,
-        }
-    }
-    Ok(())
+        runner.relist();
+        Ok(())
+    };
+    let task = runner.task(format!(
+        "copy the ConfigMap {name} to a file (if a shim or client is forbidden to read it, check --berth-namespace and the Helm value clients)"
+));
+    task.on(runner.relists()).run(follow).await
 }

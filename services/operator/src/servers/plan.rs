@@ -4,13 +4,17 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
+use super::rebuild::Lock;
 use super::record::Members;
 use super::volumes::{is_bound, selected_node};
+use super::votes::Layout;
 use super::{is_ready, node_of};
 
-/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all.
+/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all. It also carries
+/// the order to rebuild.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while only one votes. The disruption budget and the rollout's guard skip them.
+/// A label that the operator sets on the servers' pods while fewer than three vote. The usual disruption budget and the rollout's guard
+/// skip them. With the value `holds-vote`, a second budget refuses their eviction.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// An autoscaler would delete the only data with the node. Unlike a disruption budget, these let an administrator drain it.
 const PINS: [(&str, &str); 2] = [
@@ -21,10 +25,12 @@ const PINS: [(&str, &str); 2] = [
 pub struct Server {
     pub pod: Pod,
     pub claim: PersistentVolumeClaim,
+    /// The host name of the only node that can use its volume.
+    pub hostname: Option<String>,
 }
 
 impl Server {
-    fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         let phase = self
             .pod
             .status
@@ -36,6 +42,16 @@ impl Server {
     /// The node that the server runs on, or that its volume was requested for.
     pub fn node(&self) -> Option<&str> {
         node_of(&self.pod).or_else(|| selected_node(&self.claim))
+    }
+
+    /// Whether its claim keeps it from other nodes.
+    pub fn is_tied(&self) -> bool {
+        self.hostname.is_some() || !is_bound(&self.claim) && selected_node(&self.claim).is_some()
+    }
+
+    /// Whether its node is chosen.
+    pub fn is_placed(&self) -> bool {
+        self.is_tied() || node_of(&self.pod).is_some()
     }
 
     /// Whether its volume may hold data that the cluster needs.
@@ -61,8 +77,10 @@ pub struct ClusterState<'a> {
     pub members: &'a Members,
     /// Whether the ConfigMap berth-cluster exists.
     pub has_begun: bool,
-    /// The number of servers that have a node.
-    pub scheduled: usize,
+    /// Whether enough servers have a node for the leader to promote them, which may come before the next round.
+    pub may_grow: bool,
+    pub layout: &'a Layout,
+    pub rebuild: Option<&'a Lock>,
     /// The annotations of the pod template, which are the user's choice.
     pub declared: &'a Value,
 }
@@ -77,7 +95,8 @@ impl ClusterState<'_> {
         } else {
             (first.is_some() && *first == server.claim.uid()).then_some("new")
         };
-        let mut annotations = json!({CLUSTER_STATE: state});
+        let order = self.rebuild.and_then(|lock| lock.order_for(server));
+        let mut annotations = json!({CLUSTER_STATE: order.as_deref().or(state)});
         let has_sole_voter = self.members.voters.len() == 1;
         let is_pinned = has_sole_voter && self.members.voters.contains(&server.pod.name_any());
         for (key, value) in PINS {
@@ -85,9 +104,17 @@ impl ClusterState<'_> {
                 annotations[key] = json!(is_pinned.then_some(value));
             }
         }
-        // With a third server, the promotions may come before the next round.
-        let is_small = has_sole_voter && self.scheduled < 3;
-        json!({"annotations": annotations, "labels": {NO_REDUNDANCY: is_small.then_some("true")}})
+        let replica = self
+            .layout
+            .replicas
+            .iter()
+            .find(|one| one.name == server.pod.name_any());
+        let label = if replica.is_some_and(|replica| self.layout.must_stay(replica)) {
+            Some("holds-vote")
+        } else {
+            (has_sole_voter && !self.may_grow).then_some("true")
+        };
+        json!({"annotations": annotations, "labels": {NO_REDUNDANCY: label}})
     }
 }
 

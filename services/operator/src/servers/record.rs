@@ -1,14 +1,17 @@
 //! The ConfigMap `berth-members`: which servers the Berth cluster needs. It is readable while no server answers, also by the chart's
 //! admission policy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use berth_proto::v1::Member;
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::Api;
-use kube::api::PostParams;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kube::ResourceExt;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 
-use crate::failure::{FORBIDDEN, Failure, within};
+use super::apis::{Apis, save, value};
+use super::nodes;
+use crate::failure::Failure;
 
 const CONFIG_MAP: &str = "berth-members";
 
@@ -19,6 +22,37 @@ pub struct Members {
     pub learners: BTreeSet<String>,
     /// The uid of the claim in which the cluster is to be created. None once a leader has answered.
     pub bootstrap_claim: Option<String>,
+    /// Where each member ran when the leader last heard it.
+    pub hosts: BTreeMap<String, Host>,
+    /// The uids of the claims that are to go as soon as their servers are no members.
+    pub retiring: BTreeSet<String>,
+}
+
+/// A server's machine and volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Host {
+    pub node: String,
+    pub node_uid: Option<String>,
+    pub machine: String,
+    pub addresses: Vec<String>,
+    pub claim_uid: Option<String>,
+    /// Whether the volume is lost with the machine.
+    pub is_local: bool,
+}
+
+impl Host {
+    /// Whether this is the host's Node, or the same machine has registered again.
+    pub fn is(&self, node: &Node) -> bool {
+        node.metadata.name.as_ref() == Some(&self.node)
+            && (node.uid() == self.node_uid || nodes::machine(node) == self.machine)
+    }
+}
+
+/// The smallest size of the StatefulSet that runs these servers.
+pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
+    let ordinal = |name: &String| name.strip_prefix("berth-")?.parse::<usize>().ok();
+    names.filter_map(ordinal).max().unwrap_or(0) + 1
 }
 
 impl Members {
@@ -33,7 +67,7 @@ impl Members {
         Self {
             voters: names("voter"),
             learners: names("learner"),
-            bootstrap_claim: None,
+            ..Self::default()
         }
     }
 
@@ -43,9 +77,7 @@ impl Members {
 
     /// The smallest size of the StatefulSet that runs every member.
     pub fn min_replicas(&self) -> usize {
-        let ordinal = |name: &String| name.strip_prefix("berth-")?.parse::<usize>().ok();
-        let highest = self.voters.union(&self.learners).filter_map(ordinal).max();
-        highest.unwrap_or(0) + 1
+        replicas_for(self.voters.union(&self.learners))
     }
 }
 
@@ -53,30 +85,28 @@ impl Members {
 pub struct Record(ConfigMap);
 
 impl Record {
-    /// A role that was written for an earlier release cannot read the record, and has none.
-    pub async fn read(maps: &Api<ConfigMap>) -> Result<Self, Failure> {
-        match within(maps.get_opt(CONFIG_MAP)).await {
-            Err(failure) if failure.is(FORBIDDEN) => Ok(Self(ConfigMap::default())),
-            found => Ok(Self(found?.unwrap_or_default())),
-        }
+    pub async fn read(apis: &Apis) -> Result<Self, Failure> {
+        apis.map(CONFIG_MAP).await.map(Self)
     }
 
     pub fn members(&self) -> Members {
-        let words = |key: &str| {
-            let text = self.0.data.as_ref().and_then(|data| data.get(key));
-            text.into_iter()
-                .flat_map(|text| text.split_whitespace())
-                .map(str::to_owned)
-        };
+        let words = |key: &str| value(&self.0, key).split_whitespace().map(str::to_owned);
+        // A backup tool may have copied the record from a cluster whose nodes are alive.
+        let is_original = words("uid").next() == self.0.uid();
+        let hosts = serde_json::from_str(value(&self.0, "hosts"))
+            .ok()
+            .filter(|_| is_original);
         Members {
             voters: words("voters").collect(),
             learners: words("learners").collect(),
             bootstrap_claim: words("bootstrapClaim").next(),
+            hosts: hosts.unwrap_or_default(),
+            retiring: words("retiring").collect(),
         }
     }
 
     /// Fails if the ConfigMap has changed since it was read, so two operators never choose two first servers.
-    pub async fn write(self, maps: &Api<ConfigMap>, members: &Members) -> Result<(), Failure> {
+    pub async fn write(self, apis: &Apis, members: &Members) -> Result<(), Failure> {
         let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
         let data = [
             ("voters", joined(&members.voters)),
@@ -86,14 +116,12 @@ impl Record {
                 "bootstrapClaim",
                 members.bootstrap_claim.clone().unwrap_or_default(),
             ),
+            ("hosts", json!(members.hosts).to_string()),
+            ("retiring", joined(&members.retiring)),
+            ("uid", self.0.uid().unwrap_or_default()),
         ];
         let mut map = self.0;
         map.data = Some(data.map(|(key, value)| (key.to_owned(), value)).into());
-        let parameters = PostParams::default();
-        match map.metadata.name.replace(CONFIG_MAP.to_owned()) {
-            Some(_) => within(maps.replace(CONFIG_MAP, &parameters, &map)).await?,
-            None => within(maps.create(&parameters, &map)).await?,
-        };
-        Ok(())
+        save(&apis.maps, CONFIG_MAP, map).await.map(drop)
     }
 }

@@ -1,20 +1,17 @@
 //! Lets a rollout begin with the server that is down. The chart's admission policy holds the rollout until all servers are ready,
 //! so without this a change that repairs a server would never reach it. On fewer nodes than servers, it does the whole rollout.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
-use kube::api::ListParams;
-use kube::{Api, ResourceExt};
-use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use tokio::time::Instant;
+use tracing::info;
 
-use super::mover::delete;
+use super::apis::{Apis, delete};
 use super::record::{Members, Record};
-use super::{LOOK_EVERY, is_ready, node_of};
-use crate::chain;
+use super::{is_ready, node_of};
 use crate::failure::{Failure, within};
 
 const REVISION: &str = "controller-revision-hash";
@@ -22,46 +19,22 @@ const REVISION: &str = "controller-revision-hash";
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Replaces outdated servers that the StatefulSet does not get to, in one namespace.
+#[derive(Default)]
 pub struct Rollout {
-    selector: ListParams,
-    sets: Api<StatefulSet>,
-    pods: Api<Pod>,
-    maps: Api<ConfigMap>,
     /// The uid of the pod that is next, and since when.
     candidate: Option<(Option<String>, Instant)>,
 }
 
 impl Rollout {
-    /// For the StatefulSet and the pods with these labels.
-    pub fn new(kubernetes: &kube::Client, namespace: &str, selector: &str) -> Self {
-        Self {
-            selector: ListParams::default().labels(selector),
-            sets: Api::namespaced(kubernetes.clone(), namespace),
-            pods: Api::namespaced(kubernetes.clone(), namespace),
-            maps: Api::namespaced(kubernetes.clone(), namespace),
-            candidate: None,
-        }
-    }
-
-    /// Needs only the API server, so it also works while no Berth server does.
-    pub async fn run(mut self) -> Infallible {
-        loop {
-            if let Err(failure) = self.reconcile().await {
-                let failure = chain(&failure);
-                warn!(failure, "cannot check the servers' rollout; trying again");
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn reconcile(&mut self) -> Result<(), Failure> {
+    pub async fn reconcile(&mut self, apis: &Apis, cached_pods: &[Pod]) -> Result<(), Failure> {
         let before = self.candidate.take();
-        let sets = within(self.sets.list(&self.selector)).await?.items;
-        let Some(revision) = sets.first().and_then(wanted_revision) else {
+        let set = apis.stateful_set().await?;
+        let is_due = |revision: &&str| cached_pods.iter().any(|pod| is_outdated(pod, revision));
+        let Some(revision) = set.as_ref().and_then(wanted_revision).filter(is_due) else {
             return Ok(());
         };
-        let pods = within(self.pods.list(&self.selector)).await?.items;
-        let members = Record::read(&self.maps).await?.members();
+        let pods = within(apis.pods.list(&apis.selector)).await?.items;
+        let members = Record::read(apis).await?.members();
         let Some(pod) = next_to_replace(&pods, revision, &members) else {
             return Ok(());
         };
@@ -71,7 +44,7 @@ impl Rollout {
             self.candidate = Some((pod.uid(), since));
             return Ok(());
         }
-        delete(&self.pods, pod).await?;
+        delete(&apis.pods, pod).await?;
         info!(
             server = pod.name_any(),
             "deleted an outdated server's pod, so that the rollout goes on"

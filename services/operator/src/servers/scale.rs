@@ -1,16 +1,17 @@
-//! Adds servers and a second operator as nodes come. A pod without a node would hold up every rollout, and `helm --wait`.
+//! Sizes the servers and the operators by the nodes. A pod without a node would hold up every rollout, and `helm --wait`.
 
 use std::fmt::Debug;
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::Node;
-use kube::api::{ListParams, Patch, PatchParams};
+use kube::api::{Patch, PatchParams};
 use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tracing::info;
 
-use super::record::Members;
+use super::apis::Apis;
+use super::record::{Members, replicas_for};
+use super::snapshot::Snapshot;
 use crate::failure::{Failure, within};
 
 /// Set by the chart on its workloads: the value `replicas`. An admission policy refuses a number that would stop a member.
@@ -27,13 +28,13 @@ struct Counts {
     nodes: usize,
     /// The servers that have a node.
     scheduled: usize,
-    /// The smallest size that runs every member.
+    /// The smallest size that runs every member, and every server that may become one.
     needed: usize,
 }
 
 impl Counts {
-    fn servers(&self, current: usize) -> usize {
-        current.max(self.nodes).min(self.wanted).max(self.needed)
+    fn servers(&self) -> usize {
+        self.nodes.min(self.wanted).max(self.needed)
     }
 
     /// A second server shows that a second node admits Berth's pods.
@@ -46,53 +47,61 @@ impl Counts {
     }
 }
 
-pub async fn follow_nodes(
-    kubernetes: &kube::Client,
-    set: &StatefulSet,
-    members: &Members,
-    scheduled: usize,
-) -> Result<(), Failure> {
-    let annotations = set.annotations();
-    let Some(wanted) = annotations.get(REPLICAS).and_then(|text| text.parse().ok()) else {
-        return Ok(());
-    };
-    let nodes = if scheduled < wanted {
-        count_nodes(kubernetes, set).await?.max(scheduled)
-    } else {
-        scheduled
-    };
-    let counts = Counts {
-        wanted,
-        nodes,
-        scheduled,
-        needed: members.min_replicas(),
-    };
-    let namespace = set.namespace().unwrap_or_default();
-    // `kubectl berth restore` starts the servers one by one.
-    if annotations.contains_key(FOLLOWS_NODES) && !annotations.contains_key("berth.io/rebuild") {
-        let sets = Api::<StatefulSet>::namespaced(kubernetes.clone(), &namespace);
-        resize(&sets, &set.name_any(), |current| counts.servers(current)).await?;
-    }
-    let deployments = Api::<Deployment>::namespaced(kubernetes.clone(), &namespace);
-    resize(&deployments, OPERATOR, |current| counts.operators(current)).await
+/// The value `replicas`.
+pub fn wanted(set: &StatefulSet) -> Option<usize> {
+    set.annotations().get(REPLICAS)?.parse().ok()
 }
 
-/// Counts up to three nodes. Taints and affinities are left to the scheduler, so a server may still have to wait.
-async fn count_nodes(kubernetes: &kube::Client, set: &StatefulSet) -> Result<usize, Failure> {
-    let mut labels = "type!=virtual-kubelet,kubernetes.io/os!=windows".to_owned();
-    let pod = set
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.template.spec.as_ref());
-    for (key, value) in pod.iter().flat_map(|pod| &pod.node_selector).flatten() {
-        labels += &format!(",{key}={value}");
+pub async fn follow_nodes(
+    apis: &Apis,
+    snapshot: &Snapshot,
+    members: &Members,
+) -> Result<(), Failure> {
+    let set = &snapshot.set;
+    let Some(wanted) = wanted(set) else {
+        return Ok(());
+    };
+    let placed = Vec::from_iter(
+        snapshot
+            .servers
+            .iter()
+            .filter(|one| one.is_placed())
+            .map(|one| one.pod.name_any()),
+    );
+    let usable = snapshot
+        .nodes
+        .iter()
+        .filter(|node| super::nodes::is_usable(node, &snapshot.template));
+    let counts = Counts {
+        wanted,
+        nodes: usable
+            .count()
+            .max(snapshot.scheduled() + snapshot.free_nodes()),
+        scheduled: snapshot.scheduled(),
+        needed: replicas_for(placed.iter())
+            .min(wanted)
+            .max(members.min_replicas()),
+    };
+    // `kubectl berth restore` starts the servers one by one.
+    if set.annotations().contains_key(FOLLOWS_NODES)
+        && !set
+            .annotations()
+            .contains_key(berth_client::rebuild::PROGRESS)
+    {
+        // A server between two pods may still have a claim to discard.
+        let size = |current: usize| {
+            counts.servers().max(if snapshot.servers.len() < current {
+                current.min(wanted)
+            } else {
+                0
+            })
+        };
+        resize(&apis.of::<StatefulSet>(), &set.name_any(), size).await?;
     }
-    let usable = ListParams::default()
-        .labels(&labels)
-        .fields("spec.unschedulable=false")
-        .limit(3);
-    let nodes = Api::<Node>::all(kubernetes.clone());
-    Ok(within(nodes.list(&usable)).await?.items.len())
+    resize(&apis.of::<Deployment>(), OPERATOR, |current| {
+        counts.operators(current)
+    })
+    .await
 }
 
 /// Leaves a workload alone that an administrator has scaled to zero.
@@ -118,9 +127,9 @@ where
 mod tests {
     use super::Counts;
 
-    /// Promise: servers grow with the nodes. They shrink only by the value, and never past a member. Operators never outnumber nodes.
+    /// Promise: servers follow the nodes and the value, but never shrink past a member. Operators never outnumber nodes.
     #[test]
-    fn servers_grow_and_do_not_shrink_by_themselves() {
+    fn servers_follow_the_nodes() {
         let counts = |wanted, nodes, needed| Counts {
             wanted,
             nodes,
@@ -128,12 +137,12 @@ mod tests {
             needed,
         };
         assert_eq!(
-            [1, 2, 3].map(|nodes| counts(3, nodes, 1).servers(1)),
+            [1, 2, 3].map(|nodes| counts(3, nodes, 1).servers()),
             [1, 2, 3]
         );
-        assert_eq!(counts(3, 1, 1).servers(3), 3);
-        assert_eq!(counts(1, 3, 3).servers(3), 3);
-        assert_eq!(counts(1, 3, 1).servers(3), 1);
+        assert_eq!(counts(3, 1, 2).servers(), 2);
+        assert_eq!(counts(1, 3, 3).servers(), 3);
+        assert_eq!(counts(1, 3, 1).servers(), 1);
         assert_eq!(
             [0, 1, 2, 3].map(|nodes| counts(3, nodes, 1).operators(1)),
             [1, 1, 2, 2]

@@ -2,22 +2,18 @@
 //! address themselves, which there is none of before the servers have their volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
-    ConfigMap, HostPathVolumeSource, Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
-    ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec,
-    VolumeNodeAffinity,
+    HostPathVolumeSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, ObjectReference,
+    PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, VolumeNodeAffinity,
 };
+use kube::ResourceExt;
 use kube::api::{ListParams, PostParams};
-use kube::{Api, ResourceExt};
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
+use super::apis::Apis;
 use super::record::{Members, Record};
-use crate::chain;
 use crate::failure::{CONFLICT, Failure, within};
 
 /// The provisioner of the StorageClass whose volumes the operator makes on the nodes.
@@ -27,75 +23,50 @@ const MADE_BY: &str = "volume.kubernetes.io/storage-provisioner";
 const NODE: &str = "volume.kubernetes.io/selected-node";
 /// The label by which a volume stays on its node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
-/// A new server waits for so long at most.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Of one namespace.
-pub struct Volumes {
-    folder: PathBuf,
-    claims: Api<PersistentVolumeClaim>,
-    volumes: Api<PersistentVolume>,
-    nodes: Api<Node>,
-    maps: Api<ConfigMap>,
+/// Makes each volume that is wanted, in this folder of its node. Nothing is ever deleted.
+pub async fn provision(apis: &Apis, folder: &Path) -> Result<(), Failure> {
+    let claims = within(apis.claims.list(&ListParams::default()))
+        .await?
+        .items;
+    let members = Record::read(apis).await?.members();
+    // Two servers cannot run on one node, so a member's node gets no second volume.
+    let held = claims
+        .iter()
+        .filter(|claim| holds_a_member(claim, &members));
+    let taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
+    for claim in &claims {
+        let Some(node) = wanted_on(claim).filter(|node| !taken.contains(node)) else {
+            continue;
+        };
+        let named = ListParams::default().fields(&format!("metadata.name={node}"));
+        let node = within(apis.nodes.list(&named)).await?.items.pop();
+        let hostname = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME));
+        let volume = hostname.and_then(|hostname| volume(claim, &hostname, folder));
+        let Some(volume) = volume else { continue };
+        match within(apis.volumes.create(&PostParams::default(), &volume)).await {
+            Ok(_) => info!(
+                claim = claim.metadata.name,
+                "created a PersistentVolume for a server"
+            ),
+            Err(failure) if failure.is(CONFLICT) => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(())
 }
 
-// === impl Volumes ===
-
-impl Volumes {
-    /// In this folder of each node.
-    pub fn new(kubernetes: &kube::Client, namespace: &str, folder: &Path) -> Self {
-        Self {
-            folder: folder.to_owned(),
-            claims: Api::namespaced(kubernetes.clone(), namespace),
-            volumes: Api::all(kubernetes.clone()),
-            nodes: Api::all(kubernetes.clone()),
-            maps: Api::namespaced(kubernetes.clone(), namespace),
-        }
-    }
-
-    /// Makes each that is wanted, for ever. Nothing is ever deleted.
-    pub async fn run(&self) -> Infallible {
-        loop {
-            if let Err(failure) = self.look().await {
-                let failure = chain(&failure);
-                warn!(
-                    failure,
-                    "cannot provision the servers' PersistentVolumes; trying again"
-                );
-            }
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn look(&self) -> Result<(), Failure> {
-        let claims = within(self.claims.list(&ListParams::default()))
-            .await?
-            .items;
-        let members = Record::read(&self.maps).await?.members();
-        // Two servers cannot run on one node, so a member's node gets no second volume.
-        let held = claims
-            .iter()
-            .filter(|claim| holds_a_member(claim, &members));
-        let taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
-        for claim in &claims {
-            let Some(node) = wanted_on(claim).filter(|node| !taken.contains(node)) else {
-                continue;
-            };
-            let named = ListParams::default().fields(&format!("metadata.name={node}"));
-            let node = within(self.nodes.list(&named)).await?.items.pop();
-            let hostname = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME));
-            let volume = hostname.and_then(|hostname| volume(claim, &hostname, &self.folder));
-            let Some(volume) = volume else { continue };
-            match within(self.volumes.create(&PostParams::default(), &volume)).await {
-                Ok(_) => info!(
-                    claim = claim.metadata.name,
-                    "created a PersistentVolume for a server"
-                ),
-                Err(failure) if failure.is(CONFLICT) => {}
-                Err(failure) => return Err(failure),
-            }
-        }
-        Ok(())
+/// The host name of the only node that can use this volume. None = it is not tied to one, as a network's disk.
+pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
+    let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
+    let [term] = &affinity.required.as_ref()?.node_selector_terms[..] else {
+        return None;
+    };
+    let mut all = term.match_expressions.iter().flatten();
+    let by_host = all.find(|one| one.key == HOSTNAME && one.operator == "In")?;
+    match by_host.values.as_deref()? {
+        [hostname] => Some(hostname),
+        _ => None,
     }
 }
 
@@ -181,7 +152,7 @@ fn volume(
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{Path, volume, wanted_on};
+    use super::{HOSTNAME, Path, PersistentVolume, pinned_to, volume, wanted_on};
 
     fn claim(by: &str, bound: Value) -> k8s_openapi::api::core::v1::PersistentVolumeClaim {
         let claim = json!({
@@ -212,6 +183,23 @@ mod tests {
         assert_eq!(made["spec"]["capacity"]["storage"], "10Gi");
         let affinity = made["spec"]["nodeAffinity"].to_string();
         assert!(affinity.contains(r#"["host-1"]"#), "{affinity}");
+    }
+
+    /// Promise: only a volume that is tied to exactly one node is lost with it.
+    #[test]
+    fn only_a_local_volume_is_lost_with_its_node() {
+        let pinned = |key: &str, values: &[&str]| {
+            let term =
+                json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]});
+            let volume =
+                json!({"spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}});
+            let volume = serde_json::from_value(volume).expect("a volume");
+            pinned_to(&volume).map(str::to_owned)
+        };
+        assert_eq!(pinned(HOSTNAME, &["n1"]).as_deref(), Some("n1"));
+        assert_eq!(pinned(HOSTNAME, &["n1", "n2"]), None);
+        assert_eq!(pinned("topology.kubernetes.io/zone", &["a"]), None);
+        assert_eq!(pinned_to(&PersistentVolume::default()), None);
     }
 
     /// Promise (negative control): nobody else's claim gets one, and none gets a second.

@@ -11,6 +11,7 @@ fn server(name: &str, phase: &str, volume: Option<&str>) -> Server {
     Server {
         pod: serde_json::from_value(pod).expect("a pod"),
         claim: serde_json::from_value(claim).expect("a claim"),
+        hostname: volume.map(str::to_owned),
     }
 }
 
@@ -25,7 +26,9 @@ fn state(members: &Members, has_begun: bool) -> ClusterState<'_> {
     ClusterState {
         members,
         has_begun,
-        scheduled: members.voters.len(),
+        may_grow: false,
+        layout: Box::leak(Box::default()),
+        rebuild: None,
         declared: &Value::Null,
     }
 }

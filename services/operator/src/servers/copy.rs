@@ -1,0 +1,246 @@
+//! Keeps a copy of the claims and settings in Kubernetes. The leader makes it; this module only stores it.
+//!
+//! The parts are Secrets in one of three slots. A new copy goes into a slot that the ConfigMap does not name, and counts once it does.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_client::rebuild::{COPY, CURRENT, PREVIOUS};
+use berth_proto::v1::{CopiedNode, CopyLedgerRequest, LedgerCopy};
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::ResourceExt;
+use prost::Message;
+use serde_json::json;
+use tokio::time::{Instant, timeout};
+
+use super::apis::{Apis, save, value};
+use crate::chain;
+use crate::failure::{Failure, within};
+use crate::runner::{Runner, TaskError, is_outage};
+
+const SLOTS: [&str; 3] = ["a", "b", "c"];
+/// Kubernetes' limit for a Secret's data.
+const SECRET_BYTES_MAX: usize = 1 << 20;
+const ASK_EVERY: Duration = Duration::from_secs(2);
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+/// The Secrets are compared with the ledger this often, because somebody may have deleted one.
+const VERIFY_EVERY: Duration = Duration::from_secs(300);
+const STALE_AFTER: Duration = Duration::from_secs(30);
+/// The ConfigMap's key that says why the ledger has moved on without the copy.
+const PROBLEM: &str = "problem";
+/// The first Secret's key with the nodes' last addresses.
+const NODES: &str = "nodes";
+const IS_BEHIND: &str = "the servers' ledger lacks changes that Kubernetes' copy of the claims and settings has, so the operator \
+    neither updates that copy nor rebuilds from it. To go back to the copy, run `kubectl berth restore --force --copy only`; to keep the \
+    ledger, delete the ConfigMap berth-copy";
+const IS_TOO_LARGE: &str = "the claims and settings no longer fit into Kubernetes' copy, so the operator cannot rebuild the cluster by \
+    itself. Delete unused claims, or set the Helm value backup.s3.url";
+
+type Part = BTreeMap<String, ByteString>;
+
+/// The ConfigMap that describes the copies.
+pub struct Manifest(ConfigMap);
+
+impl Manifest {
+    pub async fn read(apis: &Apis) -> Result<Self, Failure> {
+        apis.map(COPY).await.map(Self)
+    }
+
+    pub fn copy(&self, key: &str) -> Option<LedgerCopy> {
+        LedgerCopy::decode(&self.0.binary_data.as_ref()?.get(key)?.0[..]).ok()
+    }
+
+    /// Why the copy is out of date; empty if it is not.
+    pub fn problem(&self) -> &str {
+        value(&self.0, PROBLEM)
+    }
+
+    fn free_slot(&self) -> &'static str {
+        let used = Vec::from_iter(
+            [CURRENT, PREVIOUS]
+                .into_iter()
+                .filter_map(|key| Some(self.copy(key)?.slot)),
+        );
+        SLOTS
+            .into_iter()
+            .find(|slot| !used.iter().any(|used| used == slot))
+            .unwrap_or_default()
+    }
+
+    /// The last copy from before a recovery stays as the previous one.
+    fn replace(&mut self, copy: &LedgerCopy) {
+        let position = copy.position.clone().unwrap_or_default();
+        let former = self.copy(CURRENT).filter(|old| {
+            old.position
+                .iter()
+                .any(|old| old.recovered_revision != position.recovered_revision)
+        });
+        let copies = self.0.binary_data.get_or_insert_default();
+        copies.extend(former.map(|old| (PREVIOUS.to_owned(), ByteString(old.encode_to_vec()))));
+        copies.insert(CURRENT.to_owned(), ByteString(copy.encode_to_vec()));
+        let summary = format!(
+            "{} claims of cluster {} at revision {}",
+            copy.claims, position.cluster_id, position.revision
+        );
+        self.0.data = Some([("summary".to_owned(), summary)].into());
+    }
+}
+
+struct Keeper<'a> {
+    apis: &'a Apis,
+    berth: &'a Client,
+    /// The last revision at which the copy was current.
+    checked_revision: u64,
+    /// The ConfigMap's version at that time.
+    version: Option<String>,
+    verified_at: Instant,
+}
+
+pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
+    let mut keeper = Keeper {
+        apis,
+        berth,
+        checked_revision: 0,
+        version: None,
+        verified_at: Instant::now(),
+    };
+    let mut worked_at = Instant::now();
+    let task = runner
+        .task("copy the claims and settings to Kubernetes")
+        .at_most_every(ASK_EVERY)
+        .every(ASK_EVERY);
+    task.run(async || {
+        match keeper.reconcile().await {
+            Ok(problem) => {
+                worked_at = Instant::now();
+                runner.set_finding("LedgerCopyStale", COPY, (problem == IS_BEHIND).then(|| problem.clone()));
+                runner.set_finding("LedgerCopyTooLarge", COPY, (problem == IS_TOO_LARGE).then_some(problem));
+                Ok(())
+            }
+            Err(error) => {
+                // Without a leader the ledger stands still.
+                if is_outage(&*error) {
+                    worked_at = Instant::now();
+                } else if worked_at.elapsed() > STALE_AFTER {
+                    let message = format!("Kubernetes' copy of the claims and settings is not being updated: {}; remove the cause", chain(&*error));
+                    runner.set_finding("LedgerCopyStale", COPY, Some(message));
+                }
+                Err(error)
+            }
+        }
+    })
+    .await
+}
+
+impl Keeper<'_> {
+    /// Returns the manifest's problem.
+    async fn reconcile(&mut self) -> Result<String, TaskError> {
+        let mut manifest = Manifest::read(self.apis).await?;
+        if manifest.0.resource_version() != self.version
+            || self.verified_at.elapsed() > VERIFY_EVERY
+        {
+            self.checked_revision = 0;
+            self.verified_at = Instant::now();
+        }
+        let request = CopyLedgerRequest {
+            stored: manifest.copy(CURRENT),
+            checked_revision: self.checked_revision,
+        };
+        let mut stream = self.berth.copy_ledger(request).await?;
+        let first = timeout(ANSWER_WITHIN, stream.message())
+            .await??
+            .ok_or("the leader sent no copy")?;
+        let mut parts = Vec::new();
+        while let Some(next) = timeout(ANSWER_WITHIN, stream.message()).await?? {
+            let nodes = parts
+                .is_empty()
+                .then(|| (NODES.to_owned(), encode_nodes(&first.nodes)));
+            parts.push(Part::from_iter(
+                nodes
+                    .into_iter()
+                    .chain([("part".to_owned(), ByteString(next.part.to_vec()))]),
+            ));
+        }
+        let before = manifest.0.clone();
+        let is_too_large = parts
+            .iter()
+            .any(|part| part.values().map(|bytes| bytes.0.len()).sum::<usize>() > SECRET_BYTES_MAX);
+        if first.is_behind || is_too_large {
+            let problem = if is_too_large {
+                IS_TOO_LARGE
+            } else {
+                IS_BEHIND
+            };
+            manifest
+                .0
+                .data
+                .get_or_insert_default()
+                .insert(PROBLEM.to_owned(), problem.to_owned());
+        } else if let Some(copy) = first.copy {
+            self.store(&mut manifest, copy, parts).await?;
+        }
+        if manifest.0 != before {
+            manifest.0 = save(&self.apis.maps, COPY, manifest.0).await?;
+        }
+        self.version = manifest.0.resource_version();
+        self.checked_revision = if first.is_behind { 0 } else { first.revision };
+        Ok(manifest.problem().to_owned())
+    }
+
+    /// Writes only the parts that the slot lacks.
+    async fn store(
+        &self,
+        manifest: &mut Manifest,
+        mut copy: LedgerCopy,
+        parts: Vec<Part>,
+    ) -> Result<(), TaskError> {
+        if parts.len() != copy.digests.len() {
+            return Err("the leader sent only a part of the copy".into());
+        }
+        let same = manifest
+            .copy(CURRENT)
+            .filter(|old| old.digests == copy.digests && old.shared_with == copy.shared_with);
+        copy.slot = manifest.free_slot().to_owned();
+        let copy = same.unwrap_or(copy);
+        let secrets = self.apis.of::<Secret>();
+        for (number, part) in parts.into_iter().enumerate() {
+            let name = secret_name(&copy, number);
+            let mut secret = within(secrets.get_opt(&name)).await?.unwrap_or_default();
+            if secret.data.as_ref() != Some(&part) {
+                secret.data = Some(part);
+                secret
+                    .labels_mut()
+                    .insert("app.kubernetes.io/name".to_owned(), COPY.to_owned());
+                save(&secrets, &name, secret).await?;
+            }
+        }
+        manifest.replace(&copy);
+        Ok(())
+    }
+}
+
+fn secret_name(copy: &LedgerCopy, part: usize) -> String {
+    format!("{COPY}-{}-{part}", copy.slot)
+}
+
+fn encode_nodes(nodes: &[CopiedNode]) -> ByteString {
+    let by_name = BTreeMap::from_iter(nodes.iter().map(|node| (&node.name, &node.addresses)));
+    ByteString(json!(by_name).to_string().into_bytes())
+}
+
+/// The last addresses of the ledger's nodes, by their names.
+pub async fn nodes(
+    apis: &Apis,
+    copy: &LedgerCopy,
+) -> Result<BTreeMap<String, Vec<String>>, TaskError> {
+    let mut part = within(apis.of::<Secret>().get(&secret_name(copy, 0)))
+        .await?
+        .data
+        .unwrap_or_default();
+    Ok(serde_json::from_slice(
+        &part.remove(NODES).unwrap_or_default().0,
+    )?)
+}

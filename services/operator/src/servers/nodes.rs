@@ -1,0 +1,186 @@
+//! What a Node says about the pods that it can take.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{
+    Node, NodeCondition, NodeSelectorRequirement, NodeSelectorTerm, NodeStatus, PodSpec, Taint,
+    Toleration,
+};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+
+use super::volumes::HOSTNAME;
+use crate::failure::{Failure, within};
+
+/// Autoscalers set these in place of a cordon.
+const REMOVAL_TAINTS: [&str; 3] = [
+    "ToBeDeletedByClusterAutoscaler",
+    "karpenter.sh/disrupted",
+    "karpenter.sh/disruption",
+];
+const PAGE_SIZE: u32 = 200;
+
+/// Removes what no decision about the servers reads.
+pub fn trim(node: &mut Node) {
+    let ready = NodeCondition {
+        type_: "Ready".to_owned(),
+        status: readiness(node).to_owned(),
+        ..NodeCondition::default()
+    };
+    let status = node.status.take().unwrap_or_default();
+    node.status = Some(NodeStatus {
+        conditions: Some(vec![ready]),
+        addresses: status.addresses,
+        node_info: status.node_info,
+        ..NodeStatus::default()
+    });
+    node.metadata.annotations = None;
+    node.metadata.managed_fields = None;
+}
+
+/// Asks the API server, and no cache.
+pub async fn list(api: &Api<Node>) -> Result<Vec<Arc<Node>>, Failure> {
+    let mut parameters = ListParams::default().limit(PAGE_SIZE);
+    let mut nodes = Vec::new();
+    loop {
+        let mut page = within(api.list(&parameters)).await?;
+        page.items.iter_mut().for_each(trim);
+        nodes.extend(page.items.into_iter().map(Arc::new));
+        parameters.continue_token = page.metadata.continue_.filter(|rest| !rest.is_empty());
+        if parameters.continue_token.is_none() {
+            return Ok(nodes);
+        }
+    }
+}
+
+fn readiness(node: &Node) -> &str {
+    let mut conditions = node
+        .status
+        .iter()
+        .flat_map(|status| &status.conditions)
+        .flatten();
+    conditions
+        .find(|one| one.type_ == "Ready")
+        .map_or("Unknown", |one| &one.status)
+}
+
+/// A node that is only not ready is not silent: it may be waiting for Berth.
+pub fn is_silent(node: &Node) -> bool {
+    readiness(node) == "Unknown"
+}
+
+pub fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
+        || node.metadata.deletion_timestamp.is_some()
+        || taints(node).any(|taint| REMOVAL_TAINTS.contains(&taint.key.as_str()))
+}
+
+/// Whether the pod could start on the node, if there is room.
+pub fn is_usable(node: &Node, pod: &PodSpec) -> bool {
+    let is_tolerated = |taint: &Taint| {
+        pod.tolerations
+            .iter()
+            .flatten()
+            .any(|one| tolerates(one, taint))
+    };
+    !is_silent(node)
+        && !is_cordoned(node)
+        && is_selected(node, pod)
+        && taints(node).all(|taint| taint.effect == "PreferNoSchedule" || is_tolerated(taint))
+}
+
+/// Whether the pod's node selector and required affinity match the node.
+pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
+    let labels = node.labels();
+    let matches = |term: &NodeSelectorTerm| {
+        let by_label = term
+            .match_expressions
+            .iter()
+            .flatten()
+            .map(|one| holds(one, labels.get(&one.key)));
+        let by_name = term
+            .match_fields
+            .iter()
+            .flatten()
+            .map(|one| holds(one, node.metadata.name.as_ref()));
+        // An empty term matches no node.
+        by_label.chain(by_name).min() == Some(true)
+    };
+    let affinity = pod
+        .affinity
+        .as_ref()
+        .and_then(|all| all.node_affinity.as_ref());
+    let required = affinity.and_then(|own| {
+        own.required_during_scheduling_ignored_during_execution
+            .as_ref()
+    });
+    pod.node_selector
+        .iter()
+        .flatten()
+        .all(|(key, value)| labels.get(key) == Some(value))
+        && required.is_none_or(|selector| selector.node_selector_terms.iter().any(matches))
+}
+
+fn holds(requirement: &NodeSelectorRequirement, found: Option<&String>) -> bool {
+    let values = requirement.values.as_deref().unwrap_or_default();
+    let number = |text: Option<&String>| text?.parse::<i64>().ok();
+    let numbers = number(found).zip(number(values.first()));
+    match requirement.operator.as_str() {
+        "In" => found.is_some_and(|found| values.contains(found)),
+        "NotIn" => found.is_none_or(|found| !values.contains(found)),
+        "DoesNotExist" => found.is_none(),
+        "Gt" => numbers.is_some_and(|(found, limit)| found > limit),
+        "Lt" => numbers.is_some_and(|(found, limit)| found < limit),
+        _ => found.is_some(),
+    }
+}
+
+fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
+    node.spec.iter().flat_map(|spec| &spec.taints).flatten()
+}
+
+fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+    toleration.key.as_ref().is_none_or(|key| *key == taint.key)
+        && toleration
+            .effect
+            .as_ref()
+            .is_none_or(|effect| *effect == taint.effect)
+        && (toleration.operator.as_deref() == Some("Exists") || toleration.value == taint.value)
+}
+
+pub fn hostname(node: &Node) -> &str {
+    node.labels().get(HOSTNAME).map_or("", String::as_str)
+}
+
+/// The node's internal addresses, or else its external ones, as the kubelet chooses.
+pub fn addresses(node: &Node) -> Vec<String> {
+    let of_type = |wanted: &str| -> Vec<String> {
+        let all = node
+            .status
+            .iter()
+            .flat_map(|status| &status.addresses)
+            .flatten();
+        all.filter(|one| one.type_ == wanted)
+            .map(|one| one.address.clone())
+            .collect()
+    };
+    let internal = of_type("InternalIP");
+    if internal.is_empty() {
+        of_type("ExternalIP")
+    } else {
+        internal
+    }
+}
+
+/// Tells a machine that has registered again from a new one with its name.
+pub fn machine(node: &Node) -> String {
+    let info = node
+        .status
+        .as_ref()
+        .and_then(|status| status.node_info.as_ref());
+    info.map(|info| format!("{}/{}", info.machine_id, info.system_uuid))
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,339 @@
+//! Rebuilds the cluster when a majority's data are gone for good: gathers the proof, orders one server to create a new cluster, and
+//! confirms that all nodes have reported to it.
+
+pub mod poll;
+mod probe;
+mod proof;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use berth_client::Client;
+use berth_client::rebuild::{CURRENT, HOLDER, LOCK, OPERATOR, Order, PROGRESS, PROGRESS_LASTS_S};
+use berth_proto::v1::{Change, ConfirmNodeRequest, ListMembersResponse, ListNodesRequest};
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::{ConfigMap, Node};
+use kube::api::ListParams;
+use kube::{Resource, ResourceExt};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::apis::{Apis, delete, save, value};
+use super::copy::{self, Manifest};
+use super::plan::Server;
+use super::record::{Host, Members};
+use super::snapshot::{Snapshot, Timers};
+use super::{hosts, nodes};
+use crate::failure::{Failure, within};
+use crate::runner::TaskError;
+use proof::{DELETED_FOR, Loss};
+
+/// berthctl records its progress right after it has taken the lock.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+const ORDER: &str = "order";
+
+/// The operator's rebuild, as the lock records it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Lock {
+    cluster: String,
+    copy_revision: u64,
+    /// Where the new cluster is created. No other volume ever gets this order.
+    builder: Host,
+    /// The uids of the other servers' claims. They go once the new cluster has a leader.
+    pub outdated_claims: Vec<String>,
+}
+
+impl Lock {
+    /// The text for this server's bootstrap file, if it is the one that rebuilds.
+    pub fn order_for(&self, server: &Server) -> Option<String> {
+        let order = Order {
+            cluster: self.cluster.clone(),
+            copy_revision: self.copy_revision,
+        };
+        (server.claim.uid() == self.builder.claim_uid).then(|| order.to_string())
+    }
+}
+
+enum Progress {
+    Idle,
+    /// What the rebuild waits for, and what a person can do.
+    Waiting(String),
+    /// A step was taken.
+    Made,
+}
+
+pub struct Rebuilder<'a> {
+    apis: &'a Apis,
+    berth: &'a Client,
+    is_enabled: bool,
+    /// The lock's ConfigMap as it was read in this round.
+    map: ConfigMap,
+    pub lock: Option<Lock>,
+    /// Whether a person is rebuilding the cluster.
+    pub is_manual: bool,
+}
+
+impl<'a> Rebuilder<'a> {
+    pub fn new(apis: &'a Apis, berth: &'a Client, is_enabled: bool) -> Self {
+        Self {
+            apis,
+            berth,
+            is_enabled,
+            map: ConfigMap::default(),
+            lock: None,
+            is_manual: false,
+        }
+    }
+
+    /// Also releases a lock that nobody works under any more.
+    pub async fn read_lock(
+        &mut self,
+        snapshot: &Snapshot,
+        timers: &mut Timers,
+    ) -> Result<(), Failure> {
+        self.map = self.apis.map(LOCK).await?;
+        // Earlier releases of berthctl take no lock, and only record their progress.
+        let progress = snapshot
+            .set
+            .annotations()
+            .get(PROGRESS)
+            .and_then(|text| serde_json::from_str::<Value>(text).ok());
+        let written_s = progress.and_then(|progress| progress["written_s"].as_u64());
+        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let has_progress =
+            written_s.is_some_and(|written_s| now_s < written_s.saturating_add(PROGRESS_LASTS_S));
+        let is_abandoned = match value(&self.map, HOLDER) {
+            "" => false,
+            OPERATOR => has_progress || !self.is_enabled,
+            _ => !has_progress && timers.lasted("an unused lock") > ABANDONED_AFTER,
+        };
+        if is_abandoned {
+            delete(&self.apis.maps, &std::mem::take(&mut self.map)).await?;
+        }
+        self.lock = serde_json::from_str(value(&self.map, ORDER)).ok();
+        self.is_manual = has_progress || !["", OPERATOR].contains(&value(&self.map, HOLDER));
+        Ok(())
+    }
+
+    /// Once a rebuild is ordered, the old cluster's leader no longer counts.
+    pub fn accepts(&self, list: &ListMembersResponse) -> bool {
+        self.lock
+            .as_ref()
+            .is_none_or(|lock| lock.cluster == list.cluster_id)
+    }
+
+    /// Returns whether it has taken a step.
+    pub async fn reconcile(
+        &self,
+        snapshot: &mut Snapshot,
+        members: &Members,
+        has_leader: bool,
+        timers: &mut Timers,
+    ) -> Result<bool, TaskError> {
+        let is_lost = !has_leader && !self.is_manual && Loss::of(snapshot, members).is_some();
+        let builder = self.lock.as_ref().map(|lock| &lock.builder);
+        let is_building = builder.is_some_and(|host| proof::may_build(snapshot, host, timers));
+        let progress = if is_lost && !is_building {
+            self.order(snapshot, members, timers).await?
+        } else {
+            poll::close(self.apis).await?;
+            match builder {
+                Some(_) if has_leader => self.finish(snapshot).await?,
+                Some(host) if timers.lasted("a server rebuilds") > DELETED_FOR => {
+                    Progress::Waiting(format!(
+                        "the server on node {} has not finished, perhaps because the backup store does not answer; see its log",
+                        host.node
+                    ))
+                }
+                _ => Progress::Idle,
+            }
+        };
+        if let Progress::Waiting(cause) = &progress {
+            let note = format!(
+                "new pods get no addresses until Berth's cluster is rebuilt, and the rebuild waits: {cause}"
+            );
+            self.apis
+                .report(snapshot.set.object_ref(&()), "RebuildWaiting", &note)
+                .await;
+        }
+        Ok(matches!(progress, Progress::Made))
+    }
+
+    /// Orders a rebuild if the proof is complete.
+    async fn order(
+        &self,
+        snapshot: &mut Snapshot,
+        members: &Members,
+        timers: &mut Timers,
+    ) -> Result<Progress, TaskError> {
+        let Some(loss) = Loss::of(snapshot, members) else {
+            return Ok(Progress::Idle);
+        };
+        let is_due = loss.lasted(timers) >= DELETED_FOR;
+        let manifest = Manifest::read(self.apis).await?;
+        let copy = manifest.copy(CURRENT).unwrap_or_default();
+        if let Some(cause) = proof::needs_a_person(self.is_enabled, &copy, manifest.problem()) {
+            return Ok(Progress::Waiting(format!("{cause}. {}", loss.advice())));
+        }
+        let objection = poll::objection(self.apis, timers).await?;
+        if !is_due {
+            return Ok(Progress::Waiting("the voters' Nodes must have been deleted for two minutes. It then starts by itself".to_owned()));
+        }
+        let mut machines = copy::nodes(self.apis, &copy).await?;
+        machines.extend(
+            members
+                .hosts
+                .values()
+                .map(|host| (host.node.clone(), host.addresses.clone())),
+        );
+        if let Some(cause) = objection.or(probe::living_machine(machines, &snapshot.nodes).await) {
+            return Ok(Progress::Waiting(cause));
+        }
+        let survivor = match loss.best_survivor(&probe::survivors(self.berth).await) {
+            Ok(survivor) => survivor,
+            Err(cause) => return Ok(Progress::Waiting(cause)),
+        };
+        snapshot.nodes = nodes::list(&self.apis.nodes).await?;
+        if Loss::of(snapshot, members) != Some(loss) {
+            return Ok(Progress::Idle);
+        }
+        let is_candidate = |server: &&Server| {
+            server.is_running()
+                && survivor
+                    .as_ref()
+                    .is_none_or(|name| *name == server.pod.name_any())
+        };
+        let Some(builder) = snapshot
+            .servers
+            .iter()
+            .filter(is_candidate)
+            .find_map(|server| snapshot.host_of(server))
+        else {
+            return self.free_servers(snapshot).await;
+        };
+        let claims = snapshot.servers.iter().map(|server| server.claim.uid());
+        let lock = Lock {
+            cluster: format!("rebuilt-{:.16}", berth_client::request_id()),
+            copy_revision: copy.position.unwrap_or_default().revision,
+            outdated_claims: claims
+                .filter(|uid| *uid != builder.claim_uid)
+                .flatten()
+                .collect(),
+            builder,
+        };
+        self.take_lock(snapshot, &lock).await?;
+        Ok(Progress::Made)
+    }
+
+    /// Lets the servers of deleted nodes start on others, so that one can follow the order.
+    async fn free_servers(&self, snapshot: &Snapshot) -> Result<Progress, TaskError> {
+        let is_stranded =
+            |server: &&Server| server.is_tied() && snapshot.node_for(server).is_none();
+        let Some(server) = snapshot
+            .servers
+            .iter()
+            .find(is_stranded)
+            .filter(|_| snapshot.free_nodes() > 0)
+        else {
+            return Ok(Progress::Waiting(
+                "no server runs yet. If this lasts, add a node that can take one".to_owned(),
+            ));
+        };
+        delete(&self.apis.claims, &server.claim).await?;
+        Ok(Progress::Made)
+    }
+
+    async fn take_lock(&self, snapshot: &Snapshot, lock: &Lock) -> Result<(), Failure> {
+        // Nobody is to find the old servers again. The publisher writes the addresses of the running ones anew.
+        let hosts = ConfigMap {
+            data: None,
+            ..self.apis.map(hosts::CONFIG_MAP).await?
+        };
+        save(&self.apis.maps, hosts::CONFIG_MAP, hosts).await?;
+        let data = [
+            (HOLDER.to_owned(), OPERATOR.to_owned()),
+            (ORDER.to_owned(), json!(lock).to_string()),
+        ];
+        save(
+            &self.apis.maps,
+            LOCK,
+            ConfigMap {
+                data: Some(data.into()),
+                ..self.map.clone()
+            },
+        )
+        .await?;
+        let note = format!(
+            "the nodes of a majority of Berth's servers were deleted, so the server on node {} creates the cluster {}; \
+             `kubectl berth check` will say what was lost",
+            lock.builder.node, lock.cluster
+        );
+        self.apis
+            .report(snapshot.set.object_ref(&()), "Rebuilding", &note)
+            .await;
+        Ok(())
+    }
+
+    /// Confirms that no unknown node has pods, once every Node that should run an agent has reported.
+    async fn finish(&self, snapshot: &Snapshot) -> Result<Progress, TaskError> {
+        let recovery = self
+            .berth
+            .get_recovery(Default::default())
+            .await?
+            .recovery
+            .unwrap_or_default();
+        if recovery.closed_revision > 0 {
+            delete(&self.apis.maps, &self.map).await?;
+            return Ok(Progress::Made);
+        }
+        if !recovery.waiting.is_empty() {
+            return Ok(Progress::Waiting("the nodes are reporting their pods. If this lasts, run `kubectl berth recover status`".to_owned()));
+        }
+        let agents = ListParams::default().fields("metadata.name=berth-agent");
+        let agents = within(self.apis.of::<DaemonSet>().list(&agents))
+            .await?
+            .items
+            .pop();
+        let template = agents
+            .and_then(|agents| agents.spec?.template.spec)
+            .unwrap_or_default();
+        // A node that registers from now on owes its report, and so holds the recovery open by itself.
+        let registered = self
+            .berth
+            .list_all(ListNodesRequest::default())
+            .await?
+            .items;
+        let registered =
+            BTreeSet::from_iter(registered.into_iter().map(|node| node.name.to_lowercase()));
+        let missing = |all: &[Arc<Node>]| {
+            let names = all
+                .iter()
+                .filter(|node| nodes::is_selected(node, &template))
+                .map(|node| node.name_any());
+            names.filter(|name| !registered.contains(name)).min()
+        };
+        let unknown = match missing(&snapshot.nodes) {
+            None => missing(&nodes::list(&self.apis.nodes).await?),
+            found => found,
+        };
+        if let Some(name) = unknown {
+            return Ok(Progress::Waiting(format!(
+                "the agent of node {name} has not reported. Start it, or switch the machine off and delete its Node"
+            )));
+        }
+        let change = Change {
+            reason: "every Node of Kubernetes has reported".to_owned(),
+            ..Change::default()
+        };
+        self.berth
+            .confirm_node(ConfirmNodeRequest {
+                change: Some(change),
+                node: String::new(),
+                unknown_nodes: true,
+            })
+            .await?;
+        Ok(Progress::Made)
+    }
+}

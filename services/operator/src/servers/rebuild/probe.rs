@@ -1,0 +1,180 @@
+//! Asks who is left: the running servers, and the machines whose Nodes were deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_proto::v1::ListMembersRequest;
+use futures::{StreamExt, future, stream};
+use k8s_openapi::api::core::v1::Node;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::proof::Survivor;
+use crate::servers::nodes;
+
+/// The ports of the kubelet and of berthd.
+const PORTS: [u16; 2] = [10250, 7400];
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+const PROBES_AT_ONCE: usize = 512;
+
+/// The servers that run with data. An empty one does not answer before it has joined.
+pub async fn survivors(berth: &Client) -> Vec<Survivor> {
+    let ask = async |server: Client| {
+        let id = server
+            .cluster_status(Default::default())
+            .await
+            .ok()?
+            .member_id;
+        let list = server
+            .list_members(ListMembersRequest { stale: true })
+            .await
+            .ok()?;
+        let own = list.members.iter().find(|one| one.id == id)?;
+        Some(Survivor {
+            name: own.name.clone(),
+            id,
+            voters: list
+                .members
+                .iter()
+                .filter(|one| one.role == "voter")
+                .map(|one| one.id)
+                .collect(),
+            is_leader: list.leader_id == id,
+            has_whole_history: own.history_revision > 0,
+            revision: list.revision,
+        })
+    };
+    let answers = future::join_all(
+        berth
+            .within(ANSWER_WITHIN)
+            .each()
+            .into_iter()
+            .map(|(_, server)| ask(server)),
+    )
+    .await;
+    // An old address of one server may lead to another.
+    BTreeMap::from_iter(answers.into_iter().flatten().map(|one| (one.id, one)))
+        .into_values()
+        .collect()
+}
+
+/// Describes a machine that still answers as itself at an address that no Node has.
+pub async fn living_machine(
+    machines: BTreeMap<String, Vec<String>>,
+    existing: &[Arc<Node>],
+) -> Option<String> {
+    let taken = BTreeSet::from_iter(existing.iter().flat_map(|node| nodes::addresses(node)));
+    let names = BTreeSet::from_iter(
+        existing
+            .iter()
+            .filter_map(|node| node.metadata.name.as_ref()),
+    );
+    let mut probes = Vec::new();
+    for (name, addresses) in machines.iter().filter(|(name, _)| !names.contains(name)) {
+        for address in addresses
+            .iter()
+            .filter(|text| !taken.contains(*text))
+            .filter_map(|text| text.parse().ok())
+        {
+            probes.extend(PORTS.map(|port| answers_as(name, SocketAddr::new(address, port))));
+        }
+    }
+    let answers: Vec<_> = stream::iter(probes)
+        .buffered(PROBES_AT_ONCE)
+        .collect()
+        .await;
+    answers.into_iter().flatten().next()
+}
+
+async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
+    let certificate = timeout(ANSWER_WITHIN, certificate_at(address))
+        .await
+        .ok()??;
+    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).ok()?;
+    let name = parsed
+        .subject()
+        .iter_common_name()
+        .next()?
+        .as_str()
+        .ok()?
+        .to_lowercase();
+    // A kubelet that has signed its own certificate adds the time, and may use its short host name.
+    let host = name.trim_start_matches("system:node:").split('@').next()?;
+    let is_itself =
+        host == node || Some(host) == node.split('.').next() || name.starts_with("member/berth-");
+    is_itself.then(|| {
+        format!("the Node {node} was deleted, but its machine still answers at {address}. Restart its kubelet, or switch it off")
+    })
+}
+
+/// Begins a TLS handshake, and ends it as soon as the server has shown its certificate.
+async fn certificate_at(address: SocketAddr) -> Option<CertificateDer<'static>> {
+    let recorder = Arc::new(Recorder::default());
+    let builder = ClientConfig::builder_with_provider(default_provider().into())
+        .with_safe_default_protocol_versions()
+        .ok()?;
+    let config = builder
+        .dangerous()
+        .with_custom_certificate_verifier(recorder.clone())
+        .with_no_client_auth();
+    let socket = TcpStream::connect(address).await.ok()?;
+    drop(
+        TlsConnector::from(Arc::new(config))
+            .connect(address.ip().into(), socket)
+            .await,
+    );
+    recorder.0.get().cloned()
+}
+
+/// Keeps the certificate, and trusts nobody. A false name can only delay a rebuild.
+#[derive(Debug, Default)]
+struct Recorder(OnceLock<CertificateDer<'static>>);
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.0.get_or_init(|| own.clone().into_owned());
+        Err(Error::HandshakeNotComplete)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::HandshakeNotComplete)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(Error::HandshakeNotComplete)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        default_provider()
+            .signature_verification_algorithms
+            .supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,295 @@
+//! The servers' objects in one round, and what they say about each server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use berth_proto::v1::{ListMembersResponse, Member};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
+use kube::ResourceExt;
+use tokio::time::Instant;
+
+use super::apis::Apis;
+use super::plan::Server;
+use super::record::{Host, Members};
+use super::volumes::pinned_to;
+use super::votes::{Layout, Place, Replica, Role};
+use super::{is_ready, node_of, nodes, scale};
+use crate::failure::{Failure, within};
+
+/// In this time, somebody can undo a Node's deletion by restarting its kubelet, or finish a change of the members.
+const GRACE: Duration = Duration::from_secs(30);
+/// A node that takes no waiting server for so long is no spare. It may be full, or in another zone.
+const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
+/// A healthy member's log is at most so many entries behind.
+const LAG_MAX: u64 = 1_000;
+
+/// Measures how long conditions have held. A round that does not see one, also by an error, begins its time anew.
+#[derive(Default)]
+pub struct Timers {
+    previous: BTreeMap<String, Instant>,
+    current: BTreeMap<String, Instant>,
+}
+
+impl Timers {
+    pub fn next_round(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
+
+    /// Notes that the condition holds, and returns for how long.
+    pub fn lasted(&mut self, condition: &str) -> Duration {
+        let since = self
+            .previous
+            .get(condition)
+            .copied()
+            .unwrap_or_else(Instant::now);
+        self.current
+            .entry(condition.to_owned())
+            .or_insert(since)
+            .elapsed()
+    }
+}
+
+pub struct Snapshot {
+    pub set: StatefulSet,
+    pub template: PodSpec,
+    /// The servers that have a claim, in the order of their names.
+    pub servers: Vec<Server>,
+    /// The pods whose claim is missing or being deleted, with that claim's uid.
+    pub unclaimed: Vec<(Pod, Option<String>)>,
+    pub nodes: Vec<Arc<Node>>,
+    pub operators: Vec<Pod>,
+}
+
+impl Snapshot {
+    /// None if there is no StatefulSet.
+    pub async fn read(
+        apis: &Apis,
+        nodes: Vec<Arc<Node>>,
+        operators: Vec<Pod>,
+    ) -> Result<Option<Self>, Failure> {
+        let Some(set) = apis.stateful_set().await? else {
+            return Ok(None);
+        };
+        let mut servers = Vec::new();
+        let mut unclaimed = Vec::new();
+        for pod in within(apis.pods.list(&apis.selector)).await? {
+            match within(apis.claims.get_opt(&format!("data-{}", pod.name_any()))).await? {
+                Some(claim) if claim.metadata.deletion_timestamp.is_none() => {
+                    let volume = match claim
+                        .spec
+                        .as_ref()
+                        .and_then(|spec| spec.volume_name.as_ref())
+                    {
+                        Some(name) => within(apis.volumes.get_opt(name)).await?,
+                        None => None,
+                    };
+                    let hostname = volume.as_ref().and_then(pinned_to).map(str::to_owned);
+                    servers.push(Server {
+                        pod,
+                        claim,
+                        hostname,
+                    });
+                }
+                claim => unclaimed.push((pod, claim.and_then(|claim| claim.uid()))),
+            }
+        }
+        let template = set
+            .spec
+            .as_ref()
+            .and_then(|spec| spec.template.spec.clone())
+            .unwrap_or_default();
+        Ok(Some(Self {
+            set,
+            template,
+            servers,
+            unclaimed,
+            nodes,
+            operators,
+        }))
+    }
+
+    pub fn server(&self, name: &str) -> Option<&Server> {
+        self.servers
+            .iter()
+            .find(|server| server.pod.name_any() == name)
+    }
+
+    pub fn node(&self, is_it: impl Fn(&Node) -> bool) -> Option<&Node> {
+        self.nodes
+            .iter()
+            .map(|node| &**node)
+            .find(|node| is_it(node))
+    }
+
+    /// The Node that the server runs on, or is tied to.
+    pub fn node_for(&self, server: &Server) -> Option<&Node> {
+        match &server.hostname {
+            Some(hostname) => self.node(|node| nodes::hostname(node) == hostname),
+            None if server.is_placed() => {
+                self.node(|node| node.metadata.name.as_deref() == server.node())
+            }
+            None => None,
+        }
+    }
+
+    pub fn host_of(&self, server: &Server) -> Option<Host> {
+        let node = self.node_for(server)?;
+        Some(Host {
+            node: node.name_any(),
+            node_uid: node.uid(),
+            machine: nodes::machine(node),
+            addresses: nodes::addresses(node),
+            claim_uid: server.claim.uid(),
+            is_local: server.hostname.is_some(),
+        })
+    }
+
+    /// The servers whose pods have a node.
+    pub fn scheduled(&self) -> usize {
+        self.servers
+            .iter()
+            .filter_map(|server| node_of(&server.pod))
+            .count()
+    }
+
+    /// The number of usable nodes without a server.
+    pub fn free_nodes(&self) -> usize {
+        let taken = Vec::from_iter(
+            self.servers
+                .iter()
+                .filter_map(|server| self.node_for(server))
+                .map(Node::name_any),
+        );
+        self.nodes
+            .iter()
+            .filter(|node| {
+                nodes::is_usable(node, &self.template) && !taken.contains(&node.name_any())
+            })
+            .count()
+    }
+
+    /// The number of servers from which the leader promotes learners.
+    pub fn min_voters(&self) -> usize {
+        let mut variables = self
+            .template
+            .containers
+            .iter()
+            .flat_map(|container| &container.env)
+            .flatten();
+        let variable = variables.find(|one| one.name == "BERTH_MIN_VOTERS");
+        variable
+            .and_then(|one| one.value.as_ref()?.parse().ok())
+            .unwrap_or(1)
+    }
+
+    /// The members in a leader's answer, with what the record knows of those that it does not hear.
+    pub fn members(&self, list: &ListMembersResponse, recorded: &Members) -> Members {
+        let mut members = Members::listed(&list.members);
+        for name in members.voters.union(&members.learners) {
+            let server = self.server(name).filter(|server| {
+                is_ready(&server.pod) && named(list, name).all(|one| is_heard(list, one))
+            });
+            let host = server
+                .and_then(|server| self.host_of(server))
+                .or_else(|| recorded.hosts.get(name).cloned());
+            members.hosts.extend(host.map(|host| (name.clone(), host)));
+        }
+        members.retiring.clone_from(&recorded.retiring);
+        members
+    }
+
+    /// `list` is the leader's answer. Without it no server is healthy.
+    pub fn layout(
+        &self,
+        members: &Members,
+        list: Option<&ListMembersResponse>,
+        timers: &mut Timers,
+    ) -> Layout {
+        let mut names =
+            BTreeSet::from_iter(self.servers.iter().map(|server| server.pod.name_any()));
+        names.extend(members.voters.union(&members.learners).cloned());
+        // An initial member that never started has a vote, but no name.
+        let has_nameless_voter =
+            list.is_some_and(|list| named(list, "").any(|one| one.role == "voter"));
+        let replica = |name: String| {
+            let server = self.server(&name);
+            let is_voter = members.voters.contains(&name);
+            Replica {
+                role: members.contains(&name).then_some(if is_voter {
+                    Role::Voter
+                } else {
+                    Role::Learner
+                }),
+                place: self.place(&name, members, timers),
+                is_scheduled: server.is_some_and(|server| node_of(&server.pod).is_some()),
+                is_tied: server.is_some_and(Server::is_tied),
+                is_healthy: !has_nameless_voter
+                    && server.is_some_and(|server| server.is_running() && is_ready(&server.pod))
+                    && list
+                        .is_some_and(|list| named(list, &name).all(|one| is_caught_up(list, one))),
+                is_retiring: server
+                    .and_then(|server| server.claim.uid())
+                    .is_some_and(|uid| members.retiring.contains(&uid)),
+                name,
+            }
+        };
+        let replicas = names.into_iter().map(replica).collect();
+        let has_free_node = self.free_nodes() > 0 && scale::wanted(&self.set) != Some(1);
+        let is_waiting = has_free_node && !self.servers.iter().all(Server::is_placed);
+        let is_refused = is_waiting && timers.lasted("a server waits") > SCHEDULED_WITHIN;
+        Layout {
+            replicas,
+            has_spare_node: has_free_node && !is_refused,
+            is_operator_evicted: self.operators.iter().any(|pod| node_of(pod).is_none()),
+            is_pair_overdue: members.voters.len() == 2
+                && self.min_voters() > 2
+                && timers.lasted("two voters") > GRACE,
+        }
+    }
+
+    fn place(&self, name: &str, members: &Members, timers: &mut Timers) -> Place {
+        // Between two pods, nothing shows where the server will be.
+        let Some(server) = self.server(name) else {
+            return Place::Doubtful;
+        };
+        let node = match members.hosts.get(name) {
+            _ if server.is_placed() => self.node_for(server),
+            Some(host) => self.node(|node| host.is(node)),
+            // An earlier release has recorded no host, and has deleted the claim of a deleted Node.
+            None if members.contains(name) => None,
+            None => return Place::Nowhere,
+        };
+        match node {
+            None if timers.lasted(&format!("{name} has no Node")) > GRACE => Place::Deleted,
+            Some(node) if nodes::is_silent(node) && node_of(&server.pod).is_some() => {
+                Place::Doubtful
+            }
+            Some(node) if nodes::is_cordoned(node) => Place::Cordoned,
+            Some(node) if nodes::is_usable(node, &self.template) => Place::Usable,
+            _ => Place::Doubtful,
+        }
+    }
+}
+
+/// The members with this name: two, while an empty server replaces its voter.
+pub fn named<'a>(list: &'a ListMembersResponse, name: &'a str) -> impl Iterator<Item = &'a Member> {
+    list.members
+        .iter()
+        .filter(move |one| one.name == name && one.role != "registered")
+}
+
+fn is_heard(list: &ListMembersResponse, member: &Member) -> bool {
+    member.recently_active || member.id == list.leader_id
+}
+
+/// A member reports no history while it lacks a part.
+fn is_caught_up(list: &ListMembersResponse, member: &Member) -> bool {
+    let has_log = member.id == list.leader_id
+        || list
+            .members
+            .iter()
+            .all(|other| other.matched_index <= member.matched_index + LAG_MAX);
+    is_heard(list, member) && has_log && member.history_revision > 0
+}
